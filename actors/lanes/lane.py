@@ -108,12 +108,12 @@ class Lane:
         self, loop: asyncio.AbstractEventLoop, carrier: Carrier, number: int, peer: Hello, home: MutableSet[Any] | None
     ) -> None:
         """``home`` has the lane as long as it is open."""
-        self.loop = loop
+        self.loop: asyncio.AbstractEventLoop = loop
         self.peer: Hello | None = peer
         self.on_message: OnMessage = _unexpected
         self.on_closed: OnClosed | None = None
         # Set where requests are parked at the peer, and those behind them must not wait; 0 is REQUESTS_MAX.
-        self.requests_max = 0
+        self.requests_max: int = 0
         self._enter: Callable[..., None] | None = getattr(loop, "enter", None)
         self._carrier: Carrier | None = carrier
         self._number = number

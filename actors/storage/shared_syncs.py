@@ -51,9 +51,9 @@ class Job:
     __slots__ = ("dropped", "error", "handle", "log", "urgent")
 
     def __init__(self, log: Waiting, *, urgent: bool) -> None:
-        self.log = log
-        self.urgent = urgent
-        self.dropped = False
+        self.log: Waiting = log
+        self.urgent: bool = urgent
+        self.dropped: bool = False
         self.handle: SyncHandle | None = None
         self.error: StorageError | None = None
 

@@ -121,7 +121,7 @@ class NodeLine(Line):
                 break
             number, message, _ = unpack(memoryview(self._data)[:size])
             if isinstance(message, Hello):
-                self.pid = message.pid
+                self.pid: int = message.pid
             found = found or (number == 1 | ANSWER and isinstance(message, Pong))
             self._data = self._data[size:]
         return found
