@@ -6,6 +6,8 @@ EXIT_IDLE = 0
 """A Coordinator whose group needs it no more."""
 EXIT_FAILED = 1
 """The command gives up."""
+EXIT_MOVED = 3
+"""A leader makes way for its next start in another worker."""
 EXIT_CRASH = 70
 """An exception that nothing caught. Another start may help."""
 EXIT_ORPHAN = 71

@@ -13,7 +13,7 @@ from ..lanes.kept_lane import raise_errors, reach
 from ..lanes.lane import Lane, socket_path
 from ..lanes.metadata_lane import MetadataLane
 from ..lanes.stream import Frame
-from ..messages import Advanced, AnyMessage, Committed, PartitionRunning, PartitionStopped
+from ..messages import Advanced, AnyMessage, Committed, HoldAppends, PartitionRunning, PartitionStopped
 from ..metadata import Key
 from .state import GatewayState
 
@@ -162,5 +162,9 @@ class Dialler:
     def _on_partition_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
         key = self._keys.get(lane)
         link = self._gateway.links.get(key) if key is not None else None
-        if isinstance(message, Advanced) and link is not None and link.lane is lane:
+        if link is None or link.lane is not lane:
+            return
+        if isinstance(message, Advanced):
             link.learn(message)
+        elif isinstance(message, HoldAppends):
+            link.hold(request)

@@ -51,6 +51,11 @@ class HeldBatches(Generic[Work]):
         return not self._sent and not self._held
 
     @property
+    def under_way(self) -> bool:
+        """Whether a batch was sent to the leader and is not answered."""
+        return bool(self._sent)
+
+    @property
     def next_deadline(self) -> int:
         """The earliest time, in milliseconds, at which a held batch expires; 0 if nothing is held."""
         return min((held.until_ms for held in self._held.values()), default=0)
@@ -86,6 +91,10 @@ class HeldBatches(Generic[Work]):
             return False
         self._hold(held, now_ms)
         return True
+
+    def hold(self) -> None:
+        """The leader is about to end: new batches are held until ``serving``."""
+        self.up = False
 
     def lost(self, now_ms: int) -> list[Held[Work]]:
         """The leader is gone. Returns the batches that must fail: sent, and no log would recognise a second copy."""

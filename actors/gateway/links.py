@@ -20,7 +20,7 @@ from logeion.wire.errors import (
 )
 
 from ..lanes.lane import Lane, LaneClosed, LaneError, LaneTimeout, RefusedError
-from ..messages import Advanced, Append, Message, Watch
+from ..messages import Advanced, Append, Done, Message, Watch
 from ..storage.leader_state import StateReader
 from .forward import Forward
 from .held_batches import Held, HeldBatches
@@ -81,6 +81,8 @@ class Link:
         self._probe: Watch | None = None
         self._armed: int | None = None
         self._watch = 0
+        # The leader's request to hold batches because it moves; 0 again once the next leader serves.
+        self._moving = 0
 
     # The lane -------------------------------------------------------------------------------------------------------
 
@@ -105,7 +107,7 @@ class Link:
         self.runs(epoch)
         self.lane, self.epoch = lane, epoch
         self._probe = Watch(epoch=epoch, offset=-1)
-        self._armed = None
+        self._armed, self._moving = None, 0
         asking = self._take_asking()
 
         def on_state(answered: bool) -> None:
@@ -123,7 +125,7 @@ class Link:
         self.lane, self._armed = None, None
         for held in self.held_batches.lost(self.gateway.now_ms()):
             held.work.failed(NotLeaderOrFollowerError("the partition's leader ended; whether it kept this is unknown"))
-        self.gateway.timers.arm(self.held_batches.next_deadline)
+        self.gateway.timers.holds(self, self.held_batches.next_deadline)
         if self.held_batches.holds or self.gateway.parked_fetches.lowest(self.key) is not None:
             # Most likely the leader's process has ended, and Node will say so; but perhaps only the lane broke.
             self.need()
@@ -166,7 +168,7 @@ class Link:
             held.work.failed(NotLeaderOrFollowerError("this node does not lead the partition any more"))
         for call in gateway.parked_fetches.all_at(self.key):
             call.attempt()
-        gateway.timers.arm(self.held_batches.next_deadline)
+        gateway.timers.holds(self, self.held_batches.next_deadline)
         leader = gateway.image.brokers.get(partition.leader)
         if self.held_batches.holds and leader is not None and leader.cluster_port:
             self._forward = Forward(gateway, self, leader, partition.leader_epoch)
@@ -178,7 +180,7 @@ class Link:
             self.away = False
             self._end_forward()
             self.held_batches.lost(self.gateway.now_ms())
-            self.gateway.timers.arm(self.held_batches.next_deadline)
+            self.gateway.timers.holds(self, self.held_batches.next_deadline)
 
     def reached(self, forward: Forward, epoch: int) -> None:
         """The lane to the leader on the other host is open: send all held batches, in order."""
@@ -193,7 +195,7 @@ class Link:
         """The lane to the leader on the other host closed: hold the batches again that it has not answered."""
         if forward is self._forward:
             self.held_batches.lost(self.gateway.now_ms())
-            self.gateway.timers.arm(self.held_batches.next_deadline)
+            self.gateway.timers.holds(self, self.held_batches.next_deadline)
 
     def close(self) -> None:
         """The gateway ends."""
@@ -224,17 +226,27 @@ class Link:
         if self.offline is not None:
             held.work.failed(self.offline)
             return
-        dialled = self.lane is None and self.reachable
-        if dialled:
+        expected = self._moving or (self.lane is None and self.reachable)
+        if expected:
             held.hold_ms = max(held.hold_ms, DIAL_MS)
         if self.held_batches.submit(held, self.gateway.now_ms()):
             self._send(held)
-        elif held.acks == 0 and not dialled:
+        elif held.acks == 0 and not expected:
             self.held_batches.withdraw(held)
             held.work.failed(NotLeaderOrFollowerError("no leader serves, and acks=0 is not held"))
         else:
-            self.gateway.timers.arm(held.until_ms)
+            self.gateway.timers.holds(self, held.until_ms)
             self.need()
+
+    def hold(self, request: int) -> None:
+        """The leader moves to another worker: keep new batches, and tell the leader when it has answered all others."""
+        self._moving = request
+        self.held_batches.hold()
+        self._let_move()
+
+    def _let_move(self) -> None:
+        if self.lane is not None and not self.held_batches.under_way:
+            self.lane.reply(self._moving, Done())
 
     def expire(self, now_ms: int) -> None:
         """Fail batches that were held too long, and those behind them."""
@@ -292,11 +304,14 @@ class Link:
         if isinstance(reply, RefusedError) and reply.code == NotLeaderOrFollowerError.code:
             if not self.held_batches.not_leader(held, self.gateway.now_ms()):
                 held.work.failed(NotLeaderOrFollowerError(reply.reason))
-            self.gateway.timers.arm(held.until_ms)
+            self.gateway.timers.holds(self, held.until_ms)
             return
         if self.held_batches.answered(held):
             held.work.replied(reply)
-        self._end_if_empty()
+        if self._moving:
+            self._let_move()
+        if self.away:
+            self._end_if_empty()
 
     # Reading --------------------------------------------------------------------------------------------------------
 

@@ -6,6 +6,7 @@ import asyncio
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
+    from .links import Link
     from .state import GatewayState
 
 
@@ -17,6 +18,13 @@ class Timers:
         self._loop = loop
         self._handle: asyncio.TimerHandle | None = None
         self._at = 0
+        self._holding: dict[Link, None] = {}
+
+    def holds(self, link: Link, deadline_ms: int) -> None:
+        """This link holds a batch that expires at this time; 0 does nothing."""
+        if deadline_ms:
+            self._holding[link] = None
+            self.arm(deadline_ms)
 
     def arm(self, deadline_ms: int) -> None:
         """Wake the gateway at this time, in milliseconds of ``GatewayState.now_ms``, or earlier; 0 does nothing."""
@@ -36,11 +44,11 @@ class Timers:
         now = gateway.now_ms()
         for call in gateway.parked_fetches.due(now):
             call.attempt(final=True)
-        # A copy of the links: an answer may start the next request of its connection, which may add a link.
-        for link in list(gateway.links.values()):
+        holding, self._holding = self._holding, {}
+        for link in holding:
             if link.held_batches.holds:
                 link.expire(now)
-                self.arm(link.held_batches.next_deadline)
+                self.holds(link, link.held_batches.next_deadline)
         self.arm(gateway.parked_fetches.next_deadline or 0)
 
     def close(self) -> None:

@@ -66,12 +66,12 @@ class Suspect(Message, frozen=True, kw_only=True):
 class Disturb(Message, frozen=True, kw_only=True):
     """A test to Node, and Node to a worker: do this to one actor and to no other.
 
-    ``kill`` ends the actor as SIGKILL ends a process, ``pause`` stops it as SIGSTOP does, ``resume`` lets it go on. The
-    answer is Done.
+    ``kill`` ends the actor as SIGKILL ends a process, ``pause`` stops it as SIGSTOP does, ``resume`` lets it go on.
+    ``move`` has a leader start again in another worker; Node also asks for that by itself. The answer is Done.
     """
 
     actor: str
-    how: Literal["kill", "pause", "resume"]
+    how: Literal["kill", "pause", "resume", "move"]
 
 
 class AwaitReady(Message, frozen=True, kw_only=True):

@@ -28,6 +28,10 @@ class Appended(Message, frozen=True, kw_only=True):
     append_time_ms: int = -1
 
 
+class HoldAppends(Message, frozen=True, kw_only=True):
+    """Partition to a Gateway of its host: keep new batches for the next leader. Answer Done when none is under way."""
+
+
 class Watch(Message, frozen=True, kw_only=True):
     """Gateway to Partition: answer as soon as the high watermark is above ``offset``.
 
@@ -100,6 +104,7 @@ class LogTrimmed(Message, frozen=True, kw_only=True):
 AnyPartitionMessage = (
     Append
     | Appended
+    | HoldAppends
     | Watch
     | Advanced
     | FindOffset

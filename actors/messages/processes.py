@@ -79,4 +79,11 @@ class ActorExited(Message, frozen=True, kw_only=True):
     status: int = 0
 
 
-AnyProcessMessage = StartActor | StopActor | ListActors | ActorsListed | ActorStarted | ActorExited
+class WorkerBusy(Message, frozen=True, kw_only=True):
+    """Worker to Node: the share of a core that the worker has used lately, and the shares of its busiest leaders."""
+
+    load: float
+    leaders: dict[str, float] = {}
+
+
+AnyProcessMessage = WorkerBusy | StartActor | StopActor | ListActors | ActorsListed | ActorStarted | ActorExited

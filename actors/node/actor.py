@@ -401,6 +401,9 @@ class NodeShell(Shell):
         lane, what = self._lane_to(order.worker, order.incarnation), order.what
         if lane is None:
             return  # it has just closed: the worker says who runs as soon as there is another one
+        if isinstance(what, m.Disturb):
+            lane.tell(what)
+            return
         if isinstance(what, Stop):
             lane.tell(m.StopActor(actor=what.actor, incarnation=what.incarnation, force=what.force))
             return
@@ -479,7 +482,7 @@ class NodeShell(Shell):
         peer = lane.peer
         assert peer is not None
         match message:
-            case m.ActorsListed() | m.ActorExited():
+            case m.ActorsListed() | m.ActorExited() | m.WorkerBusy():
                 self.workers.heard(peer, message, self.loop.time())
                 self._carry_out()
             case m.StateChanged():

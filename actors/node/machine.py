@@ -18,7 +18,7 @@ from typing import assert_never
 from logeion.wire.errors import KafkaStorageError, StaleBrokerEpochError
 
 from .. import messages as m
-from ..exit_codes import EXIT_STORAGE
+from ..exit_codes import EXIT_MOVED, EXIT_STORAGE
 from ..metadata import ConfigChanged, Key, MetadataImage, MetadataRecord, PartitionChanged, TopicDeleted
 from .adoption import MANAGED, Processes
 from .beats import Beats
@@ -456,7 +456,7 @@ class NodeMachine:
             if local is None:
                 continue  # dropped with the one before it
             if process.topic_id == local.topic_id:
-                if process.state != "stopping":
+                if process.state != "stopping" and event.status != EXIT_MOVED:
                     self._failed(local, process, event, now)
                 if process.kind == LEADER and process.epoch is not None:
                     self.emit(ToGateways(message=local.stopped(process.epoch)))

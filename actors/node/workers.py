@@ -12,7 +12,9 @@ from collections.abc import Callable
 import msgspec
 
 from .. import messages as m
+from ..exit_codes import EXIT_MOVED
 from .adoption import MANAGED, Processes
+from .balance import Balance
 from .companions import KIND as COMPANION
 from .companions import is_companion
 from .events import AnyEffect, Greeted, List, Parted, Reported, Start, Stop
@@ -46,11 +48,11 @@ class StartWorker(msgspec.Struct, frozen=True):
 
 
 class ToWorker(msgspec.Struct, frozen=True):
-    """Say this to the worker: an actor is to be started or ended there."""
+    """Say this to the worker: an actor is to be started, ended or moved."""
 
     worker: str
     incarnation: int
-    what: Start | Stop
+    what: Start | Stop | m.Disturb
 
 
 class ToMachine(msgspec.Struct, frozen=True):
@@ -93,6 +95,9 @@ class Workers:
         self._new_incarnation = new_incarnation
         # Who has an actor.
         self._places: dict[str, Worker] = {}
+        self._balance = Balance()
+        # The leader that has last ended in order to move, and the worker that it has left.
+        self._moving = ("", "")
         self._orders: list[Order] = []
         # The Supervisor's newest list, while a worker in it has not said who runs there.
         self._list: m.ActorsListed | None = None
@@ -116,8 +121,8 @@ class Workers:
     # What the machine wants
 
     def start(self, effect: Start, now: float) -> None:
-        """Start this actor, in the worker that has the fewest."""
-        worker = self._choose(now)
+        """Start this actor, in the worker that has the least to do."""
+        worker = self._choose(effect.actor, now)
         worker.actors[effect.actor] = effect.incarnation
         worker.empty_since = None
         self._places[effect.actor] = worker
@@ -126,9 +131,14 @@ class Workers:
         else:
             worker.waiting[effect.actor] = effect
 
-    def _choose(self, now: float) -> Worker:
+    def _choose(self, actor: str, now: float) -> Worker:
         usable = [one for one in self.all.values() if not self._is_ending(one)]
-        best = min(usable, key=lambda one: len(one.actors), default=None)
+        if actor == self._moving[0]:
+            left, self._moving = self._moving[1], ("", "")
+            if len(usable) < self.most:
+                return self._fork(now)
+            return min(usable, key=lambda one: (one.actor == left, self._balance.load(one.actor, now)))
+        best = min(usable, key=lambda one: self._balance.weight(one.actor, len(one.actors), now), default=None)
         if best is not None and (not best.actors or len(usable) >= self.most):
             return best
         return self._fork(now)
@@ -296,14 +306,19 @@ class Workers:
             # Its exit was told before its last words had come.
             self._empty_out(event.actor, 0)
 
-    def heard(self, hello: m.Hello, message: m.ActorsListed | m.ActorExited, now: float) -> None:
-        """A worker says who runs in it, or that an actor in it has ended."""
+    def heard(self, hello: m.Hello, message: m.ActorsListed | m.ActorExited | m.WorkerBusy, now: float) -> None:
+        """A worker says who runs in it, that an actor in it has ended, or how busy it is."""
         known = self.all.get(hello.actor)
         if known is not None and known.incarnation > hello.incarnation:
             return
         worker = self._worker(hello.actor, hello.incarnation)
+        if isinstance(message, m.WorkerBusy):
+            self._relieve(worker, message, now)
+            return
         if isinstance(message, m.ActorExited):
             if worker.actors.get(message.actor) == message.incarnation:
+                if message.status == EXIT_MOVED:
+                    self._moving = (message.actor, worker.actor)
                 self._leave(worker, message)
                 self._note_empty(worker, now)
             return
@@ -329,6 +344,15 @@ class Workers:
             self._hand_over(worker, effect)
         self._note_empty(worker, now)
         self._pass_list_on()
+
+    def _relieve(self, worker: Worker, report: m.WorkerBusy, now: float) -> None:
+        """Move one of the worker's leaders, if another worker has much less to do."""
+        others = [one.actor for one in self.all.values() if one is not worker and not self._is_ending(one)]
+        if len(others) + 1 < self.most:
+            others.append("a new worker")
+        leader = self._balance.reported(worker.actor, report, others, now)
+        if leader is not None:
+            self._orders.append(ToWorker(worker.actor, worker.incarnation, m.Disturb(actor=leader, how="move")))
 
     def _leave(self, worker: Worker, exited: m.ActorExited) -> None:
         """This actor is not in the worker any more."""

@@ -8,6 +8,7 @@ from typing import Any
 
 from logeion.wire.errors import ConfigError
 
+from ..exit_codes import EXIT_MOVED
 from ..lanes.kept_lane import raise_errors
 from ..lanes.lane import Lane, LaneError, RefusedError, socket_path
 from ..messages import AlterPartition, AnyMessage, DescribeLog, PartitionAltered
@@ -16,6 +17,7 @@ from ..storage.openings import Openings
 from ..storage.shell import LogShell
 from .early import EarlyMessages
 from .leader import LeaderService, OnAltered
+from .moving import settle
 
 # How long the controller has for an AlterPartition before it is asked again.
 ALTER_S = 3.0
@@ -74,6 +76,18 @@ class PartitionShell(LogShell[LeaderService]):
                 self._opening.cancel()
             self._early.listener.close()
         await super().stop()
+
+    def move(self) -> None:
+        """End once all batches are answered. The log is not closed: with flush=os its last sync may take seconds."""
+        self.open_now()
+        self.loop.create_task(self._move()).add_done_callback(raise_errors)
+
+    async def _move(self) -> None:
+        if self._opening is not None:
+            await self._opening
+        if self.serving is not None:
+            await settle(self.serving)
+        self.system.exit(EXIT_MOVED)
 
     @property
     def _path(self) -> Path:

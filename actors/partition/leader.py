@@ -148,6 +148,12 @@ class LeaderService:
         """Whether the log is fenced for good."""
         return self.log.failed is not None
 
+    @property
+    def gateways(self) -> list[Lane]:
+        """The lanes of this host's gateways."""
+        lanes = self._listener.lanes if self._listener is not None else ()
+        return [one for one in lanes if one.peer and (one.peer.kind, one.peer.node) == ("gateway", self._node)]
+
     def rest(self) -> bool:
         """Close the log's files until its next use; see ``storage/open_logs.py``."""
         if self._mail or self.upkeep.compaction.busy or not self.log.rest():
@@ -414,9 +420,8 @@ class LeaderService:
 
     def _announce(self, state: Advanced) -> None:
         """Tell all gateways of this host: they read our files."""
-        for lane in self._listener.lanes if self._listener is not None else ():
-            if lane.peer is not None and (lane.peer.kind, lane.peer.node) == ("gateway", self._node):
-                lane.tell(state)
+        for lane in self.gateways:
+            lane.tell(state)
 
 
 def _reply(ticket: Ticket, message: Message) -> None:

@@ -13,6 +13,7 @@ from asyncio import Handle, TimerHandle, events
 from collections import deque
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Executor
+from time import monotonic
 from typing import Any
 
 from ..lanes.stream import Frame
@@ -45,6 +46,8 @@ class ActorLoop(asyncio.AbstractEventLoop):
         self.process: asyncio.AbstractEventLoop = process
         self.hello: Hello = hello
         self.ended: bool = False
+        # How long the actor's code has run since the worker last measured its load.
+        self.worked_s: float = 0.0
         self.time: Callable[[], float] = process.time
         self._on_exit = on_exit
         self._on_error = on_error
@@ -68,6 +71,7 @@ class ActorLoop(asyncio.AbstractEventLoop):
             return
         before = events._get_running_loop()
         events._set_running_loop(self)
+        began = monotonic()
         try:
             callback(*arguments)
         except ActorExit as exit:
@@ -77,6 +81,7 @@ class ActorLoop(asyncio.AbstractEventLoop):
             self._failed(error)
         finally:
             events._set_running_loop(before)
+            self.worked_s += monotonic() - began
 
     def _failed(self, error: BaseException) -> None:
         try:

@@ -116,6 +116,11 @@ class Resident:
             self.system.exit(0)
         self.loop.create_task(self._shell.leave())
 
+    def move(self) -> None:
+        """See ``Shell.move``."""
+        if self._shell is not None:
+            self.loop.enter(self._shell.move)
+
     def crash(self) -> None:
         """End it at once, as SIGKILL ends a process."""
         self._end(KILLED)

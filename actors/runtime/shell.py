@@ -160,6 +160,9 @@ class Shell:
     async def stop(self) -> None:
         """Finish cleanly; the actor ends afterwards."""
 
+    def move(self) -> None:
+        """End without an error for clients, and start again in another worker. Only a leader does that."""
+
     def abandon(self, done: Callable[[], None]) -> None:
         """The actor has crashed in its worker: call ``done`` once nothing that is shared uses its files any more."""
         done()

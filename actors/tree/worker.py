@@ -18,7 +18,7 @@ import msgspec
 from logeion.wire.errors import InvalidRequestError
 
 from ..coordinator.actor import CoordinatorShell
-from ..exit_codes import EXIT_CRASH
+from ..exit_codes import EXIT_CRASH, EXIT_MOVED
 from ..messages import (
     ActorEntry,
     ActorExited,
@@ -39,6 +39,7 @@ from ..storage.open_logs import OpenLogs
 from ..storage.openings import Openings
 from ..storage.shared_syncs import SharedSyncs
 from ..storage.shell import LogShell
+from .load_meter import LoadMeter
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -105,7 +106,7 @@ class WorkerShell(Shell):
                 super().on_node(request, message)
 
     def _disturb(self, request: int, message: Disturb) -> None:
-        """Do what a test wants."""
+        """Do this to one actor."""
         resident, lane = self.residents.get(message.actor), self.node_lane
         if lane is None:
             return
@@ -119,6 +120,8 @@ class WorkerShell(Shell):
                 resident.loop.pause()
             case "resume":
                 resident.loop.resume()
+            case "move":
+                resident.move()
         lane.reply(request, Done())
 
     def _start(self, message: StartActor) -> None:
@@ -138,6 +141,7 @@ class WorkerShell(Shell):
         if self._pool is None:
             self._pool = ThreadPoolExecutor(THREADS, thread_name_prefix="disk")
             self._syncs = SharedSyncs(self.system, others_busy=self._is_busy)
+            LoadMeter(self.loop, self.residents, self._tell)
         return Resident(
             spec,
             self._make,
@@ -174,7 +178,7 @@ class WorkerShell(Shell):
         del self.residents[spec.actor]
         restarts = self._restarts.pop(spec.actor, 0) + 1
         log.log(
-            logging.INFO if status in (0, -9) else logging.WARNING,
+            logging.INFO if status in (0, -9, EXIT_MOVED) else logging.WARNING,
             "actor exited actor=%s incarnation=%s status=%s",
             spec.actor,
             spec.incarnation,

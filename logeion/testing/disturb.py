@@ -10,7 +10,7 @@ from logeion.actors.lanes.blocking_lane import BlockingLane
 from logeion.actors.messages import Disturb, Refused
 from logeion.client import clock
 
-How = Literal["kill", "pause", "resume"]
+How = Literal["kill", "pause", "resume", "move"]
 # What the ids of actors begin with of which many share a process.
 SHARED = ("partition", "replica", "coordinator", "index")
 

@@ -13,6 +13,7 @@ from typing import NamedTuple
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient, NewTopic
 
+from logeion.testing.disturb import disturb
 from tests.cluster.actors import Actor
 from tests.cluster.broker import until
 from tests.cluster.cluster import Cluster
@@ -49,6 +50,13 @@ class Faults:
 
     def leader_kill(self) -> Struck:
         return self._kill(self.cluster.leader(key := self.chance.choice(self.keys)), [key])
+
+    def leader_move(self) -> Struck:
+        """A leader moves to another worker, as a busy one does."""
+        key = self.chance.choice(self.keys)
+        leader, began = self.cluster.leader(key), time.monotonic()
+        refusal = disturb(self.cluster.folder_of(leader.node), f"partition/{key}", "move", FOUND_S)
+        return Struck(began, [key], note=refusal or str(leader))
 
     def worker_kill(self) -> Struck:
         """kill -9 of a process that many actors share."""
@@ -221,6 +229,7 @@ FAULTS: dict[str, Callable[[Faults], Struck]] = {
             "worker_kill",
             "worker_stop",
             "leader_kill",
+            "leader_move",
             "replica_kill",
             "coordinator_kill",
             "gateway_kill",

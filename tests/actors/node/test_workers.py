@@ -6,8 +6,11 @@ from itertools import count
 from typing import Any
 
 import msgspec
+import pytest
 
 from logeion.actors import messages as m
+from logeion.actors.exit_codes import EXIT_MOVED
+from logeion.actors.node.balance import FRESH_S
 from logeion.actors.node.events import Greeted, List, Parted, Reported, Start, Stop
 from logeion.actors.node.workers import EMPTY_S, StartWorker, ToMachine, ToSupervisor, ToWorker, Workers
 
@@ -248,3 +251,51 @@ def test_the_last_words_of_a_dead_worker_do_not_hide_where_an_actor_is() -> None
     bench.take()
     place = bench.workers.place_of("partition/orders-0")
     assert place is not None and place.actor == other.actor
+
+
+def two_workers():
+    """Partitions 0 and 2 in the first worker, 1 and 3 in the second."""
+    bench = Bench()
+    bench.start(0, 1, 2, 3)
+    for worker in bench.forked:
+        bench.up(worker)
+    return bench
+
+
+def moved_after(bench, worker, load, leaders):
+    """The partitions that are asked to move after this report."""
+    bench.told.clear()
+    report = m.WorkerBusy(load=load, leaders={start(number).actor: share for number, share in leaders.items()})
+    bench.workers.heard(hello(bench.forked[worker]), report, bench.now)
+    bench.take()
+    return [order.what.actor for order in bench.told]
+
+
+def test_a_new_actor_avoids_a_worker_as_long_as_that_worker_is_busy():
+    bench = two_workers()
+    moved_after(bench, 0, 0.3, {})
+    bench.start(4, 5)
+    bench.now += FRESH_S
+    bench.start(6)
+    assert [order.worker for order in bench.told] == ["worker/1.2", "worker/1.2", "worker/1.1"]
+
+
+def test_a_busy_worker_gives_up_the_leader_that_evens_the_loads_best():
+    bench = two_workers()
+    moved_after(bench, 1, 0.2, {1: 0.2})
+    assert moved_after(bench, 0, 0.9, {0: 0.55, 2: 0.35}) == ["partition/orders-2"]
+    assert moved_after(bench, 0, 0.9, {0: 0.55, 2: 0.35}) == [], "one move at a time"
+    bench.now += FRESH_S
+    exited = m.ActorExited(actor="partition/orders-2", incarnation=1, status=EXIT_MOVED)
+    bench.workers.heard(hello(bench.forked[0]), exited, bench.now)
+    bench.start(2)
+    assert bench.told[-1].worker == "worker/1.2"
+
+
+@pytest.mark.parametrize(
+    ("other", "leaders"), [(0.0, {0: 0.9}), (0.8, {0: 0.45, 2: 0.45}), (0.0, {0: 0.2, 2: 0.2})], ids=str
+)
+def test_no_leader_moves_if_the_move_gains_nothing(other, leaders):
+    bench = two_workers()
+    moved_after(bench, 1, other, {})
+    assert moved_after(bench, 0, sum(leaders.values()), leaders) == []

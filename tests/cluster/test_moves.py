@@ -1,0 +1,60 @@
+"""A busy leader moves to another worker, and a producer that never tries again gets no error."""
+
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from bench.rawclient import RawClient, batch
+from logeion.testing.disturb import disturb
+from tests.cluster.broker import until
+from tests.cluster.cluster import running_cluster
+
+MOVES = 6
+BURST = 20
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    with running_cluster(tmp_path_factory.mktemp("moves"), 1, environment={"LOGEION_NODE__WORKERS": "2"}) as cluster:
+        yield cluster
+
+
+def produce_until(done, client, topic, acks):
+    """Sends bursts of batches without a producer id. Returns how many batches were sent."""
+    record, sent = batch(1, b"moving"), 0
+    while not done.is_set():
+        for _ in range(BURST - 1):
+            client.produce(topic, 0, record, acks=acks)
+        client.produce(topic, 0, record)
+        for _ in range(BURST if acks else 1):
+            client.must_be_acked(topic)
+        sent += BURST
+    return sent
+
+
+def move(node, actor):
+    """Moves the leader, and returns its row once it runs in another process."""
+
+    def running(not_in=0):
+        rows = node.rows(1)
+        return next((r for r in rows if (r["id"], r["state"]) == (actor, "running") and r["pid"] != not_in), None)
+
+    before = until(running, 10, actor)["pid"]
+    assert not disturb(node.folder_of(1), actor, "move", 10)
+    return until(lambda: running(not_in=before), 10, f"{actor} in another worker\n{node.tail()}")
+
+
+@pytest.mark.parametrize("acks", [-1, 0])
+def test_a_leader_moves_without_an_error_and_every_batch_is_written_once(node, acks):
+    topic, done = f"acks{acks}", threading.Event()
+    with RawClient(node.bootstrap) as client, ThreadPoolExecutor(1) as thread:
+        client.create_topic(topic, 1)
+        client.settle(topic, 1)
+        sent = thread.submit(produce_until, done, client, topic, acks)
+        try:
+            rows = [move(node, f"partition/{topic}-0") for _ in range(MOVES)]
+        finally:
+            done.set()
+        assert sent.result() + 1 == client.end_offset(topic, 0)
+    assert rows[-1]["restarts"] == 0, "a move is no failure"
