@@ -97,7 +97,7 @@ class Exchange:
     ) -> Lane:
         """A lane to the actor of another host to which this fresh connection leads. Raises as ``lane_over`` does.
 
-        Only that host's Node knows in which process the actor runs, so each dial goes by its port. If there is a
+        Only that host's Node knows in which process the actor runs, so this dial goes by its port. If there is a
         connection with that process already, the lane is opened there, and the new connection is closed.
         """
         loop = loop or self.loop
@@ -118,6 +118,22 @@ class Exchange:
                 return await opening.at(known, known.open(hello, opening))
         opening.greeted(carrier, 0, theirs)
         return await opening.over(carrier, hello)
+
+    async def on(
+        self,
+        carrier: Carrier,
+        name: str,
+        *,
+        loop: asyncio.AbstractEventLoop,
+        on_message: OnMessage,
+        on_closed: OnClosed,
+    ) -> Lane:
+        """A lane to the actor of this name, in the process to which this connection leads. Raises as ``dial`` does."""
+        if carrier.closed or carrier.full or not carrier.shared:
+            raise LaneClosed(f"the connection to {name} takes no further lane")
+        opening = Opening(loop, on_message, on_closed, self._of(loop))
+        hello = replace(introduction(), to=name, process=self.path.name)
+        return await opening.at(carrier, carrier.open(hello, opening))
 
     def end(self, loop: asyncio.AbstractEventLoop, reason: str = "the actor has ended") -> None:
         """Close all that the actor with this loop has opened, and listen for it no more."""

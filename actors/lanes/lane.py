@@ -128,6 +128,11 @@ class Lane:
         return self._carrier is None
 
     @property
+    def carrier(self) -> Carrier | None:
+        """The connection of the lane, while the lane is open."""
+        return self._carrier
+
+    @property
     def congested(self) -> bool:
         """Whether more waits to be sent than a peer that reads would ever leave waiting."""
         return self._carrier is not None and self._carrier.congested(self._number)

@@ -10,6 +10,9 @@ import msgspec
 
 from .base import Message
 
+# The name under which Node answers ``FindLeaders``. The cluster port of the first release refuses it.
+LEADERS = "leaders"
+
 
 class Peer(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """The node of another replica: where its cluster port is, and whether it may be in the ISR.
@@ -44,6 +47,26 @@ class Slice(Message, frozen=True, kw_only=True):
     applied: int = 0
     throttle: int = 0
     recovering: bool = False
+
+
+class WantedLeader(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """The leader of a partition in one leader epoch."""
+
+    topic_id: str
+    partition: int
+    epoch: int
+
+
+class FindLeaders(Message, frozen=True, kw_only=True):
+    """A worker to the Node of another host: in which processes do these leaders run?"""
+
+    leaders: list[WantedLeader]
+
+
+class LeadersFound(Message, frozen=True, kw_only=True):
+    """Node to that worker: a pid for each leader, 0 if the leader does not run. No pids: Node cannot tell."""
+
+    pids: list[int]
 
 
 class FetchLog(Message, frozen=True, kw_only=True):
@@ -148,4 +171,14 @@ class PartitionAltered(Message, frozen=True, kw_only=True):
     min_insync: int = 1
 
 
-AnyReplicationMessage = Slice | FetchLog | LogFetched | Persisted | Watermark | AlterPartition | PartitionAltered
+AnyReplicationMessage = (
+    Slice
+    | FindLeaders
+    | LeadersFound
+    | FetchLog
+    | LogFetched
+    | Persisted
+    | Watermark
+    | AlterPartition
+    | PartitionAltered
+)

@@ -22,7 +22,6 @@ from .. import log_levels
 from .. import messages as m
 from ..config import parse_address
 from ..features import SUPPORTED
-from ..lanes.bind import bind
 from ..lanes.cluster_port import HostPort
 from ..lanes.kept_lane import raise_errors
 from ..lanes.lane import Lane, LaneError, socket_path
@@ -69,6 +68,7 @@ from .local import LEADER
 from .machine import NodeMachine
 from .offset_samples import offset_metrics
 from .offsets import OffsetsGathering
+from .port import NodePort
 from .rows import actor_rows
 from .workers import KIND as WORKER
 from .workers import StartWorker, ToMachine, ToSupervisor, ToWorker, Workers
@@ -172,8 +172,7 @@ class NodeShell(Shell):
 
     def open_cluster_port(self) -> HostPort:
         """Let other hosts reach the actors of this one."""
-        sockets = bind([self.config.cluster.bind], self.config.cluster.port)
-        return HostPort(self.loop, sockets, self.spec.run_dir, self.system.secret())
+        return NodePort(self.system, self.config.cluster, self.spec.run_dir, self.machine)
 
     async def stop(self) -> None:
         """Nobody is told anything any more."""

@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
-from functools import partial
 from pathlib import Path
 
-from ..lanes.lane import socket_path
+from ..lanes.lane import Lane, OnClosed, OnMessage, socket_path
+from ..messages import WantedLeader
 from ..storage import identity
 from ..storage.shell import LogShell
+from .finder import Finder, name_of
 from .follower import FollowerService
 
 
 class ReplicaShell(LogShell[FollowerService]):
     """The process around a ``FollowerService``."""
+
+    # What the followers of one worker share; None: each dial goes by the cluster port.
+    finder: Finder | None = None
 
     async def start(self) -> None:
         """Recover, follow."""
@@ -32,8 +36,16 @@ class ReplicaShell(LogShell[FollowerService]):
                 directory_id=mine.directory_id,
                 slice=first,
                 settings=self.config.replica,
-                dial=partial(self.system.dial_host, target=f"partition-{name}"),
+                dial=self._dial,
                 fatal=self.fatal,
                 syncs=self.syncs,
             )
         )
+
+    async def _dial(self, host: str, port: int, *, on_message: OnMessage, on_closed: OnClosed) -> Lane:
+        assert self.serving is not None
+        slice = self.serving.machine.slice
+        leader = WantedLeader(slice.topic_id, slice.partition, slice.leader_epoch)
+        if self.finder is None:
+            return await self.system.dial_host(host, port, name_of(leader), on_message=on_message, on_closed=on_closed)
+        return await self.finder.dial(self.system, host, port, leader, on_message, on_closed)

@@ -33,6 +33,7 @@ from ..messages import (
 )
 from ..partition.actor import PartitionShell
 from ..replica.actor import ReplicaShell
+from ..replica.finder import Finder
 from ..runtime.resident import Resident
 from ..runtime.shell import ActorBase, ActorSpec, Shell
 from ..storage.open_logs import OpenLogs
@@ -68,6 +69,7 @@ class WorkerShell(Shell):
         self._open_logs = OpenLogs(min(OPEN_LOGS, resource.getrlimit(resource.RLIMIT_NOFILE)[0] // 16))
         self._openings = Openings(self.loop, self._is_busy)
         self._leaving = False
+        self._finder = Finder(self.system)
         # No actor is left that has served.
         self._quiet = asyncio.Event()
 
@@ -159,6 +161,8 @@ class WorkerShell(Shell):
         if isinstance(shell, PartitionShell) and not self._restarts.get(spec.actor):
             # One that has ended before may have failed to open its log: only another attempt tells whether it can run.
             shell.openings = self._openings
+        if isinstance(shell, ReplicaShell):
+            shell.finder = self._finder
         return shell
 
     def _is_busy(self) -> bool:

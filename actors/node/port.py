@@ -1,0 +1,44 @@
+"""A node's cluster port, at which Node also tells the workers of other hosts where their followers' leaders run."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from ..config import ClusterSection
+from ..lanes.bind import bind
+from ..lanes.cluster_port import HostPort
+from ..lanes.lane import Lane, socket_path
+from ..lanes.stream import Frame
+from ..messages import LEADERS, AnyMessage, FindLeaders, LeadersFound, WantedLeader
+from ..runtime.system import System
+from .machine import NodeMachine
+
+
+class NodePort(HostPort):
+    """The other end of ``replica/finder.py``. Raises ``ConfigError``."""
+
+    def __init__(self, system: System, settings: ClusterSection, run_dir: Path, machine: NodeMachine) -> None:
+        super().__init__(system.loop, bind([settings.bind], settings.port), run_dir, system.secret())
+        self._machine = machine
+        self._listener = system.listen(socket_path(run_dir, LEADERS), self._on_lane)
+
+    def close(self) -> None:
+        """Stop listening."""
+        super().close()
+        self._listener.close()
+
+    def _on_lane(self, lane: Lane) -> None:
+        lane.on_message = self._on_message
+
+    def _on_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
+        if not isinstance(message, FindLeaders):
+            lane.close(f"{LEADERS} does not answer {type(message).__name__}")
+        elif self._machine.processes and not self._machine.settled:
+            # A Node that has started again without a quorum does not know the leaders that still run.
+            lane.reply(request, LeadersFound(pids=[]))
+        else:
+            lane.reply(request, LeadersFound(pids=[self._pid(leader) for leader in message.leaders]))
+
+    def _pid(self, leader: WantedLeader) -> int:
+        machine, key = self._machine, (leader.topic_id, leader.partition)
+        return machine.processes[machine.locals[key].actor].pid if machine.serving_epoch(key) == leader.epoch else 0

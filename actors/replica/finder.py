@@ -1,0 +1,149 @@
+"""How the followers of one worker reach their leaders on other hosts.
+
+A dial by the cluster port costs a connection and a handshake. Thousands of followers dial at the same moment, mostly
+before their leaders run. So the worker asks the other host's Node in one request where all these leaders run. Each
+follower then opens its lane on the connection that the two workers share.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+
+from ..lanes.carrier import Carrier
+from ..lanes.kept_lane import raise_errors
+from ..lanes.lane import Lane, LaneError, LaneTimeout, OnClosed, OnMessage
+from ..messages import LEADERS, FindLeaders, LeadersFound, WantedLeader
+from ..runtime.system import System
+
+log: logging.Logger = logging.getLogger(__name__)
+
+# How long a follower waits for its leader before the dial fails, and how long the other Node has for an answer.
+WAIT_S, ANSWER_S = 10.0, 5.0
+# The pause before a question is repeated: a tenth of the time since the last dial, within these limits.
+PAUSE_MIN_S, PAUSE_MAX_S = 0.005, 0.25
+# A further pause for each leader that was not found. It keeps the other Node free to start these leaders.
+PAUSE_EACH_S = 0.0002
+
+
+def name_of(leader: WantedLeader) -> str:
+    """The name under which this leader listens."""
+    return f"partition-{leader.topic_id}-{leader.partition}"
+
+
+class Finder:
+    """Dials leaders for all followers of a process. ``system`` is that of the process."""
+
+    def __init__(self, system: System) -> None:
+        self._system = system
+        self._hosts: dict[tuple[str, int], _Host] = {}
+
+    async def dial(
+        self, follower: System, host: str, port: int, leader: WantedLeader, on_message: OnMessage, on_closed: OnClosed
+    ) -> Lane:
+        """A lane from this follower to its leader, as soon as the leader runs. Raises ``OSError``, ``LaneError``."""
+        there = self._hosts.get((host, port))
+        if there is None:
+            there = self._hosts[host, port] = _Host(self._system, host, port)
+        carrier, name = await there.find(leader, follower.loop), name_of(leader)
+        if carrier is None or follower.exchange is None:
+            return await follower.dial_host(host, port, name, on_message=on_message, on_closed=on_closed)
+        return await follower.exchange.on(carrier, name, loop=follower.loop, on_message=on_message, on_closed=on_closed)
+
+
+class _Host:
+    """Another host. Its tasks belong to the process, so a follower that ends or hangs holds up no other follower."""
+
+    def __init__(self, system: System, host: str, port: int) -> None:
+        self._system = system
+        self._loop = system.loop
+        self._address = (host, port)
+        # The leader that each follower waits for, and until when.
+        self._waiting: dict[asyncio.Future[Carrier | None], tuple[WantedLeader, float]] = {}
+        self._dialled_at = 0.0
+        self._news = asyncio.Event()
+        self._node: Lane | None = None
+        self._searching: asyncio.Task[None] | None = None
+        # The connections to the host's workers, and those that are being made, by the worker's pid.
+        self._carriers: dict[int, Carrier] = {}
+        self._connecting: dict[int, asyncio.Task[None]] = {}
+
+    async def find(self, leader: WantedLeader, loop: asyncio.AbstractEventLoop) -> Carrier | None:
+        """The connection to the leader's worker; None if the host's Node cannot tell. Raises ``LaneTimeout``."""
+        found: asyncio.Future[Carrier | None] = loop.create_future()
+        self._dialled_at = loop.time()
+        self._waiting[found] = (leader, self._dialled_at + WAIT_S)
+        self._news.set()
+        if self._searching is None or self._searching.done():
+            self._searching = self._loop.create_task(self._search())
+            self._searching.add_done_callback(raise_errors)
+        try:
+            return await found
+        finally:
+            self._waiting.pop(found, None)
+
+    async def _search(self) -> None:
+        while self._waiting:
+            self._news.clear()
+            asked = dict(self._waiting)
+            pids = await self._ask([leader for leader, _ in asked.values()])
+            now, missing = self._loop.time(), 0
+            for index, (found, (leader, until)) in enumerate(asked.items()):
+                if found not in self._waiting or found.done():
+                    continue
+                carrier = self._carrier(pids[index], leader) if pids and pids[index] else None
+                if pids is None or carrier is not None:
+                    found.set_result(carrier)
+                elif now >= until:
+                    found.set_exception(LaneTimeout(f"{name_of(leader)} was not reached within {WAIT_S:.0f} s"))
+                else:
+                    missing += 1
+                    continue
+                del self._waiting[found]
+            await asyncio.sleep(min(PAUSE_MAX_S, missing * PAUSE_EACH_S))
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(min(PAUSE_MAX_S, max(PAUSE_MIN_S, (now - self._dialled_at) / 10))):
+                    await self._news.wait()
+
+    async def _ask(self, leaders: list[WantedLeader]) -> list[int] | None:
+        """The pid of each leader, 0 for a leader that cannot be reached now. None: the host cannot tell."""
+        unreached = [0] * len(leaders)
+        try:
+            if self._node is None or self._node.closed:
+                self._node = await self._system.dial_host(*self._address, LEADERS)
+        except (OSError, LaneTimeout):
+            return unreached
+        except LaneError:
+            # The port of an earlier release refuses this name.
+            return None
+        try:
+            answer = await self._node.request(FindLeaders(leaders=leaders), timeout_s=ANSWER_S)
+        except LaneError:
+            return unreached
+        return answer.pids if isinstance(answer, LeadersFound) and len(answer.pids) == len(leaders) else None
+
+    def _carrier(self, pid: int, leader: WantedLeader) -> Carrier | None:
+        """The connection to this worker. If there is none, one is made by a dial of this leader."""
+        carrier = self._carriers.get(pid)
+        if carrier is not None and not carrier.closed and not carrier.full:
+            return carrier
+        if pid not in self._connecting:
+            self._connecting[pid] = self._loop.create_task(self._connect(pid, leader))
+            self._connecting[pid].add_done_callback(raise_errors)
+        return None
+
+    async def _connect(self, pid: int, leader: WantedLeader) -> None:
+        try:
+            lane = await self._system.dial_host(*self._address, name_of(leader))
+        except (OSError, LaneError) as error:
+            log.debug("no connection to the worker of %s: %s", name_of(leader), error)
+            return
+        finally:
+            del self._connecting[pid]
+        self._carriers = {known: carrier for known, carrier in self._carriers.items() if not carrier.closed}
+        if lane.peer is not None and lane.carrier is not None:
+            # The leader may have started again in another worker meanwhile.
+            self._carriers[lane.peer.pid] = lane.carrier
+        lane.close("only its connection was needed")
+        self._news.set()

@@ -1,0 +1,129 @@
+"""The followers of a worker find their leaders together, over real sockets and a real cluster port."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from logeion.actors.lanes.bind import bind
+from logeion.actors.lanes.cluster_port import HostPort
+from logeion.actors.lanes.lane import Lane, LaneTimeout, socket_path
+from logeion.actors.messages import LEADERS, LeadersFound, Ping, Pong, WantedLeader
+from logeion.actors.replica import finder
+from logeion.actors.runtime.system import System
+from tests.actors.lanes.exchange_world import SECRET, World, run, until
+
+
+class Hosts(System):
+    """A worker with followers, and the port of their leaders' host. ``dialled`` are the dials by that port."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world.near.loop, exchange=world.near)
+        self._secret = SECRET
+        self.world = world
+        self.port = HostPort(self.loop, bind(["127.0.0.1"], 0), world.run_dir, SECRET)
+        self.address = self.port.addresses[0]
+        self.node = world.far.listen(socket_path(world.run_dir, LEADERS), self._on_lane)
+        self.finder = finder.Finder(self)
+        self.pids: dict[int, int] = {}
+        self.dialled: list[str] = []
+        self.questions: list[int] = []
+
+    def _on_lane(self, lane: Lane) -> None:
+        lane.on_message = self._answer
+
+    def _answer(self, lane: Lane, request: int, message: Any, frame: object) -> None:
+        self.questions.append(len(message.leaders))
+        lane.reply(request, LeadersFound(pids=[self.pids.get(one.partition, 0) for one in message.leaders]))
+
+    async def dial_host(self, host: str, port: int, target: str, **how: Any) -> Lane:
+        self.dialled.append(target)
+        return await super().dial_host(host, port, target, **how)
+
+    def lead(self, *partitions: int) -> None:
+        for partition in partitions:
+            self.world.actor(f"partition-t-{partition}")
+            self.pids[partition] = os.getpid()
+
+    def follow(self, partition: int) -> asyncio.Task[Lane]:
+        leader = WantedLeader("t", partition, 0)
+        return self.loop.create_task(self.finder.dial(self, *self.address, leader, lambda *_: None, lambda *_: None))
+
+
+@contextlib.contextmanager
+def two_hosts(world: World) -> Iterator[Hosts]:
+    hosts = Hosts(world)
+    with contextlib.closing(hosts.port):
+        yield hosts
+
+
+def test_a_hundred_followers_ask_together_and_need_two_handshakes(tmp_path: Path) -> None:
+    async def body(world: World) -> None:
+        with two_hosts(world) as hosts:
+            hosts.lead(*range(100))
+            for partition, lane in enumerate(await asyncio.gather(*map(hosts.follow, range(100)))):
+                assert lane.peer is not None and lane.peer.actor == f"partition-t-{partition}"
+                assert await lane.request(Ping(), timeout_s=5) == Pong()
+            assert hosts.dialled == [LEADERS, "partition-t-0"] and set(hosts.questions) == {100}
+
+    run(tmp_path, body)
+
+
+def test_a_late_leader_and_a_follower_that_gives_up_hold_up_no_other(tmp_path: Path) -> None:
+    async def body(world: World) -> None:
+        with two_hosts(world) as hosts:
+            hosts.lead(2)
+            given_up, late, ready = map(hosts.follow, range(3))
+            await until(lambda: hosts.questions)
+            given_up.cancel()
+            await ready
+            await until(lambda: hosts.questions[-1] == 1)
+            assert not late.done()
+            hosts.lead(1)
+            assert await (await late).request(Ping(), timeout_s=5) == Pong()
+
+    run(tmp_path, body)
+
+
+def test_a_connection_that_has_ended_is_made_again(tmp_path: Path) -> None:
+    async def body(world: World) -> None:
+        with two_hosts(world) as hosts:
+            hosts.lead(0)
+            carrier = (await hosts.follow(0)).carrier
+            assert carrier is not None
+            carrier.close()
+            assert await (await hosts.follow(0)).request(Ping(), timeout_s=5) == Pong()
+
+    run(tmp_path, body)
+
+
+def test_the_leaders_of_the_first_release_are_dialled_by_their_names(tmp_path: Path) -> None:
+    async def body(world: World) -> None:
+        with two_hosts(world) as hosts:
+            hosts.node.close()
+            hosts.lead(0, 1)
+            await asyncio.gather(hosts.follow(0), hosts.follow(1))
+            assert hosts.dialled == [LEADERS, "partition-t-0", "partition-t-1"]
+
+    run(tmp_path, body)
+
+
+def test_a_dead_host_is_dialled_for_all_followers_together_until_their_time_is_over(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(finder, "WAIT_S", 0.1)
+
+    async def body(world: World) -> None:
+        with two_hosts(world) as hosts:
+            hosts.port.close()
+            errors = await asyncio.gather(*map(hosts.follow, range(100)), return_exceptions=True)
+            assert {type(error) for error in errors} == {LaneTimeout}
+            assert set(hosts.dialled) == {LEADERS} and len(hosts.dialled) < 30
+
+    run(tmp_path, body)
