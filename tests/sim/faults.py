@@ -37,6 +37,7 @@ class Faults:
             (4, self.kill_leader),
             (2, self.kill_actor),
             (1, self.kill_worker),
+            (1, self.hang_worker),
             (2, self.kill_in_change),
             (1, self.kill_fixed),
             (2, self.freeze),
@@ -168,6 +169,11 @@ class Faults:
         actors = [process for process in host.processes.values() if isinstance(process, LogProcess)] if host else []
         return self.engine.random.choice(actors) if actors else None
 
+    def worker(self) -> WorkerProcess | None:
+        host = self.a_host()
+        workers = [process for process in host.processes.values() if isinstance(process, WorkerProcess)] if host else []
+        return self.engine.random.choice(workers) if workers else None
+
     # Processes
 
     def kill_leader(self) -> None:
@@ -178,10 +184,14 @@ class Faults:
 
     def kill_worker(self) -> None:
         """A worker's process dies, and so do all actors in it."""
-        host = self.a_host()
-        workers = [process for process in host.processes.values() if isinstance(process, WorkerProcess)] if host else []
-        if workers:
-            self._kill(self.engine.random.choice(workers))
+        self._kill(self.worker())
+
+    def hang_worker(self) -> None:
+        """A worker stands still with all its actors, until its Node kills it or the calm begins."""
+        worker = self.worker()
+        if worker is not None:
+            self.world.note(f"{worker.name} hangs")
+            worker.freeze()
 
     def kill_fixed(self) -> None:
         host = self.a_host()
