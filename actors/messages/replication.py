@@ -75,6 +75,7 @@ class FetchLog(Message, frozen=True, kw_only=True):
 
     Records below ``durable_end`` survive a power cut (with flush=os: are written); the leader counts only these. A
     follower has one fetch outstanding. The leader parks it for at most ``wait_ms`` while it has nothing newer.
+    ``may_stand``: after that time the leader may say ``FetchStands`` instead of an empty answer.
     ``partition_epoch`` is that of the follower's ``Slice``. A replica that has left the ISR may join again only once it
     knows the epoch at which it left: late fetches of a process that died because its log was lost never do.
     """
@@ -92,6 +93,13 @@ class FetchLog(Message, frozen=True, kw_only=True):
     max_bytes: int
     wait_ms: int
     partition_epoch: int = -1
+    may_stand: bool = False
+
+
+class FetchStands(Message, frozen=True, kw_only=True):
+    """Partition to a Replica whose fetch is parked, unanswered: the fetch stays parked until there are new records."""
+
+    epoch: int
 
 
 class LogFetched(Message, frozen=True, kw_only=True):
@@ -176,6 +184,7 @@ AnyReplicationMessage = (
     | FindLeaders
     | LeadersFound
     | FetchLog
+    | FetchStands
     | LogFetched
     | Persisted
     | Watermark

@@ -8,7 +8,7 @@ import msgspec
 
 from logeion.wire.errors import KafkaError
 
-from ..messages import AlterPartition, LogFetched, Message, Refused, Watermark
+from ..messages import AlterPartition, FetchStands, LogFetched, Message, Refused, Watermark
 
 # Who asked: the shell's business, for the machine only something to hand back.
 Ticket = Hashable
@@ -87,7 +87,7 @@ class Tell(msgspec.Struct, frozen=True, gc=False):
     """Tell a follower's lane."""
 
     lane: Hashable
-    message: LogFetched | Watermark
+    message: LogFetched | Watermark | FetchStands
 
 
 class Drop(msgspec.Struct, frozen=True, gc=False):

@@ -41,7 +41,8 @@ class Follower(msgspec.Struct, gc=False):
     left_at: int = -1
     member: bool = False
     parked: FetchLog | None = None
-    parked_until: float = 0.0
+    # None: the fetch stands until there are new records.
+    parked_until: float | None = None
     # What it has been told.
     high_watermark: int = -1
     log_start: int = -1

@@ -29,6 +29,7 @@ from logeion.wire.errors import (
 from ..messages import (
     AlterPartition,
     FetchLog,
+    FetchStands,
     FollowerState,
     LogFetched,
     PartitionAltered,
@@ -46,6 +47,8 @@ CHECK_S = 0.1
 SLEPT_S = 0.5
 # How soon a parked follower hears of a watermark that moved without a reason to answer its fetch.
 WATERMARK_S = 0.05
+# How long a follower in the ISR has for its first fetch while no record waits for it.
+FIRST_FETCH_S = 30.0
 
 
 class Replication(abc.ABC):
@@ -75,6 +78,7 @@ class Replication(abc.ABC):
         self.min_isr: int = 1
         self._wake: float | None = None
         self._watermark_at: float | None = None
+        self._expected_until = now + FIRST_FETCH_S
         self._assign(now)
 
     # What is known --------------------------------------------------------------------------------------------------
@@ -129,6 +133,8 @@ class Replication(abc.ABC):
                 return [Drop(lane, "a later start of this replica has fetched already")]
             if follower.lane is not None:
                 effects.append(Drop(follower.lane, "this replica fetches on another lane now"))
+            if self._is_expected(follower, now):
+                follower.caught_up_at = now
             follower.begin(lane, fetch, self.end, now)
         follower.parked = None
         follower.heard(fetch.partition_epoch)
@@ -236,6 +242,8 @@ class Replication(abc.ABC):
     def _grown(self, effects: list[Effect], before: int, now: float) -> None:
         """The log has grown: whoever is parked is answered."""
         for follower in self.followers.values():
+            if follower.lane is None and self._is_expected(follower, now, before):
+                follower.caught_up_at = now
             follower.grown(before, self.end, now)
             if follower.parked is not None and not follower.lost:
                 self._send(effects, follower, follower.parked)
@@ -388,7 +396,16 @@ class Replication(abc.ABC):
         if 0 <= follower.broker_epoch < peer.broker_epoch:
             # Its host has registered anew: whatever it held was said by processes that are gone.
             return True
-        return follower.lag_s(self.end, now) > self.lag_time_max_s
+        return follower.lag_s(self.end, now) > self.lag_time_max_s and not self._is_expected(follower, now)
+
+    def _is_expected(self, follower: Follower, now: float, end: int | None = None) -> bool:
+        """Whether this member of the ISR still has time for its first fetch: its node may start thousands of replicas.
+
+        That holds only while all records up to ``end``, by default the log's end, are committed.
+        """
+        if follower.incarnation >= 0 or not follower.member or now >= self._expected_until:
+            return False
+        return self.high_watermark >= (self.end if end is None else end)
 
     def _keeps_up(self, follower: Follower, now: float) -> bool:
         """Whether one that is out of the ISR may join it and is close enough to do so."""
@@ -426,7 +443,12 @@ class Replication(abc.ABC):
         for follower in self.followers.values():
             if follower.parked is None:
                 continue
-            if follower.parked_until <= now:
+            over = follower.parked_until is not None and follower.parked_until <= now
+            if over and follower.parked.may_stand and not follower.lost:
+                follower.parked_until = None
+                self._tell_watermark(effects, follower)
+                effects.append(Tell(follower.lane, FetchStands(epoch=self.epoch)))
+            elif over:
                 follower.parked = None
                 # Whether the log of one that has lost some of it agrees with ours was not looked at: our watermark is
                 # none of its business.
@@ -453,9 +475,13 @@ class Replication(abc.ABC):
         if self._watermark_at is not None:
             self._wake_by(self._watermark_at)
         for follower in self.followers.values():
-            if follower.parked is not None:
+            if follower.parked is not None and follower.parked_until is not None:
                 self._wake_by(follower.parked_until)
-            if not follower.current(self.end) and (follower.node in self._isr.maximal or self._keeps_up(follower, now)):
+            if self._is_expected(follower, now):
+                self._wake_by(self._expected_until)
+            elif not follower.current(self.end) and (
+                follower.node in self._isr.maximal or self._keeps_up(follower, now)
+            ):
                 self._wake_by(now + CHECK_S)
 
     # What Machine does ----------------------------------------------------------------------------------------------

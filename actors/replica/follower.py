@@ -20,6 +20,7 @@ from ..lanes.stream import Frame
 from ..messages import (
     AnyMessage,
     DescribeLog,
+    FetchStands,
     Hello,
     LogDescribed,
     LogFetched,
@@ -193,6 +194,8 @@ class FollowerService:
                 self._payload = memoryview(b"")
             elif isinstance(message, Watermark):
                 self._run(self.machine.watermark(dial, message, now))
+            elif isinstance(message, FetchStands):
+                self.machine.stands(dial, message)
             else:
                 lane.close(f"a leader does not say {type(message).__name__}")
 

@@ -1,5 +1,5 @@
 """What a follower of one topic-partition decides, through all leader epochs it lives in. Pure: no I/O, clock or
-randomness. The rules are F1 to F7 of docs/replication.md.
+randomness. The rules are F1 to F8 of docs/replication.md.
 
 One fetch is outstanding: it says what this log has, and the leader answers with what follows, with where the two part,
 or not before there is news. What was answered is appended as it came, the next fetch leaves at once, and the sync runs
@@ -21,7 +21,7 @@ import msgspec
 from logeion.log.epochs import EpochCache
 from logeion.wire.errors import OffsetOutOfRangeError
 
-from ..messages import FetchLog, LogFetched, Peer, Persisted, Slice, Watermark
+from ..messages import FetchLog, FetchStands, LogFetched, Peer, Persisted, Slice, Watermark
 
 # Between two dials, and before a fetch is repeated that was refused: so much for the first second, in which a leader
 # should come up on a host that is there, then doubled each time, up to the last.
@@ -263,6 +263,11 @@ class ReplicaMachine:
             self._take_watermark(effects)
         return effects
 
+    def stands(self, dial: int, message: FetchStands) -> None:
+        """The leader keeps our fetch until it has records. If the leader or its host ends, the lane closes."""
+        if dial == self.dial and message.epoch == self.slice.leader_epoch:
+            self._answer_by = None
+
     # What became of effects -----------------------------------------------------------------------------------------
 
     def written(self, end: int, now: float) -> list[Effect]:
@@ -398,6 +403,7 @@ class ReplicaMachine:
             max_bytes=self._max_bytes(),
             wait_ms=self.wait_ms,
             partition_epoch=self.slice.partition_epoch,
+            may_stand=True,
         )
         effects.append(Fetch(self.dial, message))
 

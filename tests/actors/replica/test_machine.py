@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 
 import pytest
 
-from logeion.actors.messages import FetchLog, LogFetched, Peer, Persisted, Slice, Watermark
+from logeion.actors.messages import FetchLog, FetchStands, LogFetched, Peer, Persisted, Slice, Watermark
 from logeion.actors.partition.effects import SendLog, Tell
 from logeion.actors.partition.machine import Machine
 from logeion.actors.replica.machine import (
@@ -104,6 +104,7 @@ def test_it_dials_the_leader_and_says_what_it_has() -> None:
                 max_bytes=4_194_304,
                 wait_ms=30_000,
                 partition_epoch=5,
+                may_stand=True,
             ),
         )
     ]
@@ -496,3 +497,14 @@ def test_whatever_they_had_they_agree_in_the_end(seed: int) -> None:
             copy.epochs.assign(epoch, len(copy.records))
     agree(leader, replica)
     assert replica.records == leader.records
+
+
+def test_a_fetch_that_stands_needs_no_timer_and_is_still_answered() -> None:
+    machine = follower()
+    fetching(machine)
+    machine.stands(0, FetchStands(epoch=7))
+    machine.stands(1, FetchStands(epoch=6))
+    assert machine.deadline == 30 + ANSWER_S
+    machine.stands(1, FetchStands(epoch=7))
+    assert machine.deadline is None and machine.tick(3600.0) == []
+    assert machine.answered(1, answer(), 100, 3600.0) == [Append(1)]
