@@ -156,7 +156,7 @@ class LeaderService:
 
     def rest(self) -> bool:
         """Close the log's files until its next use; see ``storage/open_logs.py``."""
-        if self._mail or self.upkeep.compaction.busy or not self.log.rest():
+        if self._mail or not self.upkeep.rest():
             return False
         self._state_file.close()
         return True

@@ -130,7 +130,7 @@ class FollowerService:
 
     def rest(self) -> bool:
         """Close the log's files until its next use; see ``storage/open_logs.py``."""
-        return not self.upkeep.compaction.busy and self.log.rest()
+        return self.upkeep.rest()
 
     def close(self, *, clean: bool = True) -> None:
         """Finish what is under way, and mark the log as cleanly closed. Raises ``StorageError``."""
@@ -267,7 +267,7 @@ class FollowerService:
 
     def _append(self) -> None:
         now = self.loop.time()
-        before = self.log.end_offset
+        before, epoch = self.log.end_offset, self.log.epoch
         try:
             end = self.log.append_fetched(self._payload, now_ms=self._now_ms())
         except (CorruptMessageError, WireError) as error:
@@ -281,6 +281,9 @@ class FollowerService:
             log.error("%s cannot append: %s", self.name, error)
             self._run(self.machine.append_failed(now))
             return
+        if self.log.epoch != epoch:
+            # A log that wakes compares its epoch with the one on disk, and the watermark may not move before it rests.
+            self.log.write_state()
         self._appends += end > before
         self._bytes += len(self._payload)
         self._run(self.machine.written(end, now))

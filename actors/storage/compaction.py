@@ -6,6 +6,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Iterator
 
+from logeion.log.compaction import is_due
 from logeion.log.log import Log
 from logeion.wire.errors import StorageError
 
@@ -54,16 +55,21 @@ class Compaction:
         return self._steps is not None
 
     def arm(self) -> None:
-        """Schedule the next compaction, if the topic is compacted and no compaction is under way or due."""
-        if self._log.config.compact and self._steps is None and self._timer is None:
+        """Schedule the next compaction of a compacted log, unless the log rests or one is under way or due."""
+        if self._log.config.compact and not self._log.resting and self._steps is None and self._timer is None:
             self._timer = self._loop.call_later(CHECK_S, self.begin)
 
     def begin(self) -> None:
         """Start a compaction now."""
         if self._timer is not None:
             self._timer.cancel()
-        self._steps = iter(self._log.compact_in_steps(self._now_ms()))
+        self._steps = self._work(self._now_ms())
         self._turn()
+
+    def _work(self, now_ms: int) -> Iterator[None]:
+        # A look that finds no work must not keep the log from resting.
+        if self._log.failed is not None or is_due(self._log, now_ms):
+            yield from self._log.compact_in_steps(now_ms)
 
     def _turn(self) -> None:
         self._timer = None

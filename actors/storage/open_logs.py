@@ -38,6 +38,6 @@ class OpenLogs:
                 return
 
     def closed(self, log: Idle) -> None:
-        """This log is closed for good."""
+        """This log has closed its files."""
         if log in self._open:
             self._open.remove(log)

@@ -6,7 +6,6 @@ import asyncio
 import logging
 from collections.abc import Callable, Mapping
 from concurrent.futures import Executor
-from functools import partial
 from pathlib import Path
 from typing import Generic, NoReturn, Protocol, TypeVar
 
@@ -19,8 +18,10 @@ from ..exit_codes import EXIT_CRASH, EXIT_STORAGE
 from ..messages import AnyMessage, Configure, Slice, StateChanged
 from ..runtime.shell import TRANSIENT, Shell
 from .open_logs import OpenLogs
+from .rounds import Rounds
 from .shared_syncs import SharedSyncs
 from .syncer import LogSyncer
+from .upkeep import Upkeep
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -48,6 +49,10 @@ class Served(Protocol):
     def log(self) -> Log:
         """The open log."""
 
+    @property
+    def upkeep(self) -> Upkeep:
+        """The periodic work on the log."""
+
     def rest(self) -> bool:
         """Close the log's files until its next use, if nothing is under way."""
 
@@ -71,6 +76,7 @@ class LogShell(Shell, Generic[S]):
     # What the logs of one worker share; None: this log is alone in its process.
     syncs: SharedSyncs | None = None
     open_logs: OpenLogs | None = None
+    rounds: Rounds | None = None
     # The newest messages of Node, which may come before the log is open.
     _configs: Configure | None = None
     _slice: Slice | None = None
@@ -81,14 +87,28 @@ class LogShell(Shell, Generic[S]):
         try:
             self.serving = make(await self._unlocked())
             if self.open_logs is not None:
-                self.serving.log.on_wake = partial(self.open_logs.opened, self.serving)
+                self.serving.log.on_wake = self._woken
                 self.open_logs.opened(self.serving)
+            if self.rounds is not None:
+                self.rounds.join(self._visit, self.loop)
             if self._configs is not None:
                 self.serving.configure(self._configs.configs)
             if self._slice is not None:
                 self.serving.slice_changed(self._slice)
         except StorageError as error:
             await self._cannot_start(error)
+
+    def _woken(self) -> None:
+        assert self.serving is not None and self.open_logs is not None
+        self.open_logs.opened(self.serving)
+        self.serving.upkeep.wake()
+
+    def _visit(self) -> None:
+        assert self.serving is not None and self.open_logs is not None
+        if self.serving.log.resting:
+            self.serving.upkeep.visit()
+        elif self.serving.rest():
+            self.open_logs.closed(self.serving)
 
     async def _unlocked(self) -> Log:
         deadline = self.loop.time() + LOCK_S
@@ -169,6 +189,8 @@ class LogShell(Shell, Generic[S]):
             self.serving.syncer.drain(done)
 
     def _closed(self) -> None:
+        if self.rounds is not None:
+            self.rounds.leave(self._visit)
         if self.serving is not None and self.open_logs is not None:
             self.serving.log.on_wake = None
             self.open_logs.closed(self.serving)

@@ -6,6 +6,7 @@ import asyncio
 import logging
 from collections.abc import Callable
 
+from logeion.log import retention
 from logeion.log.log import Log
 from logeion.wire.errors import StorageError
 
@@ -43,9 +44,29 @@ class Upkeep:
         self._name = name
         self._syncer = syncer
         self._moved = moved
-        self._timer = loop.call_later(RETENTION_CHECK_S, self._retention)
+        self._retain_at = loop.time() + RETENTION_CHECK_S
+        self._alarm = Alarm(loop, self._retention)
         self._late: asyncio.TimerHandle | None = None
+        self.wake()
+
+    def rest(self) -> bool:
+        """Close the log's files and stop its timers. Returns False if the log is in use; see ``Log.rest``."""
+        if self.compaction.busy or not self._log.rest():
+            return False
+        self.close()
+        return True
+
+    def wake(self) -> None:
+        """Start the timers: the log has opened its files."""
+        self._alarm.set(self._retain_at)
         self.compaction.arm()
+
+    def visit(self) -> None:
+        """Do what is due for a log at rest. The log wakes only if there is work."""
+        if self._retain_at <= self._loop.time():
+            self._retention()
+        if self._log.config.compact and not self.compaction.busy:
+            self.compaction.begin()
 
     def configured(self) -> None:
         """Apply the topic's new configuration."""
@@ -61,18 +82,25 @@ class Upkeep:
 
     def close(self) -> None:
         """Stop all timers, and give up a compaction that is under way."""
-        self._timer.cancel()
+        self._alarm.cancel()
         if self._late is not None:
             self._late.cancel()
+            self._late = None
         self.compaction.close()
 
     def _retention(self) -> None:
-        self._timer = self._loop.call_later(RETENTION_CHECK_S, self._retention)
+        self._retain_at = self._loop.time() + RETENTION_CHECK_S
+        if not self._log.resting:
+            self._alarm.set(self._retain_at)
         self._retain()
 
     def _retain(self) -> None:
+        now_ms = self._now_ms()
         try:
-            self._log.apply_retention(self._now_ms())
+            if not self._log.resting or retention.is_due(self._log, now_ms):
+                self._log.apply_retention(now_ms)
+            else:
+                self._log.producers.expire(now_ms - self._log.config.producer_id_expiration_ms)
         except StorageError as error:
             log.warning("retention of %s: %s", self._name, error)
         self._moved(self._log.start_offset)

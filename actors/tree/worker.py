@@ -38,6 +38,7 @@ from ..runtime.resident import Resident
 from ..runtime.shell import ActorBase, ActorSpec, Shell
 from ..storage.open_logs import OpenLogs
 from ..storage.openings import Openings
+from ..storage.rounds import Rounds
 from ..storage.shared_syncs import SharedSyncs
 from ..storage.shell import LogShell
 from .load_meter import LoadMeter
@@ -69,6 +70,7 @@ class WorkerShell(Shell):
         self._open_logs = OpenLogs(min(OPEN_LOGS, resource.getrlimit(resource.RLIMIT_NOFILE)[0] // 16))
         self._openings = Openings(self.loop, self._is_busy)
         self._leaving = False
+        self._rounds = Rounds(self.loop)
         self._finder = Finder(self.system)
         # No actor is left that has served.
         self._quiet = asyncio.Event()
@@ -158,6 +160,7 @@ class WorkerShell(Shell):
         shell = SHELLS[spec.kind](spec, *surroundings)
         if isinstance(shell, LogShell):
             shell.syncs, shell.open_logs = self._syncs, self._open_logs
+            shell.rounds = self._rounds
         if isinstance(shell, PartitionShell) and not self._restarts.get(spec.actor):
             # One that has ended before may have failed to open its log: only another attempt tells whether it can run.
             shell.openings = self._openings

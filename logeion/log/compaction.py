@@ -62,7 +62,7 @@ def compaction(log: Log, now_ms: int) -> Iterator[None]:
     close_overdue(log, now_ms)
     if log.synced_end > log.durability.recovery_point:
         log.durability.write_recovery_point(log.synced_end)
-    candidates = _cleanable(log, now_ms)
+    candidates = _cleanable(log, now_ms, log.durability.recovery_point)
     first_dirty = _first_dirty(log)
     dirty = [segment for segment in candidates if segment.base >= first_dirty]
     if not dirty or not _worthwhile(log, candidates, dirty, now_ms):
@@ -97,6 +97,18 @@ def compaction(log: Log, now_ms: int) -> Iterator[None]:
     log.store.replace(names.CLEANER, checkpoints.encode_offset(stop), durable=False)
 
 
+def is_due(log: Log, now_ms: int) -> bool:
+    """Whether a compaction would have work. A log at rest stays at rest. Raises ``StorageError``."""
+    if not log.config.compact:
+        return False
+    if _is_overdue(log, now_ms):
+        return True
+    candidates = _cleanable(log, now_ms, max(log.synced_end, log.durability.recovery_point))
+    first_dirty = _first_dirty(log) if candidates else 0
+    dirty = [segment for segment in candidates if segment.base >= first_dirty]
+    return bool(dirty) and _worthwhile(log, candidates, dirty, now_ms)
+
+
 def close_overdue(log: Log, now_ms: int) -> bool:
     """Close the active segment if its first record is older than ``max.compaction.lag.ms``, so that it is compacted.
 
@@ -104,6 +116,13 @@ def close_overdue(log: Log, now_ms: int) -> bool:
     topic do not: each compaction reads the whole log, so the segment is closed only after a pause in the writes. Raises
     ``StorageError``.
     """
+    overdue = _is_overdue(log, now_ms)
+    if overdue:
+        log.roll()
+    return overdue
+
+
+def _is_overdue(log: Log, now_ms: int) -> bool:
     active, limit = log.active, log.config.max_compaction_lag_ms
     if not log.config.compact or limit == LONG_MAX or not active.size:
         return False
@@ -111,14 +130,11 @@ def close_overdue(log: Log, now_ms: int) -> bool:
     if now_ms - written <= min(limit, QUIET_MS):
         return False
     began = active.first_timestamp()
-    if now_ms - (began if began >= 0 else written) <= limit:
-        return False
-    log.roll()
-    return True
+    return now_ms - (began if began >= 0 else written) > limit
 
 
-def _cleanable(log: Log, now_ms: int) -> list[Segment]:
-    limit = min(log.high_watermark, log.durability.recovery_point)
+def _cleanable(log: Log, now_ms: int, recovery_point: int) -> list[Segment]:
+    limit = min(log.high_watermark, recovery_point)
     youngest = now_ms - log.config.min_compaction_lag_ms
     found = []
     for segment in log.segments.values():

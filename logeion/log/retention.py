@@ -31,6 +31,13 @@ def delete_before(log: Log, offset: int) -> int:
     return log.start_offset
 
 
+def is_due(log: Log, now_ms: int) -> bool:
+    """Whether ``apply`` would have files to remove. A log at rest stays at rest. Raises ``StorageError``."""
+    if log.segment_files.has_aside or (len(log.segments) > 1 and log.segments.peekitem(1)[0] <= log.start_offset):
+        return True
+    return log.config.delete and bool(_too_many(log) or _too_old(log, now_ms))
+
+
 def apply(log: Log, now_ms: int) -> int:
     """See ``Log.apply_retention``."""
     config = log.config

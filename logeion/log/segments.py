@@ -156,6 +156,11 @@ class Segments:
         """Remove this file ``file.delete.delay.ms`` after the next ``purge``: readers may have it open."""
         self._aside.append((None, name))
 
+    @property
+    def has_aside(self) -> bool:
+        """Whether files wait for ``purge``."""
+        return bool(self._aside)
+
     def purge(self, now_ms: int, delay_ms: int) -> None:
         """Remove the files that were put aside long enough ago."""
         waiting: list[tuple[int | None, str]] = []

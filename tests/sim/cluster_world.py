@@ -101,6 +101,7 @@ def drawn(seed: int) -> Settings:
             slow_disk=chance.choice((0.002, 0.004, 0.05)),
             # One that is far behind gets a snapshot, which says who votes, in pieces.
             snapshot_bytes=chance.choice((1_048_576, 1_500)),
+            rest_s=0.0 if seed % 3 else 0.1,
             raft_bytes=chance.choice((1_048_576, 400)),
             # Voters whose patience is nearly the same stand soon, and against each other.
             patience=chance.choice((2.0, 1.05)),

@@ -10,6 +10,8 @@ from logeion.actors.partition.actor import PartitionShell
 from logeion.actors.partition.machine import Machine
 from logeion.actors.replica.actor import ReplicaShell
 from logeion.actors.replica.machine import Commit, ReplicaMachine, Reset, Truncate
+from logeion.actors.storage.open_logs import OpenLogs
+from logeion.actors.storage.rounds import Rounds
 from logeion.actors.storage.shell import LogShell
 from logeion.log.log import Log
 from logeion.wire.errors import StorageError
@@ -96,6 +98,12 @@ class _Observed(LogShell[Any]):
     """What a simulated process adds to its shell: the world hears of the log, and why the process ends."""
 
     process: LogProcess
+
+    async def start(self) -> None:
+        rest_s = self.process.world.settings.rest_s
+        if rest_s:
+            self.open_logs, self.rounds = OpenLogs(1), Rounds(self.loop, rest_s)
+        await super().start()
 
     def open_log(self) -> Log:
         log = super().open_log()

@@ -166,6 +166,7 @@ def test_an_answer_of_another_epoch_counts_for_nothing_whoever_gives_it() -> Non
     stage.settle()
     follower = stage.follower(stage.followers()[0])
     machine = follower.machine
+    stage.wait(lambda: machine.slice.leader_epoch == stage.leader().machine.epoch)
     epoch, end, watermark = machine.slice.leader_epoch, machine.end, machine.high_watermark
     for other in (epoch - 1, epoch + 1):
         for answer in (

@@ -60,6 +60,8 @@ class Settings(msgspec.Struct, kw_only=True):
     lag_time_max_s: float = 1.0
     rebalance_s: float = 0.0
     wait_ms: int = 30_000
+    # How soon an idle log closes its files; 0: never.
+    rest_s: float = 0.0
     fetch_bytes: int = 16_384
     slow_disk: float = 0.003
     raft_bytes: int = 1_048_576

@@ -38,10 +38,3 @@ def test_a_record_waits_no_longer_for_a_first_fetch_than_for_any_other() -> None
     follow(machine, 2, now=10.0)
     assert not only(wait(machine, 10.0 + LAG_S - 0.1), ProposeIsr) and machine.high_watermark == 0
     assert proposal(wait(machine, 10.0 + LAG_S + 0.2)).isr == [1, 2]
-
-
-def test_a_leader_that_starts_with_uncommitted_records_gives_no_extra_time() -> None:
-    machine = leader(end=10, synced_end=10)
-    machine.start(0.0)
-    follow(machine, 2)
-    assert proposal(wait(machine, LAG_S + 0.2)).isr == [1, 2]

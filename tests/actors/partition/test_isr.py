@@ -186,8 +186,8 @@ def test_a_leader_that_was_stopped_credits_nobody_with_the_future() -> None:
     assert proposal(wait(machine, 62.7)).isr == [1], "after the usual lag, not a minute later"
 
 
-def test_one_that_never_comes_leaves_after_the_lag() -> None:
-    machine = leader(now=10.0)
+def test_one_that_never_comes_leaves_after_the_lag_if_records_wait() -> None:
+    machine = leader(now=10.0, end=10, synced_end=10)
     machine.start(10.0)
     follow(machine, 2, now=10.0)
     assert machine.deadline == pytest.approx(10.1)

@@ -1,0 +1,45 @@
+"""One timer for all logs of a worker: it closes the files of idle logs, and finds resting logs that have work due."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+from ..lanes.lane import run_as
+
+# The pause between two rounds. A log rests once it was not used from one round to the next.
+ROUND_S = 30.0
+# How many logs are visited in one turn of the loop, and the pause before the next turn.
+VISITS, PAUSE_S = 20, 0.01
+
+
+class Rounds:
+    """Calls each actor's ``visit`` once a round, as that actor. Without actors there is no timer."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, round_s: float = ROUND_S) -> None:
+        self._loop = loop
+        self._round_s = round_s
+        self._visits: dict[Callable[[], None], asyncio.AbstractEventLoop] = {}
+        self._timer: asyncio.TimerHandle | None = None
+
+    def join(self, visit: Callable[[], None], loop: asyncio.AbstractEventLoop) -> None:
+        """Visit the actor of this loop from the next round on."""
+        self._visits[visit] = loop
+        if self._timer is None:
+            self._timer = self._loop.call_later(self._round_s, self._begin)
+
+    def leave(self, visit: Callable[[], None]) -> None:
+        """Visit this actor no more."""
+        self._visits.pop(visit, None)
+
+    def _begin(self) -> None:
+        self._turn(list(self._visits), 0)
+
+    def _turn(self, visits: list[Callable[[], None]], first: int) -> None:
+        for visit in visits[first : first + VISITS]:
+            if visit in self._visits:
+                run_as(self._visits[visit], visit)
+        if first + VISITS < len(visits):
+            self._timer = self._loop.call_later(PAUSE_S, self._turn, visits, first + VISITS)
+        else:
+            self._timer = self._loop.call_later(self._round_s, self._begin) if self._visits else None
