@@ -81,6 +81,27 @@ def exchange(address: str, key: int, version: int, request: Struct, timeout_s: f
     return decode_response(key, version, bytes(data[4:]))[1]
 
 
+def view_at(address: str) -> View:
+    """The cluster as the gateway at this address shows it now. Raises OSError if it does not answer."""
+    answer = exchange(address, METADATA, METADATA_VERSION, MetadataRequest(topics=None))
+    partitions = {}
+    for topic in answer.topics:
+        for each in topic.partitions:
+            one = Partition(
+                topic.name,
+                each.partition_index,
+                each.leader_id,
+                each.leader_epoch,
+                tuple(each.replica_nodes),
+                tuple(each.isr_nodes),
+                tuple(each.offline_replicas),
+                each.error_code,
+            )
+            partitions[one.key] = one
+    brokers = {each.node_id: f"{each.host}:{each.port}" for each in answer.brokers}
+    return View(brokers, answer.controller_id, partitions)
+
+
 class Cluster:
     """``logeion up -n nodes``. ``flags`` are appended to the command, ``environment`` to what it gets of this one."""
 
@@ -269,23 +290,7 @@ class Cluster:
 
     def view(self, node: int) -> View:
         """The cluster as this node's gateway shows it now. Raises OSError if it does not answer."""
-        answer = exchange(self.listener(node), METADATA, METADATA_VERSION, MetadataRequest(topics=None))
-        partitions = {}
-        for topic in answer.topics:
-            for each in topic.partitions:
-                one = Partition(
-                    topic.name,
-                    each.partition_index,
-                    each.leader_id,
-                    each.leader_epoch,
-                    tuple(each.replica_nodes),
-                    tuple(each.isr_nodes),
-                    tuple(each.offline_replicas),
-                    each.error_code,
-                )
-                partitions[one.key] = one
-        brokers = {each.node_id: f"{each.host}:{each.port}" for each in answer.brokers}
-        return View(brokers, answer.controller_id, partitions)
+        return view_at(self.listener(node))
 
     def partition(self, key: str, node: int = 0) -> Partition | None:
         """One partition as this node sees it, or the first that answers."""

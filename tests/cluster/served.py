@@ -38,16 +38,21 @@ def free_ports(count: int) -> list[int]:
 
 
 class Served:
-    """Node 1 alone is a voter, so any of the others may be killed. ``racks`` are theirs in order; those in ``older``
+    """The first ``voters`` nodes vote, by default node 1 alone. ``racks`` are theirs in order; those in ``older``
     run the older release whenever they are started."""
 
-    def __init__(self, folder: Path, racks: Sequence[str], settings: str = "", *, older: bool = False) -> None:
+    def __init__(
+        self, folder: Path, racks: Sequence[str], settings: str = "", *, older: bool = False, voters: int = 1
+    ) -> None:
         self.folder = folder
         self.nodes = list(range(1, len(racks) + 1))
         self.older: set[int] = set(self.nodes) if older else set()
         ports = free_ports(2 * len(racks))
         self.ports = dict(zip(self.nodes, ports[: len(racks)], strict=True))
         self._running: dict[int, subprocess.Popen[bytes]] = {}
+        # The checkout from which a node starts, if not from this one.
+        self.sources: dict[int, Path] = {}
+        quorum = [f"{node}@127.0.0.1:{ports[len(racks) + node - 1]}" for node in self.nodes[:voters]]
         secret = folder / "secret"
         secret.touch(0o600)
         secret.write_text(secrets.token_hex(32))
@@ -55,7 +60,7 @@ class Served:
             (folder / f"node-{node}.toml").write_text(
                 f'[node]\nid = {node}\nrack = "{rack}"\ndata_dir = "{folder}/data-{node}"\n'
                 f'[listeners]\nbind = ["127.0.0.1"]\nport = {self.ports[node]}\n[http]\nport = 0\n'
-                f'[cluster]\nvoters = ["1@127.0.0.1:{ports[len(racks)]}"]\nport = {port}\nsecret_file = "{secret}"\n'
+                f'[cluster]\nvoters = {json.dumps(quorum)}\nport = {port}\nsecret_file = "{secret}"\n'
                 f"{settings}"
             )
 
@@ -79,7 +84,7 @@ class Served:
         command = [*start, "serve", "--config", str(self.folder / f"node-{node}.toml"), "--ready-file", str(ready)]
         with (self.folder / f"log-{node}").open("ab") as log:
             self._running[node] = subprocess.Popen(
-                command, stdin=subprocess.DEVNULL, stdout=log, stderr=subprocess.STDOUT
+                command, stdin=subprocess.DEVNULL, stdout=log, stderr=subprocess.STDOUT, cwd=self.sources.get(node)
             )
 
     def kill(self, node: int, *, lose: bool = False) -> None:
