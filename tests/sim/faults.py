@@ -36,6 +36,7 @@ class Faults:
         kinds: list[tuple[float, Callable[[], None]]] = [
             (4, self.kill_leader),
             (2, self.kill_actor),
+            (1, self.move_leader),
             (1, self.kill_worker),
             (1, self.hang_worker),
             (2, self.kill_in_change),
@@ -178,6 +179,13 @@ class Faults:
 
     def kill_leader(self) -> None:
         self._kill(self.leader())
+
+    def move_leader(self) -> None:
+        """A leader moves to another worker, as a busy one does."""
+        process = self.leader()
+        if process is not None:
+            self.world.note(f"{process.name} moves")
+            process.run(process.shell.move)
 
     def kill_actor(self) -> None:
         self._kill(self.actor())
