@@ -1,7 +1,7 @@
 """One sync for all logs of a process that wait for the disk (docs/decisions/0022).
 
 The appends of several logs become durable by one ``syncfs`` where the file system allows it, else by an ``fdatasync``
-for each in a few threads.
+for each in a few threads. The event loop syncs a few small appends itself while it has nothing else to do.
 """
 
 from __future__ import annotations
@@ -31,12 +31,24 @@ DIRTY_EACH = 256 * 1024
 DIRTY_MOST = 32 * 1024 * 1024
 CLEAN_AGAIN_S = 1.0
 
+# The loop syncs up to so many logs itself. After ``LOOP_S`` it leaves the rest to threads.
+LOOP_LOGS = 8
+LOOP_S = 0.005
+# For so many turns of the loop these logs wait until other actors are done.
+LOOP_WAITS = 4
+# After one sync has held the loop for ``SLOW_S``, threads do all syncs for ``SHUN`` times as long.
+SLOW_S = 0.02
+SHUN = 20
+
 
 class Waiting(Protocol):
     """A log that waits for a sync."""
 
     device: int
     """The file system that has the log."""
+
+    def is_small(self) -> bool:
+        """Whether a sync has only a few new bytes of one file to write."""
 
     def prepare(self, job: Job) -> bool:
         """Give the job a handle for all that is written now; False if there is nothing to sync."""
@@ -56,6 +68,10 @@ class Job:
         self.dropped: bool = False
         self.handle: SyncHandle | None = None
         self.error: StorageError | None = None
+
+    def prepare(self) -> bool:
+        """Take a handle for all that is written, unless the job has one. False if there is nothing to sync."""
+        return self.handle is not None or (not self.dropped and self.log.prepare(self))
 
     def run(self, *, synced: bool = False) -> None:
         """Wait for the device; ``synced``: the whole file system was synced since the handle was made."""
@@ -90,23 +106,30 @@ class SharedSyncs:
         self._planned = False
         self._alarm_set = False
         self._reliable: dict[int, bool] = {}
-        self._cleaned_at = float("-inf")
+        self._cleaned_at = self._slow_until = float("-inf")
 
     def may_sync_in_loop(self) -> bool:
         """Whether the event loop may wait for a short sync itself: nobody else needs the loop or the disk."""
-        return (
-            self._system.waits_for_disk and self._urgent.idle and (self._others_busy is None or not self._others_busy())
-        )
+        return self._urgent.idle and self._is_quick() and (self._others_busy is None or not self._others_busy())
+
+    def sync_in_loop(self, job: Job) -> None:
+        """Hold up the loop for this prepared job, and take note of a slow disk."""
+        began = self._system.loop.time()
+        job.run()
+        took = self._system.loop.time() - began
+        if took > SLOW_S and self._others_busy is not None:
+            self._slow_until = began + SHUN * took
+
+    def _is_quick(self) -> bool:
+        return self._system.waits_for_disk and self._system.loop.time() >= self._slow_until
 
     def add(self, job: Job) -> None:
         """Sync this log with all others that wait. A log has one job at a time."""
         (self._urgent if job.urgent else self._unhurried).waiting.append(job)
         if self._others_busy is None:
             self._begin()
-        elif not self._planned:
-            # Whoever else is about to append in this turn of the loop comes along.
-            self._planned = True
-            self._system.loop.call_soon(self._begin)
+        else:
+            self._plan()
 
     def wait(self) -> None:
         """Hold up the loop until no sync is under way, and take note of the results."""
@@ -119,8 +142,42 @@ class SharedSyncs:
 
     # In the loop
 
-    def _begin(self) -> None:
+    def _plan(self, waits: int = LOOP_WAITS) -> None:
+        """Sync soon: the other logs that append in this turn of the loop come along."""
+        if not self._planned:
+            self._planned = True
+            self._system.loop.call_soon(self._choose, waits)
+
+    def _choose(self, waits: int) -> None:
+        """Sync the logs that wait, in the loop or in threads."""
+        assert self._others_busy is not None
         self._planned = False
+        if self._fits_loop():
+            if not self._others_busy():
+                self._sync_here()
+            elif waits:
+                self._plan(waits - 1)
+                return
+        self._begin()
+
+    def _fits_loop(self) -> bool:
+        jobs = self._urgent.waiting
+        few = 0 < len(jobs) <= LOOP_LOGS and not self._urgent.under_way
+        return few and self._others_busy is not None and all(job.log.is_small() for job in jobs) and self._is_quick()
+
+    def _sync_here(self) -> None:
+        """Sync one log after the other, and answer its producers at once. Jobs that are left stay prepared."""
+        until = self._system.loop.time() + LOOP_S
+        jobs = self._urgent.waiting = [job for job in self._urgent.waiting if job.prepare()]
+        for job in jobs[1:]:
+            assert job.handle is not None
+            job.handle.begin()
+        while jobs and jobs[0].handle is not None and self._system.loop.time() < until:
+            job = jobs.pop(0)
+            self.sync_in_loop(job)
+            job.log.note(job)()
+
+    def _begin(self) -> None:
         for turns in (self._urgent, self._unhurried):
             turn = turns.next(self._system.loop.time())
             if turn is not None:
@@ -137,7 +194,7 @@ class SharedSyncs:
     def _start(self, turns: Turns[Job], turn: Turn[Job]) -> None:
         jobs: list[Job] = []
         while (job := turn.take()) is not None:
-            if job.handle is not None or (not job.dropped and job.log.prepare(job)):
+            if job.prepare():
                 jobs.append(job)
         if not jobs:
             turns.under_way.remove(turn)
@@ -195,7 +252,10 @@ class SharedSyncs:
         while self._done:
             job = self._done.popleft()
             answers.append(job.log.note(job))
-        self._begin()
+        if self._fits_loop():
+            self._plan()
+        else:
+            self._begin()
         for answer in answers:
             answer()
 

@@ -20,6 +20,8 @@ log: logging.Logger = logging.getLogger(__name__)
 # and the loop receives them meanwhile.
 INLINE_BATCHES = 1
 INLINE_BYTES = 262_144
+# The loop also syncs a few logs in a row, if each has grown by at most so much.
+SMALL_BYTES = 32_768
 
 
 def _nothing() -> None:
@@ -52,6 +54,8 @@ class LogSyncer:
         self._syncs = syncs or SharedSyncs(system)
         # Only one sync runs at a time. The next one covers all that is written meanwhile.
         self._waits: Job | None = None
+        # The size of the log when the last sync began.
+        self._prepared_size = 0
         self._runs = False
         self._again = False
         self._drained: Callable[[], None] | None = None
@@ -76,7 +80,7 @@ class LogSyncer:
         self._forget()
         job = Job(self, urgent=True)
         if self.prepare(job):
-            job.run()
+            self._syncs.sync_in_loop(job)
             # Called as it is: the actor's own code is under way, and must not go on if ``fatal`` ends the actor.
             self._settle(job)()
 
@@ -94,9 +98,15 @@ class LogSyncer:
 
     # For the shared syncs
 
+    def is_small(self) -> bool:
+        """See ``shared_syncs.Waiting``."""
+        store = self._log.store
+        grown = self._log.size - self._prepared_size
+        return 0 <= grown <= SMALL_BYTES and not (self._log.unsynced or store.names_dirty or store.is_new)
+
     def prepare(self, job: Job) -> bool:
         """See ``shared_syncs.Waiting``."""
-        self._waits = None
+        self._waits, self._prepared_size = None, self._log.size
         try:
             job.handle = self._log.sync_handle()
         except StorageError as error:
