@@ -48,11 +48,13 @@ SHORTEST = 8
 class Exchange:
     """One request, and its response's place in the connection's order."""
 
-    __slots__ = ("_body", "_frame", "_on_sent", "connection", "done", "header", "on_closed", "request")
+    __slots__ = ("_body", "_frame", "_on_sent", "connection", "done", "header", "on_closed", "request", "size")
 
     def __init__(self, connection: Connection, header: RequestHeader, frame: Frame) -> None:
         self.connection: Connection = connection
         self.header: RequestHeader = header
+        # The bytes of the request's frame.
+        self.size: int = len(frame.view)
         self.request: Any = None
         # Called when the connection closes before the answer.
         self.on_closed: Callable[[], None] | None = None
@@ -71,11 +73,6 @@ class Exchange:
         """The request's frame without its length; valid until the exchange is answered."""
         assert self._frame is not None
         return self._frame.view[PREFIX:]
-
-    @property
-    def size(self) -> int:
-        """Bytes of the request's frame."""
-        return len(self._frame.view) if self._frame is not None else 0
 
     def keep(self) -> Callable[[], None]:
         """Keep the request's bytes for another reader, who calls the result once to release them."""
@@ -227,7 +224,7 @@ class Connection:
         exchange = Exchange(self, header, frame)
         self._exchanges.append(exchange)
         self._unstarted.append(exchange)
-        self._in_flight += exchange.size
+        self._in_flight += size
         self._pump()
 
     def _regulate(self) -> None:
@@ -246,7 +243,7 @@ class Connection:
             return
         self._pumping = True
         try:
-            while not self.closed and (self._start_next() or self._send_next()):
+            while not self.closed and ((self._unstarted and self._start_next()) or self._send_next()):
                 pass
         finally:
             self._pumping = False
@@ -254,7 +251,7 @@ class Connection:
             self._regulate()
 
     def _start_next(self) -> bool:
-        if not self._unstarted or self._task is not None:
+        if self._task is not None:
             return False
         exchange = self._unstarted[0]
         handler = HANDLERS.get(exchange.header.api_key)

@@ -129,8 +129,9 @@ class FrameStream:
 
     def resume_reading(self) -> None:
         """Read on."""
-        self._wanted = True
-        self._register()
+        if not self._wanted:
+            self._wanted = True
+            self._register()
 
     def hold(self) -> None:
         """The intake has no room for this frame yet."""

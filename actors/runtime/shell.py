@@ -16,6 +16,7 @@ import os
 import signal
 import sys
 import threading
+import time
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -238,6 +239,8 @@ class ActorBase(Actor):
         self._wake, self._waker = host.wake_pipe()
         self._watch = ThespianWatch([self._wake])
         self._loop = asyncio.new_event_loop()
+        # A small request reads the clock ten times: without a call in Python around it.
+        self._loop.time = time.monotonic  # type: ignore[method-assign]
         restore_fault_signals()
         sys.setswitchinterval(SWITCH_INTERVAL_S)
         # The kernel may hand a signal to the other thread, or just before this one falls asleep; only the byte in the
