@@ -5,10 +5,10 @@ from __future__ import annotations
 import errno
 import os
 
-from logeion.log.files import Files
+from .large_files import LargeFiles
 
 
-class OwnFiles(Files):
+class OwnFiles(LargeFiles):
     """The real disk for one actor of a worker.
 
     After ``release`` nothing can be opened, closed or removed. Objects of the actor may be thrown away much later, and

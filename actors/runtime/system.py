@@ -20,6 +20,7 @@ from ..lanes import cluster_port
 from ..lanes.exchange import Exchange
 from ..lanes.lane import Lane, LaneListener, OnClosed, OnLane, OnMessage, dial, lane_over
 from ..lanes.stream import FrameStream
+from .large_files import LargeFiles
 
 # It has no state of its own, but takes 2.5 KB.
 _chance = random.SystemRandom()
@@ -42,7 +43,7 @@ class System:
         self.exchange = exchange
         self._config = config or Config()
         self._secret: bytes | None = None
-        self.files: Files = Files()
+        self.files: Files = LargeFiles()
         self.chance: random.Random = _chance
 
     # Lanes
