@@ -105,6 +105,11 @@ bench: tools ## every figure of docs/performance.md (an hour; `python -m bench.c
 	$(PY) -m bench.replicated
 	$(PY) -m bench.partitions
 	$(PY) -m bench.many_replicas
+	$(PY) -m bench.small
+	$(PY) -m bench.small --flush ack
+	$(PY) -m bench.neighbours
+	for fault in actor move worker; do $(PY) -m bench.pauses --fault $$fault || exit; done
+	$(PY) -m bench.overload
 	$(PY) -m bench.growth
 	$(PY) -m bench.deciding
 	$(PY) -m bench.catchup

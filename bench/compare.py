@@ -19,7 +19,7 @@ from bench import load, report
 from bench.load import RECORD_BYTES
 from bench.processes import cpu_seconds, pss_bytes
 from bench.rawclient import RawClient, first_ack
-from bench.systems import SYSTEMS, System, warm_volume
+from bench.systems import SYSTEMS, System, other_checkout, warm_volume
 from tests.interop.peers import KAFKA_JVM, Peer
 
 Figures = dict[str, float | None]
@@ -121,6 +121,7 @@ def ratios(systems: list[System], rounds: dict[str, list[Figures]]) -> list[list
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--systems", default=",".join(SYSTEMS), help=f"of {', '.join(SYSTEMS)}")
+    parser.add_argument("--before", help="another checkout of Logeion, which is measured too")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--mb", type=int, default=2000, help="megabytes of 1 KB records a round (default 2000)")
     parser.add_argument("--warm-mb", type=int, default=300, help="megabytes that go first, unmeasured (default 300)")
@@ -130,6 +131,7 @@ def main() -> None:
     parser.add_argument("--folder", type=Path, default=None, help="where the brokers keep their data (default: TMPDIR)")
     options = parser.parse_args()
     systems = [SYSTEMS[key] for key in options.systems.split(",")]
+    systems += other_checkout(Path(options.before)) if options.before else []
     rounds: dict[str, list[Figures]] = {system.key: [] for system in systems}
     versions: dict[str, str] = {}
     with tempfile.TemporaryDirectory(dir=options.folder, prefix="logeion-bench-") as scratch:

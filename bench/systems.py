@@ -15,6 +15,7 @@ from typing import Protocol
 
 from bench.processes import wait_gone
 from tests.interop.peers import Peer, Ready, free_ports, kafka_broker, running, tansu_broker, wait_ready
+from tests.tools import ROOT
 
 
 class Start(Protocol):
@@ -34,11 +35,11 @@ class System:
 
 
 @contextlib.contextmanager
-def logeion(folder: Path, *, flush: str, ready: Ready = wait_ready) -> Iterator[Peer]:
-    """`logeion up` on loopback with its data in the folder."""
+def logeion(folder: Path, *, flush: str, code: Path = ROOT, ready: Ready = wait_ready) -> Iterator[Peer]:
+    """`logeion up` on loopback with its data in the folder. ``code`` is the checkout that runs."""
     port, admin_port = free_ports(2)
     folder.mkdir(parents=True, exist_ok=True)
-    command = ["env", f"LOGEION_STORAGE__FLUSH={flush}", sys.executable, "-m", "logeion", "up"]
+    command = ["env", f"LOGEION_STORAGE__FLUSH={flush}", f"PYTHONPATH={code}", sys.executable, "-Pm", "logeion", "up"]
     command += ["--port", str(port), "--admin-port", str(admin_port), "--data", str(folder / "data")]
     with running("Logeion", version("logeion"), command, port, folder / "logeion.log", ready) as peer:
         yield peer
@@ -61,6 +62,15 @@ SYSTEMS = {
         ),
     )
 }
+
+
+def other_checkout(code: Path) -> list[System]:
+    """Logeion as another checkout has it."""
+    start = partial(logeion, code=code.resolve())
+    return [
+        System(f"before-{flush}", f"before, flush={flush}", partial(start, flush=flush), rival_of=f"logeion-{flush}")
+        for flush in ("os", "ack")
+    ]
 
 
 def kill_tree(pids: set[int]) -> float:

@@ -1,0 +1,75 @@
+"""Measures how long a producer waits when a leader crashes or moves, and when a worker is killed.
+
+`python -m bench.pauses --fault actor` crashes one of 4 leaders, `--fault move` moves one. `--fault worker` kills the
+only worker of a node with 100 leaders. A pause is the longest wait of a record between one fault and the next. In the
+end the topic must have every record once, in order.
+"""
+
+from __future__ import annotations
+
+import argparse
+import itertools
+import signal
+import statistics
+import tempfile
+import time
+from pathlib import Path
+
+from bench import report
+from bench.load import quantile
+from bench.numbered import Numbered
+from logeion.testing.disturb import disturb
+from tests.cluster.broker import until
+from tests.cluster.cluster import Cluster, running_cluster
+from tests.cluster.histories import create_topic
+
+TOPIC = "pauses"
+RATE = 600
+# The leaders of a node, its workers, and the seconds from one fault to the next. Faster crashes would meet a back-off.
+FAULTS = {"actor": (4, 2, 0.15), "move": (4, 2, 0.15), "worker": (100, 1, 0.5)}
+
+
+def strike(cluster: Cluster, fault: str, number: int, leaders: int) -> float:
+    """Causes the fault once all leaders run. Returns its time."""
+
+    def running() -> list[dict[str, str]]:
+        rows = [row for row in cluster.rows(1) if row["id"].startswith("partition/") and row["state"] == "running"]
+        return rows if len(rows) == leaders else []
+
+    victim = until(running, 30, "all leaders")[number % leaders]
+    struck = time.monotonic()
+    if fault == "worker":
+        cluster.signal(victim["pid"], signal.SIGKILL)
+    elif refusal := disturb(cluster.folder_of(1), victim["id"], "move" if fault == "move" else "kill", 10):
+        raise RuntimeError(refusal)
+    return struck
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--fault", choices=FAULTS, default="actor")
+    parser.add_argument("--count", type=int, default=500)
+    options = parser.parse_args()
+    leaders, workers, rest_s = FAULTS[options.fault]
+    with (
+        tempfile.TemporaryDirectory(prefix="logeion-bench-") as scratch,
+        running_cluster(Path(scratch), 1, environment={"LOGEION_NODE__WORKERS": str(workers)}) as cluster,
+    ):
+        create_topic(cluster.bootstrap, TOPIC, leaders, 1)
+        with Numbered(cluster.bootstrap, TOPIC, leaders, RATE) as load:
+            until(lambda: len(load.waits) > 2 * RATE, 30, "a warm producer")
+            moments = []
+            for number in range(options.count):
+                moments.append(strike(cluster, options.fault, number, leaders))
+                time.sleep(rest_s)
+            moments.append(time.monotonic())
+        records = load.check()
+    pauses = [max(load.waits_between(*span)) for span in itertools.pairwise(moments)]
+    result = {"records": records, "p50 ms": statistics.median(pauses), "p99 ms": quantile(pauses, 0.99)}
+    report.append("pauses", vars(options), result)
+    print(report.heading("Pauses; no record is lost, doubled or reordered"))
+    print(report.table(["fault", "count", *result], [[options.fault, options.count, *result.values()]]))
+
+
+if __name__ == "__main__":
+    main()
