@@ -1,0 +1,36 @@
+"""What a worker reports of its load."""
+
+from types import SimpleNamespace
+
+from logeion.actors.messages import WorkerBusy
+from logeion.actors.offsets_topic import OFFSETS_TOPIC
+from logeion.actors.tree import load_meter
+
+
+class Resident:
+    def __init__(self, kind, topic):
+        self.spec = SimpleNamespace(actor=f"{kind}/{topic}-0", kind=kind, topic=topic)
+        self.loop = SimpleNamespace(worked_s=0.0)
+
+
+def test_a_worker_that_stays_busy_names_the_shares_of_the_leaders_that_may_move(monkeypatch):
+    clock, timers, told = SimpleNamespace(now=0.0, cpu=0.0), [], []
+    monkeypatch.setattr(load_meter, "time", SimpleNamespace(process_time=lambda: clock.cpu))
+    loop = SimpleNamespace(time=lambda: clock.now, call_later=lambda *timer: timers.append(timer))
+    residents = [Resident("partition", "a"), Resident("replica", "b"), Resident("partition", OFFSETS_TOPIC)]
+    load_meter.LoadMeter(loop, {one.spec.actor: one for one in residents}, told.append)
+
+    def period(load, *worked):
+        delay, measure, *arguments = timers.pop()
+        clock.now += delay
+        clock.cpu += delay * load
+        for one, seconds in zip(residents, worked, strict=True):
+            one.loop.worked_s += seconds
+        measure(*arguments)
+
+    period(1.0, 1, 0, 0)
+    period(0.0, 0, 0, 0)
+    period(1.0, 1, 0, 0)
+    assert told == []
+    period(0.5, 0.25, 0.125, 0.125)
+    assert told == [WorkerBusy(load=0.5, leaders={"partition/a-0": 0.25})]
