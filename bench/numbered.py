@@ -9,6 +9,8 @@ from functools import partial
 
 from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartition
 
+from tests.cluster.broker import until
+
 WITHIN_S = 120.0
 
 
@@ -51,6 +53,11 @@ class Numbered:
         if error is not None:
             self.errors.append(error)
         self.waits.append((sent, (time.monotonic() - sent) * 1000))
+
+    def catch_up(self) -> None:
+        """Waits until as many records are answered as are sent by now."""
+        sent = self._sent
+        until(lambda: len(self.waits) >= sent, WITHIN_S, "the answers")
 
     def waits_between(self, begin: float, end: float) -> list[float]:
         """The milliseconds that the records of this time have waited."""

@@ -26,7 +26,7 @@ from tests.cluster.histories import create_topic
 TOPIC = "pauses"
 RATE = 600
 # The leaders of a node, its workers, and the seconds from one fault to the next. Faster crashes would meet a back-off.
-FAULTS = {"actor": (4, 2, 0.15), "move": (4, 2, 0.15), "worker": (100, 1, 0.5)}
+FAULTS = {"actor": (4, 2, 0.15), "move": (4, 2, 0.15), "worker": (100, 1, 0.3)}
 
 
 def strike(cluster: Cluster, fault: str, number: int, leaders: int) -> float:
@@ -62,6 +62,9 @@ def main() -> None:
             for number in range(options.count):
                 moments.append(strike(cluster, options.fault, number, leaders))
                 time.sleep(rest_s)
+                # The second time for the records that have gathered during the pause.
+                load.catch_up()
+                load.catch_up()
             moments.append(time.monotonic())
         records = load.check()
     pauses = [max(load.waits_between(*span)) for span in itertools.pairwise(moments)]
