@@ -24,6 +24,10 @@ FORK_S, FORKS_MAX = 1.0, 3
 HELLO_S = 3.0
 # What has not come to run after this is reported to the owner (``on_late``): it may read its log for long.
 START_S = 5.0
+# How often a killed actor gets more time because its worker is still ending other actors.
+QUEUED_MAX = 10
+# From so many actors on their way out, leaders that give way are not closed cleanly: each close takes several syncs.
+CROWD = 32
 
 
 class Owner(Protocol):
@@ -61,6 +65,9 @@ class Processes:
         self.listed: bool = False
         # Those on their way up.
         self._starting: set[str] = set()
+        self._stopping: set[str] = set()
+        # When the last actor ended that was told to, and when the Supervisor was last asked about an overdue one.
+        self._ended_at = self._asked_at = float("-inf")
         self._deadlines: Deadlines[Process] = Deadlines(lambda one: one.deadline)
         # What actors said before the Supervisor had said who runs.
         self._early: dict[tuple[str, type], Greeted | Reported] = {}
@@ -70,12 +77,19 @@ class Processes:
         """How many are on their way up."""
         return len(self._starting)
 
+    @property
+    def crowded(self) -> bool:
+        """Whether many are on their way out."""
+        return len(self._stopping) >= CROWD
+
     def _note(self, process: Process) -> None:
         """Its state or its deadline may have changed."""
         if process.state in ("asked", "starting"):
             self._starting.add(process.actor)
         else:
             self._starting.discard(process.actor)
+        if process.state == "stopping":
+            self._stopping.add(process.actor)
         self._deadlines.note(process)
 
     def at(self, directory: str) -> list[Process]:
@@ -172,6 +186,9 @@ class Processes:
         if process is not None and process.incarnation == event.incarnation:
             del self.all[event.actor]
             self._starting.discard(event.actor)
+            if event.actor in self._stopping:
+                self._stopping.remove(event.actor)
+                self._ended_at = now
             process.deadline = None
             self.owner.on_exited(process, event, now)
 
@@ -234,16 +251,27 @@ class Processes:
                 # A request or its answer, or what was told of an exit, is lost: who runs?
                 process.deadline = now + FORK_S
                 self._note(process)
-                self.owner.ask_list()
+                self._ask_list(now)
                 process.overdue += 1
                 if process.overdue >= FORKS_MAX:
                     self.owner.on_late(process, now)
             elif process.state == "starting" and process.topic_id is not None:
                 process.deadline = None
                 self.owner.on_late(process, now)
+            elif process.killed and process.overdue < QUEUED_MAX and (self.crowded or now < self._ended_at + KILLED_S):
+                # It waits for its turn. To call it late would have its partition elected once more.
+                process.overdue += 1
+                process.deadline = now + KILLED_S
+                self._note(process)
             else:
                 if process.killed:
                     # It will not die, or its exit was not told.
                     self.owner.on_late(process, now)
-                    self.owner.ask_list()
+                    self._ask_list(now)
                 self.stop(process, now, force=True)
+
+    def _ask_list(self, now: float) -> None:
+        """One list serves all that are overdue at about the same time: Node compares each list with all its actors."""
+        if now >= self._asked_at + FORK_S / 2:
+            self._asked_at = now
+            self.owner.ask_list()

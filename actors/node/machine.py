@@ -577,7 +577,8 @@ class NodeMachine:
             # One that has not said hello may be the right one; its deadline bounds the doubt.
             mine = process.topic_id == local.topic_id
             if mine and process.state != "stopping" and not self.right(process, local):
-                self.actors.stop(process, now, force=state is None or process.kind == FOLLOWER)
+                hurry = self.actors.crowded and not self.draining and not self.leaving
+                self.actors.stop(process, now, force=hurry or state is None or process.kind == FOLLOWER)
                 if process.epoch is not None:
                     self.emit(ToGateways(message=local.stopped(process.epoch)))
         if holders or local.removing:
