@@ -47,8 +47,8 @@ CHECK_S = 0.1
 SLEPT_S = 0.5
 # How soon a parked follower hears of a watermark that moved without a reason to answer its fetch.
 WATERMARK_S = 0.05
-# How long a follower in the ISR has for its first fetch while no record waits for it.
-FIRST_FETCH_S = 30.0
+# How long a follower in the ISR may be without a lane while no record waits for it.
+ABSENT_S = 30.0
 
 
 class Replication(abc.ABC):
@@ -78,7 +78,6 @@ class Replication(abc.ABC):
         self.min_isr: int = 1
         self._wake: float | None = None
         self._watermark_at: float | None = None
-        self._expected_until = now + FIRST_FETCH_S
         self._assign(now)
 
     # What is known --------------------------------------------------------------------------------------------------
@@ -133,7 +132,7 @@ class Replication(abc.ABC):
                 return [Drop(lane, "a later start of this replica has fetched already")]
             if follower.lane is not None:
                 effects.append(Drop(follower.lane, "this replica fetches on another lane now"))
-            if self._is_expected(follower, now):
+            if follower.incarnation < 0 and self._is_expected(follower, now):
                 follower.caught_up_at = now
             follower.begin(lane, fetch, self.end, now)
         follower.parked = None
@@ -149,6 +148,8 @@ class Replication(abc.ABC):
             follower.acknowledged = follower.end = -1
         follower.directory_id = fetch.directory_id
         self._take_fetch(effects, follower, fetch, now)
+        if follower.member and follower.end < self.end:
+            self._wake_by(now + CHECK_S)
         return effects
 
     def _take_fetch(self, effects: list[Effect], follower: Follower, fetch: FetchLog, now: float) -> None:
@@ -242,7 +243,8 @@ class Replication(abc.ABC):
     def _grown(self, effects: list[Effect], before: int, now: float) -> None:
         """The log has grown: whoever is parked is answered."""
         for follower in self.followers.values():
-            if follower.lane is None and self._is_expected(follower, now, before):
+            if follower.incarnation < 0 and self._is_expected(follower, now, before):
+                # It has not fetched in this epoch yet, and was not missed until now.
                 follower.caught_up_at = now
             follower.grown(before, self.end, now)
             if follower.parked is not None and not follower.lost:
@@ -399,11 +401,11 @@ class Replication(abc.ABC):
         return follower.lag_s(self.end, now) > self.lag_time_max_s and not self._is_expected(follower, now)
 
     def _is_expected(self, follower: Follower, now: float, end: int | None = None) -> bool:
-        """Whether this member of the ISR still has time for its first fetch: its node may start thousands of replicas.
+        """Whether this member of the ISR has no lane, but still time to dial: its node may start thousands of replicas.
 
         That holds only while all records up to ``end``, by default the log's end, are committed.
         """
-        if follower.incarnation >= 0 or not follower.member or now >= self._expected_until:
+        if follower.lane is not None or not follower.member or now >= follower.caught_up_at + ABSENT_S:
             return False
         return self.high_watermark >= (self.end if end is None else end)
 
@@ -478,7 +480,7 @@ class Replication(abc.ABC):
             if follower.parked is not None and follower.parked_until is not None:
                 self._wake_by(follower.parked_until)
             if self._is_expected(follower, now):
-                self._wake_by(self._expected_until)
+                self._wake_by(follower.caught_up_at + ABSENT_S)
             elif not follower.current(self.end) and (
                 follower.node in self._isr.maximal or self._keeps_up(follower, now)
             ):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from logeion.actors.messages import FetchStands, LogFetched
 from logeion.actors.partition.effects import ProposeIsr, SendLog, Tell
-from logeion.actors.partition.replication import FIRST_FETCH_S
+from logeion.actors.partition.replication import ABSENT_S
 from tests.actors.partition.leader_world import LAG_S, append, follow, leader, mail, only, persist, proposal, wait
 
 
@@ -27,8 +27,8 @@ def test_a_follower_has_time_for_its_first_fetch_while_no_record_waits() -> None
     machine = leader()
     machine.start(0.0)
     follow(machine, 2)
-    assert machine.deadline == FIRST_FETCH_S and machine.tick(FIRST_FETCH_S - 1) == []
-    assert proposal(wait(machine, FIRST_FETCH_S)).isr == [1, 2]
+    assert machine.deadline == ABSENT_S and machine.tick(ABSENT_S - 1) == []
+    assert proposal(wait(machine, ABSENT_S)).isr == [1, 2]
 
 
 def test_a_record_waits_no_longer_for_a_first_fetch_than_for_any_other() -> None:
@@ -38,3 +38,13 @@ def test_a_record_waits_no_longer_for_a_first_fetch_than_for_any_other() -> None
     follow(machine, 2, now=10.0)
     assert not only(wait(machine, 10.0 + LAG_S - 0.1), ProposeIsr) and machine.high_watermark == 0
     assert proposal(wait(machine, 10.0 + LAG_S + 0.2)).isr == [1, 2]
+
+
+def test_a_follower_whose_lane_has_closed_stays_until_a_record_waits_for_it() -> None:
+    machine = leader()
+    follow(machine, 2, 3)
+    machine.lane_closed("lane3", 1.0)
+    assert machine.tick(10.0) == []
+    append(machine, 10.0, mail("a"))
+    follow(machine, 2, now=10.0)
+    assert proposal(wait(machine, 10.2)).isr == [1, 2]

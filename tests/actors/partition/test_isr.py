@@ -170,8 +170,8 @@ def test_a_follower_whose_lane_is_gone_lags_though_nothing_comes() -> None:
     machine = leader()
     follow(machine, 2, 3)
     machine.lane_closed("lane3", 50.0)
-    assert only(wait(machine, 51.0), ProposeIsr) == []
-    assert proposal(wait(machine, 51.7)).isr == [1, 2]
+    assert only(wait(machine, 79.9), ProposeIsr) == []
+    assert proposal(wait(machine, 80.1)).isr == [1, 2]
 
 
 def test_a_leader_that_was_stopped_credits_nobody_with_the_future() -> None:
