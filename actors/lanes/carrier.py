@@ -33,6 +33,9 @@ ROOM = 128 * 1024
 # What the kernel holds of a connection that can be shared. A small request waits behind all of it.
 SHARED_BUFFER = 512 * 1024
 
+# Frames are gathered when different lanes send within this time, and up to this size.
+GATHER_S, GATHER_BYTES = 0.001, 64 * 1024
+
 _WORDS = (Hello, LaneEnded, Refused)
 _OF_LANE = ANSWER | REQUEST_MAX
 
@@ -85,6 +88,9 @@ class Carrier:
         self._on_begun, self._on_closed = on_begun, on_closed
         self._lanes: dict[int, Carried] = {}
         self._turns = Turns()
+        # The frames that leave together after this turn of the loop; the lane that gathered last, and when.
+        self._gathered = bytearray()
+        self._last_lane, self._last_at = -1, float("-inf")
         # The last numbers that this side and the peer have given to lanes.
         self._ours, self._theirs = (-1, 0) if dialled else (0, -1)
         # Lanes whose first frame is awaited, and until when, in this order.
@@ -155,6 +161,8 @@ class Carrier:
 
     def send(self, lane: int, buffers: list[Buffer], size: int, on_sent: Callable[[], None] | None) -> None:
         """Send a frame of this lane after those before it; ``on_sent`` as in ``FrameStream.write``."""
+        if self._gathered:
+            self._send_gathered()
         stream, turns = self._stream, self._turns
         if not self.shared or not (stream.waiting or turns):
             stream.write(buffers, on_sent)
@@ -162,6 +170,29 @@ class Carrier:
         if not turns:
             stream.write((), self._next)
         turns.put(lane, Waiting(buffers, size, on_sent))
+
+    def gather(self, lane: int, buffers: list[Buffer], size: int) -> None:
+        """Send a frame, in one write with the frames that other lanes gather in this turn of the loop.
+
+        The frames of a lane that is busy alone leave at once. So do large frames, after those gathered before them.
+        """
+        now = self.loop.time()
+        together = bool(self._gathered) or (lane != self._last_lane and now < self._last_at + GATHER_S)
+        self._last_lane, self._last_at = lane, now
+        fits = together and len(self._gathered) + size <= GATHER_BYTES and FileRange not in map(type, buffers)
+        if not fits or self._stream.waiting or self._turns:
+            self.send(lane, buffers, size, None)
+            return
+        if not self._gathered:
+            self.loop.call_soon(self._send_gathered)
+        for buffer in buffers:
+            assert not isinstance(buffer, FileRange)
+            self._gathered += buffer
+
+    def _send_gathered(self) -> None:
+        if self._gathered:
+            gathered, self._gathered = self._gathered, bytearray()
+            self._stream.write([gathered])
 
     def congested(self, lane: int) -> bool:
         """Whether more of this lane waits than a peer that reads would ever leave waiting."""

@@ -97,6 +97,7 @@ class Lane:
         "_enter",
         "_home",
         "_number",
+        "gathers",
         "loop",
         "on_closed",
         "on_message",
@@ -114,6 +115,8 @@ class Lane:
         self.on_closed: OnClosed | None = None
         # Set where requests are parked at the peer, and those behind them must not wait; 0 is REQUESTS_MAX.
         self.requests_max: int = 0
+        # Set where small messages may leave together with those of other lanes; see ``Carrier.gather``.
+        self.gathers: bool = False
         self._enter: Callable[..., None] | None = getattr(loop, "enter", None)
         self._carrier: Carrier | None = carrier
         self._number = number
@@ -198,7 +201,10 @@ class Lane:
                 # The connection calls it in the middle of what another actor does.
                 on_sent = partial(self._enter, on_sent)
             buffers, size = pack(self._number << LANE_SHIFT | number, message, payload)
-            self._carrier.send(self._number, buffers, size, on_sent)
+            if self.gathers and on_sent is None:
+                self._carrier.gather(self._number, buffers, size)
+            else:
+                self._carrier.send(self._number, buffers, size, on_sent)
         elif on_sent is not None:
             on_sent()
 

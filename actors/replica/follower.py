@@ -202,7 +202,7 @@ class FollowerService:
         def on_closed(lane: Lane, reason: str) -> None:
             if self._lane is lane:
                 self._lane = None
-                log.info("%s has lost its leader on node %d: %s", self.name, effect.node, reason)
+                log.debug("%s has lost its leader on node %d: %s", self.name, effect.node, reason)
             self._run(self.machine.disconnected(dial, self.loop.time()))
 
         try:
@@ -213,6 +213,7 @@ class FollowerService:
             self._run(self.machine.disconnected(dial, self.loop.time(), host_gone=host_gone))
             return
         self._lane = lane
+        lane.gathers = True
         self._run(self.machine.connected(dial, self.loop.time()))
 
     def _hang_up(self) -> None:
