@@ -1,15 +1,22 @@
 """Compares what many partitions cost Logeion and Apache Kafka, in one run: one node, and no load on any of them.
 
-`python -m bench.partitions` creates 300 partitions, ten a topic, on a fresh node of each system in turn. A partition
-counts as ready when it has acknowledged a record. The idle figures follow a rest of ten seconds. Then all processes of
-the node are killed, and the node is started again; the same is done after a clean stop.
+`python -m bench.partitions` creates 300 partitions, ten a topic, on a fresh node of each system in turn. They count as
+created when each has acknowledged a record. Like a real client, the benchmark names many partitions in one request, and
+has five Produce requests in flight. The idle figures follow a rest of ten seconds.
+
+Then all processes of the node are killed, and the node is started again; the same is done after a clean stop. "First"
+is the time from the start until the partition that was created last has acknowledged a record. "All" is the time until
+each partition has.
+
+At the end all topics are deleted. They count as deleted when no directory has a partition's name any more. Both systems
+rename the directories first, and remove their files later.
 """
 
 from __future__ import annotations
 
 import argparse
 import os
-import shutil
+import re
 import sys
 import tempfile
 import time
@@ -22,12 +29,15 @@ from bench.systems import SYSTEMS, System, kill_tree
 from tests.interop.peers import KAFKA_JVM, Peer
 
 EACH = 10
+# How many topics one CreateTopics or DeleteTopics request names, and how many one Produce request.
+ADMIN_TOPICS, PRODUCE_TOPICS = 100, 10
 REST_S = 10.0
 WITHIN_S = 600.0
 FIGURES = (
-    *("created s", "PSS MiB", "processes", "idle CPU %", "ready after kill -9 s", "ready after a stop s"),
-    "load average",
+    *("created s", "PSS MiB", "processes", "idle CPU %", "kill -9: first s", "kill -9: all s", "stopped s"),
+    *("stop: first s", "stop: all s", "deleted s", "load average"),
 )
+DIRECTORY = re.compile(r"many-\d+-\d+")
 
 
 def topics(partitions: int) -> dict[str, int]:
@@ -35,25 +45,47 @@ def topics(partitions: int) -> dict[str, int]:
     return {f"many-{first // EACH}": min(EACH, partitions - first) for first in range(0, partitions, EACH)}
 
 
+def requests(partitions: int, size: int) -> list[dict[str, int]]:
+    """The topics, so many for each request."""
+    named = list(topics(partitions).items())
+    return [dict(named[first : first + size]) for first in range(0, len(named), size)]
+
+
 def write_to_each(client: RawClient, partitions: int) -> None:
-    for topic, count in topics(partitions).items():
-        client.settle(topic, count, within_s=WITHIN_S)
+    each = [{topic: range(count) for topic, count in some.items()} for some in requests(partitions, PRODUCE_TOPICS)]
+    client.settle_all(each, WITHIN_S)
 
 
-def ready_again(system: System, folder: Path, partitions: int, *, kill: bool) -> float:
-    """Starts the node on its data. Returns the seconds until each partition has acknowledged a record."""
-    with system.start(folder, ready=lambda peer, port: None) as peer:
-        with connected_when_up(peer.bootstrap, WITHIN_S) as client:
-            write_to_each(client, partitions)
-        took = time.monotonic() - peer.started
-        end(peer, kill=kill)
-    return took
+def ready_again(peer: Peer, partitions: int, after: str) -> dict[str, float]:
+    """The seconds from the start of the node until one partition has acknowledged a record, and until all have."""
+    topic, count = topics(partitions).popitem()
+    with connected_when_up(peer.bootstrap, WITHIN_S) as client:
+        client.settle_all([{topic: [count - 1]}], WITHIN_S)
+        first = time.monotonic() - peer.started
+        write_to_each(client, partitions)
+    return {f"{after}: first s": first, f"{after}: all s": time.monotonic() - peer.started}
 
 
-def end(peer: Peer, *, kill: bool) -> None:
-    """Kills all processes of the node; without ``kill`` the end of its context stops them in order."""
-    if kill:
-        kill_tree(tree(peer.process.pid))
+def stop(peer: Peer) -> float:
+    """Stops the node cleanly, however long that takes. Returns the seconds."""
+    began = time.monotonic()
+    peer.process.terminate()
+    peer.process.wait(WITHIN_S)
+    return time.monotonic() - began
+
+
+def delete(peer: Peer, folder: Path, partitions: int) -> float:
+    """Deletes all topics. Returns the seconds until the names of their directories are free."""
+    data = next(folder.glob("*/many-0-0")).parent
+    began = time.monotonic()
+    with RawClient(peer.bootstrap, timeout_s=WITHIN_S) as client:
+        for some in requests(partitions, ADMIN_TOPICS):
+            client.delete_topics(some)
+    while any(map(DIRECTORY.fullmatch, os.listdir(data))):
+        if time.monotonic() - began > WITHIN_S:
+            raise TimeoutError(f"{data} still has partitions after {WITHIN_S} s")
+        time.sleep(0.1)
+    return time.monotonic() - began
 
 
 def measure(system: System, folder: Path, options: argparse.Namespace) -> dict[str, float | None]:
@@ -61,8 +93,8 @@ def measure(system: System, folder: Path, options: argparse.Namespace) -> dict[s
     with system.start(folder) as peer:
         began = time.monotonic()
         with RawClient(peer.bootstrap, timeout_s=WITHIN_S) as client:
-            for topic, count in topics(options.partitions).items():
-                client.create_topic(topic, count)
+            for some in requests(options.partitions, ADMIN_TOPICS):
+                client.create_topics(some)
             write_to_each(client, options.partitions)
         created = time.monotonic() - began
         time.sleep(REST_S)
@@ -75,9 +107,14 @@ def measure(system: System, folder: Path, options: argparse.Namespace) -> dict[s
             "processes": len(tree(root)),
             "idle CPU %": 100 * (cpu_seconds(root) - before) / options.idle_seconds,
         }
-        end(peer, kill=True)
-    figures["ready after kill -9 s"] = ready_again(system, folder, options.partitions, kill=False)
-    figures["ready after a stop s"] = ready_again(system, folder, options.partitions, kill=True)
+        kill_tree(tree(root))
+    with system.start(folder, ready=lambda peer, port: None) as peer:
+        figures |= ready_again(peer, options.partitions, "kill -9")
+        figures["stopped s"] = stop(peer)
+    with system.start(folder, ready=lambda peer, port: None) as peer:
+        figures |= ready_again(peer, options.partitions, "stop")
+        figures["deleted s"] = delete(peer, folder, options.partitions)
+        kill_tree(tree(peer.process.pid))
     return figures | {"load average": os.getloadavg()[0]}
 
 
@@ -93,9 +130,10 @@ def main() -> None:
     with tempfile.TemporaryDirectory(prefix="logeion-bench-") as scratch:
         for number in range(options.rounds):
             for system in systems:
+                # No system pays for its predecessor: the page cache is written first, and files are removed at the end.
+                os.sync()
                 folder = Path(scratch) / f"{system.key}-{number}"
                 rounds[system.key].append(measure(system, folder, options))
-                shutil.rmtree(folder, ignore_errors=True)
                 print(f"round {number + 1} {system.key}: {rounds[system.key][-1]}", file=sys.stderr, flush=True)
     report.append("partitions", vars(options) | {"kafka_jvm": KAFKA_JVM}, rounds)
     rows = [

@@ -10,11 +10,11 @@ import socket
 import struct
 import time
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from fastcrc import crc32
 
-PRODUCE, FETCH, LIST_OFFSETS, API_VERSIONS, CREATE_TOPICS = 0, 1, 2, 18, 19
+PRODUCE, FETCH, LIST_OFFSETS, API_VERSIONS, CREATE_TOPICS, DELETE_TOPICS = 0, 1, 2, 18, 19, 20
 
 
 def varint(value: int) -> bytes:
@@ -41,6 +41,12 @@ def batch(count: int, value: bytes) -> bytes:
 def text(value: str) -> bytes:
     data = value.encode()
     return struct.pack(">h", len(data)) + data
+
+
+def text_at(data: bytes, at: int) -> tuple[str, int]:
+    """The string at this position ("" for null), and the position after it."""
+    end = at + 2 + max(struct.unpack_from(">h", data, at)[0], 0)
+    return data[at + 2 : end].decode(), end
 
 
 class RawClient:
@@ -97,6 +103,63 @@ class RawClient:
             if time.monotonic() > deadline:
                 raise RuntimeError(f"creating {topic}: error {code}")
             time.sleep(0.002)
+
+    def create_topics(self, topics: Mapping[str, int]) -> None:
+        """Creates topics with so many partitions and one replica, in one request."""
+        each = (text(topic) + struct.pack(">ihii", count, 1, 0, 0) for topic, count in topics.items())
+        self.send(CREATE_TOPICS, 2, struct.pack(">i", len(topics)), *each, struct.pack(">ib", 60_000, 0))
+        self.must_be_done("creating", len(topics), with_reasons=True)
+
+    def delete_topics(self, topics: Collection[str]) -> None:
+        """Deletes topics in one request."""
+        self.send(DELETE_TOPICS, 1, struct.pack(">i", len(topics)), *map(text, topics), struct.pack(">i", 60_000))
+        self.must_be_done("deleting", len(topics), with_reasons=False)
+
+    def must_be_done(self, doing: str, topics: int, *, with_reasons: bool) -> None:
+        answer, at = self.receive(), 8
+        for _ in range(topics):
+            topic, at = text_at(answer, at)
+            (code,) = struct.unpack_from(">h", answer, at)
+            reason, at = text_at(answer, at + 2) if with_reasons else ("", at + 2)
+            if code:
+                raise RuntimeError(f"{doing} {topic}: error {code} {reason}")
+
+    def settle_all(self, requests: Sequence[Mapping[str, Sequence[int]]], within_s: float, in_flight: int = 5) -> None:
+        """Writes one record to each partition of each request. Refused partitions are tried again."""
+        record, deadline = batch(1, b"settle"), time.monotonic() + within_s
+        left, sent = deque(requests), 0
+        while left or sent:
+            while left and sent < in_flight:
+                self.produce_to_all(left.popleft(), record)
+                sent += 1
+            refused = self.refused()
+            sent -= 1
+            if refused:
+                if time.monotonic() > deadline:
+                    raise TimeoutError(f"not writable in {within_s} s: {refused}")
+                time.sleep(0.02)
+                left.appendleft(refused)
+
+    def produce_to_all(self, topics: Mapping[str, Sequence[int]], records: bytes) -> None:
+        """Sends the same batch to all these partitions in one request. Call `refused` for its answer."""
+        body = [struct.pack(">hhii", -1, -1, 30_000, len(topics))]
+        for topic, partitions in topics.items():
+            body.append(text(topic) + struct.pack(">i", len(partitions)))
+            body += (struct.pack(">ii", partition, len(records)) + records for partition in partitions)
+        self.send(PRODUCE, 7, *body)
+
+    def refused(self) -> dict[str, list[int]]:
+        """The partitions that have an error in the next Produce answer."""
+        answer, at = self.receive(), 4
+        refused: dict[str, list[int]] = {}
+        for _ in range(struct.unpack_from(">i", answer)[0]):
+            topic, at = text_at(answer, at)
+            end = at + 4 + 30 * struct.unpack_from(">i", answer, at)[0]
+            for partition, code in struct.iter_unpack(">ih24x", answer[at + 4 : end]):
+                if code:
+                    refused.setdefault(topic, []).append(partition)
+            at = end
+        return refused
 
     def produce(self, topic: str, partition: int, records: bytes, *, acks: int = -1) -> None:
         """Sends one batch, by default with acks=all. Call `produced` for its answer."""
