@@ -15,6 +15,7 @@ import sys
 import types
 import typing
 from collections.abc import Mapping
+from functools import lru_cache
 from pathlib import Path
 from typing import Annotated, Any, Literal
 
@@ -209,7 +210,7 @@ class Config(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     @functools.lru_cache(maxsize=4)
     def decode(cls, data: bytes) -> Config:
         """The configuration from what ``encode`` returned; raises ``msgspec.DecodeError`` on anything else."""
-        return msgspec.msgpack.decode(data, type=cls)
+        return _decoded(data)
 
     def topic_defaults(self) -> dict[str, str]:
         """This node's defaults of topic configs, where they differ from Kafka's."""
@@ -253,6 +254,12 @@ class Config(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
         if cluster.advertise:
             return parse_address(cluster.advertise, cluster.port)
         return self.voters().get(self.node.id, (cluster.bind, cluster.port))
+
+
+@lru_cache(maxsize=8)
+def _decoded(data: bytes) -> Config:
+    """All actors of a worker share one configuration."""
+    return msgspec.msgpack.decode(data, type=Config)
 
 
 class Loaded(msgspec.Struct, frozen=True):

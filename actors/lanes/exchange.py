@@ -1,7 +1,7 @@
 """The lanes of one process, whatever number of actors it runs.
 
 The process listens at one pair of sockets, and has one connection with each other process, whichever of the two has
-dialled it. An actor that listens is found by links from its own name to those sockets; ``Hello`` says which actor is
+dialled it. An actor that listens is found by a link from its own name to the process; ``Hello`` says which actor is
 meant. A peer that cannot share connections has one for each lane.
 """
 
@@ -40,6 +40,8 @@ class Exchange:
         self._shared: dict[str, Carrier] = {}
         self._waiting: dict[Carrier, list[asyncio.Future[None]]] = {}
         self._door = Door(loop, path, self._accept, self._listeners.__contains__)
+        # A link to the process's socket. The links of its actors are further names of this one.
+        self._pattern = str(path.with_suffix(".link"))
 
     def listen(
         self,
@@ -70,7 +72,7 @@ class Exchange:
         does, and ``ConnectionRefusedError`` if that process has no such actor."""
         loop = loop or self.loop
         hello = replace(hello or introduction(), to=path.stem, process=self.path.name)
-        process = _process_of(path)
+        process = str(path) if str(path) in self._shared else _process_of(path)
         carrier = self._shared.get(process)
         if carrier is not None and carrier.shared is None:
             begun = loop.create_future()
@@ -143,10 +145,31 @@ class Exchange:
     def close(self) -> None:
         """End every lane of the process, and remove its sockets."""
         self._door.close()
+        Path(self._pattern).unlink(missing_ok=True)
         for loop in list(self._belongings):
             self.end(loop, "the process ends")
         for carrier in list(self._carriers):
             carrier.close("the process ends")
+
+    def link(self, path: str) -> None:
+        """Let this path lead to the process's socket, in place of what an earlier actor has left there."""
+        try:
+            self._link(path)
+        except FileExistsError:
+            Path(path).unlink(missing_ok=True)
+            self._link(path)
+
+    def _link(self, path: str) -> None:
+        # A further name needs no inode. After thousands were freed, ext4 searches long for each new one.
+        try:
+            try:
+                os.link(self._pattern, path, follow_symlinks=False)
+            except FileNotFoundError:
+                os.symlink(self.path.name, self._pattern)
+                os.link(self._pattern, path, follow_symlinks=False)
+        except (OSError, NotImplementedError):
+            # The file system may have no hard links, or no further one for this file.
+            os.symlink(self.path.name, path)
 
     # Connections
 
@@ -238,7 +261,7 @@ class Greeting:
 
 
 class SharedListener(LaneListener):
-    """Where lanes to one actor arrive. Its paths are links to the sockets of the actor's process."""
+    """Where lanes to one actor arrive. Its path is a link to the socket of the actor's process."""
 
     def __init__(
         self, exchange: Exchange, loop: asyncio.AbstractEventLoop, path: Path, on_lane: OnLane, hello: Hello
@@ -249,25 +272,16 @@ class SharedListener(LaneListener):
         self.hello = hello
         self._on_lane = on_lane
         self._exchange = exchange
-        if path != exchange.path:
-            for link, socket_of_process in self._links():
-                fresh = link.with_name(f"{link.name}.new")
-                fresh.unlink(missing_ok=True)
-                fresh.symlink_to(socket_of_process)
-                fresh.rename(link)
-
-    def _links(self) -> list[tuple[Path, str]]:
-        process = self._exchange.path
-        return [(self.path, process.name), (self.path.with_suffix(".in"), process.with_suffix(".in").name)]
+        if path.name != exchange.path.name:
+            exchange.link(str(path))
 
     def close(self, reason: str = "closed here") -> None:
         """Listen no more, and end every lane."""
-        if self._exchange.leave(self) and self.path != self._exchange.path:
-            for link, socket_of_process in self._links():
-                # An actor of the same name may have started in another process.
-                with contextlib.suppress(OSError):
-                    if os.readlink(link) == socket_of_process:
-                        link.unlink()
+        if self._exchange.leave(self) and self.path.name != self._exchange.path.name:
+            # An actor of the same name may have started in another process.
+            with contextlib.suppress(OSError):
+                if os.readlink(self.path) == self._exchange.path.name:
+                    self.path.unlink()
         for lane in list(self.lanes):
             lane.close(reason)
 
@@ -275,7 +289,7 @@ class SharedListener(LaneListener):
 def _process_of(path: Path) -> str:
     """The socket of the process where the actor of this path runs; raises ``OSError``."""
     try:
-        return os.path.join(os.path.dirname(path), os.readlink(path))
+        return str(path).removesuffix(path.name) + os.readlink(path)
     except OSError as error:
         if error.errno == errno.EINVAL:
             # No link: the path is that of a process.

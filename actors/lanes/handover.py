@@ -91,6 +91,9 @@ class Inbox:
 
 def connect_inbox(path: Path) -> socket.socket:
     """A socket to ``send_socket`` by; raises ``OSError`` when nobody receives there."""
+    with contextlib.suppress(OSError):
+        # An actor in a worker has only a link, which names the worker's lane socket.
+        path = path.with_name(os.readlink(path.with_suffix(".sock"))).with_suffix(".in")
     sock = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
     sock.setblocking(False)
     try:

@@ -71,7 +71,7 @@ from .offsets import OffsetsGathering
 from .port import NodePort
 from .rows import actor_rows
 from .workers import KIND as WORKER
-from .workers import StartWorker, ToMachine, ToSupervisor, ToWorker, Workers
+from .workers import HOUSED, StartWorker, ToMachine, ToSupervisor, ToWorker, Workers
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -298,7 +298,8 @@ class NodeShell(Shell):
             message = m.LogLevels(levels=self._levels)
             self.tell_supervisor(message)
             for lane in self._lanes.values():
-                lane.tell(message)
+                if lane.peer is not None and lane.peer.kind not in HOUSED:
+                    lane.tell(message)
 
     def _arm(self) -> None:
         if self._timer is not None:
@@ -464,7 +465,7 @@ class NodeShell(Shell):
         lane.on_message = self._on_message
         lane.on_closed = self._on_closed
         self._lanes[peer.actor] = lane
-        if self._levels is not None:
+        if self._levels is not None and peer.kind not in HOUSED:
             lane.tell(m.LogLevels(levels=self._levels))
         known = self.machine.fixed.get(peer.actor)
         if peer.kind in PROCESSES:

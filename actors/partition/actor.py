@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 
@@ -89,7 +91,13 @@ class PartitionShell(LogShell[LeaderService]):
             await settle(self.serving)
         self.system.exit(EXIT_MOVED)
 
-    @property
+    def abandon(self, done: Callable[[], None]) -> None:
+        """A log that is not open yet stays closed."""
+        if self.openings is not None:
+            self.openings.forget(self)
+        super().abandon(done)
+
+    @cached_property
     def _path(self) -> Path:
         return socket_path(self.spec.run_dir, f"partition-{self.spec.topic_id}-{self.spec.partition}")
 

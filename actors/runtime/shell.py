@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import errno
+import gc
 import logging
 import os
 import signal
@@ -18,7 +19,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable
-from functools import partial
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import Any, NoReturn
 
@@ -52,6 +53,18 @@ RESTORE = (
     "from the others"
 )
 SWITCH_INTERVAL_S = 0.0005
+# Python looks for cycles after 700 new objects by default. That is after every few starts of an actor.
+COLLECT_AFTER = 10_000
+
+
+@lru_cache(maxsize=8)
+def _run_dir(data_dir: str) -> Path:
+    return Path(data_dir) / "run"
+
+
+@lru_cache(maxsize=8)
+def _node_socket(data_dir: str) -> Path:
+    return socket_path(_run_dir(data_dir), "node")
 
 
 class ActorSpec(msgspec.Struct, frozen=True, kw_only=True):
@@ -75,7 +88,7 @@ class ActorSpec(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def run_dir(self) -> Path:
         """Where this host's lane sockets are."""
-        return Path(self.data_dir) / "run"
+        return _run_dir(self.data_dir)
 
     def encode(self) -> bytes:
         return msgspec.msgpack.encode(self)
@@ -202,7 +215,7 @@ class Shell:
 
     def meet_node(self) -> None:
         """Keep a lane to Node, again each time it restarts."""
-        dial = partial(self.system.dial, socket_path(self.spec.run_dir, "node"))
+        dial = partial(self.system.dial, _node_socket(self.spec.data_dir))
         self._kept = KeptLane(
             self.loop, dial, on_open=self._met, on_message=self._on_node_message, on_closed=self._parted
         )
@@ -243,6 +256,7 @@ class ActorBase(Actor):
         self._loop.time = time.monotonic  # type: ignore[method-assign]
         restore_fault_signals()
         sys.setswitchinterval(SWITCH_INTERVAL_S)
+        gc.set_threshold(COLLECT_AFTER)
         # The kernel may hand a signal to the other thread, or just before this one falls asleep; only the byte in the
         # pipe makes sure that the handler runs now.
         signal.set_wakeup_fd(self._waker, warn_on_full_buffer=False)

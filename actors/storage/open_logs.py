@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
-from collections import deque
+from collections import OrderedDict
 from typing import Protocol
+
+# How many logs are asked to rest for one that opens.
+LOOKS = 32
 
 
 class Idle(Protocol):
@@ -18,7 +21,9 @@ class OpenLogs:
 
     def __init__(self, most: int) -> None:
         self.most = most
-        self._open: deque[Idle] = deque()
+        # Whether the process ends, and has so many logs that a clean close of each would take long.
+        self.closing_many: bool = False
+        self._open: OrderedDict[Idle, None] = OrderedDict()
 
     def __len__(self) -> int:
         return len(self._open)
@@ -28,16 +33,15 @@ class OpenLogs:
 
     def opened(self, log: Idle) -> None:
         """This log has opened its files, for the first time or again."""
-        self._open.append(log)
+        self._open[log] = None
         # Each log gets a second chance. If all are in use, the limit is exceeded.
-        for _ in range(2 * len(self._open) if len(self._open) > self.most else 0):
-            one = self._open.popleft()
+        for _ in range(min(2 * len(self._open), LOOKS) if len(self._open) > self.most else 0):
+            one, _ = self._open.popitem(last=False)
             if one is log or not one.rest():
-                self._open.append(one)
+                self._open[one] = None
             elif len(self._open) <= self.most:
                 return
 
     def closed(self, log: Idle) -> None:
         """This log has closed its files."""
-        if log in self._open:
-            self._open.remove(log)
+        self._open.pop(log, None)

@@ -1,13 +1,13 @@
 """When the logs of a worker are opened: those that somebody needs at once, the others in quiet moments.
 
-Many may be needed at the same moment, after a restart of the node for example. So one is opened in each turn of the
-loop, and the worker stays able to answer.
+Many may be needed at the same moment, after a restart of the node for example. So only a few are opened in each turn
+of the loop, and the worker stays able to answer.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Callable
 from typing import Protocol
 
@@ -16,6 +16,8 @@ from ..lanes.lane import run_as
 # Logs that nobody has needed so long after their start are opened too, one in each pause: a damaged log is found within
 # minutes on a full node, and retention and compaction go on.
 UNUSED_S, PAUSE_S = 1.0, 0.02
+# So many logs are opened in one turn of the loop. Their first records then share a sync.
+TOGETHER = 16
 
 
 class Unopened(Protocol):
@@ -34,12 +36,13 @@ class Openings:
         self._loop = loop
         self._busy = busy
         self._needed: deque[Unopened] = deque()
-        self._unused: deque[Unopened] = deque()
+        self._unused: OrderedDict[Unopened, None] = OrderedDict()
         self._turning = False
         self._waiting = False
 
     def need(self, actor: Unopened) -> None:
         """Open this log as soon as those before it are open."""
+        self.forget(actor)
         self._needed.append(actor)
         if not self._turning:
             self._turning = True
@@ -47,21 +50,26 @@ class Openings:
 
     def later(self, actor: Unopened) -> None:
         """Open this log in a quiet moment, if nobody needs it before."""
-        self._unused.append(actor)
+        self._unused[actor] = None
         if not self._waiting:
             self._waiting = True
             self._loop.call_later(UNUSED_S, self._quiet)
 
+    def forget(self, actor: Unopened) -> None:
+        """This log needs no quiet moment any more."""
+        self._unused.pop(actor, None)
+
     def _turn(self) -> None:
-        actor = self._needed.popleft()
+        for _ in range(min(TOGETHER, len(self._needed))):
+            actor = self._needed.popleft()
+            run_as(actor.loop, actor.open_now)
         self._turning = bool(self._needed)
         if self._turning:
             self._loop.call_soon(self._turn)
-        run_as(actor.loop, actor.open_now)
 
     def _quiet(self) -> None:
-        if not self._turning and not self._busy():
-            actor = self._unused.popleft()
+        if self._unused and not self._turning and not self._busy():
+            actor, _ = self._unused.popitem(last=False)
             run_as(actor.loop, actor.open_now)
         self._waiting = bool(self._unused)
         if self._waiting:

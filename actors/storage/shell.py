@@ -6,7 +6,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Mapping
 from concurrent.futures import Executor
-from pathlib import Path
+from functools import lru_cache
 from typing import Generic, NoReturn, Protocol, TypeVar
 
 from logeion.log.config import LogConfig
@@ -32,6 +32,9 @@ MEET_NODE_S = 2.0
 # ending.
 LOCK_S = 2.0
 LOCK_AGAIN_S = 0.01
+
+# A log of at most so many bytes is checked quickly, also without the mark of a clean close.
+SMALL = 1024 * 1024
 
 
 class Served(Protocol):
@@ -67,6 +70,12 @@ class Served(Protocol):
 
 
 S = TypeVar("S", bound=Served)
+
+
+@lru_cache(maxsize=256)
+def _log_config(configs: tuple[tuple[str, str], ...]) -> LogConfig:
+    """Logs that are configured alike share one object."""
+    return LogConfig.from_topic(dict(configs))
 
 
 class LogShell(Shell, Generic[S]):
@@ -113,7 +122,7 @@ class LogShell(Shell, Generic[S]):
     async def _unlocked(self) -> Log:
         deadline = self.loop.time() + LOCK_S
         thread: Executor | None = None
-        if self.syncs is not None and has_to_be_checked(self.system.files, str(self._directory)):
+        if self.syncs is not None and has_to_be_checked(self.system.files, self._directory):
             # The other actors of the worker go on. If they could not, Node would kill the worker again and again.
             thread = self.system.threads(1, "recovery")
         while True:
@@ -127,15 +136,15 @@ class LogShell(Shell, Generic[S]):
             await asyncio.sleep(LOCK_AGAIN_S)
 
     @property
-    def _directory(self) -> Path:
-        return Path(self.spec.data_dir) / f"{self.spec.topic}-{self.spec.partition}"
+    def _directory(self) -> str:
+        return f"{self.spec.data_dir}/{self.spec.topic}-{self.spec.partition}"
 
     def open_log(self) -> Log:
         """The log, recovered. Raises what ``Log.open`` raises."""
         spec = self.spec
         found = Log.open(
             self._directory,
-            LogConfig.from_topic(spec.configs),
+            _log_config(tuple(spec.configs.items())),
             files=self.system.files,
             now_ms=self.system.now_ms(),
             topic_id=spec.topic_id,
@@ -163,6 +172,8 @@ class LogShell(Shell, Generic[S]):
             drained = asyncio.Event()
             self.serving.syncer.drain(drained.set)
             await drained.wait()
+            if self.open_logs is not None and self.open_logs.closing_many and self.serving.log.size <= SMALL:
+                return  # Node syncs all such logs at once, and the next start reads them quickly without a mark
             if self.syncs is not None and self.serving.log.config.flush != "ack":
                 await self._sync_beside(self.serving.log)
             self._closed()

@@ -115,7 +115,7 @@ class Log:
     @classmethod
     def open(
         cls,
-        directory: Path,
+        directory: Path | str,
         config: LogConfig,
         *,
         files: Files | None = None,
