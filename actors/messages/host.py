@@ -44,6 +44,13 @@ class PartitionStopped(Message, frozen=True, kw_only=True):
     code: int = 0
 
 
+class PartitionWanted(Message, frozen=True, kw_only=True):
+    """A Gateway to Node: a client waits for this partition's leader; start it before the others."""
+
+    topic_id: str
+    partition: int
+
+
 class Configure(Message, frozen=True, kw_only=True):
     """Node to a Partition: the topic's effective configuration from now on."""
 
@@ -98,6 +105,7 @@ AnyHostMessage = (
     | ListenersBound
     | PartitionRunning
     | PartitionStopped
+    | PartitionWanted
     | Configure
     | LogLevels
     | Suspect

@@ -6,16 +6,14 @@ import asyncio
 import logging
 import os
 from collections import deque
-from collections.abc import Callable
 from functools import partial
 from itertools import count
 from pathlib import Path
-from typing import Any, TypeVar, assert_never
+from typing import assert_never
 
 import msgspec
 
 from logeion.console.view import ActorRow, ClusterRow, Metric
-from logeion.log.names import DELETED
 from logeion.wire.errors import InvalidRequestError, NotControllerError
 
 from .. import log_levels
@@ -31,7 +29,7 @@ from ..metadata import MetadataImage
 from ..resources import LOGGER
 from ..runtime.shell import ActorBase, ActorSpec, Shell
 from ..storage import identity
-from . import cleanliness, directories
+from . import cleanliness
 from .controller_lane import ControllerLane
 from .detours import Detours
 from .events import (
@@ -41,7 +39,6 @@ from .events import (
     AtWork,
     Beat,
     Bound,
-    DirectoryRemoved,
     DrainAsked,
     Drained,
     Elapsed,
@@ -56,7 +53,6 @@ from .events import (
     Several,
     Start,
     Stop,
-    Stray,
     Suspected,
     Tell,
     ToGateways,
@@ -70,18 +66,19 @@ from .offset_samples import offset_metrics
 from .offsets import OffsetsGathering
 from .port import NodePort
 from .rows import actor_rows
-from .workers import KIND as WORKER
+from .sweeper import Sweeper
 from .workers import HOUSED, StartWorker, ToMachine, ToSupervisor, ToWorker, Workers
+from .workers import KIND as WORKER
 
 log: logging.Logger = logging.getLogger(__name__)
-
-Result = TypeVar("Result")
 
 # The machine decides how long a ping may take; beyond this nobody waits for its answer.
 PING_S = 10.0
 # How often a process is looked at that owes an answer, and the kernel's letters for one that runs or waits for a disk.
 LOOK_S = 0.2
 WORKING = "RD"
+# A node with more partitions logs only the starts that follow a crash.
+NAMED_MAX = 1_000
 # The kinds of actors that are processes of their own, besides Node.
 PROCESSES = ("gateway", "controller", WORKER)
 
@@ -113,7 +110,7 @@ class NodeShell(Shell):
         self.workers: Workers = Workers(spec.node, self.config.workers(cores), self.machine.new_incarnation)
         # Events that have come while another one is dealt with.
         self._events: deque[AnyEvent] = deque()
-        self._stepping = False
+        self._stepping = self._concluding = self._stopped = False
         self._boot_id = files.boot_id()
         # The same for as long as this Supervisor lives: a Node that restarts is not a broker that restarts.
         self._incarnation = f"{self.identity.directory_id}:{self._boot_id}:{self.system.tree()}"
@@ -133,7 +130,9 @@ class NodeShell(Shell):
         self._draining: dict[int, tuple[Lane, int]] = {}
         self._drains = count(1)
         self._http: asyncio.Task[None] | None = None
-        self._worker = self.system.threads(1, "directories")
+        self._sweeper = Sweeper(self.system, self.data_dir, self._step)
+        # What the processes did at the last look, by their pids.
+        self._activities: dict[int, tuple[str, int]] = {}
         self._listener = self.system.listen(socket_path(spec.run_dir, "node"), self._on_lane)
         self._hosts: HostPort | None = None
         self._detours: Detours | None = None
@@ -176,6 +175,7 @@ class NodeShell(Shell):
 
     async def stop(self) -> None:
         """Nobody is told anything any more."""
+        self._stopped = True
         if self._http is not None:
             self._http.cancel()
         if self._timer is not None:
@@ -187,7 +187,7 @@ class NodeShell(Shell):
             self._hosts.close()
         self._listener.close()
         self.admin.close()
-        self._worker.shutdown(wait=False, cancel_futures=True)
+        self._sweeper.close()
         if not self._killed and not self.machine.processes:
             cleanliness.leave(self.data_dir, self.identity.directory_id, self.system.files)
 
@@ -254,7 +254,9 @@ class NodeShell(Shell):
                     for event in order.events:
                         self._note_killed(event)
                     self._step(Several(events=order.events))
-        self._arm()
+        if not self._concluding:
+            self._concluding = True
+            self.loop.call_soon(self._conclude)
 
     def _take(self, event: AnyEvent) -> None:
         for effect in self.machine.step(event, self.loop.time()):
@@ -269,7 +271,14 @@ class NodeShell(Shell):
             )
         if self.machine.caught_up and not self._swept:
             self._swept = True
-            self.loop.create_task(self._sweep())
+            self.loop.create_task(self._sweeper.sweep(self.machine))
+
+    def _conclude(self) -> None:
+        """Once for all events of a turn of the loop: set the timer, and tell that the node is ready."""
+        self._concluding = False
+        if self._stopped:
+            return
+        self._arm()
         if not self._ready and self.machine.ready:
             self._ready = True
             log.info("ready node=%d partitions=%d", self.spec.node, len(self.machine.locals))
@@ -342,7 +351,7 @@ class NodeShell(Shell):
                 lane, request = self._draining.pop(effect.request)
                 lane.reply(request, m.Done())
             case RemoveDirectory():
-                self.loop.create_task(self._remove(effect))
+                self._sweeper.remove(effect)
             case _:
                 assert_never(effect)
 
@@ -363,7 +372,7 @@ class NodeShell(Shell):
         def look(ticks: int) -> None:
             """See whether the process that owes the answer is at work."""
             nonlocal watch
-            states, used = self.system.activity(pid)
+            states, used = self._activity(pid)
             watch = self.loop.call_later(LOOK_S, look, used)
             if set(states) & set(WORKING) or (ticks >= 0 and used != ticks):
                 self._step(AtWork(actor=effect.actor, incarnation=effect.incarnation))
@@ -376,6 +385,14 @@ class NodeShell(Shell):
                 self._step(alive)
 
         lane.call(m.Ping(), on_reply=on_reply, timeout_s=PING_S)
+
+    def _activity(self, pid: int) -> tuple[str, int]:
+        """What a process does. Thousands of its actors may owe an answer: one look counts for all of them."""
+        if not self._activities:
+            self.loop.call_later(LOOK_S / 2, self._activities.clear)
+        if pid not in self._activities:
+            self._activities[pid] = self.system.activity(pid)
+        return self._activities[pid]
 
     def _beat(self, effect: Beat) -> None:
         if effect.voter is None or self._detours is None:
@@ -422,7 +439,10 @@ class NodeShell(Shell):
             group=what.group,
             slice=what.slice,
         )
-        log.info("starting %s epoch=%s incarnation=%d in %s", what.actor, what.epoch, what.incarnation, order.worker)
+        level = logging.INFO if what.restarts or len(self.machine.locals) <= NAMED_MAX else logging.DEBUG
+        log.log(
+            level, "starting %s epoch=%s incarnation=%d in %s", what.actor, what.epoch, what.incarnation, order.worker
+        )
         lane.tell(
             m.StartActor(
                 actor=what.actor,
@@ -499,6 +519,8 @@ class NodeShell(Shell):
                 self._step(Bound(actor=peer.actor, addresses=message.addresses))
             case m.EnsureCoordinator():
                 self._step(Wanted(actor=peer.actor, wish=message))
+            case m.PartitionWanted():
+                self._step(message)
             case m.AlterPartition():
                 self._alter(lane, request, message)
             case m.Suspect():
@@ -585,56 +607,6 @@ class NodeShell(Shell):
         for lane, request, _ in answered:
             lane.reply(request, ready)
         self._awaiting = [waiting for waiting in self._awaiting if waiting not in answered]
-
-    # Directories, off the loop
-
-    async def _off_loop(self, work: Callable[..., Result], *arguments: Any) -> Result:
-        """Do this with the disk in a thread, while the loop goes on."""
-        return await self.loop.run_in_executor(self._worker, partial(work, *arguments, files=self.system.files))
-
-    async def _remove(self, effect: RemoveDirectory) -> None:
-        """The name is free once the directory is renamed; its bytes may take their time."""
-        aside: Path | None = None
-        failed = False
-        try:
-            aside = await self._off_loop(
-                directories.put_aside,
-                self.data_dir,
-                effect.topic,
-                effect.topic_id,
-                effect.partition,
-                directories.FAILED if effect.keep else DELETED,
-            )
-        except OSError as error:
-            failed = True
-            log.error("%s-%d: cannot be put aside: %s", effect.topic, effect.partition, error)
-        self._step(DirectoryRemoved(topic_id=effect.topic_id, partition=effect.partition, failed=failed))
-        if aside is not None and effect.keep:
-            log.error(
-                "%s-%d: its log failed, and is begun afresh; set aside as %s", effect.topic, effect.partition, aside
-            )
-        elif aside is not None:
-            await self._off_loop(directories.remove, aside)
-
-    async def _sweep(self) -> None:
-        """Once, at the start: what predecessors left, and directories of topics that nobody knows, or others have."""
-        try:
-            found = await self._off_loop(directories.partitions, self.data_dir)
-            topics = self.machine.image.topics
-            strays = [one for one in found if one.topic_id not in topics and not self._going(one)]
-            await self._off_loop(directories.set_strays_aside, strays)
-            for one in found:
-                if one.topic_id in self.machine.image.topics and not self._going(one):
-                    log.warning("%s: is assigned to other nodes by now, and removed", one.path)
-                    self._step(Stray(topic_id=one.topic_id, partition=one.partition))
-            for path in await self._off_loop(directories.leftovers, self.data_dir):
-                await self._off_loop(directories.remove, path)
-        except OSError as error:
-            log.warning("%s: cannot be swept: %s", self.data_dir, error)
-
-    def _going(self, found: directories.Found) -> bool:
-        """Whether it is ours, or being removed anyway."""
-        return (found.topic_id, found.partition) in self.machine.locals
 
     # HTTP
 

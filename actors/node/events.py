@@ -136,6 +136,7 @@ AnyEvent = (
     | m.NodeRegistered
     | m.EpochsGranted
     | m.Recorded
+    | m.PartitionWanted
     | m.ActorsListed
     | m.ActorStarted
     | m.ActorExited

@@ -112,6 +112,8 @@ class NodeMachine:
             case Ponged():
                 self.pings.ponged(event.actor, event.incarnation)
                 return self._effects
+            case m.PartitionWanted():
+                self.starts.hurry((event.topic_id, event.partition))
             case BeatAnswered():
                 self.beats.answered(event.attempt, event.may_stop, now)
                 return self._effects

@@ -20,6 +20,7 @@ from .updates import Updates
 
 # A grant that changed nothing is asked for again after this.
 GRANT_AGAIN_S = 0.2
+HURRIED = "hurried"
 
 
 class StartsMachine(Protocol):
@@ -59,8 +60,10 @@ class Starts:
         self.starts_max = starts_max
         self._grants = Grants()
         self._downs = Downs()
-        # Leaders before followers.
-        self._queues: dict[str, OrderedDict[Key, None]] = {LEADER: OrderedDict(), FOLLOWER: OrderedDict()}
+        # The partitions for which clients wait.
+        self._hurried: set[Key] = set()
+        # The leaders of those come first, then other leaders, then followers.
+        self._queues: dict[str, OrderedDict[Key, None]] = {rank: OrderedDict() for rank in (HURRIED, LEADER, FOLLOWER)}
 
     @property
     def deadline(self) -> float | None:
@@ -71,6 +74,7 @@ class Starts:
         """Nothing of this partition is left here."""
         for queue in self._queues.values():
             queue.pop(key, None)
+        self._hurried.discard(key)
         self._grants.forget(key)
         self._downs.forget(key)
 
@@ -82,7 +86,16 @@ class Starts:
         if local.role == LEADER and local.unused_epoch != state.leader_epoch:
             self._grants.wish(key)
         else:
-            self._queues[local.role][key] = None
+            self._queues[HURRIED if local.role == LEADER and key in self._hurried else local.role][key] = None
+
+    def hurry(self, key: Key) -> None:
+        """A client waits for this partition: its next leader here starts before the others."""
+        # The gateway may have read more of the metadata log than a Node that has just started.
+        if key in self.machine.locals or not self.machine.settled:
+            self._hurried.add(key)
+        if key in self._queues[LEADER]:
+            del self._queues[LEADER][key]
+            self._queues[HURRIED][key] = None
 
     def _may_start(self, local: Local) -> bool:
         machine = self.machine
@@ -187,6 +200,7 @@ class Starts:
         if local.role == LEADER and local.unused_epoch != state.leader_epoch:
             return False
         local.unused_epoch = -1
+        self._hurried.discard(key)
         process = Process(
             actor=local.actor,
             incarnation=machine.new_incarnation(),
