@@ -29,7 +29,7 @@ class GatewayShell(Shell):
             node=spec.node, config=config, data_dir=Path(spec.data_dir), loop=self.loop, system=self.system
         )
         self.gateway.groups.tell_node = self.gateway.suspicion.tell = self._tell_node
-        self.dialler: Dialler = Dialler(self.gateway, spec.run_dir)
+        self.dialler: Dialler = Dialler(self.gateway, spec.run_dir, self._tell_node)
         sockets = await self.bind_port()
         self.dialler.start()
         # Until the metadata is known, clients wait in the sockets' backlog.

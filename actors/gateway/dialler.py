@@ -6,6 +6,7 @@ A leader is dialled when a link first needs it (``want``): a partition that nobo
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
@@ -13,7 +14,16 @@ from ..lanes.kept_lane import raise_errors, reach
 from ..lanes.lane import Lane, socket_path
 from ..lanes.metadata_lane import MetadataLane
 from ..lanes.stream import Frame
-from ..messages import Advanced, AnyMessage, Committed, HoldAppends, PartitionRunning, PartitionStopped
+from ..messages import (
+    Advanced,
+    AnyMessage,
+    Committed,
+    HoldAppends,
+    Message,
+    PartitionRunning,
+    PartitionStopped,
+    PartitionWanted,
+)
 from ..metadata import Key
 from .state import GatewayState
 
@@ -25,7 +35,10 @@ CONTROLLER_S, PARTITION_S = 0.05, 1.0
 class Dialler:
     """Opens these lanes. Node's messages (``node_said``) tell which leaders run and can be dialled."""
 
-    def __init__(self, gateway: GatewayState, run_dir: Path) -> None:
+    def __init__(
+        self, gateway: GatewayState, run_dir: Path, tell_node: Callable[[Message], None] = lambda message: None
+    ) -> None:
+        self._tell_node = tell_node
         self._gateway = gateway
         self._run_dir = run_dir
         self._loop: asyncio.AbstractEventLoop = gateway.loop
@@ -94,14 +107,21 @@ class Dialler:
                 link = self._gateway.links.get(key)
                 if link is not None:
                     link.stopped()
+                if key in self._wanted:
+                    self._hurry(key)
             if message.cause:
                 self._gateway.partition_offline(*key, message.cause, message.code)
 
     def _want(self, key: Key) -> None:
         """Open a lane to this partition's leader as soon as one runs here."""
         if key not in self._lanes and not self._closed:
+            if key not in self._wanted and key not in self._running:
+                self._hurry(key)
             self._wanted[key] = None
             self._dial(key)
+
+    def _hurry(self, key: Key) -> None:
+        self._tell_node(PartitionWanted(topic_id=key[0], partition=key[1]))
 
     def _dial(self, key: Key) -> None:
         """Dial this partition's leader, if its link waits for a lane, a leader runs, and the image places it here."""

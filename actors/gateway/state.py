@@ -253,7 +253,7 @@ class GatewayState:
         key = (topic.topic_id, partition)
         found = self.links.get(key)
         if found is None:
-            view = LogView(self.data_dir / f"{topic.name}-{partition}", descriptors=self.descriptors)
+            view = LogView(f"{self.data_dir}/{topic.name}-{partition}", descriptors=self.descriptors)
             found = self.links[key] = Link(self, topic.topic_id, partition, view)
         return found
 

@@ -133,7 +133,7 @@ class Descriptors:
 class LogView:
     """A read-only view of one partition's directory. Not thread-safe; costs nothing until it is read from."""
 
-    def __init__(self, directory: Path, *, descriptors: Descriptors | None = None) -> None:
+    def __init__(self, directory: Path | str, *, descriptors: Descriptors | None = None) -> None:
         self.directory: str = str(directory)
         self._descriptors = Descriptors() if descriptors is None else descriptors
         self._own = descriptors is None
