@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from logeion.wire.errors import StorageError
 
-from . import checkpoints, names
+from . import checkpoints, epochs, names
 from .segment import Segment
 from .segments import Segments
 from .store import Store
@@ -92,13 +92,21 @@ class Durability:
             self._store.sync_names()
             self._rolls = True
 
-    def write_small(self, name: str, data: bytes) -> None:
-        """Replace a small file that a start can do without as long as the recovery point is 0. Until then it is written
-        without a sync, so that many logs can be created and led at once. Raises ``StorageError``."""
-        durable = self.recovery_point > 0
-        self._store.replace(name, data, durable=durable)
+    def write_epochs(self, data: bytes) -> None:
+        """Write the leader epochs. A start can do without them as long as the recovery point is 0. Until then they are
+        written without a sync, so that many logs can be created and led at once. Raises ``StorageError``."""
+        store, durable = self._store, self.recovery_point > 0
         if not durable:
-            self._loose.add(name)
+            self._loose.add(names.EPOCHS)
+        if durable or not epochs.extends(data, store.read(names.EPOCHS, 1 << 24) or b""):
+            store.replace(names.EPOCHS, data, durable=durable)
+            return
+        # In place: ext4 writes a file to the device at once if that file replaces another one.
+        fd = store.open_write(names.EPOCHS)
+        try:
+            store.write(fd, names.EPOCHS, [data], 0)
+        finally:
+            store.files.close(fd)
 
     def _write_recovery_point(self, offset: int, *, durable: bool) -> None:
         point = checkpoints.RecoveryPoint(offset=offset, boot_id=self._boot_id)

@@ -13,6 +13,13 @@ from logeion.wire.errors import MalformedError
 UNKNOWN = -1
 
 
+def extends(new: bytes, old: bytes) -> bool:
+    """Whether the new text of the file has all entries of the old one, at the same positions. If only a part of such a
+    text is written over the old one, the result is the old text, or ``EpochCache.decode`` refuses it."""
+    head = old.find(b"\n", 2)
+    return head > 0 and new.find(b"\n", 2) == head and new.startswith(old[head:], head)
+
+
 class EpochCache:
     """The pairs (epoch, start offset) in order; both numbers grow strictly."""
 
@@ -96,7 +103,7 @@ class EpochCache:
         except (ValueError, IndexError, UnicodeDecodeError):
             raise MalformedError("not a leader epoch checkpoint") from None
         entries = [(row[0], row[1]) for row in rows if len(row) == 2]
-        if version != 0 or len(entries) != count or any(rest):
+        if version != 0 or len(entries) != count or not rest or any(rest):
             raise MalformedError("not a leader epoch checkpoint: the version or the number of entries is wrong")
         for (epoch, start), (later_epoch, later_start) in pairwise(entries):
             if epoch >= later_epoch or start >= later_start:

@@ -568,7 +568,7 @@ class Log:
         """Write the leader-epoch checkpoint. Its name is on the device with the next sync at the latest, its content
         before the recovery point passes offset 0: a start after a host crash reads the epochs above that point from the
         records."""
-        self.durability.write_small(names.EPOCHS, self.epochs.encode())
+        self.durability.write_epochs(self.epochs.encode())
 
     def write_state(self) -> None:
         """Write epoch, high watermark and log start, in place and without sync.

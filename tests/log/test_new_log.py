@@ -5,13 +5,15 @@ That no crash in between does harm is shown by tests/log/test_crash_points.py.
 
 from __future__ import annotations
 
+import contextlib
 import errno
 
 import pytest
 
 from logeion.log import checkpoints, names
+from logeion.log.epochs import EpochCache, extends
 from logeion.log.log import Log
-from logeion.wire.errors import StorageError
+from logeion.wire.errors import MalformedError, StorageError
 from tests.log.disk import MemoryDisk
 from tests.log.world import DIRECTORY, NOW, TOPIC_ID, append, open_log, records_of
 
@@ -34,7 +36,7 @@ def test_a_new_log_is_led_without_a_sync_and_durable_with_its_first_record() -> 
     log.become_leader(2)
     append(log, b"second")
     log.sync()
-    assert synced(disk)[3:] == [f"sync {LOG_FILE}", f"sync_dir {DIRECTORY}"]
+    assert synced(disk)[3:] == [f"sync {LOG_FILE}"]
 
 
 def test_its_small_files_are_durable_before_it_has_a_second_segment_or_another_recovery_point() -> None:
@@ -83,3 +85,14 @@ def test_a_topic_id_that_no_crash_has_torn_is_an_error(damaged: bytes) -> None:
     disk.replace_file(f"{DIRECTORY}/{names.METADATA}", damaged, durable=True)
     with pytest.raises(StorageError, match=r"not a partition\.metadata file"):
         Log.open(DIRECTORY, log.config, files=disk, now_ms=NOW, topic_id=TOPIC_ID)
+
+
+@pytest.mark.parametrize("known", range(22))
+def test_epochs_that_are_half_written_in_place_are_never_taken_for_others(known: int) -> None:
+    entries = [(epoch, 1234 * epoch) for epoch in range(known + 1)]
+    old, new = EpochCache(entries[:-1]).encode(), EpochCache(entries).encode()
+    assert extends(new, old) == (known != 9), "the tenth entry moves all others by a digit"
+    assert not extends(old, new)
+    for written in range(len(new) if extends(new, old) else 0):
+        with contextlib.suppress(MalformedError):
+            assert EpochCache.decode(new[:written] + old[written:]).entries == entries[:-1]
