@@ -3,15 +3,16 @@
 The file ``clean-shutdown`` is left by the last act of a stop and taken away, durably, by the next start, before
 anything is written: whoever finds it knows that not even a power cut has cost this directory anything.
 
-Each partition's process syncs its own log when it ends and marks it. What is left to sync here are the logs without
-that mark: a process that crashed shortly before the stop wrote them. The rest of the file system is not ours, and may
-have gigabytes to write.
+A log that is closed cleanly is synced and marked. What is left to sync here are the logs without that mark: logs at
+rest, the small logs of a full worker, and logs of an actor that crashed shortly before the stop. Many of them share one
+``syncfs``. A few are synced file by file, because the rest of the file system may have gigabytes to write.
 """
 
 from __future__ import annotations
 
 import logging
 import os
+from collections.abc import Callable
 from pathlib import Path
 
 from logeion.log.files import Files
@@ -23,6 +24,7 @@ log: logging.Logger = logging.getLogger(__name__)
 
 NAME = "clean-shutdown"
 _LIMIT = 4_096
+FEW = 32
 
 
 def take(data_dir: Path, directory_id: str, files: Files = DISK) -> bool:
@@ -44,22 +46,38 @@ def leave(data_dir: Path, directory_id: str, files: Files = DISK) -> None:
     """All actors have ended well: sync what none of them has, and say so."""
     path = data_dir / NAME
     try:
-        for found in partitions(data_dir, files):
-            if not files.exists(str(found.path / CLEAN_SHUTDOWN)):
-                _sync(files, found.path)
+        logs = [one.path for one in partitions(data_dir, files) if not files.exists(f"{one.path}/{CLEAN_SHUTDOWN}")]
+        device = _sync_all(files, str(data_dir)) if len(logs) > FEW else None
+        for directory in map(str, logs):
+            if device is not None and files.identity_at(directory)[0] == device:
+                # An earlier syncfs may have taken the report of an error. Each file still has its own.
+                _each(files, directory, files.check_written)
+            else:
+                _each(files, directory, files.fdatasync)
+                files.sync_dir(directory)
         files.replace_file(str(path), f"{directory_id}\n".encode(), durable=True)
         files.sync_dir(str(data_dir))
     except OSError as error:
         log.warning("%s: cannot be written: %s", path, error)
 
 
-def _sync(files: Files, directory: Path) -> None:
-    """Every file of a log, and their names."""
-    for entry in files.list(str(directory)):
+def _sync_all(files: Files, directory: str) -> int | None:
+    """Sync the file system of this directory. Returns its device; None if each file needs a sync of its own."""
+    try:
+        if files.can_sync_all(directory):
+            files.sync_all(directory)
+            return files.identity_at(directory)[0]
+    except OSError as error:
+        log.warning("%s: its file system cannot be synced as a whole: %s", directory, error)
+    return None
+
+
+def _each(files: Files, directory: str, call: Callable[[int], None]) -> None:
+    """Call this for every file of a log."""
+    for entry in files.list(directory):
         if entry.regular:
-            descriptor = files.open(str(directory / entry.name), os.O_RDONLY)
+            descriptor = files.open(f"{directory}/{entry.name}", os.O_RDONLY)
             try:
-                files.fdatasync(descriptor)
+                call(descriptor)
             finally:
                 files.close(descriptor)
-    files.sync_dir(str(directory))

@@ -51,23 +51,26 @@ def put_aside(
 def remove(path: Path, files: Files = DISK) -> None:
     """Delete a directory that was put aside; what cannot be deleted is logged, and tried again at the next start."""
     try:
-        files.remove_tree(str(path))
+        if files.exists(str(path)):
+            files.remove_tree(str(path))
     except OSError as error:
         log.warning("%s: cannot be deleted: %s", path, error)
 
 
 def leftovers(data_dir: Path, files: Files = DISK) -> list[Path]:
     """Directories that were put aside by a predecessor."""
-    return [path for path in _directories(data_dir, files) if path.name.endswith(DELETED)]
+    paths = [data_dir / name for name in _names(data_dir, files) if name.endswith(DELETED)]
+    return [path for path in paths if files.is_directory(str(path))]
 
 
 def partitions(data_dir: Path, files: Files = DISK) -> list[Found]:
     """All directories of partitions that say whose they are."""
     found = []
-    for path in _directories(data_dir, files):
-        match = _PARTITION.fullmatch(path.name)
-        if match is None or path.name in _OURS:
+    for name in _names(data_dir, files):
+        match = _PARTITION.fullmatch(name)
+        if match is None or name in _OURS:
             continue
+        path = data_dir / name
         topic_id = _topic_id(path, files)
         if topic_id is not None:
             found.append(Found(path, topic_id, int(match[2])))
@@ -86,13 +89,12 @@ def set_strays_aside(strays: Iterable[Found], files: Files = DISK) -> None:
             log.warning("%s: belongs to no topic of this cluster; set aside as %s", path, aside.name)
 
 
-def _directories(data_dir: Path, files: Files) -> list[Path]:
-    paths = [data_dir / entry.name for entry in files.list(str(data_dir)) if not entry.regular]
-    return [path for path in paths if files.is_directory(str(path))]
+def _names(data_dir: Path, files: Files) -> list[str]:
+    return [entry.name for entry in files.list(str(data_dir)) if not entry.regular]
 
 
 def _topic_id(path: Path, files: Files) -> str | None:
     try:
-        return decode_topic_id(files.read_file(str(path / METADATA), LIMIT))
+        return decode_topic_id(files.read_file(f"{path}/{METADATA}", LIMIT))
     except (OSError, MalformedError):
         return None

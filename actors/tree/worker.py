@@ -54,6 +54,8 @@ SHELLS: dict[str, type[Shell]] = {
 THREADS = 16
 # How many logs of a worker have open files. The others rest until they are used.
 OPEN_LOGS = 500
+# A worker with more actors leaves the last sync of small logs to Node, when the node stops.
+MANY = 100
 
 
 class WorkerShell(Shell):
@@ -193,7 +195,7 @@ class WorkerShell(Shell):
         )
         self._tell(ActorExited(actor=spec.actor, incarnation=spec.incarnation, restarts=restarts, status=status))
         self._entitle()
-        if not self._has_served():
+        if self._leaving and not self._has_served():
             self._quiet.set()
 
     def _tell(self, message: Message) -> None:
@@ -211,6 +213,7 @@ class WorkerShell(Shell):
     async def stop(self) -> None:
         """End all residents cleanly. A recovery that is under way ends with the process."""
         self._leaving = True
+        self._open_logs.closing_many = len(self.residents) > MANY
         self._quiet.clear()
         for resident in list(self.residents.values()):
             resident.stop()

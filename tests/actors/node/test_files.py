@@ -135,3 +135,28 @@ def test_a_stop_is_not_clean_if_something_could_not_be_synced(tmp_path: Path) ->
     partition(tmp_path, "crashed-0", ONE)
     cleanliness.leave(tmp_path, "d1", Broken())
     assert not cleanliness.take(tmp_path, "d1")
+
+
+class AllAtOnce(Counting):
+    """A file system that can be synced as a whole. The file ``unwritten`` did not reach the device."""
+
+    def can_sync_all(self, path: str) -> bool:
+        return True
+
+    def sync_all(self, path: str) -> None:
+        self.synced.append("all")
+
+    def check_written(self, fd: int) -> None:
+        if os.readlink(f"/proc/self/fd/{fd}").endswith("/unwritten"):
+            raise OSError(errno.EIO, "Input/output error")
+
+
+def test_many_logs_share_the_last_sync_and_each_file_still_tells_its_error(tmp_path: Path) -> None:
+    logs = [partition(tmp_path, f"resting-{number}", ONE) for number in range(cleanliness.FEW + 1)]
+    files = AllAtOnce()
+    cleanliness.leave(tmp_path, "d1", files)
+    assert files.synced == ["all", str(tmp_path / "clean-shutdown.tmp")]
+    assert cleanliness.take(tmp_path, "d1")
+    (logs[7] / "unwritten").write_bytes(b"records")
+    cleanliness.leave(tmp_path, "d1", files)
+    assert not cleanliness.take(tmp_path, "d1")

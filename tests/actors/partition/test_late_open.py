@@ -171,7 +171,7 @@ def test_a_leader_that_is_stopped_before_anybody_needs_it_leaves_the_log_alone(t
     in_world(tmp_path, body)
 
 
-def test_logs_that_are_needed_together_are_opened_one_in_each_turn_of_the_loop() -> None:
+def test_logs_that_are_needed_together_are_opened_a_few_in_each_turn_of_the_loop() -> None:
     async def run() -> None:
         loop, turn, opened = asyncio.get_running_loop(), [0], list[int]()
 
@@ -188,9 +188,9 @@ def test_logs_that_are_needed_together_are_opened_one_in_each_turn_of_the_loop()
 
         several = Openings(loop, lambda: False)
         loop.call_soon(count)
-        for _ in range(5):
+        for _ in range(5 * openings.TOGETHER):
             several.need(One())
-        while len(opened) < 5:
+        while len(opened) < 5 * openings.TOGETHER:
             await asyncio.sleep(0)
         assert len(set(opened)) == 5
 
