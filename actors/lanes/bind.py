@@ -17,7 +17,7 @@ BACKLOG = 1024
 # Addresses that a host may lack: listening there is skipped if another address remains.
 MISSING = frozenset((errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT))
 
-# What the address of each port is set by.
+# For the setting of each port, the setting of its address.
 ADDRESS_OF = {
     "--port": "--bind",
     "--admin-port": "http.bind",

@@ -1,4 +1,4 @@
-"""A lane for who has no loop: the command, which asks its Node one thing at a time."""
+"""A blocking lane for the command, which has no event loop and sends its Node one request at a time."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ class BlockingLane:
     """The command's lane: one question at a time, without a loop. A context manager."""
 
     def __init__(self, path: Path, actor: str) -> None:
-        """Raises ``OSError`` when nobody listens at ``path``."""
+        """Raises ``OSError`` when no process listens at ``path``."""
         self._sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         try:
             with short_name(path) as name:
@@ -35,7 +35,9 @@ class BlockingLane:
         self._sock.close()
 
     def ask(self, message: Message, waits: Iterator[float]) -> AnyMessage:
-        """The answer; ``waits`` yields how long to wait, again and again, and ends the wait by raising.
+        """Send a request and return the answer.
+
+        ``waits`` yields how long to wait, again and again, and ends the wait by raising.
 
         Raises ``EOFError`` when the peer closes, ``OSError`` when the socket fails.
         """

@@ -1,4 +1,4 @@
-"""Memory for large frames: taken without zeroing, used as it fills, given back, kept a while for the next one."""
+"""A pool of buffers for large frames. Buffers are not zeroed, take memory only as they fill, and are used again."""
 
 from __future__ import annotations
 
@@ -7,13 +7,13 @@ import mmap
 import os
 from collections.abc import Callable
 
-# Buffers from here on are pages of their own, and pooled; smaller ones come from the ordinary heap.
+# Buffers of this size or more are mapped and pooled; smaller buffers come from the ordinary heap.
 POOLED_FROM = 64 * 1024
 POOL_BYTES = 32 * 1024 * 1024
-# What nobody has used for this long goes back to the host: an idle process is a small one.
+# A pool that was unused for this long frees its buffers, so that an idle process stays small.
 KEEP_S = 10.0
 
-# Set for a test: whatever is given back is overwritten at once, so that whoever still uses it is found out.
+# For tests: a returned buffer is overwritten at once, which exposes code that still uses the buffer.
 POISON_VARIABLE = "LOGEION_POISON_BUFFERS"
 POISON = 0xDB
 
@@ -23,8 +23,8 @@ _FLAGS = mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS | getattr(mmap, "MAP_NORESERVE", 
 class Pool:
     """Buffers by size, in powers of two.
 
-    A fresh one is a mapping: it takes memory page by page as it is written to, so its size may be what a peer claims.
-    A used one has its pages already, which saves a fault every 4 KiB.
+    A fresh buffer is a mapping: it takes memory page by page as it is written to, so its size may be what a peer
+    claims. A used buffer has its pages already, which saves a fault every 4 KiB.
     """
 
     def __init__(self, limit: int = POOL_BYTES) -> None:
@@ -37,7 +37,7 @@ class Pool:
         self.poisons: bool = bool(os.environ.get(POISON_VARIABLE))
 
     def take(self, size: int) -> memoryview:
-        """A writable view of at least ``size`` bytes, with anything in it."""
+        """A writable view of at least ``size`` bytes, with arbitrary content."""
         if size < POOLED_FROM:
             return memoryview(bytearray(size))
         self._taken = True
@@ -52,7 +52,7 @@ class Pool:
         return memoryview(pages)
 
     def give(self, buffer: memoryview) -> None:
-        """It is not used any more, nor any view into it."""
+        """Return a buffer to the pool. The buffer and all views into it must not be used afterwards."""
         size = len(buffer)
         if self.poisons:
             self.poison(buffer)
@@ -64,7 +64,7 @@ class Pool:
             self._timer = self.loop.call_later(KEEP_S, self._trim)
 
     def poison(self, buffer: memoryview) -> None:
-        """Nobody may use this any more: make it show."""
+        """Overwrite a returned buffer, so that any later use shows."""
         buffer[:] = bytes((POISON,)) * len(buffer)
 
     def _trim(self) -> None:
@@ -81,10 +81,10 @@ pool: Pool = Pool()
 
 
 class Frame:
-    """A frame as it is handed over. ``view`` is the whole frame, its length prefix included.
+    """A received frame. ``view`` is the whole frame, its length prefix included.
 
-    A borrowed frame's view is valid during the callback only; ``retain`` turns it into one that lasts (by a copy where
-    it lies in scratch) until as many ``release`` calls were made as ``retain`` calls.
+    The view is valid only during the callback. ``retain`` makes the view last, and copies a frame that lies in the
+    scratch buffer. Each ``retain`` needs one ``release``.
     """
 
     __slots__ = ("_buffer", "_owners", "alone", "on_end", "view")
@@ -93,31 +93,31 @@ class Frame:
         """``buffer`` is from the pool, None for scratch. ``alone``: nothing else had arrived with this frame."""
         self.view: memoryview = view
         self.alone: bool = alone
-        # Called once, when nobody needs it any more.
+        # Called once, when the frame is no longer needed.
         self.on_end: Callable[[], None] | None = None
         self._buffer = buffer
         self._owners = 0
 
     def retain(self) -> None:
-        """It is needed beyond the callback; ``view`` is another one afterwards."""
+        """Keep the frame beyond the callback. This may replace ``view``."""
         if self._buffer is None and self._owners == 0:
             self._buffer = self.view = memoryview(bytes(self.view))
         self._owners += 1
 
     def release(self) -> None:
-        """The last one gives the buffer back; views into it must not be used any more."""
+        """Undo one ``retain``. The last release returns the buffer to the pool, and all views become invalid."""
         self._owners -= 1
         assert self._owners >= 0, "a frame is released more often than it was retained"
         if self._owners == 0:
             self._end()
 
     def keep(self) -> tuple[memoryview, Callable[[], None]]:
-        """``retain``, as the view that lasts and the function that releases it."""
+        """Retain the frame. Returns the lasting view and the function that releases the frame."""
         self.retain()
         return self.view, self.release
 
     def handed_over(self) -> None:
-        """The callback is over: a frame nobody retained goes back to the pool."""
+        """The callback is over: a frame that was not retained goes back to the pool."""
         if self._owners == 0:
             self._end()
 

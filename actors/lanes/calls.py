@@ -1,4 +1,4 @@
-"""What one end of a lane has asked: the requests in flight, those that wait for room, and when each is given up."""
+"""The requests of one end of a lane: those in flight, those that wait for room, and their deadlines."""
 
 from __future__ import annotations
 
@@ -91,7 +91,7 @@ class Calls:
         queue.append((number, buffers, on_sent))
 
     def answered(self, number: int, message: AnyMessage) -> None:
-        """The peer has answered; what comes too late is dropped."""
+        """Pass the peer's answer to the caller. A late answer is dropped."""
         call = self._pop(number)
         if call is None:
             return
@@ -148,7 +148,7 @@ class Calls:
     def _expect(self, number: int, deadline: float) -> None:
         deadlines = self._deadlines
         if len(deadlines) > 1024 and len(deadlines) > 4 * len(self._calls):
-            # Answered requests leave their deadline behind; do not let a day's worth gather.
+            # Answered requests leave their deadlines in the heap, which must not grow without limit.
             self._deadlines = deadlines = [d for d in deadlines if d[1] in self._calls]
             heapq.heapify(deadlines)
         heapq.heappush(deadlines, (deadline, number))

@@ -1,9 +1,9 @@
 """One connection between two processes, and the lanes that it carries: one for each pair of actors that talk.
 
-The first frame of each side on a lane is ``Hello``, or ``Refused`` if the listener is not there. The last one is
-``LaneEnded``: it leaves after all that was said on the lane. Lane 0 begins with the connection. Whoever has dialled the
-connection opens lanes with odd numbers, the other side even ones, each number once. A side that cannot share says so
-in its ``Hello``; then lane 0 is the only one, and ends with the connection.
+The first frame of each side on a lane is ``Hello``, or ``Refused`` if the listener is not there. The last frame is
+``LaneEnded``, which leaves after all other frames of the lane. Lane 0 begins with the connection. The side that has
+dialled the connection opens lanes with odd numbers, the other side even ones, each number once. A side that cannot
+share says so in its ``Hello``; then lane 0 is the only one, and ends with the connection.
 """
 
 from __future__ import annotations
@@ -25,12 +25,12 @@ from .stream import SOCKET_BUFFER, Frame, FrameStream
 from .turns import Turns, Waiting
 
 HELLO_S = 5.0
-# What a lane may have waiting before it counts as congested.
+# A lane with more unsent bytes than this is congested.
 CONGESTED = 8 * 1024 * 1024
 # So much is given to the socket at a time while several lanes wait for it.
 ROOM = 128 * 1024
 
-# What the kernel holds of a connection that can be shared. A small request waits behind all of it.
+# The kernel's buffer for a connection that can be shared. A small request waits behind all bytes in that buffer.
 SHARED_BUFFER = 512 * 1024
 
 # Frames are gathered when different lanes send within this time, and up to this size.
@@ -44,20 +44,20 @@ class Carried(Protocol):
     """A lane, as its connection sees it."""
 
     def heard(self, number: int, message: AnyMessage, frame: Frame) -> None:
-        """The peer says this; ``number`` is that of the request, with ANSWER if this is its answer."""
+        """Take a message of the peer. ``number`` is the request's number, with the bit ANSWER set in an answer."""
 
     def ended(self, reason: str) -> None:
         """The peer has closed the lane, or the connection has ended."""
 
 
 class Dialled(Protocol):
-    """A lane that is not open yet. One of these is called, once."""
+    """A lane that is not open yet. One of the two methods is called, once."""
 
     def greeted(self, carrier: Carrier, number: int, hello: Hello) -> None:
         """The listener has answered: ``carry`` is to be called."""
 
     def failed(self, error: OSError | LaneError) -> None:
-        """There will be no lane."""
+        """The lane could not be opened."""
 
 
 Receive = Callable[["Carrier", int, Hello], bool]
@@ -131,12 +131,14 @@ class Carrier:
         return self._ours
 
     def carry(self, number: int, lane: Carried) -> None:
-        """This lane is open: it hears what comes for its number."""
+        """Deliver the frames with this number to this lane from now on."""
         self._lanes[number] = lane
 
     def leave(self, number: int, reason: str) -> None:
-        """The lane of this number is closed on this side. The peer still gets what was said before, up to the first
-        frame that needs a file: the actor may close its files now. A peer that has left a lot unread gets none of it.
+        """Close the lane of this number on this side.
+
+        The peer still gets the waiting frames, up to the first frame that needs a file: the actor may close its files
+        now. A congested lane drops all its waiting frames.
         """
         self._lanes.pop(number, None)
         self._heard_from(number)
@@ -195,7 +197,7 @@ class Carrier:
             self._stream.write([gathered])
 
     def congested(self, lane: int) -> bool:
-        """Whether more of this lane waits than a peer that reads would ever leave waiting."""
+        """Whether this lane has so many unsent bytes that the peer cannot be reading."""
         return self._turns.size(lane) > CONGESTED if self.shared else self._stream.congested
 
     def _next(self) -> None:
@@ -235,7 +237,7 @@ class Carrier:
             self.close(f"{type(message).__name__} has come before the lane was open")
 
     def _begin(self, message: AnyMessage) -> None:
-        """The first frame of the connection: it says whether the peer can share."""
+        """Handle the connection's first frame, which says whether the peer can share the connection."""
         _, dialled = self._awaited[0]
         if isinstance(message, Hello):
             self.shared = bool(self._process and message.process)
@@ -253,7 +255,7 @@ class Carrier:
         self._on_begun(self)
 
     def _word(self, number: int, message: Hello | LaneEnded | Refused) -> None:
-        """The first or the last frame of a lane."""
+        """Handle the first or the last frame of a lane."""
         dialled = self._heard_from(number)
         if dialled is not None:
             if isinstance(message, Hello):
@@ -272,7 +274,7 @@ class Carrier:
             self._theirs = number
             self._admit(number, message)
         elif self._is_theirs(number) or number in self._lanes or not self._was_opened(number):
-            # Else it is an answer that comes after its lane was given up.
+            # Any other frame is a late answer for a lane that was given up.
             self.close(f"{type(message).__name__} cannot come on lane {number}")
 
     def _admit(self, number: int, hello: Hello) -> None:
@@ -285,7 +287,7 @@ class Carrier:
             self.close(reason)
 
     def _was_opened(self, number: int) -> bool:
-        """Whether a lane has had this number: what comes for one that is closed is dropped."""
+        """Whether a lane has ever had this number. Frames for a closed lane are dropped."""
         return number <= (self._theirs if self._is_theirs(number) else self._ours)
 
     def _is_theirs(self, number: int) -> bool:
@@ -299,10 +301,11 @@ class Carrier:
             self._timer = self.loop.call_later(HELLO_S, self._overdue)
 
     def _heard_from(self, number: int) -> Dialled | None:
-        """Await the first frame of this lane no more."""
+        """Stop waiting for the first frame of this lane."""
         _, dialled = self._awaited.pop(number, (0.0, None))
         if self._timer is not None and not self._awaited and not self.shared:
-            # A loop wakes up to 10 us later while it has a timer. Where more lanes follow, one for each costs more.
+            # A loop wakes up to 10 us later while it has a timer. A shared connection keeps its timer, because a new
+            # timer for each lane costs more.
             self._timer.cancel()
             self._timer = None
         return dialled

@@ -1,9 +1,9 @@
-"""Lanes between hosts: one cluster port a host, where whoever dials first proves that he knows the cluster's secret.
+"""Lanes between hosts. Each host has one cluster port, where a dialler must prove that it knows the cluster's secret.
 
-Node owns the port. The dialler names the actor it wants; once both sides have proved themselves (``handshake``) the
-connection is handed to that actor (``handover``) and is an ordinary lane: Node is out of the path. Until then a
-connection is held to a few hundred bytes and five seconds, and the oldest of too many gives way to the newest: whoever
-is honest needs no more than a moment.
+Node owns the port. The dialler names the actor it wants. Once both sides have proved themselves (``handshake``), Node
+hands the connection to that actor (``handover``) and is out of the path. Until then a connection is limited to a few
+hundred bytes and five seconds. If there are too many such connections, the oldest is dropped: an honest dialler needs
+only a moment.
 """
 
 from __future__ import annotations
@@ -33,13 +33,14 @@ log: logging.Logger = logging.getLogger(__name__)
 
 HANDSHAKE_S = 5.0
 CONNECT_S = 2.0
-# A peer that acknowledges nothing for so long is gone; an idle one is asked after KEEP_IDLE_S.
+# A peer that acknowledges nothing for so long is gone; an idle peer is probed after KEEP_IDLE_S.
 USER_TIMEOUT_MS = 2_000
 KEEP_IDLE_S, KEEP_INTERVAL_S, KEEP_PROBES = 5, 1, 3
-# Connections that have not proved themselves yet, and those on their way to an actor that does not take them.
+# Limits for connections that have not proved themselves yet, and for connections that their actor has not taken yet.
 STRANGERS_MAX, STRANGERS_PER_ADDRESS, PASSING_MAX = 1024, 512, 1024
-# How long a connection is kept for a leader that does not listen yet: followers come before it has started. Looked for
-# whenever a socket has appeared; names that are this fresh may hide others of the same tick of the clock.
+# How long a connection is kept for a leader that does not listen yet: followers dial before their leader has started.
+# The port looks for the leader whenever the run directory changes. A change younger than FRESH_NS may hide another
+# change in the same tick of the clock.
 HOLD_S = 1.5
 LOOK_S = 0.005
 FRESH_NS = 20_000_000
@@ -54,9 +55,9 @@ SECRET_MIN, SECRET_MAX = 16, 4096
 
 
 def load_secret(config: Config) -> bytes:
-    """What the hosts of this cluster know of each other; raises ``ConfigError`` that says what is wrong with the file.
+    """Read the cluster's secret. Raises ``ConfigError`` that says what is wrong with the file.
 
-    It must be an ordinary file of our own that nobody else may read, with 16 bytes or more.
+    The file must be a regular file of our user that no other user may read, with 16 bytes or more.
     """
     name = config.cluster.secret_file
     if not name:
@@ -104,11 +105,11 @@ class HostPort:
         self.run_dir = run_dir
         self.secret = secret
         self._sockets = sockets
-        # In the order in which they came.
+        # The connections that have not proved themselves, oldest first.
         self._strangers: dict[_Arrival, None] = {}
         self._of_address: dict[str, dict[_Arrival, None]] = {}
         self._passing: set[_Arrival] = set()
-        # Those whose actor does not listen yet, and when they are refused.
+        # The connections whose actor does not listen yet, each with the time at which it is refused.
         self._waiting: dict[_Arrival, float] = {}
         self._looking: asyncio.TimerHandle | None = None
         self._looked_ns = 0
@@ -124,7 +125,7 @@ class HostPort:
         return [sock.getsockname()[:2] for sock in self._sockets]
 
     def close(self) -> None:
-        """Stop listening; what is not handed over yet is dropped."""
+        """Stop listening, and drop the connections that are not handed over yet."""
         for sock in self._sockets:
             if sock.fileno() >= 0:
                 self.loop.remove_reader(sock.fileno())
@@ -161,7 +162,7 @@ class HostPort:
             arrival.greet()
 
     def proved(self, arrival: _Arrival) -> bool:
-        """It is no stranger any more; False: too many are on their way already."""
+        """Note that this connection has proved itself. False if too many connections wait for their actors already."""
         self.forget(arrival)
         if len(self._passing) >= PASSING_MAX:
             return False
@@ -169,7 +170,7 @@ class HostPort:
         return True
 
     def hold(self, arrival: _Arrival) -> bool:
-        """Keep it until its actor listens, which is tried again by ``find``; False if that has been too long."""
+        """Keep this connection until its actor listens; ``find`` tries again. False if the wait has been too long."""
         now = self.loop.time()
         if now >= self._waiting.setdefault(arrival, now + HOLD_S):
             return False
@@ -179,7 +180,7 @@ class HostPort:
         return True
 
     def found(self, arrival: _Arrival) -> None:
-        """Its actor listens."""
+        """Stop holding this connection: its actor listens."""
         self._waiting.pop(arrival, None)
 
     def _look(self) -> None:
@@ -195,7 +196,7 @@ class HostPort:
             self._looking = self.loop.call_later(LOOK_S, self._look)
 
     def forget(self, arrival: _Arrival) -> None:
-        """It is gone, or another's."""
+        """Forget a connection that was closed or handed over."""
         self._passing.discard(arrival)
         self._waiting.pop(arrival, None)
         if arrival in self._strangers:
@@ -206,7 +207,7 @@ class HostPort:
                 del self._of_address[arrival.host]
 
     def complain(self, arrival: _Arrival, cause: str, level: int) -> None:
-        """Log why it was dropped, but not every one of a flood."""
+        """Log why a connection was dropped, at most once in ``COMPLAIN_S``."""
         now = self.loop.time()
         if now - self._complained < COMPLAIN_S:
             self._unsaid += 1
@@ -238,7 +239,7 @@ class _Arrival:
         try:
             self._sock.setblocking(False)
             tune(self._sock)
-            # A fresh connection has room for so little.
+            # The greeting always fits into the buffer of a fresh connection.
             self._sock.send(handshake.greeting(self._nonce))
         except OSError as error:
             self.drop(error.strerror or str(error), logging.INFO)
@@ -254,7 +255,7 @@ class _Arrival:
             self.drop(error.strerror or str(error), logging.INFO)
             return
         if not data:
-            # Whoever dialled may have ended; or somebody looked whether the port is open.
+            # The dialler may have ended, or a program has only checked whether the port is open.
             self.drop("it went away in the middle of the handshake" if self._data else "it said nothing", logging.INFO)
             return
         self._data += data
@@ -275,7 +276,7 @@ class _Arrival:
             self._refuse(handshake.BUSY, "too many connections wait for their actors")
 
     def find(self) -> None:
-        """Give it to its actor, now or as soon as that listens."""
+        """Hand the connection to its actor, now or as soon as the actor listens."""
         name = self._target.decode()
         if name.startswith(handshake.PROBE):
             self._tell(name.removeprefix(handshake.PROBE))
@@ -293,9 +294,9 @@ class _Arrival:
         self._pass_on()
 
     def _tell(self, name: str) -> None:
-        """Only whether the actor's process has ended.
+        """Answer a probe: say whether the actor's process has ended.
 
-        A socket that nobody holds proves that whoever bound it is gone; one that is missing proves nothing.
+        A socket that refuses connections proves that its process is gone. A missing socket proves nothing.
         """
         try:
             connect_inbox(self._owner.run_dir / f"{name}.in").close()
@@ -307,7 +308,7 @@ class _Arrival:
             self._refuse(handshake.RUNS, f"{name} runs", logging.DEBUG)
 
     def _pass_on(self) -> None:
-        """Give it to the actor; while that has no room for it, try again."""
+        """Send the connection to the actor's inbox, and try again while the inbox is full."""
         assert self._inbox is not None
         loop = self._owner.loop
         welcome = handshake.answer(self._owner.secret, self._nonce, self._theirs, self._target)
@@ -335,7 +336,7 @@ class _Arrival:
             self.drop(f"it proved nothing within {HANDSHAKE_S:.0f} s")
 
     def drop(self, cause: str, level: int = logging.WARNING) -> None:
-        """Close without a word; ``cause`` is for our log."""
+        """Close the connection without an answer; ``cause`` is for our log."""
         if cause:
             self._owner.complain(self, cause, level)
         self._close()
@@ -379,8 +380,8 @@ async def connect_host(
 ) -> socket.socket:
     """A connection to that actor, on which both sides have proved themselves.
 
-    Raises ``OSError`` when nobody listens there, ``LaneError`` when the other side is none of this cluster, has no
-    such actor, or does not finish within ``HANDSHAKE_S``.
+    Raises ``OSError`` when no process listens there, ``LaneError`` when the other side does not belong to this cluster,
+    has no such actor, or does not finish within ``HANDSHAKE_S``.
     """
     async with _in_time(target, host, port):
         sock = await _connect(loop, host, port)
@@ -397,7 +398,7 @@ async def connect_host(
 async def has_ended(loop: asyncio.AbstractEventLoop, host: str, port: int, actor: str, *, secret: bytes) -> bool:
     """Whether the process of this actor (its lane socket's name) has ended, as its own host sees it; no lane is opened.
 
-    False: it runs, or that host cannot tell. Raises as ``dial_host`` does.
+    False: the process runs, or that host cannot tell. Raises as ``dial_host`` does.
     """
     async with _in_time(actor, host, port):
         with await _connect(loop, host, port) as sock:
@@ -407,7 +408,7 @@ async def has_ended(loop: asyncio.AbstractEventLoop, host: str, port: int, actor
 
 @contextlib.asynccontextmanager
 async def _in_time(target: str, host: str, port: int) -> AsyncIterator[None]:
-    """A handshake within ``HANDSHAKE_S``; what fails of it is told as a lane's failure."""
+    """Limit a handshake to ``HANDSHAKE_S``, and turn its failures into ``LaneError``."""
     where = f"{target} at {show_address(host, port)}"
     try:
         async with asyncio.timeout(HANDSHAKE_S):
@@ -419,7 +420,7 @@ async def _in_time(target: str, host: str, port: int) -> AsyncIterator[None]:
 
 
 async def _prove(loop: asyncio.AbstractEventLoop, sock: socket.socket, target: str, secret: bytes) -> tuple[int, str]:
-    """What the port answers once both sides have proved themselves: its status and reason."""
+    """Do the dialler's side of the handshake. Returns the status and the reason of the port's answer."""
     theirs = handshake.read_greeting(await _read(loop, sock, handshake.GREETING_SIZE, "it closed before its greeting"))
     nonce = os.urandom(handshake.NONCE_SIZE)
     await loop.sock_sendall(sock, handshake.claim(secret, theirs, nonce, target))
@@ -431,7 +432,7 @@ async def _prove(loop: asyncio.AbstractEventLoop, sock: socket.socket, target: s
 
 
 async def _read(loop: asyncio.AbstractEventLoop, sock: socket.socket, size: int, otherwise: str) -> bytes:
-    """Exactly so many bytes: what follows them is the lane's."""
+    """Read exactly ``size`` bytes: later bytes belong to the lane."""
     data = b""
     while len(data) < size:
         try:
@@ -474,7 +475,7 @@ async def _addresses(loop: asyncio.AbstractEventLoop, host: str, port: int) -> l
 
 
 def tune(sock: socket.socket) -> None:
-    """Small frames leave at once, and a peer that is gone is noticed."""
+    """Set up the socket so that small frames leave at once and a lost peer is noticed."""
     notice_lost_peer(
         sock, unanswered_ms=USER_TIMEOUT_MS, idle_s=KEEP_IDLE_S, interval_s=KEEP_INTERVAL_S, probes=KEEP_PROBES
     )

@@ -49,7 +49,7 @@ class Door:
         self._on_connection(sock, "")
 
     def _handed_over(self, sock: socket.socket, target: str, welcome: bytes) -> None:
-        """A connection of another host, which waits for this word."""
+        """Take a connection from another host. The dialler waits for ``welcome``."""
         if not self._expects(target):
             log.info("lane of another host refused path=%s: there is no %s", self._path, target)
             sock.close()

@@ -24,8 +24,11 @@ class LaneBusy(LaneError):
 
 
 class RefusedError(LaneError):
-    """The peer said no. ``code`` is Kafka's, ``reason`` a sentence, ``leader_epoch`` the peer's if it has one, and
-    ``records`` those of a batch that it is about, by their numbers."""
+    """The peer has refused the request.
+
+    ``code`` is Kafka's error code, ``reason`` a sentence, and ``leader_epoch`` the peer's epoch, if any. ``records``
+    names the offending records by their numbers in the batch.
+    """
 
     def __init__(self, code: int, reason: str, leader_epoch: int = -1, records: Sequence[tuple[int, str]] = ()) -> None:
         super().__init__(f"{reason} (code {code})")

@@ -36,7 +36,8 @@ class Exchange:
         # What each actor has: listeners, lanes that it has dialled, and attempts to dial.
         self._belongings: dict[asyncio.AbstractEventLoop, set[Any]] = {}
         self._carriers: set[Carrier] = set()
-        # The connection to each process, by the path of its socket, and who waits until it is known to be shared.
+        # The connection to each process, by the path of its socket, and the dials that wait until a connection is known
+        # to be shared.
         self._shared: dict[str, Carrier] = {}
         self._waiting: dict[Carrier, list[asyncio.Future[None]]] = {}
         self._door = Door(loop, path, self._accept, self._listeners.__contains__)
@@ -113,7 +114,7 @@ class Exchange:
             raise LaneClosed(f"the connection to {theirs.actor} has ended")
         hello = replace(hello, to=theirs.to, process=self.path.name)
         if carrier.shared:
-            # With its pid: a process that has started again is another one, though the old connection seems to last.
+            # The key has the pid: the old connection may still look open after the process has started again.
             known = self._shared.setdefault(f"{address}/{theirs.process}/{theirs.pid}", carrier)
             if known is not carrier and not known.full:
                 carrier.close("there is a connection already")
@@ -202,7 +203,7 @@ class Exchange:
             carrier.say(0, self._listeners[target].hello)
 
     def _receive(self, target: str, carrier: Carrier, number: int, hello: Hello) -> bool:
-        """A lane is opened; ``target`` is whom Node has named for the first lane of the connection."""
+        """Accept a new lane. ``target`` is the actor that Node has named for the first lane of the connection."""
         named = not number and target
         listener = self._listeners.get(named or hello.to or self.path.stem)
         if listener is None:
@@ -214,7 +215,7 @@ class Exchange:
         return listener.receive(carrier, number, hello)
 
     def _begun(self, carrier: Carrier) -> None:
-        """It is known whether this connection can be shared, or that it has ended."""
+        """Wake the dials that wait for this connection: the peer has said whether it can share, or has gone."""
         if not carrier.shared or carrier.closed:
             for process in [process for process, known in self._shared.items() if known is carrier]:
                 del self._shared[process]
@@ -227,7 +228,7 @@ class Exchange:
         self._begun(carrier)
 
     def leave(self, listener: SharedListener) -> bool:
-        """This listener is closed; False: another one has taken its name."""
+        """Forget a closed listener. False if another listener has taken its name."""
         self._belongings.get(listener.loop, set()).discard(listener)
         if self._listeners.get(listener.path.stem) is not listener:
             return False
@@ -255,7 +256,7 @@ class Greeting:
             self._hello.set_result(hello)
 
     def failed(self, error: OSError | LaneError) -> None:
-        """It has not."""
+        """The connection has failed before the actor's introduction."""
         if not self._hello.done():
             self._hello.set_exception(error)
 

@@ -20,14 +20,14 @@ from logeion.host import expect_descriptors, receive_descriptors, send_descripto
 log: logging.Logger = logging.getLogger(__name__)
 
 WELCOME_MAX = 1024
-# More descriptors than one are a mistake; so many are received, in order to close them.
+# A datagram should carry one descriptor. Up to this many are received, so that surplus descriptors can be closed.
 _FDS_MAX = 16
 
 
 def bind_path(sock: socket.socket, path: Path, *, backlog: int = 0) -> int:
-    """Bind and (with a backlog) listen; the inode. A stale socket there is replaced.
+    """Bind the socket, listen if there is a backlog, and return the inode. A stale socket at the path is replaced.
 
-    Bound under another name and renamed, so that whoever finds the path can also connect.
+    The socket is bound under another name and then renamed, so that a dialler that finds the path can also connect.
     """
     fresh = path.with_name(f"{path.name}.new")
     fresh.unlink(missing_ok=True)
@@ -83,14 +83,14 @@ class Inbox:
         self._on_socket(sock, target.decode(errors="replace"), welcome)
 
     def close(self) -> None:
-        """Nothing is received any more; what waits is closed by the kernel."""
+        """Stop receiving. The kernel closes the connections that still wait."""
         self._loop.remove_reader(self._sock.fileno())
         self._sock.close()
         unbind_path(self._path, self._inode)
 
 
 def connect_inbox(path: Path) -> socket.socket:
-    """A socket to ``send_socket`` by; raises ``OSError`` when nobody receives there."""
+    """A socket for ``send_socket``; raises ``OSError`` when no process receives at this path."""
     with contextlib.suppress(OSError):
         # An actor in a worker has only a link, which names the worker's lane socket.
         path = path.with_name(os.readlink(path.with_suffix(".sock"))).with_suffix(".in")
@@ -106,9 +106,9 @@ def connect_inbox(path: Path) -> socket.socket:
 
 
 def send_socket(inbox: socket.socket, connection: socket.socket, target: str, welcome: bytes) -> None:
-    """Give the connection to the actor of this name; the caller's own descriptor stays his to close.
+    """Give the connection to the actor of this name; the caller must still close its own descriptor.
 
-    Raises ``BlockingIOError`` while the receiver's queue is full, ``OSError`` if it is gone.
+    Raises ``BlockingIOError`` while the receiver's queue is full, ``OSError`` if the receiver is gone.
     """
     data = target.encode() + b"\0" + welcome
     assert len(data) <= WELCOME_MAX

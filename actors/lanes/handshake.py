@@ -4,7 +4,7 @@
     dialler -> port      Claim:    32 random bytes | MAC | u8 length | target, the name of the actor it wants
     port    -> dialler   Answer:   MAC | u8 status (0: yours) | u8 length | reason
 
-Who wants no lane, only to know whether an actor's process has ended, puts ``probe-`` before its name.
+A dialler that only asks whether an actor's process has ended puts ``probe-`` before the actor's name.
 
 Each MAC is HMAC-SHA256 under the secret over a label of its role, both random values and the target, the port's also
 over status and reason: nothing can be replayed, reflected or redirected. The dialler proves itself first, so that a
@@ -37,11 +37,11 @@ _TARGET = re.compile(rb"[A-Za-z0-9][A-Za-z0-9_-]{0,127}")
 
 
 class HandshakeError(LogeionError):
-    """The other side is none of this cluster, or not what it should be; the message says why."""
+    """The other side does not belong to this cluster, or breaks the protocol; the message says why."""
 
 
 def greeting(nonce: bytes) -> bytes:
-    """What the port says first."""
+    """The port's first message."""
     return MAGIC + bytes([VERSION]) + nonce
 
 
@@ -55,7 +55,7 @@ def read_greeting(data: bytes) -> bytes:
 
 
 def claim(secret: bytes, theirs: bytes, nonce: bytes, target: str) -> bytes:
-    """What the dialler answers; raises ``HandshakeError`` for a target that is no actor's name."""
+    """The dialler's answer to the greeting; raises ``HandshakeError`` for a target that is no actor's name."""
     name = _checked(target.encode())
     return nonce + _mac(secret, b"dialler", theirs, nonce, name) + bytes([len(name)]) + name
 
@@ -69,7 +69,7 @@ def claim_size(head: bytes) -> int:
 
 
 def read_claim(secret: bytes, nonce: bytes, data: bytes) -> tuple[bytes, bytes]:
-    """The dialler's nonce and the target it may have, once it is proved; raises ``HandshakeError``."""
+    """Check the dialler's proof, and return its nonce and its target; raises ``HandshakeError``."""
     theirs, mac, name = data[:NONCE_SIZE], data[NONCE_SIZE : CLAIM_HEAD - 1], data[CLAIM_HEAD:]
     if not hmac.compare_digest(mac, _mac(secret, b"dialler", nonce, theirs, name)):
         raise HandshakeError("it does not know our cluster secret")
@@ -77,7 +77,7 @@ def read_claim(secret: bytes, nonce: bytes, data: bytes) -> tuple[bytes, bytes]:
 
 
 def answer(secret: bytes, nonce: bytes, theirs: bytes, target: bytes, status: int = OK, reason: str = "") -> bytes:
-    """What the port says last; from then on the connection is a lane (status 0), or closed."""
+    """The port's last message; from then on the connection is a lane (status 0), or closed."""
     told = reason.encode()[:REASON_MAX]
     tail = bytes([status, len(told)]) + told
     return _mac(secret, b"port", nonce, theirs, target, tail) + tail
@@ -99,7 +99,7 @@ def read_answer(secret: bytes, theirs: bytes, nonce: bytes, target: str, data: b
 
 
 def _checked(name: bytes) -> bytes:
-    """Ids only: nothing that means anything in a path."""
+    """Check that the name is a plain id, without characters that have a meaning in a path."""
     if not _TARGET.fullmatch(name):
         raise HandshakeError("the target is no actor's name")
     return name

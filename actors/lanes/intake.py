@@ -1,9 +1,9 @@
-"""How much unfinished frames of clients may hold, all connections together.
+"""Limits on the memory that unfinished frames of clients hold, over all connections.
 
-A connection that has not sent a whole frame may be anyone's: it holds FIRST_BYTES at most. Should its first frame be
-larger, it waits, unread, for one of SLOTS places, and has a time for it. All unfinished frames of clients together
-hold at most GATHERED_MAX: beyond that, the one that began longest ago is ended, which a client that sends at any
-decent rate never is.
+A connection that has not sent a whole frame may come from any program, so it holds at most FIRST_BYTES. A larger first
+frame waits, unread, for one of SLOTS places, and must then arrive in time. All unfinished frames together hold at most
+GATHERED_MAX. Beyond that, the connection with the oldest unfinished frame is closed. A client that sends at a decent
+rate never has the oldest frame.
 """
 
 from __future__ import annotations
@@ -26,14 +26,14 @@ class Taker(Protocol):
     frames: int
 
     def proceed(self) -> None:
-        """Your large first frame may come in."""
+        """Receive the large first frame now."""
 
     def close(self, reason: str) -> None:
-        """It took too long, or too much."""
+        """Close the stream: its frame has taken too much time or memory."""
 
 
 class Intake:
-    """The account of one process."""
+    """The unfinished frames of one process."""
 
     def __init__(self, slots: int = SLOTS, gathered_max: int = GATHERED_MAX, slot_s: float = SLOT_S) -> None:
         self._slots = slots
@@ -41,12 +41,12 @@ class Intake:
         self._gathered_max = gathered_max
         self._queue: dict[Taker, int] = {}
         self._placed: dict[Taker, asyncio.TimerHandle] = {}
-        # In the order in which the frames began.
+        # The bytes received of each unfinished frame, oldest frame first.
         self._gathering: dict[Taker, int] = {}
         self._gathered = 0
 
     def begin(self, stream: Taker, size: int) -> bool:
-        """May a frame of this size be received now? If not, ``proceed`` is called when it may."""
+        """Whether a frame of this size may be received now. If not, ``proceed`` is called later."""
         if stream.frames == 0 and stream not in self._placed:
             if len(self._placed) >= self._slots:
                 self._queue[stream] = size

@@ -1,4 +1,4 @@
-"""Lanes that are dialled again and again: until a peer answers, and for as long as one is needed."""
+"""Lanes that are dialled again and again: until a peer answers, and for as long as the lane is needed."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class Dial(Protocol):
 
 
 def raise_errors(task: asyncio.Task[Any]) -> None:
-    """A task's callback: what the task has raised is raised here, where the loop ends the process for it."""
+    """A task's done callback: raise the task's exception in the loop, which then ends the actor."""
     if not task.cancelled():
         task.result()
 

@@ -1,4 +1,4 @@
-"""Lanes: how actors talk to each other, with requests, answers and a bounded flight.
+"""Lanes: how actors talk to each other, with requests, answers and a limit on the requests in flight.
 
 A lane that closes fails its requests at once: that is the fastest failure detector there is. The bytes travel on the
 lane's connection (``carrier``), which it may share with lanes of other actors. Unix peers must have our user id; peers
@@ -61,13 +61,13 @@ _myself: Hello | None = None
 
 
 def introduce(hello: Hello) -> None:
-    """Who this process is, on every lane from now on (the runtime says it once)."""
+    """Set the ``Hello`` that this process sends on every lane from now on. The runtime calls this once."""
     global _myself
     _myself = hello
 
 
 def introduction() -> Hello:
-    """Who the running actor is: in a worker its loop knows, elsewhere ``introduce`` has said it."""
+    """The ``Hello`` of the running actor: from the actor's loop in a worker, elsewhere from ``introduce``."""
     own: Hello | None = getattr(asyncio._get_running_loop(), "hello", None)
     if own is not None:
         return own
@@ -80,7 +80,7 @@ def _unexpected(lane: Lane, request: int, message: AnyMessage, frame: Frame) -> 
 
 
 def run_as(loop: asyncio.AbstractEventLoop, callback: Callable[..., None], *arguments: object) -> None:
-    """Call this as the actor whose loop it is, where an actor has a loop of its own: one with ``enter``."""
+    """Run the callback as the actor that owns this loop. Only the loop of an actor in a worker has ``enter``."""
     enter = getattr(loop, "enter", None)
     if enter is None:
         callback(*arguments)
@@ -89,7 +89,7 @@ def run_as(loop: asyncio.AbstractEventLoop, callback: Callable[..., None], *argu
 
 
 class Lane:
-    """One end. Its callbacks are called as the actor that ``loop`` belongs to."""
+    """One end of a lane. The callbacks run as the actor that owns ``loop``."""
 
     __slots__ = (
         "_calls",
@@ -108,7 +108,7 @@ class Lane:
     def __init__(
         self, loop: asyncio.AbstractEventLoop, carrier: Carrier, number: int, peer: Hello, home: MutableSet[Any] | None
     ) -> None:
-        """``home`` has the lane as long as it is open."""
+        """The lane stays in the set ``home`` until the lane closes."""
         self.loop: asyncio.AbstractEventLoop = loop
         self.peer: Hello | None = peer
         self.on_message: OnMessage = _unexpected
@@ -137,10 +137,10 @@ class Lane:
 
     @property
     def congested(self) -> bool:
-        """Whether more waits to be sent than a peer that reads would ever leave waiting."""
+        """Whether the lane has so many unsent bytes that the peer cannot be reading."""
         return self._carrier is not None and self._carrier.congested(self._number)
 
-    # Saying
+    # Sending
 
     def call(
         self,
@@ -168,7 +168,10 @@ class Lane:
         self._calls.ask(message, payload, on_reply, timeout_s, on_sent)
 
     async def request(self, message: Message, payload: Sequence[Buffer] = (), *, timeout_s: float) -> AnyMessage:
-        """Ask and wait. Raises ``RefusedError``, ``LaneClosed``, ``LaneTimeout``, ``LaneBusy``."""
+        """Send a request and await the answer.
+
+        Raises ``RefusedError``, ``LaneClosed``, ``LaneTimeout``, ``LaneBusy``.
+        """
         future: asyncio.Future[AnyMessage] = self.loop.create_future()
 
         def on_reply(reply: AnyMessage | LaneError) -> None:
@@ -183,13 +186,13 @@ class Lane:
         return await future
 
     def tell(self, message: Message, payload: Sequence[Buffer] = (), on_sent: OnSent | None = None) -> None:
-        """Say something that has no answer; lost if the lane closes."""
+        """Send a message that has no answer. The message is lost if the lane closes."""
         self._send(0, message, payload, on_sent)
 
     def reply(
         self, request: int, message: Message, payload: Sequence[Buffer] = (), on_sent: OnSent | None = None
     ) -> None:
-        """Answer this request, once. Does nothing for request 0 (nobody asked) or on a closed lane."""
+        """Answer this request, once. Does nothing for request 0 (no answer is expected) or on a closed lane."""
         if request:
             self._send(request | ANSWER, message, payload, on_sent)
         elif on_sent is not None:
@@ -198,7 +201,7 @@ class Lane:
     def _send(self, number: int, message: Message, payload: Sequence[Buffer], on_sent: OnSent | None) -> None:
         if self._carrier is not None:
             if on_sent is not None and self._enter is not None:
-                # The connection calls it in the middle of what another actor does.
+                # The connection may call ``on_sent`` while another actor's code runs.
                 on_sent = partial(self._enter, on_sent)
             buffers, size = pack(self._number << LANE_SHIFT | number, message, payload)
             if self.gathers and on_sent is None:
@@ -209,18 +212,20 @@ class Lane:
             on_sent()
 
     def close(self, reason: str = "closed here") -> None:
-        """End the lane now; its requests fail with ``LaneClosed``. What was said before still arrives, if the
-        connection lasts."""
+        """End the lane now; its requests fail with ``LaneClosed``.
+
+        Earlier messages still arrive, if the connection lasts.
+        """
         carrier = self._carrier
         if carrier is not None:
             self._carrier = None
             carrier.leave(self._number, reason)
             self._over(reason)
 
-    # Hearing
+    # Receiving
 
     def heard(self, number: int, message: AnyMessage, frame: Frame) -> None:
-        """The connection has this for the lane."""
+        """Take a message that the connection has received for this lane."""
         enter = self._enter
         if not number & ANSWER:
             if enter is None:
@@ -263,7 +268,7 @@ def socket_path(run_dir: Path, name: str) -> Path:
 class LaneListener:
     """Accepts lanes at a unix path, and those of other hosts that Node hands over beside it.
 
-    A stale socket there is replaced: whoever may bind is decided elsewhere (locks).
+    A stale socket there is replaced: locks elsewhere decide which process may bind.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop, path: Path, on_lane: OnLane) -> None:
@@ -280,7 +285,7 @@ class LaneListener:
         carrier.say(0, introduction())
 
     def receive(self, carrier: Carrier, number: int, hello: Hello) -> bool:
-        """A lane is opened: the carrier asks for its end here."""
+        """Make this side's end of a lane that the peer opens."""
         run_as(self.loop, self._on_lane, Lane(self.loop, carrier, number, hello, self.lanes))
         return True
 
@@ -292,7 +297,7 @@ class LaneListener:
 
 
 def connect(path: Path) -> socket.socket:
-    """A connection to the process that listens at ``path``; raises ``OSError`` when nobody does now."""
+    """A connection to the process that listens at ``path``; raises ``OSError`` if none listens now."""
     sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     # A peer that is stopped fills its backlog; to wait for it would stop this loop too.
     sock.setblocking(False)
@@ -316,8 +321,8 @@ async def dial(
 ) -> Lane:
     """A lane to the listener at ``path``, once the peer has introduced itself (``lane.peer``).
 
-    Raises ``OSError`` when nobody listens there now, ``LaneClosed`` when it ends before its Hello. Without
-    ``on_message``, whatever the peer says unasked closes the lane.
+    Raises ``OSError`` when no process listens there now, ``LaneClosed`` when the peer ends before its Hello. Without
+    ``on_message``, any message that is not an answer closes the lane.
     """
     hello = msgspec.structs.replace(introduction(), to=path.stem)
     return await lane_over(loop, connect(path), hello=hello, on_message=on_message, on_closed=on_closed)
@@ -346,7 +351,7 @@ class Opening:
         on_closed: OnClosed | None,
         home: MutableSet[Any] | None = None,
     ) -> None:
-        """``home`` has the attempt, and then the lane, as long as it lasts."""
+        """The set ``home`` holds this attempt while it lasts, and then the open lane."""
         self._loop = loop
         self._on_message, self._on_closed = on_message, on_closed
         self._home = home
@@ -384,12 +389,12 @@ class Opening:
             self._opened.set_result(lane)
 
     def failed(self, error: OSError | LaneError) -> None:
-        """There will be no lane."""
+        """The lane could not be opened."""
         if not self._opened.done():
             self._opened.set_exception(error)
 
     def close(self, reason: str) -> None:
-        """Nobody waits for the lane any more."""
+        """Give up the attempt, and close the lane if it has opened already."""
         if self._opened.done() and not self._opened.cancelled():
             if self._opened.exception() is None:
                 self._opened.result().close(reason)

@@ -19,11 +19,11 @@ SUBSCRIBE_S = 30.0
 
 
 class MetadataLane:
-    """Keeps a lane to a Controller, and calls ``take`` with whatever continues the follower's state.
+    """Keeps a lane to a Controller, and calls ``take`` with the records that continue the follower's state.
 
-    ``applied`` gives the offset below which the follower has everything, ``image`` what it has made of that. Where
-    records are missing, or a snapshot would lead back, the lane is closed and dialled again: the next answer to
-    ``Subscribe`` fits. With ``suspicion`` a Controller that does not answer is reported to Node.
+    ``applied`` gives the offset below which the follower has everything, ``image`` the resulting image. Where records
+    are missing, or a snapshot would lead back, the lane is closed and dialled again: the next answer to ``Subscribe``
+    fits. With ``suspicion`` a Controller that does not answer is reported to Node.
     """
 
     def __init__(
@@ -64,7 +64,7 @@ class MetadataLane:
         return self._kept.lane
 
     def close(self, reason: str = "closed here") -> None:
-        """Follow no more."""
+        """Stop following the metadata log."""
         self._kept.close(reason)
 
     def _on_open(self, lane: Lane) -> None:

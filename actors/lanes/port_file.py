@@ -1,4 +1,4 @@
-"""Which port a gateway takes, so that one that is restarted comes back where its clients look for it."""
+"""The file that remembers the Kafka port, so that a restarted gateway listens where its clients expect it."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ FIRST_S = 10.0
 class PortFile:
     """``<run>/kafka-port``: the port in use, and the Supervisor under which it was taken.
 
-    ``shared``: several gateways listen on it (SO_REUSEPORT). Then only the first one of a Supervisor's life proves by
-    an exclusive bind that nobody else has the port; the others, and all restarts, believe the file.
+    ``shared``: several gateways listen on the port (SO_REUSEPORT). Then only the first gateway of a Supervisor's life
+    proves by an exclusive bind that no other program has the port; the others, and all restarts, believe the file.
     """
 
     def __init__(self, path: Path, *, shared: bool) -> None:
@@ -50,7 +50,7 @@ class PortFile:
         return chosen
 
     def keep(self, port: int) -> None:
-        """This port is bound. On a full disk only other gateways miss the note: the command has chosen the port."""
+        """Write down the bound port. On a full disk only other gateways miss the note: the command chose the port."""
         new = self._path.with_suffix(f".{os.getpid()}")
         try:
             new.write_text(f"{port} {self._supervisor}\n", encoding="ascii")

@@ -26,17 +26,20 @@ from .intake import FIRST_BYTES, intake
 __all__ = ["Frame", "FrameError", "FrameStream", "Measure"]
 
 SCRATCH = 256 * 1024
-# Frames from here on are received into a buffer of their own; smaller unfinished ones are copied out of scratch.
+# Frames of this size or more are received into a buffer of their own; smaller unfinished ones are copied out of
+# scratch.
 LARGE = 64 * 1024
-# After a large frame another one is likely: so much of it comes through scratch, the rest goes straight to its place.
+# After a large frame another is likely. Only this many bytes of the next frame pass through scratch; the rest goes
+# straight to the frame's own buffer.
 HEAD = 2048
 SOCKET_BUFFER = 2 * 1024 * 1024
 IOV_MAX = 64
 FILE_CHUNK = 1024 * 1024
 # How much one socket may move in one turn of the loop before the others have theirs.
 TURN_BYTES = 4 * 1024 * 1024
-# A client that is not trusted moves less: so many bytes of small requests, each of which costs far more than its bytes
-# do. Behind the requests of all clients wait the answers of leaders, and Node, which kills a process that is too late.
+# An untrusted client may send only this many bytes of small requests in one turn, because each request costs far more
+# than its bytes. The leaders' answers wait behind the requests of all clients. So do the pings of Node, which kills a
+# process that answers too late.
 TURN_SMALL = 4096
 
 _scratch_view = memoryview(bytearray(SCRATCH))
@@ -51,10 +54,11 @@ Measure = Callable[[memoryview], int]
 
 
 class FrameStream:
-    """The pump. All callbacks come from the loop and may close the stream; what they raise is not caught here.
+    """Reads and writes the frames of one socket.
 
-    ``on_frame(frame)`` for each frame; ``on_closed(reason)`` once, never from within ``write``; ``on_drained()`` when
-    what waits to leave has fallen below ``low_water`` after it was above ``high_water`` (see ``congested``).
+    All callbacks come from the loop and may close the stream; their exceptions are not caught here. ``on_frame(frame)``
+    for each frame; ``on_closed(reason)`` once, never from within ``write``; ``on_drained()`` when what waits to leave
+    has fallen below ``low_water`` after it was above ``high_water`` (see ``congested``).
     """
 
     def __init__(
@@ -185,7 +189,7 @@ class FrameStream:
         self.last_read = self.loop.time()
 
     def _split(self, data: memoryview) -> None:
-        """Hand over the whole frames in ``data`` (scratch) and keep what begins another."""
+        """Hand over the whole frames in ``data`` (scratch) and keep the beginning of the next frame."""
         at, end = 0, len(data)
         header_size, measure = self._header_size, self._measure
         while end - at >= header_size:
@@ -212,7 +216,7 @@ class FrameStream:
         if need > TURN_SMALL:
             self._head = HEAD if need >= LARGE else SCRATCH
         if not self.trusted and need > self._first_bytes and not intake.begin(self, need):
-            # Until there is room, it stays what it is: no more than ``first_bytes``.
+            # Until the intake has room, the frame holds no more than ``first_bytes``.
             self._part = memoryview(bytearray(data))
             self.hold()
             return
@@ -257,7 +261,7 @@ class FrameStream:
         return self._choked
 
     def write(self, buffers: Iterable[Buffer], on_sent: Callable[[], None] | None = None) -> None:
-        """Send these after all before them; ``on_sent`` when the kernel has the last byte, or the stream closes."""
+        """Send these buffers in order; ``on_sent`` when the kernel has the last byte, or the stream closes."""
         if self.closed:
             if on_sent is not None:
                 on_sent()
@@ -303,7 +307,7 @@ class FrameStream:
             self._out[at] = data
 
     def _fail(self, error: OSError) -> None:
-        """Close soon, but not now: whoever writes is not prepared for ``on_closed``."""
+        """Close soon, but not now: the caller of ``write`` is not prepared for ``on_closed``."""
         self._broken = True
         self.loop.call_soon(self.close, f"{error.strerror or error}")
 
@@ -353,7 +357,7 @@ class FrameStream:
         return sent
 
     def _left(self, sent: int) -> None:
-        """So many bytes of memory, the first in the queue, have left."""
+        """Remove the ``sent`` bytes of memory from the front of the queue."""
         out = self._out
         self.waiting -= sent
         left = sent
@@ -383,7 +387,7 @@ class FrameStream:
         return sent
 
     def close(self, reason: str) -> None:
-        """End now; what waits is dropped, its ``on_sent`` callbacks run. Does nothing the second time."""
+        """Close the stream, unless it is closed. Unsent bytes are dropped, and their ``on_sent`` callbacks run."""
         if self.closed:
             return
         self.closed = True

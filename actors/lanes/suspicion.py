@@ -1,8 +1,8 @@
-"""Who asks and gets no answer suspects: is the peer's process stuck, though its socket is open?
+"""Reports a peer that may hang: its socket is open, but a request stays unanswered.
 
-What must be answered at once and is not within ``PATIENCE_S`` is told to Node, which pings the peer and kills it if it
-hangs. An answer that may well take its time (an append that waits for followers) is no such sign; there the peer is
-asked something cheap, and soon, because that has to stay unanswered first.
+Some requests must be answered at once. If such an answer is missing after ``PATIENCE_S``, Node is told. Node then pings
+the peer, and kills a peer that hangs. Other answers may take long, as for an append that waits for followers. Then the
+peer gets a cheap probe. The probe is sent early, because it must stay unanswered before the peer is suspected.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class Suspicion:
         self.tell = tell
         self._loop = loop
         self._numbers = itertools.count()
-        # Number to (when it is too late, of whom, what to ask him first; None: suspect him).
+        # For each number: the deadline, the lane, and the probe to send first (None: suspect the peer without a probe).
         self._waiting: dict[int, tuple[float, Lane, Message | None]] = {}
         self._timer: asyncio.TimerHandle | None = None
 
@@ -47,13 +47,13 @@ class Suspicion:
         return number
 
     def end(self, number: int) -> None:
-        """Answered, or not waited for any more."""
+        """Forget a request that was answered or given up."""
         self._waiting.pop(number, None)
 
     def call(
         self, lane: Lane, message: Message, *, on_reply: Callable[[AnyMessage | LaneError], None], timeout_s: float
     ) -> None:
-        """``lane.call`` of something that is answered at once by whoever lives."""
+        """``lane.call`` for a request that a healthy peer answers at once."""
         number = self.begin(lane)
 
         def answered(reply: AnyMessage | LaneError) -> None:
@@ -65,7 +65,7 @@ class Suspicion:
     async def request(
         self, lane: Lane, message: Message, payload: Sequence[Buffer] = (), *, timeout_s: float
     ) -> AnyMessage:
-        """``lane.request`` of something that is answered at once by whoever lives."""
+        """``lane.request`` for a request that a healthy peer answers at once."""
         number = self.begin(lane)
         try:
             return await lane.request(message, payload, timeout_s=timeout_s)
@@ -73,7 +73,7 @@ class Suspicion:
             self.end(number)
 
     def close(self) -> None:
-        """Suspect nobody any more."""
+        """Forget all requests, and stop the timer."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
@@ -94,7 +94,8 @@ class Suspicion:
             if lane.closed:
                 del self._waiting[number]
                 continue
-            # It counts again if it is still there after a while; one suspicion or probe a lane is enough for now.
+            # A request that stays unanswered is late again after a while. Until then one report or probe a lane is
+            # enough.
             self._waiting[number] = (now + PATIENCE_S, lane, probe)
             late[lane] = probe if late.get(lane, probe) is not None else None
         for lane, probe in late.items():

@@ -1,4 +1,4 @@
-"""Whose frame leaves next, where many lanes share one connection. *Pure.*
+"""The order in which frames leave when many lanes share one connection. *Pure.*
 
 Frames of one lane stay in order. Between lanes, those that had nothing waiting take every other turn: a small request
 passes the megabytes of other lanes, and keeps none of them from leaving.
@@ -28,7 +28,7 @@ class Turns:
     def __init__(self) -> None:
         self._frames: dict[int, deque[Waiting]] = {}
         self._sizes: dict[int, int] = {}
-        # Each lane with frames is in one of these: those that have not had a turn since they began to wait, and others.
+        # Each lane with frames is in one queue: ``_fresh`` until its first turn, then ``_served``.
         self._fresh: deque[int] = deque()
         self._served: deque[int] = deque()
         self._fresh_turn = True

@@ -1,7 +1,7 @@
-"""The event loop of one actor among many: it wraps the loop of the worker's process.
+"""The event loop of one actor in a worker: a wrapper around the loop of the worker's process.
 
-Whatever the actor has asked the loop for runs as that actor: log lines carry its name, lanes its ``Hello``, and what it
-raises ends it alone. After its end nothing of it runs any more.
+Each callback runs as the actor that has scheduled it. Log lines carry the actor's name, lanes carry the actor's
+``Hello``, and an exception ends only that actor. After an actor's end none of its code runs.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ TIMERS_MIN = 64
 
 
 class ActorExit(SystemExit):
-    """An actor ends itself: none of its code runs after this. A ``SystemExit``, because tasks let no other pass."""
+    """Raised by an actor to end itself at once. This is a ``SystemExit``, because tasks catch other exceptions."""
 
     def __init__(self, status: int) -> None:
         super().__init__(status)
@@ -32,7 +32,7 @@ class ActorExit(SystemExit):
 
 
 class ActorLoop(asyncio.AbstractEventLoop):
-    """``on_exit`` is told the status of an actor that ends itself, ``on_error`` what it raised and did not catch."""
+    """One actor's loop. ``on_exit`` gets the status if the actor ends itself, ``on_error`` an uncaught exception."""
 
     def __init__(
         self,
@@ -56,16 +56,16 @@ class ActorLoop(asyncio.AbstractEventLoop):
         self._tasks: dict[asyncio.Task[Any], Coroutine[Any, Any, Any]] = {}
         self._readers: dict[int, tuple[Callable[..., object], tuple[Any, ...]]] = {}
         self._writers: dict[int, tuple[Callable[..., object], tuple[Any, ...]]] = {}
-        # What has come while the actor is paused; None while it is not.
+        # The callbacks that wait while the actor is paused; None if the actor is not paused.
         self._held: deque[tuple[Callable[..., object], tuple[Any, ...]]] | None = None
 
     def enter(self, callback: Callable[..., object], *arguments: Any) -> None:
-        """Call this now, as the actor."""
+        """Run the callback now, as the actor."""
         if self.ended:
             return
         if self._held is not None:
             for frame in _frames(arguments):
-                # Its bytes are borrowed: they are overwritten once this call returns.
+                # The frame's bytes are borrowed: they are overwritten once this call returns.
                 frame.retain()
             self._held.append((callback, arguments))
             return
@@ -102,7 +102,7 @@ class ActorLoop(asyncio.AbstractEventLoop):
             self.process.remove_writer(descriptor)
         tasks, self._tasks = self._tasks, {}
         with warnings.catch_warnings():
-            # Some have not begun.
+            # Some coroutines have not begun, and Python would warn of them.
             warnings.simplefilter("ignore", RuntimeWarning)
             for coroutine in tasks.values():
                 # The coroutine in which the actor ends cannot be closed from within.
@@ -130,7 +130,7 @@ class ActorLoop(asyncio.AbstractEventLoop):
             self.process.add_reader(descriptor, self.enter, callback, *arguments)
         for descriptor, (callback, arguments) in self._writers.items():
             self.process.add_writer(descriptor, self.enter, callback, *arguments)
-        # Here and now: what comes next on the same connection must not overtake it.
+        # The held callbacks run at once, so that later frames of the same connection cannot overtake them.
         for callback, arguments in held:
             self.enter(callback, *arguments)
             for frame in _frames(arguments):
@@ -176,7 +176,7 @@ class ActorLoop(asyncio.AbstractEventLoop):
     def create_task(self, coroutine: Any, *, name: Any = None, context: Any = None) -> asyncio.Task[Any]:
         made: Coroutine[Any, Any, Any] = coroutine
         task = asyncio.Task(made, loop=self, name=name, context=context)
-        # It is thrown away with its actor, wherever it is.
+        # A pending task is thrown away with its actor, which is no reason for a warning.
         task._log_destroy_pending = False  # type: ignore[attr-defined]
         self._tasks[task] = made
         task.add_done_callback(self._forget)
@@ -220,7 +220,7 @@ class ActorLoop(asyncio.AbstractEventLoop):
             if not task.done():
                 task.cancel()
                 if sock is not None:
-                    # The actor closes it next, and its number may go to another socket before the task has ended.
+                    # The actor closes the socket next, and another socket may get its number before the task has ended.
                     self.process.remove_reader(sock)
                     self.process.remove_writer(sock)
         return task.result()

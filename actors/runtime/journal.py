@@ -11,13 +11,13 @@ import time
 PLACE = "/run/systemd/journal/stdout"
 # How often to try a journal that is not there.
 AGAIN_S = 1.0
-# What systemd sends first: who we are, no unit (the journal finds that by the process), the priority of a line that
-# has none, whether a line may have one, and that nobody else gets a copy.
+# The greeting that systemd sends: our name, no unit (the journal finds the unit by the process), the default priority,
+# that a line may have its own priority, and that lines are not forwarded.
 GREETING = b"logeion\n\n6\n1\n0\n0\n0\n"
 
 
 class Journal:
-    """One such descriptor, connected again when need be."""
+    """A descriptor that leads to the journal, and is connected again when needed."""
 
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
@@ -25,7 +25,7 @@ class Journal:
 
     @staticmethod
     def behind(descriptor: int) -> Journal | None:
-        """The journal, if that is what this descriptor was given to us for."""
+        """The journal behind this descriptor; None if the descriptor leads elsewhere."""
         with contextlib.suppress(OSError):
             found = os.fstat(descriptor)
             if os.environ.get("JOURNAL_STREAM") == f"{found.st_dev}:{found.st_ino}":
@@ -40,7 +40,7 @@ class Journal:
             return
         self._again_at = time.monotonic() + AGAIN_S
         with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as fresh:
-            # A journal that is about to start must not keep us.
+            # A journal that is about to start must not block this process.
             fresh.setblocking(False)
             fresh.connect(PLACE)
             fresh.send(GREETING)

@@ -1,10 +1,10 @@
-"""Standard output and standard error of a node, which must not end or hang because of whoever reads them.
+"""Standard output and standard error of a node, which must not end or hang because of the program that reads them.
 
 ``logeion up | tee log`` goes on when ``tee`` is killed; a pipe may be left unread, a terminal held by Ctrl-S, the disk
 of a log file full, and both streams closed from the start. So nothing here waits for long, and nothing raises: a line
-that nobody takes is dropped, and the next one that gets through says how many are missing.
+that cannot be written is dropped, and the next line that gets through says how many are missing.
 
-The descriptors belong to others, too (the shell, its other jobs): they are never made non-blocking themselves.
+The descriptors belong to other processes, too (the shell, its other jobs): they are never made non-blocking themselves.
 """
 
 from __future__ import annotations
@@ -23,27 +23,27 @@ from logeion.host import write_now
 
 from .journal import Journal
 
-# How long a reader that has taken everything so far may keep us waiting. One that has not is not waited for.
+# How long a write waits for a reader that has taken every line so far. After a dropped line, writes do not wait.
 PATIENCE_S = 0.1
-# What a pipe takes in one piece, whoever else writes to it.
+# The bytes that a pipe takes in one piece, even if other processes write to it.
 PIECE = select.PIPE_BUF
 
 
 class Outlet(io.RawIOBase):
-    """The writing end. ``write`` takes everything, whatever becomes of it."""
+    """One output stream. ``write`` always reports success, even for a line that is dropped."""
 
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
         # Lines that were dropped since the last one that got through, and whether that one was cut short.
         self._missing = 0
         self._torn = False
-        # How the next line that gets through tells of them.
+        # Makes the note about dropped lines, which goes before the next line that gets through.
         self.note: Callable[[int], str] = missing_lines
         self._journal = Journal.behind(descriptor)
         os.register_at_fork(after_in_child=self._forget)
 
     def _forget(self) -> None:
-        """The parent tells of its own lines."""
+        """Reset the count in a forked child: the parent reports its own dropped lines."""
         self._missing = 0
 
     def fileno(self) -> int:
@@ -51,15 +51,15 @@ class Outlet(io.RawIOBase):
         return self._descriptor
 
     def isatty(self) -> bool:
-        """Whether a person looks."""
+        """Whether the descriptor is a terminal."""
         return os.isatty(self._descriptor)
 
     def writable(self) -> bool:
-        """Always."""
+        """Always True."""
         return True
 
     def write(self, data: object) -> int:
-        """Write what is taken now; returns the length of it all."""
+        """Write as much as the reader takes now. Returns the full length of ``data``."""
         text = bytes(data)  # type: ignore[call-overload]
         if self._journal is not None:
             self._journal.keep()
@@ -77,12 +77,12 @@ class Outlet(io.RawIOBase):
 
 
 def missing_lines(count: int) -> str:
-    """What stands where lines are missing."""
+    """The note that stands in the place of dropped lines."""
     return f"{count} {'line is' if count == 1 else 'lines are'} missing here: nobody took what was written"
 
 
 def put(descriptor: int, data: bytes, patience_s: float) -> int:
-    """How many bytes were taken, at once or within this time. Never raises ``OSError``."""
+    """Write for at most ``patience_s``, and return the number of bytes written. Never raises ``OSError``."""
     written = 0
     deadline = time.monotonic() + patience_s
     with contextlib.suppress(OSError):
@@ -99,7 +99,7 @@ def _put_now(descriptor: int, data: bytes) -> int:
     """One write that does not wait. Raises ``OSError``."""
     mode = os.fstat(descriptor).st_mode
     if stat.S_ISSOCK(mode):
-        # The journal of systemd, for one.
+        # For example the journal of systemd.
         with socket.socket(fileno=os.dup(descriptor)) as sock:
             return sock.send(data, socket.MSG_DONTWAIT)
     if not stat.S_ISFIFO(mode) and not os.isatty(descriptor):
@@ -108,10 +108,10 @@ def _put_now(descriptor: int, data: bytes) -> int:
 
 
 def install() -> None:
-    """From now on, what this process and those it forks print goes this way.
+    """Send standard output and standard error through outlets, in this process and in its forks.
 
-    Whichever of the descriptors 0, 1 and 2 is closed becomes the null device: else the next file of ours would get its
-    number, and the log lines of some process.
+    A closed descriptor 0, 1 or 2 becomes the null device. Otherwise our next file would get that number, and log lines
+    would be written into the file.
     """
     while (null := os.open(os.devnull, os.O_RDWR)) <= 2:
         os.set_inheritable(null, True)

@@ -1,8 +1,8 @@
 """A resident: one actor inside a worker, with a loop, files, threads and lanes of its own.
 
 A resident that crashes is treated as the kernel treats a process: none of its code runs any more, its lanes end without
-a word, and its files are closed. They are closed only after its last thread has returned: until then their numbers
-must not go to another resident's files.
+a word, and its files are closed. The files are closed only after the resident's last thread has returned: until then
+their numbers must not go to another resident's files.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ HUNG_S = 30.0
 
 
 class ResidentSystem(System):
-    """What a resident has of the process: all of it can be taken away."""
+    """A resident's share of the process: files, threads and lanes, which can all be taken away."""
 
     def __init__(self, loop: ActorLoop, config: Config, pool: ThreadPoolExecutor, exchange: Exchange | None) -> None:
         super().__init__(loop, config, exchange)
@@ -52,7 +52,7 @@ class ResidentSystem(System):
     def take_away(self, abandon: Callable[[Callable[[], None]], None], done: Callable[[], None]) -> None:
         """Close all that the resident has open; ``done`` is called once nothing uses its files any more.
 
-        ``abandon`` is that of its shell.
+        ``abandon`` is the resident's ``Shell.abandon``.
         """
         if self.exchange is not None:
             self.exchange.end(self.loop)
@@ -71,9 +71,10 @@ class ResidentSystem(System):
 
 
 class Resident:
-    """One start of an actor. ``on_end`` gets its exit status, once nothing of it is left.
+    """One start of an actor in a worker.
 
-    ``on_hung`` is called if that takes too long.
+    ``on_end`` gets the exit status once the actor's threads have returned and its files are closed. ``on_hung`` is
+    called if that takes too long.
     """
 
     def __init__(
@@ -92,7 +93,7 @@ class Resident:
         self._on_end, self._on_hung = on_end, on_hung
         self._make = shell
         self._shell: Shell | None = None
-        self.loop: ActorLoop = ActorLoop(  # type: ignore[abstract]  # what it lacks no actor uses
+        self.loop: ActorLoop = ActorLoop(  # type: ignore[abstract]  # no actor uses the missing methods
             process, spec.hello(), on_exit=self._end, on_error=self._failed
         )
         self.system: ResidentSystem = ResidentSystem(self.loop, Config.decode(spec.config), pool, exchange)
@@ -100,7 +101,7 @@ class Resident:
 
     @property
     def serves(self) -> bool:
-        """Whether it has ever served. Before that it has promised nobody anything, and may be killed at any moment."""
+        """Whether the actor has ever served. Until then the actor has promised nothing, and may be killed."""
         return self._shell is not None and self._shell.serves
 
     def _begin(self) -> None:
@@ -108,7 +109,7 @@ class Resident:
         self.loop.create_task(self._shell.live())
 
     def stop(self) -> None:
-        """Let it finish cleanly."""
+        """Let the actor finish cleanly."""
         self.loop.enter(self._leave)
 
     def _leave(self) -> None:
@@ -122,7 +123,7 @@ class Resident:
             self.loop.enter(self._shell.move)
 
     def crash(self) -> None:
-        """End it at once, as SIGKILL ends a process."""
+        """End the actor at once, as SIGKILL ends a process."""
         self._end(KILLED)
 
     def _failed(self, error: BaseException) -> None:

@@ -27,7 +27,7 @@ LENGTH_DIGITS_MAX = 8
 
 
 class SealError(LogeionError):
-    """A frame on Thespian's port that was not made by this tree, or names what it may not."""
+    """A frame on Thespian's port that was not made by this tree, or names a class that is not allowed."""
 
 
 _ALLOWED_MODULES = ("thespian.", "datetime")
@@ -77,7 +77,7 @@ class Sealer:
 
 
 class _BoundedBuffer(stream_buffer.ReceiveBuffer):  # type: ignore[misc]
-    """Refuses lengths that no frame of ours has, before any of it is gathered."""
+    """Refuses a frame with an impossible length before its bytes are gathered."""
 
     def addMore(self, buf: bytes) -> None:
         if self._size is None:

@@ -1,4 +1,4 @@
-"""Threads that the actors of a worker share: each actor gets at most so many of them at a time."""
+"""Threads that the actors of a worker share, with a limit for each actor."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class SharedThreads(Executor):
         self._on_idle: Callable[[], object] | None = None
 
     def submit(self, work: Callable[..., T], /, *arguments: Any, **named: Any) -> Future[T]:
-        """Have this done by a thread."""
+        """Run this call in a thread."""
         future: Future[T] = Future()
         with self._changed:
             self._waiting.append((future, partial(work, *arguments, **named)))
@@ -64,7 +64,7 @@ class SharedThreads(Executor):
                 self._changed.wait()
 
     def abandon(self, on_idle: Callable[[], object]) -> bool:
-        """Begin no further call. Returns whether none runs; else ``on_idle`` is called, by a thread, after the last."""
+        """Begin no further call. True if no call runs; otherwise a thread calls ``on_idle`` after the last call."""
         with self._changed:
             self._cancel()
             if not self._running:

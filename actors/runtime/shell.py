@@ -1,8 +1,8 @@
-"""The shell of every actor: Thespian's loop in the main thread, an asyncio loop with all of the state in a second one.
+"""The shell of every actor, and of its process: Thespian runs in the main thread, asyncio with all state in a second.
 
     Thespian (fork, signals)  -- call_soon -->  asyncio loop: Shell, lanes, timers
 
-An exception in the asyncio loop is logged once and ends the process; the supervisor brings back a clean one. SIGTERM
+An exception in the asyncio loop is logged once and ends the actor; a clean actor takes its place. SIGTERM
 stops cleanly, everything else is a crash, which must be survived anyway.
 """
 
@@ -44,9 +44,10 @@ from .thespian_types import Actor
 
 log: logging.Logger = logging.getLogger(__name__)
 
-# What passes by itself or is the host's trouble: the file is as good as it was.
+# Errors that pass by themselves or concern the whole host: the file is not damaged.
 TRANSIENT = frozenset((errno.EAGAIN, errno.ENOSPC, errno.EDQUOT, errno.EMFILE, errno.ENFILE, errno.ENOMEM))
-# In the run directory: why the last actor failed, for whoever gives up; what to do on a second line, if that is known.
+# A file in the run directory that says why the last actor failed. The command shows the cause when it gives up. A
+# second line says what to do, if that is known.
 FAILURE = "failure"
 RESTORE = (
     "restore that file from a backup, or start with an empty data directory: a node of a cluster then gets its data "
@@ -82,7 +83,7 @@ class ActorSpec(msgspec.Struct, frozen=True, kw_only=True):
     epoch: int | None = None
     configs: dict[str, str] = {}
     group: str | None = None
-    # What a Partition or Replica starts with; a newer one comes by Node's lane.
+    # The slice that a Partition or Replica starts with. Newer slices come by Node's lane.
     slice: Slice | None = None
 
     @property
@@ -125,7 +126,7 @@ class ActorSpec(msgspec.Struct, frozen=True, kw_only=True):
 class Shell:
     """The asyncio side of an actor: subclasses override ``start``, ``stop``, ``on_node`` and (Node) ``on_supervisor``.
 
-    ``start`` returns when the actor serves; it is then reported as running. Whatever raises ends the process.
+    ``start`` returns when the actor serves; the actor is then reported as running. Any exception ends the actor.
     """
 
     tells_node = True
@@ -148,7 +149,7 @@ class Shell:
         self._state = StateChanged(state="starting", epoch=spec.epoch)
 
     async def live(self) -> None:
-        """Begin to serve, and say so."""
+        """Start the actor, and report it to Node as running."""
         if self.tells_node:
             self.meet_node()
         try:
@@ -159,7 +160,7 @@ class Shell:
         self.report("running")
 
     async def leave(self) -> NoReturn:
-        """Finish cleanly, and end. What a start has taken that is not finished ends with the actor."""
+        """Finish cleanly, and end the actor. An unfinished start is not undone: its resources end with the actor."""
         try:
             self.report("stopping")
             if self.serves:
@@ -182,25 +183,28 @@ class Shell:
         done()
 
     def on_supervisor(self, message: AnyMessage) -> None:
-        """The Supervisor says this (to Node only)."""
+        """Handle a message of the Supervisor. Only Node gets such messages."""
         log.warning("message from the supervisor dropped message=%s", type(message).__name__)
 
     def on_node(self, request: int, message: AnyMessage) -> None:
-        """Node says this; answer by ``self.node_lane.reply(request, ...)``."""
+        """Handle a message of Node; answer by ``self.node_lane.reply(request, ...)``."""
         log.warning("message from node dropped message=%s", type(message).__name__)
 
     def on_node_lane(self) -> None:
-        """The lane to Node is there (again)."""
+        """Called each time the lane to Node has opened."""
 
     def report(self, state: str, cause: str = "") -> None:
-        """Tell Node what this actor does now; told again whenever a new Node is met."""
+        """Tell Node this actor's state. Each new Node is told the state again."""
         self._state = StateChanged(state=state, cause=cause, epoch=self.spec.epoch)
         if self.node_lane is not None:
             self.node_lane.tell(self._state)
 
     def fail(self, error: BaseException, *, starting: bool = False) -> NoReturn:
-        """Log, and end the process: doubt means exit. What the configuration or a damaged file does to one that is
-        ``starting``, it does again to the next."""
+        """Log the error, and end the actor.
+
+        The exit code says whether another start may help. A bad configuration would fail the next start too, and so
+        would a damaged file that is found while ``starting``.
+        """
         passing = isinstance(error.__cause__, OSError) and error.__cause__.errno in TRANSIENT
         expected = isinstance(error, ConfigError | StorageError)
         final = isinstance(error, ConfigError) or (starting and expected and not passing)
@@ -214,7 +218,7 @@ class Shell:
     # The lane to Node
 
     def meet_node(self) -> None:
-        """Keep a lane to Node, again each time it restarts."""
+        """Keep a lane to Node, and dial again each time Node restarts."""
         dial = partial(self.system.dial, _node_socket(self.spec.data_dir))
         self._kept = KeptLane(
             self.loop, dial, on_open=self._met, on_message=self._on_node_message, on_closed=self._parted
@@ -265,7 +269,7 @@ class ActorBase(Actor):
         threading.Thread(target=self._run, name="loop", daemon=True).start()
 
     def _become(self) -> None:
-        """Be the actor that the spec names, for all who look or are dialled."""
+        """Give the process the spec's identity: in log lines, in its title and on lanes."""
         own_logging(Config.decode(self._spec.config).log, self._spec.actor)
         host.set_title(self._spec.title)
         introduce(self._spec.hello())
@@ -276,7 +280,7 @@ class ActorBase(Actor):
         self._loop.call_soon_threadsafe(self._stop)
 
     def receiveMessage(self, message: Any, sender: ActorAddress) -> ThespianWatch:
-        """Thespian's own messages. Always returns the watch: one handler without it, and no signal is noticed."""
+        """Handle Thespian's own messages. Always returns the watch, without which no signal would be noticed."""
         try:
             if isinstance(message, WatchMessage):
                 with contextlib.suppress(BlockingIOError):
@@ -290,7 +294,7 @@ class ActorBase(Actor):
     # Loop thread
 
     def _await_role(self) -> None:
-        """Until it is known which actor this is: at once, but for a spare."""
+        """Wait until this process knows which actor it is. Only a spare has to wait."""
 
     def _run(self) -> None:
         loop = self._loop

@@ -1,9 +1,8 @@
-"""The lane between Supervisor and Node: its one end without a loop, its other end an ordinary lane.
+"""The lane between Supervisor and Node. The Supervisor's end has no event loop; Node's end is an ordinary lane.
 
-Not by Thespian's messages: when both sides happen to send at once, one of them can wait for seconds (seen: a leader
-that started ten seconds after it was asked for). The Supervisor has no asyncio, so it reads its end when Thespian says
-that there is something, and never waits to write: a Node that takes nothing loses the lane, dials again, and asks who
-runs.
+Thespian's messages are not used here: when both sides send at once, one side can wait for seconds (a leader once
+started ten seconds late). The Supervisor has no asyncio, so it reads when Thespian reports a readable socket, and never
+waits to write. A Node that does not read loses the lane, dials again, and asks for the list of processes.
 """
 
 from __future__ import annotations
@@ -34,10 +33,10 @@ NAME = "supervisor"
 LIFE = "life"
 # The command needs two connections there: one asks for signs of life, one waits for the end.
 ASKING_MAX = 8
-# What Node may leave unread before it loses the lane.
+# How many bytes Node may leave unread before it loses the lane.
 UNREAD_MAX = 8 * 1024 * 1024
 FRAME_MAX = 1024 * 1024
-# What Node may want to say before it has met the Supervisor.
+# How many messages of Node may wait until the lane to the Supervisor is open.
 UNSAID_MAX = 10_000
 
 
@@ -56,7 +55,7 @@ class NodeEnd:
 
     @property
     def descriptors(self) -> list[int]:
-        """The listener's, and the lane's while there is one."""
+        """The descriptors of the listener and of the lane, if a lane is open."""
         return [one.fileno() for one in (self._listener, self._lane) if one is not None]
 
     @property
@@ -65,14 +64,14 @@ class NodeEnd:
         return bool(self._out)
 
     def receive(self) -> list[AnyMessage]:
-        """All that Node has said."""
+        """The messages that Node has sent since the last call."""
         messages = self._read()
         while self._accept():
             messages += self._read()
         return messages
 
     def tell(self, message: Message) -> None:
-        """Say this to Node, if it is there; else it is lost: a Node that comes asks who runs."""
+        """Send a message to Node. Without a lane the message is lost: the next Node asks for the list of processes."""
         if self._lane is not None:
             self._put(message)
             self.flush()
@@ -87,7 +86,7 @@ class NodeEnd:
                     self._close("it does not read")
                 return
             except OSError:
-                # It is gone; what it has said last is still to be read, and then its end.
+                # Node is gone. The lane stays open until Node's last messages are read.
                 self._out.clear()
 
     def _put(self, message: Message) -> None:
@@ -104,7 +103,7 @@ class NodeEnd:
             log.warning("lane refused: the peer is another user")
             lane.close()
             return True
-        # There is one Node; an earlier lane is that of one that is gone.
+        # There is only one Node, so an earlier lane belongs to a Node that is gone.
         self._close("")
         lane.setblocking(False)
         self._lane = lane
@@ -162,8 +161,8 @@ class NodeEnd:
 class Life:
     """Where the Supervisor gives the command a sign of life: every byte that comes is sent back.
 
-    Beside the lane of Node, because a Node that hangs must not make its Supervisor look as if it did. A connection also
-    tells by its end that the Supervisor has ended.
+    This socket is separate from Node's lane, so that a hung Node does not make the Supervisor look hung. A connection
+    also tells by its end that the Supervisor has ended.
     """
 
     def __init__(self, run_dir: Path) -> None:
@@ -174,11 +173,11 @@ class Life:
 
     @property
     def descriptors(self) -> list[int]:
-        """The listener's, and those of the connections."""
+        """The descriptors of the listener and of the connections."""
         return [one.fileno() for one in (self._listener, *self._asking)]
 
     def answer(self) -> None:
-        """Take what came, and answer it. There is one command, so of many connections the newest count."""
+        """Echo the bytes that have come. There is one command, so only the newest connections are kept."""
         with contextlib.suppress(BlockingIOError, InterruptedError, ConnectionAbortedError):
             asking, _ = self._listener.accept()
             if same_user(asking):
@@ -206,7 +205,7 @@ class Life:
 
 
 class SupervisorEnd:
-    """Node's end: dials when there is something to say, again each time the lane ends, and then asks who runs."""
+    """Node's end. The first message opens the lane; each later lane begins by asking for the list of processes."""
 
     def __init__(
         self, loop: asyncio.AbstractEventLoop, run_dir: Path, on_message: Callable[[AnyMessage], None]
@@ -219,7 +218,7 @@ class SupervisorEnd:
         self._met = False
 
     def tell(self, message: Message) -> None:
-        """Say this, as soon as the Supervisor is met."""
+        """Send this message as soon as the lane to the Supervisor is open."""
         if self._kept is not None and self._kept.lane is not None:
             self._kept.lane.tell(message)
             return

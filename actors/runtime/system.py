@@ -1,4 +1,4 @@
-"""What a process of ours asks of the system that it runs on. The simulator gives the same processes a simulated one."""
+"""An actor's access to the operating system. The simulator gives the same actors a simulated system."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ from ..lanes.lane import Lane, LaneListener, OnClosed, OnLane, OnMessage, dial, 
 from ..lanes.stream import FrameStream
 from .large_files import LargeFiles
 
-# It has no state of its own, but takes 2.5 KB.
+# All actors share this generator, which has no state but takes 2.5 KB.
 _chance = random.SystemRandom()
 
 
 class System:
-    """Lanes, files, threads, the time of day, chance, and the end of the process. The loop has the monotonic clock."""
+    """Lanes, files, threads, the time of day, chance, and the end of the actor. The loop has the monotonic clock."""
 
     waits_for_disk: bool = True
     """Whether the event loop itself may wait for a short sync, which is quicker than a thread."""
@@ -49,7 +49,7 @@ class System:
     # Lanes
 
     def secret(self) -> bytes:
-        """What the hosts of the cluster know of each other. Raises ``ConfigError``."""
+        """The secret that the hosts of the cluster share. Raises ``ConfigError``."""
         if self._secret is None:
             self._secret = cluster_port.load_secret(self._config)
         return self._secret
@@ -61,7 +61,7 @@ class System:
         return self.exchange.listen(path, on_lane, loop=self.loop)
 
     async def dial(self, path: Path, *, on_message: OnMessage | None = None, on_closed: OnClosed | None = None) -> Lane:
-        """A lane to the process of this host that listens at this path. Raises as ``lane.dial`` does."""
+        """A lane to the actor of this host that listens at this path. Raises as ``lane.dial`` does."""
         if self.exchange is None:
             return await dial(self.loop, path, on_message=on_message, on_closed=on_closed)
         return await self.exchange.dial(path, loop=self.loop, on_message=on_message, on_closed=on_closed)
@@ -75,7 +75,7 @@ class System:
         on_message: OnMessage | None = None,
         on_closed: OnClosed | None = None,
     ) -> Lane:
-        """A lane to a process of another host. Raises as ``cluster_port.dial_host`` does, and ``ConfigError``."""
+        """A lane to an actor of another host. Raises as ``cluster_port.dial_host`` does, and ``ConfigError``."""
         sock = await cluster_port.connect_host(self.loop, host, port, target, secret=self.secret())
         if self.exchange is None:
             return await lane_over(self.loop, sock, on_message=on_message, on_closed=on_closed)
@@ -93,7 +93,7 @@ class System:
         return time.time_ns() // 1_000_000
 
     def new_id(self) -> str:
-        """An id that nothing else has, as Kafka writes it."""
+        """A unique id, as Kafka writes it."""
         return str(uuid.uuid4())
 
     def threads(self, most: int, name: str) -> Executor:
@@ -101,11 +101,11 @@ class System:
         return ThreadPoolExecutor(most, thread_name_prefix=name)
 
     def tree(self) -> str:
-        """The Supervisor that this process runs under: another one after each start of the node."""
+        """The id of the Supervisor that this process runs under. The id changes with each start of the node."""
         return f"{os.getppid()}:{parent_start()}"
 
     def activity(self, pid: int) -> tuple[str, int]:
-        """What the threads of a process do, by the kernel's letters, and the CPU time that it has used."""
+        """The states of a process's threads, in the kernel's letters, and the CPU time that the process has used."""
         return activity(pid)
 
     def entitle(self, title: str) -> None:

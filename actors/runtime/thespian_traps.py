@@ -1,8 +1,8 @@
-"""What Thespian does that we cannot live with, each put right in one place.
+"""Workarounds for Thespian, all in one place.
 
-Everything here touches a private name of thespian 4.0. When one changes,
-``tests/actors/runtime/test_thespian_traps.py`` fails. ``install`` runs in the command before the first
-``ActorSystem``; forked processes inherit it.
+Everything here touches a private name of thespian 4.0. When such a name changes,
+``tests/actors/runtime/test_thespian_traps.py`` fails. ``install`` runs in the command before the first ``ActorSystem``;
+forked processes inherit the changes.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ os.environ.setdefault("THESPIAN_MAX_PENDING_TRANSMITS", "500")
 
 
 def _import_quietly() -> None:
-    """Thespian asks the resolver for this host's names when it is imported: seconds, where none answers."""
+    """Import Thespian without its look-up of this host's names, which takes seconds where no resolver answers."""
     asked = socket.gethostname, socket.getfqdn, socket.getaddrinfo
     socket.gethostname = socket.getfqdn = lambda *_: "localhost"
     socket.getaddrinfo = lambda *_, **__: []
@@ -69,15 +69,18 @@ def die_with_parent(parent: int | None = None) -> None:
 
 
 def restore_fault_signals() -> None:
-    """Thespian catches all signals in Python; a real fault would then run the faulting instruction again for ever, and
-    so would a log line for a terminal that takes none from the background."""
+    """Undo Thespian's Python handlers for fault signals and SIGTTOU.
+
+    With such a handler a real fault would run the faulting instruction for ever. A log line would also be repeated for
+    ever, on a terminal that refuses output from the background.
+    """
     for number in FAULT_SIGNALS:
         signal.signal(number, signal.SIG_DFL)
     signal.signal(signal.SIGTTOU, signal.SIG_IGN)
 
 
 def own_logging(section: LogSection, actor: str) -> None:
-    """Log lines go to standard error by ourselves: Thespian's logger costs 0.2 ms a line and its queue."""
+    """Write log lines straight to standard error, without Thespian's logger, its queue and its 0.2 ms a line."""
     # Thespian has put its forwarder in the root's place; the loggers of our modules hang below the original one.
     logging.root = logging.Logger.root = _root
     logging.Logger.manager = _manager
@@ -96,7 +99,7 @@ def own_logging(section: LogSection, actor: str) -> None:
 
 
 class _Handler(logging.StreamHandler):  # type: ignore[type-arg]
-    """A line that cannot be written must not become another one, nor an error."""
+    """A handler that drops a line that cannot be written, without a further line or an error."""
 
     def handleError(self, record: logging.LogRecord) -> None:
         pass
@@ -110,7 +113,7 @@ def formatter(kind: str, actor: str) -> logging.Formatter:
 
 
 def printable(text: str) -> str:
-    """Names that peers chose, with nothing in them that ends a line, steers a terminal or cuts a C string short."""
+    """Escape the characters of a peer's text that would end a line, steer a terminal or cut a C string short."""
     if text.isprintable():
         return text
     return "".join(c if c.isprintable() else ascii(c)[1:-1] for c in text)
@@ -152,7 +155,10 @@ class _JsonFormatter(logging.Formatter):
 
 
 def _quiet_standard_streams() -> None:
-    """Nobody but the command reads or prints; a pipe that an actor held open would hang its reader."""
+    """Point standard input and output at the null device.
+
+    Only the command uses these streams. A pipe that an actor held open would hang the pipe's reader.
+    """
     null = os.open(os.devnull, os.O_RDWR)
     os.dup2(null, 0)
     os.dup2(null, 1)
@@ -161,7 +167,7 @@ def _quiet_standard_streams() -> None:
 
 
 def _enter(title: str) -> None:
-    """What comes first in a forked process, before anything of Thespian's: nothing of the parent's is left in it."""
+    """Drop the parent's signal handlers and descriptors. A forked process does this before Thespian's code runs."""
     parent = multiprocessing.parent_process()
     die_with_parent(None if parent is None else parent.pid)
     # The parent's handlers would act on the parent's behalf: raise its flags, stop its children.
@@ -194,7 +200,7 @@ def _start_logger(*arguments: Any) -> None:
 def _start_admin(*arguments: Any) -> None:
     """``startAdmin``, without the fork by which it would leave its parent: it ends with the command."""
     _enter(f"logeion[{_node}] admin")
-    # It says on the root logger that it has started.
+    # The admin would report its start on the root logger.
     logging.getLogger().setLevel(logging.WARNING)
     fork, setsid = os.fork, os.setsid
 
@@ -219,7 +225,7 @@ def keep_open(descriptor: int) -> None:
 
 @contextlib.contextmanager
 def inherited(descriptor: int) -> Iterator[None]:
-    """Let those that are forked meanwhile inherit this descriptor too."""
+    """Let the processes that are forked meanwhile inherit this descriptor too."""
     _kept.add(descriptor)
     try:
         yield
@@ -234,17 +240,17 @@ def forget_system(system: Any) -> None:
 
 
 def install(node: int) -> None:
-    """Put everything right for all Thespian processes that this one, the command, will start."""
+    """Install the workarounds for all Thespian processes that the command will start."""
     global _node
     _node = node
     multiproc.startAdmin = _start_admin
     multiproc.startChild = _start_child
     multiproc.startupASLogger = _start_logger
-    # It would replace the titles by its own.
+    # Thespian would replace our process titles by its own.
     multiproc.setProcName = logdirector.setProcName = lambda *_: None
     # A dead logger is replaced; without this name its replacement fails and takes the admin along.
     admin_core.AdminCore.logDefs = property(lambda admin: admin.logdefs)
-    # Thespian's own log file in the temporary directory: nobody reads it, and it would stay behind.
+    # Switch off Thespian's own log file, which would stay behind unread in the temporary directory.
     thespian_log.thesplog_control(logging.CRITICAL, False, 0)
     host.raise_descriptor_limit()
 
