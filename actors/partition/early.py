@@ -1,4 +1,4 @@
-"""What comes to a leader before its log is open: it is kept, and handed over in order."""
+"""The messages that reach a leader before its log is open. The leader gets them later, in order."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from ..runtime.system import System
 
 
 class EarlyMessages:
-    """Listens at ``path``. ``needed`` is called at the first message: somebody wants the log."""
+    """Listens at ``path``. ``needed`` is called at the first message, so that the log is opened."""
 
     def __init__(self, system: System, path: Path, needed: Callable[[], None]) -> None:
         self._needed = needed
@@ -33,8 +33,10 @@ class EarlyMessages:
             self._needed()
 
     def hand_over(self, on_lane: OnLane, on_message: OnMessage) -> None:
-        """The log is open: all lanes and messages are the leader's from now on. What came by a lane that has closed
-        is dropped: for its sender this leader has ended."""
+        """Give all lanes and kept messages to the leader, whose log is open now.
+
+        Messages of a closed lane are dropped: their sender believes that this leader has ended.
+        """
         self._serve = on_lane
         for lane in list(self.listener.lanes):
             on_lane(lane)

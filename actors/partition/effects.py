@@ -1,4 +1,4 @@
-"""What a partition's leader wants done, as plain data: its machine decides, ``leader`` carries out."""
+"""The effects of a leader's machine, as plain data. ``leader`` carries them out."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from logeion.wire.errors import KafkaError
 
 from ..messages import AlterPartition, FetchStands, LogFetched, Message, Refused, Watermark
 
-# Who asked: the shell's business, for the machine only something to hand back.
+# The shell's name for a request. The machine only hands a ticket back.
 Ticket = Hashable
 
 
@@ -38,17 +38,17 @@ class Written(msgspec.Struct, frozen=True, gc=False):
 
 
 class Write(msgspec.Struct, frozen=True, gc=False):
-    """Append these, in this order, with one write; then call ``written`` with one result for each."""
+    """Append these batches, in this order, with one write; then call ``written`` with one result for each."""
 
     batches: list[Mail]
 
 
 class Sync(msgspec.Struct, frozen=True, gc=False):
-    """Make all that is written durable, then call ``synced``; none other is asked for until then."""
+    """Make all that is written durable, then call ``synced``; no other sync is asked for until then."""
 
 
 class Commit(msgspec.Struct, frozen=True, gc=False):
-    """The watermark is now here: record it."""
+    """Record this new high watermark."""
 
     high_watermark: int
 
@@ -74,8 +74,10 @@ class Notify(msgspec.Struct, frozen=True, gc=False):
 
 
 class SendLog(msgspec.Struct, frozen=True, gc=False):
-    """Tell a follower's lane ``message``, with whole batches of the log from ``offset`` on: at least one, and if there
-    are more no more than ``max_bytes``."""
+    """Send ``message`` to a follower, with whole batches of the log from ``offset`` on.
+
+    The first batch is always sent; further batches only up to ``max_bytes``.
+    """
 
     lane: Hashable
     offset: int
@@ -84,7 +86,7 @@ class SendLog(msgspec.Struct, frozen=True, gc=False):
 
 
 class Tell(msgspec.Struct, frozen=True, gc=False):
-    """Tell a follower's lane."""
+    """Send this message to a follower."""
 
     lane: Hashable
     message: LogFetched | Watermark | FetchStands
@@ -98,14 +100,14 @@ class Drop(msgspec.Struct, frozen=True, gc=False):
 
 
 class ProposeIsr(msgspec.Struct, frozen=True, gc=False):
-    """Ask the controller; then call ``altered`` with this number and what it said."""
+    """Ask the controller for another ISR; then call ``altered`` with this number and the answer."""
 
     number: int
     message: AlterPartition
 
 
 class Resigned(msgspec.Struct, frozen=True, gc=False):
-    """Another epoch has begun: all that waited is refused, and nothing will be appended here any more."""
+    """Another epoch has begun: all waiting requests are refused, and nothing will be appended here any more."""
 
 
 Effect = Write | Sync | Commit | Answer | Refuse | Notify | SendLog | Tell | Drop | ProposeIsr | Resigned

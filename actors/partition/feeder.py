@@ -1,7 +1,7 @@
-"""What a follower is sent: ranges of the segment files as they are, by ``sendfile``, always whole batches.
+"""Sends the log to followers: unchanged ranges of the segment files, by ``sendfile``, always whole batches.
 
-A follower asks for what follows its last answer, so where that ended is remembered and nothing has to be searched; only
-a new one, or one that meets a compacted segment, is looked up. What is not in the page cache is read by a thread first.
+A fetch usually begins where the last answer ended, so that position is remembered. The position is looked up only for a
+new follower or in a compacted segment. A thread first reads bytes that are not in the page cache.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from ..storage.cold import ColdReads
 
 # Up to this size copying costs less than a second system call and a descriptor.
 SMALL = 16_384
-# When a fetch is answered for which there are no bytes though the log ends later.
+# The delay of the answer to a fetch that finds no bytes although the log ends later.
 NOTHING_S = 1.0
 
 
@@ -43,7 +43,7 @@ class Feeder:
         self._log = log
         self._loop = system.loop
         self._cold = ColdReads(system)
-        # Where the next fetch of a lane will begin, if it takes all of the last answer.
+        # Where the next fetch of a lane will begin, if the follower takes all of the last answer.
         self._places: dict[Lane, _Place] = {}
 
     def send(self, lane: Lane, offset: int, max_bytes: int, message: LogFetched) -> None:
@@ -54,10 +54,10 @@ class Feeder:
         if position + size == segment.size and segment is self._log.active:
             self._places[lane] = _Place(self._log.end_offset, segment, segment.size)
         else:
-            # Where the next batch begins is known, its offset is not: it is looked up by the next fetch's.
+            # The offset of the next batch is not known, so the position of the next fetch is looked up.
             self._places[lane] = _Place(-1, segment, position + size)
         if not size:
-            # Compaction took all that was left up to an end that only a new record will move.
+            # Compaction has removed all records up to the log's end, and only a new record will move that end.
             self._loop.call_later(NOTHING_S, lane.tell, message)
         elif size <= SMALL:
             lane.tell(message, [segment.read(position, size)])

@@ -1,9 +1,9 @@
-"""How far each follower is, and whether it keeps up: what a leader remembers of one in its epoch. Pure.
+"""A leader's record of each follower in its epoch: how far the follower is, and whether it keeps up. Pure.
 
-A follower is *current* while it holds durably all that the leader has, on an open lane: parked at the end, it is caught
-up by definition. Else its clock runs from the last moment at which it is known to have had all that the leader had at
-that moment. Under a steady load it is never current; so a *mark* is set at the leader's end, and when the follower has
-reached it, it was caught up at the time the mark was set, and the next one is set.
+A follower is *current* while it has an open lane and holds the leader's whole log durably. A current follower is caught
+up by definition. The lag of any other follower counts from the last moment at which the follower is known to have been
+caught up. Under a steady load a follower is never current, so a *mark* is set at the leader's end. A follower that
+reaches the mark counts as caught up at the time when the mark was set. Then the next mark is set.
 """
 
 from __future__ import annotations
@@ -20,11 +20,13 @@ NEVER = float("-inf")
 class Follower(msgspec.Struct, gc=False):
     """One follower in one leader epoch.
 
-    ``offset`` is the end of its log at its last fetch on ``lane`` that agreed with ours, -1 before; ``end`` what it
-    holds durably, -1 if unknown; ``acknowledged`` the most that its directory has ever held durably in this epoch.
-    ``lost``: it came back with less than that, so it gets nothing until it has left the ISR. ``partition_epoch`` is the
-    newest it has heard of, ``left_at`` the one at which it left the ISR or was first seen out of it: a process that
-    died because its log was lost, and whose words are still on their way, has never heard of that one.
+    - ``offset``: the follower's log end at its last fetch on ``lane`` that agreed with the leader's log; -1 before.
+    - ``end``: the follower's durable end; -1 if unknown.
+    - ``acknowledged``: the highest durable end that the follower's directory has had in this epoch.
+    - ``lost``: the follower came back with less than ``acknowledged``, and gets nothing until it has left the ISR.
+    - ``partition_epoch``: the newest partition epoch that the follower has heard of.
+    - ``left_at``: the partition epoch at which the follower left the ISR, or was first seen outside. A Replica that
+      ended with a lost log has never heard of that epoch, so its late messages cannot bring it back.
     """
 
     node: int
@@ -43,7 +45,7 @@ class Follower(msgspec.Struct, gc=False):
     parked: FetchLog | None = None
     # None: the fetch stands until there are new records.
     parked_until: float | None = None
-    # What it has been told.
+    # The watermark and log start that the follower was last told.
     high_watermark: int = -1
     log_start: int = -1
     mark_end: int = -1
@@ -54,7 +56,7 @@ class Follower(msgspec.Struct, gc=False):
         return (fetch.broker_epoch, fetch.incarnation) < (self.broker_epoch, self.incarnation)
 
     def begin(self, lane: Hashable, fetch: FetchLog, leader_end: int, now: float) -> None:
-        """It has dialled (again): what it holds is what its fetches say from now on."""
+        """The follower has a new lane. From now on its fetches on that lane say what it holds."""
         if fetch.incarnation != self.incarnation or fetch.broker_epoch != self.broker_epoch:
             self.end = self.partition_epoch = -1
         self.lane = lane
@@ -64,28 +66,28 @@ class Follower(msgspec.Struct, gc=False):
         self.mark_end, self.mark_at = leader_end, now
 
     def heard(self, partition_epoch: int) -> bool:
-        """It has heard of this partition epoch; whether that is news."""
+        """Note that the follower has heard of this partition epoch. Returns whether that is news."""
         if partition_epoch <= self.partition_epoch:
             return False
         self.partition_epoch = partition_epoch
         return True
 
     def seen(self, member: bool, partition_epoch: int) -> None:
-        """Whether it is in the ISR as of this partition epoch."""
+        """Note whether the follower is in the ISR as of this partition epoch."""
         if self.member and not member:
             self.left_at = partition_epoch
         self.member = member
 
     def current(self, leader_end: int) -> bool:
-        """Whether it holds all there is, on an open lane."""
+        """Whether the follower has an open lane and holds the leader's whole log."""
         return self.lane is not None and self.end >= leader_end
 
     def lag_s(self, leader_end: int, now: float) -> float:
-        """For how long it has not been caught up; 0 while it is."""
+        """The seconds since the follower was last caught up; 0 for a current follower."""
         return 0.0 if self.current(leader_end) else now - self.caught_up_at
 
     def progress(self, end: int, leader_end: int, now: float) -> None:
-        """It holds everything below ``end`` durably."""
+        """Note that the follower holds everything below ``end`` durably."""
         self.end = end
         self.acknowledged = max(self.acknowledged, end)
         if end >= leader_end:
@@ -103,7 +105,7 @@ class Follower(msgspec.Struct, gc=False):
             self.mark_end, self.mark_at = new_end, now
 
     def closed(self, leader_end: int, now: float) -> None:
-        """Its lane is gone; what it holds it still holds."""
+        """The follower's lane has closed. The follower's durable end stays valid."""
         if self.current(leader_end):
             self.caught_up_at = now
         self.lane = None

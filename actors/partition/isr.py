@@ -1,16 +1,16 @@
-"""The in-sync replicas as their leader knows them: what is committed, and what it has proposed (KIP-497). Pure.
+"""The in-sync replicas as their leader knows them: the committed ISR and the proposed ISR (KIP-497). Pure.
 
-While a proposal is under way nobody knows whether it has been committed already: the watermark counts everybody who is
-in either (the *maximal* ISR), and no other proposal is made. It ends in one of four ways (docs/replication.md, L12):
+The leader does not know whether a pending proposal is committed already. So the watermark counts the members of both
+sets (the *maximal* ISR), and no other proposal is made. A proposal ends in one of four ways (docs/replication.md, L12):
 
-* committed: adopted from the answer, or from a newer slice, whichever comes first;
-* refused because a member may not be in the ISR now: it is as if it had never been made;
-* refused because our picture of the partition is old: it stays until a newer slice tells what is;
-* no answer, or one that says nothing about it: the very same is proposed again.
+- committed: the ISR is adopted from the answer or from a newer slice, whichever comes first;
+- refused because a member may not be in the ISR now: the proposal is forgotten;
+- refused because the leader's view of the partition is old: the proposal stays until a newer slice comes;
+- no answer, or an answer that decides nothing: the same proposal is made again.
 
-An answer does not come by the metadata log, and may overtake it: the controller may have decided under a higher
-``min.insync.replicas`` than is known here, and hold whoever has left eligible to lead (KIP-966). Until a slice is here
-that is as new, and with it the configuration, the watermark moves only if both agree that it may.
+An answer may overtake the metadata log. The controller may have decided under a higher ``min.insync.replicas`` than the
+leader knows, and may count a replica that has left as eligible to lead (KIP-966). So the watermark moves only if both
+values allow that, until a slice as new as the answer has come, together with the configuration.
 """
 
 from __future__ import annotations
@@ -38,29 +38,29 @@ AWAIT_SLICE = frozenset(
     )
 )
 
-# How soon the same proposal is made again that was not answered, another one after a refusal, and the same one after a
-# refusal that a newer slice should have explained by then.
+# Three pauses: before an unanswered proposal is repeated, before a new proposal after a refusal, and before a proposal
+# is repeated whose refusal no newer slice has explained.
 AGAIN_S = 0.1
 REFUSED_AGAIN_S = 0.5
 AWAIT_SLICE_S = 2.0
 
 
 class Isr:
-    """One partition's, for one leader epoch."""
+    """The ISR of one partition in one leader epoch."""
 
     def __init__(self, committed: frozenset[int], partition_epoch: int) -> None:
         self.committed: frozenset[int] = committed
         self.partition_epoch: int = partition_epoch
         self.proposed: frozenset[int] | None = None
-        # Everybody who is in either.
+        # The members of the committed ISR and of the proposed ISR.
         self.maximal: frozenset[int] = committed
-        # What the controller went by when it answered, while no slice is as new as that answer; else 0.
+        # The ``min.insync.replicas`` of the controller's answer, while no slice is as new as that answer; else 0.
         self.min_insync: int = 0
         self._heard_epoch = partition_epoch
         self.number: int = 0
         # Whether an answer to proposal ``number`` is still to come.
         self.asked: bool = False
-        # When the next proposal may be made; of a pending one, when it is repeated; None: once it is answered.
+        # When the next proposal may be made, or the pending proposal is repeated; None while an answer is awaited.
         self.next_at: float | None = 0.0
 
     def may_propose(self, now: float) -> bool:
@@ -81,12 +81,12 @@ class Isr:
         return self.number
 
     def answered(self, number: int, result: PartitionAltered | int, now: float) -> None:
-        """The controller has answered this proposal, or its lane did with a code (0: nobody has)."""
+        """Take the controller's answer to this proposal, or an error code (0: no answer)."""
         if number != self.number or not self.asked:
             return
         self.asked = False
         if isinstance(result, PartitionAltered):
-            # One that is older than what the metadata log has said meanwhile ends nothing.
+            # An answer that is older than the newest slice does not end the proposal.
             self.next_at = now + AGAIN_S
             if result.partition_epoch >= self.partition_epoch:
                 if result.partition_epoch > self._heard_epoch:
@@ -99,7 +99,7 @@ class Isr:
             self.next_at = now + (AWAIT_SLICE_S if result in AWAIT_SLICE else AGAIN_S)
 
     def heard(self, slice: Slice, now: float) -> None:
-        """What the metadata log says."""
+        """Take the partition's state from the metadata log."""
         self._heard_epoch = max(self._heard_epoch, slice.partition_epoch)
         if self._heard_epoch >= self.partition_epoch:
             self.min_insync = 0

@@ -1,4 +1,4 @@
-"""What a partition's leader does all day: its log, its lanes, its followers, its timers. Its machine decides."""
+"""The I/O of a partition's leader: log, lanes, followers and timers. The leader's machine decides."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ OnAltered = Callable[[PartitionAltered | int], None]
 
 
 def _nobody(message: AlterPartition, on_altered: OnAltered) -> None:
-    """A leader without a Node: nobody can be asked."""
+    """Drop the proposal: a leader without a Node cannot reach the controller."""
 
 
 class LeaderService:
@@ -176,7 +176,7 @@ class LeaderService:
     # Lanes ----------------------------------------------------------------------------------------------------------
 
     def take_over(self, early: EarlyMessages) -> None:
-        """Serve the lanes that were opened before the log, and what has come by them."""
+        """Serve the lanes that were opened before the log, and their messages."""
         early.hand_over(self._on_lane, self._on_message)
 
     def _on_lane(self, lane: Lane) -> None:
@@ -218,7 +218,7 @@ class LeaderService:
             else:
                 self._run(self.machine.fetched(lane, message, self.loop.time()))
         elif type(message) is Watch:
-            # What was sent before it on this lane is written before it is answered.
+            # Earlier batches of this lane are written before the watch is answered.
             self._drain()
             self._run(self.machine.watch(lane, ticket, message.epoch, message.offset))
         elif type(message) is OpenWriter:
@@ -243,7 +243,7 @@ class LeaderService:
         self.upkeep.written()
 
     def _rare(self, message: Message) -> Message:
-        """Everything but appends and watches; raises KafkaError."""
+        """Answer any request but appends and watches; raises KafkaError."""
         machine = self.machine
         match message:
             case FindOffset():
@@ -297,13 +297,13 @@ class LeaderService:
         return OffsetFound(offset=found[0], timestamp=found[1], leader_epoch=found[2])
 
     def _epoch_at(self, offset: int) -> int:
-        """The leader epoch of the record at this offset; at the log's end the epoch it would get."""
+        """The leader epoch of the record at this offset; at the log's end the epoch of the next record."""
         return self.log.epochs.epoch_at(offset)
 
     # Replicas -------------------------------------------------------------------------------------------------------
 
     def slice_changed(self, slice: Slice) -> None:
-        """What the metadata log says of this partition now."""
+        """Take over the partition's new state in the metadata log."""
         self._run(self.machine.slice_changed(slice, self.loop.time()))
 
     def _send_log(self, effect: SendLog) -> None:
@@ -311,7 +311,7 @@ class LeaderService:
         try:
             self.feeder.send(lane, effect.offset, effect.max_bytes, effect.message)
         except StorageError as error:
-            # Others may be able to read it, and the follower asks again.
+            # Reads for other followers may still succeed, and this follower asks again.
             log.error("%s cannot feed node %d: %s", self.name, lane.peer.node if lane.peer else -1, error)
             lane.close(str(error))
 
@@ -335,8 +335,10 @@ class LeaderService:
         self._alarm.set(self.machine.deadline)
 
     def _carry_out(self, effects: Sequence[Effect]) -> None:
-        """Do these, and what follows from them, in order: one write, one sync, one step of the watermark, then all
-        answers."""
+        """Carry out these effects and their consequences.
+
+        The order is: one write, one sync, one step of the watermark, then all answers.
+        """
         for effect in effects:
             match effect:
                 case Answer():
@@ -373,11 +375,11 @@ class LeaderService:
             self._fatal(broken)
 
     def _state(self) -> Advanced:
-        """What a gateway may know now."""
+        """The log's present state, for gateways."""
         return self.machine.state(*self.log.watermark_position())
 
     def _publish(self) -> None:
-        """Let every gateway of this host know what is committed, before anybody is answered."""
+        """Let every gateway of this host know what is committed, before any producer is answered."""
         state = self._state()
         try:
             self._state_file.write(state)
@@ -398,7 +400,7 @@ class LeaderService:
     # Upkeep ---------------------------------------------------------------------------------------------------------
 
     def configure(self, configs: Mapping[str, str]) -> None:
-        """The topic's effective configuration from now on."""
+        """Use this effective configuration of the topic from now on."""
         try:
             config = LogConfig.from_topic(configs)
         except ConfigError as error:

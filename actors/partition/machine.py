@@ -115,7 +115,7 @@ class Machine(Replication):
         return effects
 
     def take(self, mail: Sequence[Mail]) -> list[Effect]:
-        """All that waits: refusals at once, the rest as one ``Write``."""
+        """Take all waiting batches: refuse some at once, and append the rest by one ``Write``."""
         effects: list[Effect] = []
         accepted: list[Mail] = []
         for item in mail:
@@ -143,7 +143,7 @@ class Machine(Replication):
     def written(
         self, batches: Sequence[Mail], results: Sequence[Written | KafkaError], end: int, now: float
     ) -> list[Effect]:
-        """What became of a ``Write``, and the log's end now."""
+        """Take the results of a ``Write``, and the log's new end."""
         effects: list[Effect] = []
         for item, result in zip(batches, results, strict=True):
             if isinstance(result, KafkaError):
@@ -171,9 +171,9 @@ class Machine(Replication):
         return effects
 
     def open_writer(self, ticket: Ticket, epoch: int, writer: str, incarnation: int) -> list[Effect]:
-        """A writer begins: all that older incarnations of it can ever have written lies below the end it is told.
+        """Open a writer's session. All records of the writer's older incarnations lie below the end in the answer.
 
-        The shell has taken all mail that came before this, so nothing of theirs can still be on its way past it.
+        The shell has taken all earlier mail, so no older batch can still be appended after that end.
         """
         error = self.check_epoch(epoch)
         if error is None and incarnation < self._writers.get(writer, incarnation):
@@ -210,7 +210,7 @@ class Machine(Replication):
     # Time -----------------------------------------------------------------------------------------------------------
 
     def tick(self, now: float) -> list[Effect]:
-        """What is due; to be called at ``deadline``, and harmless at any other time."""
+        """Do what is due; to be called at ``deadline``, and harmless at any other time."""
         effects: list[Effect] = []
         if self.resigned:
             return effects
@@ -228,7 +228,7 @@ class Machine(Replication):
         return effects
 
     def _expire(self, effects: list[Effect], now: float) -> None:
-        """Appends whose client has given up waiting; their records stay (docs/replication.md, L6)."""
+        """Fail the appends whose client has given up waiting; their records stay (docs/replication.md, L6)."""
         for waiters in (self._committing, self._persisting):
             late = [waiter for waiter in waiters if waiter.deadline <= now]
             if late:
@@ -265,7 +265,7 @@ class Machine(Replication):
         return effects
 
     def state(self, segment: int, position: int) -> Advanced:
-        """What a gateway may know; the watermark lies at ``position`` of the segment named by ``segment``."""
+        """The state for gateways; the watermark lies at ``position`` of the segment named by ``segment``."""
         return Advanced(
             epoch=self.epoch,
             epoch_start=self.epoch_start,
@@ -277,7 +277,7 @@ class Machine(Replication):
         )
 
     def check_epoch(self, epoch: int) -> KafkaError | None:
-        """Whether a gateway speaks of this leader, and it still leads."""
+        """The error for a request in this epoch; None if this leader has that epoch and still leads."""
         if self.resigned:
             return NotLeaderOrFollowerError(f"this leader of epoch {self.epoch} has resigned")
         if epoch == self.epoch:
@@ -318,7 +318,7 @@ class Machine(Replication):
         return self.synced_end if self.durable else self.end
 
     def _advance(self, effects: list[Effect], now: float) -> None:
-        """Move the watermark to the lowest durable end of the maximal ISR, and tell who waited for that."""
+        """Move the watermark to the lowest durable end of the maximal ISR, and answer the watches below it."""
         if len(self.isr) < self.min_isr:
             return
         lowest = self._own_end()

@@ -1,14 +1,14 @@
 """The half of a leader's machine that deals with its followers: their fetches, their progress, the ISR. Pure.
 
-* A fetch at offset X with last epoch E means "I have everything below X of this history" only if our history has epoch
-  E up to X at least; else it is told where the two part, and nothing else (KIP-101, KIP-279, KIP-320).
-* What is written may be sent at once, also while we sync it: this epoch belongs to this start alone.
-* What counts is what a follower holds durably. A new start of it is a new incarnation whose end is not known before its
-  first fetch; one that comes back with less than its directory had acknowledged in this epoch has lost its storage,
-  and gets nothing until the controller has taken it out of the ISR.
-* Into the ISR comes who holds what is committed and where this epoch begins, keeps up, and may be there (registered
-  with the broker epoch its fetches carry, not fenced, not shutting down); out goes who lags for too long or may not be
-  there. Both go through the controller; see ``isr``.
+- A fetch at offset X with last epoch E counts as "I have everything below X" only if the leader's log has epoch E up to
+  X at least. Otherwise the follower is only told where the two logs diverge (KIP-101, KIP-279, KIP-320).
+- Written batches may be sent at once, also during their sync: this epoch belongs to this start alone.
+- Only a follower's durable end counts. Each start of a follower is a new incarnation, whose end is unknown before its
+  first fetch. A follower that comes back with less than its directory had acknowledged in this epoch has lost its
+  storage. That follower gets nothing until the controller has taken it out of the ISR.
+- A follower joins the ISR if it has reached the watermark and the start of this epoch, keeps up, and is eligible
+  (registered with the broker epoch of its fetches, not fenced, not shutting down). A follower leaves if it lags for too
+  long or is not eligible. Both changes go through the controller; see ``isr``.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ from .isr import Isr
 
 # How often clients' timeouts and followers' lags are looked at while there are any.
 CHECK_S = 0.1
-# Whoever comes so late to what was due has slept, and cannot hold it against others.
+# A tick this late means that the leader itself was held up. That time does not count as the followers' lag.
 SLEPT_S = 0.5
 # How soon a parked follower hears of a watermark that moved without a reason to answer its fetch.
 WATERMARK_S = 0.05
@@ -52,7 +52,7 @@ ABSENT_S = 30.0
 
 
 class Replication(abc.ABC):
-    """What ``Machine`` inherits; it brings the log's ends and the watermark, and does what follows from a change."""
+    """The base class of ``Machine``, which provides the log's ends and the watermark and acts on each change."""
 
     epoch: int
     epoch_start: int
@@ -74,7 +74,7 @@ class Replication(abc.ABC):
         self._isr = Isr(frozenset(slice.isr), slice.partition_epoch)
         self._proposed_epochs: dict[int, int] = {}
         self._min_insync = min_insync
-        # How many must be in sync for acks=all, and for the watermark to move.
+        # How many replicas must be in sync for acks=all, and for the watermark to move.
         self.min_isr: int = 1
         self._wake: float | None = None
         self._watermark_at: float | None = None
@@ -89,7 +89,7 @@ class Replication(abc.ABC):
 
     @property
     def maximal_isr(self) -> frozenset[int]:
-        """Those, and the ones whose joining may have been committed already."""
+        """The committed in-sync replicas, and the replicas whose joining may have been committed already."""
         return self._isr.maximal
 
     @property
@@ -153,7 +153,7 @@ class Replication(abc.ABC):
         return effects
 
     def _take_fetch(self, effects: list[Effect], follower: Follower, fetch: FetchLog, now: float) -> None:
-        """A fetch of a follower that has lost nothing."""
+        """Serve the fetch of a follower that has lost nothing."""
         lane = follower.lane
         if fetch.offset < self.log_start:
             effects.append(Tell(lane, self._nothing(code=OffsetOutOfRangeError.code)))
@@ -192,7 +192,7 @@ class Replication(abc.ABC):
     def _epoch_end(self, asked: int) -> tuple[int, int]:
         """The largest epoch not above the one asked, and where it ends in our log."""
         epoch, end = self.epochs.end_of(asked, self.end)
-        # An epoch above all of ours was never ours: all we have is of the ones below it.
+        # The asked epoch is above all epochs of this log, so the whole log belongs to lower epochs.
         return (epoch, end) if epoch >= 0 else (max(self.epochs.latest, 0), self.end)
 
     def _nothing(self, *, code: int = 0, diverging_epoch: int = -1, diverging_end: int = -1) -> LogFetched:
@@ -219,8 +219,11 @@ class Replication(abc.ABC):
     # Progress -------------------------------------------------------------------------------------------------------
 
     def persisted(self, lane: Hashable, message: Persisted, now: float) -> list[Effect]:
-        """A follower has made durable what it was sent. It counts up to the end of its last fetch that agreed with us:
-        what lies above may be of another history."""
+        """A follower reports its durable end.
+
+        That end counts only up to the follower's last fetch that agreed with this log: later records may be of another
+        history.
+        """
         effects: list[Effect] = []
         for follower in self.followers.values():
             if follower.lane == lane:
@@ -241,10 +244,10 @@ class Replication(abc.ABC):
         self._settle(effects, now)
 
     def _grown(self, effects: list[Effect], before: int, now: float) -> None:
-        """The log has grown: whoever is parked is answered."""
+        """The log has grown: answer the parked fetches."""
         for follower in self.followers.values():
             if follower.incarnation < 0 and self._is_expected(follower, now, before):
-                # It has not fetched in this epoch yet, and was not missed until now.
+                # The follower has not fetched in this epoch yet, and was not missed until now.
                 follower.caught_up_at = now
             follower.grown(before, self.end, now)
             if follower.parked is not None and not follower.lost:
@@ -252,7 +255,7 @@ class Replication(abc.ABC):
         self._wake_by(now + CHECK_S)
 
     def _lowest_end(self, lowest: int, now: float) -> int:
-        """The lowest durable end among the maximal ISR and those about to join it, from whom it must not run away."""
+        """The lowest durable end in the maximal ISR and among followers about to join, which must not be outrun."""
         maximal, followers = self._isr.maximal, self.followers
         for node in maximal:
             if node != self.node:
@@ -333,7 +336,7 @@ class Replication(abc.ABC):
         for follower in self.followers.values():
             follower.seen(follower.node in self._isr.committed, self._isr.partition_epoch)
             if follower.lost and follower.node not in self._isr.maximal:
-                # Out: what it has left is as good a beginning as any.
+                # The follower is out of the ISR, so it may go on from the records that it still has.
                 follower.lost = False
                 follower.acknowledged = follower.end = -1
                 follower.caught_up_at = NEVER
@@ -346,7 +349,7 @@ class Replication(abc.ABC):
         self._look_again(now)
 
     def _review(self, effects: list[Effect], now: float) -> None:
-        """Propose the ISR as it should be, if it is another one and nothing is pending."""
+        """Propose the ISR as it should be, if that differs from the committed ISR and no proposal is pending."""
         isr = self._isr
         if isr.must_repeat(now):
             assert isr.proposed is not None
@@ -369,8 +372,11 @@ class Replication(abc.ABC):
         return self.slice.recovering and self.slice.partition_epoch >= self._isr.partition_epoch
 
     def _propose(self, effects: list[Effect], wanted: frozenset[int], epochs: dict[int, int]) -> None:
-        """Propose these members in the broker epochs in which they had earned it: one that has registered anew since
-        may have lost what it had, so a repetition must not vouch for it."""
+        """Propose these members, each with the broker epoch in which it has qualified.
+
+        A node that has registered again since then may have lost records, so a repeated proposal must not vouch for
+        that node.
+        """
         self._proposed_epochs = epochs
         number = self._isr.propose(wanted)
         members = sorted(wanted)
@@ -385,7 +391,7 @@ class Replication(abc.ABC):
         effects.append(ProposeIsr(number, message))
 
     def _broker_epoch(self, node: int) -> int:
-        """The one that its fetches carried, -1 before the first."""
+        """The broker epoch of this node's fetches; -1 before the first fetch."""
         if node == self.node:
             return self.slice.broker_epoch
         follower = self.followers.get(node)
@@ -396,7 +402,7 @@ class Replication(abc.ABC):
         if peer is None or not peer.eligible or follower.lost:
             return True
         if 0 <= follower.broker_epoch < peer.broker_epoch:
-            # Its host has registered anew: whatever it held was said by processes that are gone.
+            # The follower's node has registered again, so the known end comes from a Replica that is gone.
             return True
         return follower.lag_s(self.end, now) > self.lag_time_max_s and not self._is_expected(follower, now)
 
@@ -410,11 +416,12 @@ class Replication(abc.ABC):
         return self.high_watermark >= (self.end if end is None else end)
 
     def _keeps_up(self, follower: Follower, now: float) -> bool:
-        """Whether one that is out of the ISR may join it and is close enough to do so."""
+        """Whether a follower outside the ISR is eligible and close enough to join."""
         peer = self.slice.peers.get(follower.node)
         if follower.lane is None or follower.lost or peer is None or not peer.eligible:
             return False
-        # It has heard all that we have heard: so it is none whose loss is what we have heard of.
+        # The follower must know the newest partition epoch. Otherwise it may be the very Replica whose loss that epoch
+        # records.
         if follower.partition_epoch < max(follower.left_at, self._isr.partition_epoch):
             return False
         return peer.broker_epoch == follower.broker_epoch and follower.lag_s(self.end, now) <= self.lag_time_max_s
@@ -438,7 +445,7 @@ class Replication(abc.ABC):
             self._wake_by(self._watermark_at)
 
     def _tend(self, effects: list[Effect], now: float) -> None:
-        """Answer fetches that were parked long enough, tell of the watermark, and see when to come again."""
+        """Answer fetches that were parked long enough, tell of the watermark, and plan the next tick."""
         news = self._watermark_at is not None and self._watermark_at <= now
         if news:
             self._watermark_at = None
@@ -452,8 +459,8 @@ class Replication(abc.ABC):
                 effects.append(Tell(follower.lane, FetchStands(epoch=self.epoch)))
             elif over:
                 follower.parked = None
-                # Whether the log of one that has lost some of it agrees with ours was not looked at: our watermark is
-                # none of its business.
+                # The log of a follower that has lost records was not compared with the leader's log, so that follower
+                # must not take the watermark.
                 code = ReplicaNotAvailableError.code if follower.lost else 0
                 effects.append(Tell(follower.lane, self._nothing(code=code)))
             elif news and not follower.lost:
@@ -467,13 +474,13 @@ class Replication(abc.ABC):
             effects.append(Tell(follower.lane, message))
 
     def _slept(self, for_s: float, now: float) -> None:
-        """We were stopped (or the host was): followers could not be heard for so long, but none can be ahead of now."""
+        """Take the time in which the leader or its host was stopped off the followers' lags, but not below zero."""
         for follower in self.followers.values():
             follower.caught_up_at = min(now, follower.caught_up_at + for_s)
             follower.mark_at = min(now, follower.mark_at + for_s)
 
     def _look_again(self, now: float) -> None:
-        """When to come again."""
+        """Plan the next tick."""
         if self._watermark_at is not None:
             self._wake_by(self._watermark_at)
         for follower in self.followers.values():
@@ -494,4 +501,4 @@ class Replication(abc.ABC):
 
     @abc.abstractmethod
     def _refuse_all(self, effects: list[Effect]) -> None:
-        """Refuse whatever waits."""
+        """Refuse all waiting requests."""

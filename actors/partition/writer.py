@@ -1,5 +1,7 @@
-"""Appends what a partition's leader has received: all that waits, by one write. The leader's machine and the batches
-themselves decide which may be appended."""
+"""Appends all batches that wait at a partition's leader, by one write.
+
+The leader's machine and the checks of each batch decide which batches may be appended.
+"""
 
 from __future__ import annotations
 
@@ -48,14 +50,14 @@ class Writer:
         return found
 
     def refuse(self, effect: Refuse) -> None:
-        """Give this batch back, and remember the refusal if it is one after which its producer must begin again."""
+        """Release a refused batch, and remember the refusal if the producer must send again from this batch on."""
         batch = effect.mail.batch
         assert isinstance(batch, Batch)
         if effect.message.code == NotEnoughReplicasError.code:
             with contextlib.suppress(CorruptMessageError, KafkaError):
                 header = read_header(batch.frame.view)
-                # What is in the log already was sent again, by a lane that was given up perhaps: its producer may have
-                # the ack by another one, and would never send it once more.
+                # A duplicate is not remembered. Its producer may have the acknowledgement by another lane, and would
+                # then never send the batch again.
                 if header.producer_id >= 0 and self._log.producers.check(header) is None:
                     self._refusals.note((None, header.producer_id, header.producer_epoch), header.base_sequence)
         batch.frame.release()

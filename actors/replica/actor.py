@@ -1,4 +1,4 @@
-"""Replica: a copy of a topic-partition that follows its leader, as a process. It lives through leader epochs."""
+"""Replica: the actor that keeps a copy of a topic-partition and follows its leader, across leader epochs."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from .follower import FollowerService
 
 
 class ReplicaShell(LogShell[FollowerService]):
-    """The process around a ``FollowerService``."""
+    """The shell around a ``FollowerService``."""
 
     # What the followers of one worker share; None: each dial goes by the cluster port.
     finder: Finder | None = None

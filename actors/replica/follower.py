@@ -1,4 +1,4 @@
-"""What a follower does all day: its lane to the leader, its log, its timers. Its machine decides."""
+"""The I/O of a follower: the lane to the leader, the log and timers. The follower's machine decides."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ from .machine import (
 
 log: logging.Logger = logging.getLogger(__name__)
 
-# A payload of at most this size is synced by the loop itself: there is nothing else it could do but receive the next.
+# The loop itself may sync a payload of at most this size: the follower's only other work is the next payload.
 INLINE_BYTES = 1_048_576
 
 
@@ -66,7 +66,7 @@ class DialLeader(Protocol):
 
 
 class FollowerService:
-    """Follows whoever leads the partition, and answers who asks how far it is.
+    """Follows the partition's leader, and answers requests for the log's figures.
 
     ``fatal`` is told the ``StorageError`` after which this replica must end. ``syncs`` is what the logs of one process
     share.
@@ -145,14 +145,14 @@ class FollowerService:
     # From Node ------------------------------------------------------------------------------------------------------
 
     def configure(self, configs: Mapping[str, str]) -> None:
-        """The topic's effective configuration from now on."""
+        """Use this effective configuration of the topic from now on."""
         config = LogConfig.from_topic(configs)
         self.log.configure(config)
         self._run(self.machine.set_durable(config.flush == "ack", self.loop.time()))
         self.upkeep.configured()
 
     def slice_changed(self, slice: Slice) -> None:
-        """What the metadata log says of this partition now."""
+        """Take over the partition's new state in the metadata log."""
         self._run(self.machine.slice_changed(slice, self.loop.time()))
 
     # From others of this host ---------------------------------------------------------------------------------------

@@ -1,17 +1,18 @@
-"""What a follower of one topic-partition decides, through all leader epochs it lives in. Pure: no I/O, clock or
-randomness. The rules are F1 to F8 of docs/replication.md.
+"""The decisions of one topic-partition's follower, across leader epochs. Pure: no I/O, clock or randomness.
 
-One fetch is outstanding: it says what this log has, and the leader answers with what follows, with where the two part,
-or not before there is news. What was answered is appended as it came, the next fetch leaves at once, and the sync runs
-beside it; ``Persisted`` tells when that is done. Rules:
+One fetch is outstanding, and says how far this log is. The leader answers with the following batches or with the point
+where the two logs diverge, or parks the fetch until there is news. The batches are appended as they came, and the next
+fetch leaves at once. The sync runs meanwhile; ``Persisted`` reports its end. The rules (F1 to F8 of
+docs/replication.md):
 
-* whatever another dial or another leader epoch has to say is ignored (KAFKA-7786, KAFKA-13207);
-* on divergence the log is cut to where both logs agree for all we know, and nothing else of that answer counts, least
-  of all its watermark (KAFKA-14704); it may take several rounds (KIP-279). Never is it cut to the watermark (KIP-101);
-* an end that lies outside the leader's log means to begin anew where that begins (KAFKA-9491);
-* the watermark is the leader's, capped by our end, and never falls but by a cut;
-* with flush=ack nothing is fetched before all that was found at the start is synced: what the first fetch calls durable
-  is compared with what the last start had acknowledged.
+- Messages of another dial or another leader epoch are ignored (KAFKA-7786, KAFKA-13207).
+- On divergence the log is cut to where both logs agree as far as is known, which may take several rounds (KIP-279).
+  Nothing else of that answer counts, least of all its watermark (KAFKA-14704). The log is never cut to the watermark
+  (KIP-101).
+- A log whose end lies outside the leader's log begins anew at the leader's log start (KAFKA-9491).
+- The watermark is the leader's, capped by this log's end, and falls only by a cut.
+- With flush=ack the first fetch waits until the whole log is synced: the leader compares that fetch's durable end with
+  the end that the last start had acknowledged.
 """
 
 from __future__ import annotations
@@ -23,12 +24,12 @@ from logeion.wire.errors import OffsetOutOfRangeError
 
 from ..messages import FetchLog, FetchStands, LogFetched, Peer, Persisted, Slice, Watermark
 
-# Between two dials, and before a fetch is repeated that was refused: so much for the first second, in which a leader
-# should come up on a host that is there, then doubled each time, up to the last.
+# The pause between two dials, and before a refused fetch is repeated. The pause is REDIAL_S for the first second, in
+# which a leader should come up on a live host. Then the pause doubles each time, up to REDIAL_MAX_S.
 REDIAL_S = 0.015
 REDIAL_SOON_S = 1.0
 REDIAL_MAX_S = 0.5
-# How long beyond its parking an answer may take before the lane is given up.
+# How long an answer may take beyond the fetch's own wait, before the lane is given up.
 ANSWER_S = 5.0
 # How much a throttled follower may fetch at once: so many seconds' worth.
 BURST_S = 0.5
@@ -50,7 +51,7 @@ class Hangup(msgspec.Struct, frozen=True, gc=False):
 
 
 class Fetch(msgspec.Struct, frozen=True, gc=False):
-    """Tell the leader; its answer goes to ``answered``."""
+    """Send this fetch to the leader; the answer goes to ``answered``."""
 
     dial: int
     message: FetchLog
@@ -76,11 +77,11 @@ class Reset(msgspec.Struct, frozen=True, gc=False):
 
 
 class Sync(msgspec.Struct, frozen=True, gc=False):
-    """Make all that is written durable, then call ``synced``; none other is asked for until then."""
+    """Make all that is written durable, then call ``synced``; no other sync is asked for until then."""
 
 
 class Commit(msgspec.Struct, frozen=True, gc=False):
-    """The watermark is now here: record it."""
+    """Record this new high watermark."""
 
     high_watermark: int
 
@@ -135,7 +136,7 @@ class ReplicaMachine:
         self.durable: bool = durable
         self.wait_ms = wait_ms
         self.max_bytes = max_bytes
-        # The newest dial; what others bring is ignored.
+        # The number of the newest dial; messages of older dials are ignored.
         self.dial: int = 0
         self.connected_now: bool = False
         # The leader's watermark and log start as it last said in this dial.
@@ -144,7 +145,7 @@ class ReplicaMachine:
         self._fetching = self._syncing = False
         self._ready = not durable or synced_end >= end
         self._reported = -1
-        # How long the pauses between dials are, and until when they do not grow; ``_well``: they begin anew.
+        # The pause between dials, and until when the pause does not grow. ``_well``: the next failure resets both.
         self._well = True
         self._backoff_s = REDIAL_S
         self._soon_until = 0.0
@@ -152,7 +153,7 @@ class ReplicaMachine:
         self._fetch_at: float | None = None
         self._answer_by: float | None = None
         self._last_cut: tuple[int, int] = (-1, -1)
-        # When what a throttled follower has fetched is within its rate.
+        # When a throttled follower may fetch again.
         self._free_at = 0.0
 
     @property
@@ -192,10 +193,10 @@ class ReplicaMachine:
             self._follow(effects, now)
             return effects
         if self._fetch_at is not None:
-            # The throttle may be another one.
+            # The throttle may have changed.
             self._fetch_at = now
         if self._fetching and slice.partition_epoch > old.partition_epoch and self.node not in slice.isr:
-            # Who is out of the ISR may join again once it has heard of that.
+            # A follower outside the ISR may join again only after it has reported the new partition epoch.
             self._persisted(effects)
         return effects
 
@@ -210,13 +211,13 @@ class ReplicaMachine:
         return effects
 
     def disconnected(self, dial: int, now: float, *, host_gone: bool = False) -> list[Effect]:
-        """The lane of this dial is closed, or never opened; ``host_gone``: nobody at all listens there."""
+        """The lane of this dial is closed, or never opened; ``host_gone``: the host could not be reached."""
         if dial == self.dial and (self._dialling or self.connected_now):
             self._again(now, soon=not host_gone)
         return []
 
     def tick(self, now: float) -> list[Effect]:
-        """What is due; to be called at ``deadline``, and harmless at any other time."""
+        """Do what is due; to be called at ``deadline``, and harmless at any other time."""
         effects: list[Effect] = []
         if self._answer_by is not None and self._answer_by <= now:
             self._give_up(effects, now)
@@ -256,7 +257,7 @@ class ReplicaMachine:
         return effects
 
     def watermark(self, dial: int, message: Watermark, now: float) -> list[Effect]:
-        """The leader's watermark or log start has moved while our fetch is parked there: our log agrees with its."""
+        """The leader's watermark or log start has moved while our fetch is parked there, so both logs agree."""
         effects: list[Effect] = []
         if dial == self.dial and message.epoch == self.slice.leader_epoch and self._fetching:
             self._leader_watermark, self._leader_start = message.high_watermark, message.log_start
@@ -280,7 +281,7 @@ class ReplicaMachine:
         self.end = end
         moved: list[Effect] = []
         self._take_watermark(moved)
-        # The leader can send the next while we record what it said.
+        # The fetch goes first, so that the leader can send more while the watermark is recorded.
         self._fetch(effects, now)
         effects += moved
         if self.durable:
@@ -294,7 +295,7 @@ class ReplicaMachine:
         return effects
 
     def cut(self, end: int, high_watermark: int, log_start: int, now: float) -> list[Effect]:
-        """The log was cut, and this is what it is now."""
+        """The log was cut, and has these offsets now."""
         self.end, self.high_watermark, self.log_start = end, high_watermark, log_start
         self.synced_end = min(self.synced_end, end)
         effects: list[Effect] = []
@@ -367,7 +368,7 @@ class ReplicaMachine:
         self._dialling = self.connected_now = self._fetching = False
         self._fetch_at = self._answer_by = None
         if self._well:
-            # It was well until now.
+            # This is the first failure in a row.
             self._well = False
             self._soon_until, self._backoff_s = now + REDIAL_SOON_S, REDIAL_S
         elif not soon or now >= self._soon_until:
@@ -375,7 +376,7 @@ class ReplicaMachine:
         self._redial_at = now + self._backoff_s
 
     def _give_up(self, effects: list[Effect], now: float) -> None:
-        """Something is wrong with this lane, or with what we know: begin anew, a little later each time."""
+        """Give up the lane after an error, and dial again, a little later each time."""
         self._hang_up(effects)
         self._again(now)
 
@@ -408,11 +409,12 @@ class ReplicaMachine:
         effects.append(Fetch(self.dial, message))
 
     def _diverged(self, effects: list[Effect], answer: LogFetched) -> None:
-        """Cut to the end of the leader's epoch, or of our own largest that is not above it, whichever comes first."""
+        """Cut to the end of the diverging epoch, or of this log's largest epoch not above it, whichever is lower."""
         epoch, end = self.epochs.end_of(answer.diverging_epoch, self.end)
         offset = min(answer.diverging_end, self.end, end if epoch >= 0 else self.end)
         if offset <= answer.log_start and answer.log_start > self.log_start:
-            # Its epochs tell nothing of what it has deleted, and that may end within a batch of which we have others.
+            # The leader's epochs say nothing about deleted records. The leader's log start may also lie within a batch
+            # where this log has other records.
             effects.append(Reset(answer.log_start))
             return
         effects.append(Truncate(offset, offset < self.high_watermark))

@@ -1,4 +1,4 @@
-"""How many logs of a process have open files: idle ones rest, so that others have descriptors."""
+"""The limit on the logs of a worker that have open files. Idle logs rest, so that busy logs have descriptors."""
 
 from __future__ import annotations
 
@@ -13,7 +13,10 @@ class Idle(Protocol):
     """A log with its role."""
 
     def rest(self) -> bool:
-        """Close the log's files. Returns False if it was used since the last call, or if something is under way."""
+        """Close the log's files.
+
+        Returns False if the log was used since the last call, or if something is under way.
+        """
 
 
 class OpenLogs:

@@ -1,7 +1,7 @@
-"""When the logs of a worker are opened: those that somebody needs at once, the others in quiet moments.
+"""When the logs of a worker are opened: at once if a request needs them, otherwise in quiet moments.
 
-Many may be needed at the same moment, after a restart of the node for example. So only a few are opened in each turn
-of the loop, and the worker stays able to answer.
+Many logs may be needed at the same moment, after a restart of the node for example. So only a few are opened in each
+turn of the loop, and the worker stays able to answer.
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ from typing import Protocol
 
 from ..lanes.lane import run_as
 
-# Logs that nobody has needed so long after their start are opened too, one in each pause: a damaged log is found within
-# minutes on a full node, and retention and compaction go on.
+# Logs that no request has needed so long after their start are opened too, one in each pause: a damaged log is found
+# within minutes on a full node, and retention and compaction go on.
 UNUSED_S, PAUSE_S = 1.0, 0.02
 # So many logs are opened in one turn of the loop. Their first records then share a sync.
 TOGETHER = 16
@@ -30,7 +30,7 @@ class Unopened(Protocol):
 
 
 class Openings:
-    """``busy`` says whether the loop has other work."""
+    """The logs that wait to be opened. ``busy`` says whether the loop has other work."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, busy: Callable[[], bool]) -> None:
         self._loop = loop
@@ -49,7 +49,7 @@ class Openings:
             self._loop.call_soon(self._turn)
 
     def later(self, actor: Unopened) -> None:
-        """Open this log in a quiet moment, if nobody needs it before."""
+        """Open this log in a quiet moment, if no request needs it before."""
         self._unused[actor] = None
         if not self._waiting:
             self._waiting = True

@@ -1,4 +1,4 @@
-"""The common part of the processes that own a log: they wait for its lock, and end when its disk fails."""
+"""The common part of the actors that own a log: they wait for its lock, and end when its disk fails."""
 
 from __future__ import annotations
 
@@ -28,8 +28,7 @@ log: logging.Logger = logging.getLogger(__name__)
 # How long a replica that cannot start waits for the lane to Node, on which it reports the cause.
 MEET_NODE_S = 2.0
 
-# How long to wait until the earlier process of this replica has released the lock. That process has ended, or is
-# ending.
+# How long to wait for the log's lock. The earlier actor of this replica has ended, or is ending.
 LOCK_S = 2.0
 LOCK_AGAIN_S = 0.01
 
@@ -79,7 +78,7 @@ def _log_config(configs: tuple[tuple[str, str], ...]) -> LogConfig:
 
 
 class LogShell(Shell, Generic[S]):
-    """A process that owns one log; ``serving`` is None until the log is open."""
+    """An actor that owns one log; ``serving`` is None until the log is open."""
 
     serving: S | None = None
     # What the logs of one worker share; None: this log is alone in its process.
@@ -91,8 +90,7 @@ class LogShell(Shell, Generic[S]):
     _slice: Slice | None = None
 
     async def serve(self, make: Callable[[Log], S]) -> None:
-        """Open the log as soon as no other process has its lock, and give it its role. If that fails, the process
-        ends."""
+        """Open the log as soon as its lock is free, and give the log its role. If that fails, the actor ends."""
         try:
             self.serving = make(await self._unlocked())
             if self.open_logs is not None:
@@ -158,7 +156,8 @@ class LogShell(Shell, Generic[S]):
         if isinstance(message, Configure):
             known = self.spec.configs if self._configs is None else self._configs.configs
             self._configs = message
-            # A new Node tells this to all. If nothing has changed, their logs need not wake, all at the same moment.
+            # A new Node sends the configuration to all actors at once. An unchanged configuration must not wake their
+            # logs.
             if self.serving is not None and message.configs != known:
                 self.serving.configure(message.configs)
         elif isinstance(message, Slice):
@@ -214,7 +213,7 @@ class LogShell(Shell, Generic[S]):
         self.fatal(error)
 
     def fatal(self, error: StorageError) -> NoReturn:
-        """Tell Node the cause, and end the process. The exit code tells whether the log is lost or a restart may help.
+        """Tell Node the cause, and end the actor. The exit code tells whether the log is lost or a restart may help.
 
         Batches whose sync has not finished are not acknowledged.
         """

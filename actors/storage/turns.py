@@ -1,7 +1,7 @@
 """Which of the logs that wait for a sync are synced next. Pure: the caller brings the time, and threads do the work.
 
-All that wait are taken together, in one *turn*, and who comes meanwhile waits for the next one. A turn that takes too
-long may hang on one log for good. Then another thread takes over the logs that the first has not begun.
+All waiting logs are taken together, in one *turn*, and a log that comes meanwhile waits for the next one. A turn that
+takes too long may hang on one log for good. Then another thread takes over the logs that the first has not begun.
 """
 
 from __future__ import annotations
@@ -13,14 +13,14 @@ T = TypeVar("T")
 
 
 class Turn(Generic[T]):
-    """Logs that are synced together. Its thread takes them from ``left`` one by one, and so may another."""
+    """Logs that are synced together. One thread or several take the logs from ``left``, one by one."""
 
     def __init__(self, together: list[T], begun: float) -> None:
         self.left: deque[T] = deque(together)
         self.begun: float = begun
 
     def take(self) -> T | None:
-        """The next log to sync, which nobody else gets; None if there is none left."""
+        """The next log to sync, which no other thread gets; None if there is none left."""
         try:
             return self.left.popleft()
         except IndexError:
@@ -39,7 +39,7 @@ class Turns(Generic[T]):
 
     @property
     def idle(self) -> bool:
-        """Whether nobody waits, and no turn is under way."""
+        """Whether no log waits, and no turn is under way."""
         return not self.waiting and not self.under_way
 
     @property

@@ -21,8 +21,10 @@ RETENTION_CHECK_S = 300.0
 
 
 class Upkeep:
-    """The periodic work on one log. ``moved`` gets the log's start when that may have moved, ``fatal`` the error that
-    ends the process."""
+    """The periodic work on one log.
+
+    ``moved`` gets the log's start when that may have moved, ``fatal`` the error that ends the actor.
+    """
 
     def __init__(
         self,

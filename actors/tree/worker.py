@@ -74,11 +74,11 @@ class WorkerShell(Shell):
         self._leaving = False
         self._rounds = Rounds(self.loop)
         self._finder = Finder(self.system)
-        # No actor is left that has served.
+        # Set when no actor is left that has served.
         self._quiet = asyncio.Event()
 
     def on_node_lane(self) -> None:
-        """Tell a Node that is new who runs here. It asks for nothing before it knows that."""
+        """Send a new Node the list of this worker's actors. Node asks for no start before it has that list."""
         if self.node_lane is not None:
             running = [self._entry(one) for one in self.residents.values()]
             self.node_lane.tell(ActorsListed(actors=running, highest=self._highest))
@@ -112,7 +112,7 @@ class WorkerShell(Shell):
                 super().on_node(request, message)
 
     def _disturb(self, request: int, message: Disturb) -> None:
-        """Do this to one actor."""
+        """Kill, pause, resume or move one actor."""
         resident, lane = self.residents.get(message.actor), self.node_lane
         if lane is None:
             return
@@ -164,7 +164,7 @@ class WorkerShell(Shell):
             shell.syncs, shell.open_logs = self._syncs, self._open_logs
             shell.rounds = self._rounds
         if isinstance(shell, PartitionShell) and not self._restarts.get(spec.actor):
-            # One that has ended before may have failed to open its log: only another attempt tells whether it can run.
+            # A restarted leader opens its log at once: the last start may have failed at just that.
             shell.openings = self._openings
         if isinstance(shell, ReplicaShell):
             shell.finder = self._finder
@@ -176,7 +176,7 @@ class WorkerShell(Shell):
 
     def _hangs(self, resident: Resident) -> None:
         """End the process, for only that makes sure that the actor's threads write nothing later."""
-        # The recovery of a large log takes its time, and harms nobody: the next actor waits for its end.
+        # The recovery of a large log may take long, and does no harm: the next actor waits until the recovery ends.
         if self.residents.get(resident.spec.actor) is resident and resident.serves:
             log.critical("worker ends: a thread of %s does not return from the disk", resident.spec.actor)
             self.system.exit(EXIT_CRASH)
@@ -199,7 +199,7 @@ class WorkerShell(Shell):
             self._quiet.set()
 
     def _tell(self, message: Message) -> None:
-        # Without a lane nothing is lost: the next Node is told who runs.
+        # Without a lane nothing is lost: the next Node gets the list of actors.
         if self.node_lane is not None:
             self.node_lane.tell(message)
 
