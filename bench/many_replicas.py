@@ -1,125 +1,188 @@
-"""Measures many partitions on three nodes of one machine: `python -m bench.many_replicas` uses 300 of RF 3.
+"""Measures many partitions on three nodes of one machine: `python -m bench.many_replicas` uses 3,000 of RF 3.
 
-It creates the partitions, leaves them idle for a minute, restarts the nodes with their data, and kills the whole
-process tree of one node. It counts the fencings in the nodes' log for each phase: only the killed node may be fenced.
+It creates the partitions, writes a record to each with acks=all, and leaves them idle. Then it kills all processes of
+one node, starts that node again, and at last restarts all nodes. Only the killed node may be fenced.
+
+"created" and "whole" mean that all replicas run and are in sync. After the kill, "elected" means that Metadata names a
+new leader for each partition of the dead node, "led" that these leaders run, "written again" that each has taken a
+record.
 """
 
 from __future__ import annotations
 
 import argparse
+import contextlib
+import json
 import sys
 import tempfile
 import time
-from collections.abc import Callable
+import urllib.request
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
 from bench import report
 from bench.processes import cpu_seconds, pss_bytes, tree
-from bench.rawclient import RawClient
-from tests.cluster.cluster import Cluster, running_cluster
+from bench.rawclient import RawClient, batch
+from tests.cluster.cluster import view_at
+from tests.cluster.served import Served
 
 NODES = 3
 TOPIC = "many"
-FIGURES = (
-    *("create s", "idle CPU %", "PSS MiB", "processes", "cold start s", "leaders back s", "whole again s"),
-    *("fenced creating", "fenced idle", "fenced starting", "fenced after the kill"),
-)
+WITHIN_S = 120.0
+# The partitions in one Produce request.
+AT_ONCE = 100
+PHASES = ("idle", "kill", "return", "restart")
 
 
-def until(condition: Callable[[], bool], seconds: float, what: str) -> float:
-    """The seconds until the condition holds. It is checked only every 50 ms, because checks load the same machine."""
+def until(condition: Callable[[], bool], pause_s: float, what: str) -> None:
+    """Waits for the condition. The pauses are long, because each check loads the same machine."""
+    deadline = time.monotonic() + WITHIN_S
+    while time.monotonic() < deadline:
+        with contextlib.suppress(OSError):
+            if condition():
+                return
+        time.sleep(pause_s)
+    raise TimeoutError(f"{what} not within {WITHIN_S} s")
+
+
+class Nodes(Served):
+    """Three voters with one large topic."""
+
+    def leaders(self, asked: int) -> dict[int, int]:
+        """The leader of each partition, in the view of this node."""
+        return {one.number: one.leader for one in view_at(self.listener(asked)).partitions.values()}
+
+    def running(self, node: int, *kinds: str) -> int:
+        """How many actors of these kinds run on this node."""
+        address = json.loads((self.folder / f"ready-{node}.json").read_text())["nodes"][0]["admin"][0]
+        with urllib.request.urlopen(f"http://{address}/api/actors", timeout=10) as answer:
+            return sum(row["kind"] in kinds and row["state"] == "running" for row in json.load(answer))
+
+    def wait_whole(self, partitions: int) -> None:
+        """Waits until all replicas run and are in sync."""
+
+        def whole() -> bool:
+            there = all(self.running(node, "partition", "replica") == partitions for node in self.nodes)
+            return there and view_at(self.listener(1)).whole(NODES)
+
+        until(whole, 0.5, "all replicas in sync")
+
+    def write(self, partitions: Iterable[int], asked: int) -> None:
+        """Has one record acknowledged in each of these partitions."""
+        left = set(partitions)
+
+        def attempt() -> bool:
+            leaders = self.leaders(asked)
+            for node in self._running:
+                led = [partition for partition in left if leaders[partition] == node]
+                with RawClient(self.listener(node), timeout_s=WITHIN_S) as client:
+                    for first in range(0, len(led), AT_ONCE):
+                        some = led[first : first + AT_ONCE]
+                        client.produce_to_all({TOPIC: some}, batch(1, b"one"))
+                        left.difference_update(set(some) - set(client.refused().get(TOPIC, ())))
+            return not left
+
+        until(attempt, 0.1, "a record in each partition")
+
+    def total(self, measure: Callable[[int], float]) -> float:
+        """The sum over the process trees of all nodes."""
+        return sum(measure(command.pid) for command in self._running.values())
+
+    def said(self, words: str, node: int) -> int:
+        """How often this node's log has these words."""
+        return (self.folder / f"log-{node}").read_text(errors="replace").count(words)
+
+
+def open_segments(root: int) -> int:
+    """How many segments of the topic this process tree has open."""
+    found = 0
+    for descriptor in (one for pid in tree(root) for one in Path(f"/proc/{pid}/fd").iterdir()):
+        with contextlib.suppress(OSError):
+            found += descriptor.readlink().match(f"{TOPIC}-*/*.log")
+    return found
+
+
+def phases(cluster: Nodes, options: argparse.Namespace) -> Iterator[tuple[str, float]]:
+    """Each figure as soon as it is known."""
+    partitions, began = options.partitions, time.monotonic()
+    with RawClient(cluster.listener(1), timeout_s=WITHIN_S) as client:
+        client.create_topic(TOPIC, partitions, {"min.insync.replicas": "2"}, factor=NODES)
+    cluster.wait_whole(partitions)
+    yield "created s", time.monotonic() - began
+    cluster.write(range(partitions), 1)
+    yield "created and written s", time.monotonic() - began
+    yield "CPU s until then", cluster.total(cpu_seconds)
+    yield "ISR changes until then", sum(cluster.said("asks for the ISR", node) for node in cluster.nodes)
+    cluster.wait_whole(partitions)
+    if "idle" in options.phases:
+        before = cluster.total(cpu_seconds)
+        time.sleep(options.idle_seconds)
+        yield "idle CPU %", 100 * (cluster.total(cpu_seconds) - before) / options.idle_seconds
+        yield "open segments", cluster.total(open_segments)
+    yield "PSS MiB", cluster.total(pss_bytes) / 2**20
+    if "kill" in options.phases:
+        yield from kill(cluster, options)
+    if "restart" in options.phases:
+        cluster.destroy()
+        began = time.monotonic()
+        for node in cluster.nodes:
+            cluster.launch(node)
+        cluster.wait_whole(partitions)
+        yield "whole after a kill of all s", time.monotonic() - began
+
+
+def kill(cluster: Nodes, options: argparse.Namespace) -> Iterator[tuple[str, float]]:
+    """Kills the node whose Controller leads, which is the slower case."""
+    victim = view_at(cluster.listener(1)).controller
+    others = [node for node in cluster.nodes if node != victim]
+    orphans = [partition for partition, leader in cluster.leaders(others[0]).items() if leader == victim]
     began = time.monotonic()
-    while not condition():
-        if time.monotonic() - began > seconds:
-            raise TimeoutError(f"{what} not within {seconds} s")
-        time.sleep(0.05)
-    return time.monotonic() - began
-
-
-def led(cluster: Cluster, node: int, partitions: int, without: int) -> bool:
-    """Whether in the view of ``node`` every partition has a leader other than ``without``."""
-    try:
-        view = cluster.view(node)
-    except OSError:
-        return False
-    found = [one for one in view.partitions.values() if one.topic == TOPIC]
-    return len(found) == partitions and all(one.leader >= 0 and one.leader != without for one in found)
-
-
-def epochs(cluster: Cluster) -> int:
-    """The sum of all leader epochs: it grows with every election."""
-    return sum(one.epoch for one in cluster.view(cluster.nodes[0]).partitions.values())
-
-
-def fencings(cluster: Cluster) -> int:
-    """How many lines of the cluster's log say that a node was fenced."""
-    return sum(" fenced" in line for line in cluster.log.read_text(errors="replace").splitlines())
+    cluster.kill(victim)
+    until(lambda: set(cluster.leaders(others[0]).values()) <= set(others), 0.2, "new leaders")
+    yield "elected s", time.monotonic() - began
+    until(lambda: sum(cluster.running(node, "partition") for node in others) == options.partitions, 0.2, "all led")
+    yield "led s", time.monotonic() - began
+    cluster.write(orphans, others[0])
+    yield "written again s", time.monotonic() - began
+    if "return" in options.phases:
+        began = time.monotonic()
+        cluster.launch(victim)
+        cluster.wait_whole(options.partitions)
+        yield "whole after the node's start s", time.monotonic() - began
+    yield "fencings", cluster.said(" is fenced", others[0])
 
 
 def measure(folder: Path, options: argparse.Namespace) -> dict[str, Any]:
     """All figures of one cluster."""
-    figures: dict[str, Any] = {}
-    with running_cluster(folder, NODES, environment={"LOGEION_STORAGE__FLUSH": options.flush}) as cluster:
-        assert cluster.process is not None
-        began = time.monotonic()
-        with RawClient(cluster.listener(cluster.nodes[0]), timeout_s=120) as client:
-            client.create_topic(TOPIC, options.partitions, {"min.insync.replicas": "2"}, factor=NODES)
-        cluster.wait_healthy(180)
-        figures["create s"] = time.monotonic() - began
-        seen = fencings(cluster)
-        figures["fenced creating"] = seen
-        print(figures, file=sys.stderr, flush=True)
-
-        time.sleep(min(10.0, options.idle_seconds))  # lets the work of the creation finish first
-        root = cluster.process.pid
-        before, elections = cpu_seconds(root), epochs(cluster)
-        time.sleep(options.idle_seconds)
-        figures["idle CPU %"] = 100 * (cpu_seconds(root) - before) / options.idle_seconds
-        figures["PSS MiB"] = pss_bytes(root) / 2**20
-        figures["processes"] = len(tree(root))
-        figures["elections while idle"] = epochs(cluster) - elections
-        figures["fenced idle"] = fencings(cluster) - seen
-        print(figures, file=sys.stderr, flush=True)
-
-        cluster.stop()
-        seen = fencings(cluster)
-        began = time.monotonic()
-        cluster.start(180)
-        figures["ready s"] = time.monotonic() - began
-        cluster.wait_healthy(180)
-        figures["cold start s"] = time.monotonic() - began
-        figures["fenced starting"] = fencings(cluster) - seen
-        print(figures, file=sys.stderr, flush=True)
-
-        victim = cluster.nodes[-1]
-        seen = fencings(cluster)
-        began = time.monotonic()
-        cluster.kill_node(victim)
-        until(lambda: led(cluster, cluster.nodes[0], options.partitions, victim), 60, "all leaders back")
-        figures["leaders back s"] = time.monotonic() - began
-        cluster.wait_healthy(180)
-        figures["whole again s"] = time.monotonic() - began
-        figures["fenced after the kill"] = fencings(cluster) - seen
+    figures = {}
+    cluster = Nodes(folder, ["a", "b", "c"], f'[storage]\nflush = "{options.flush}"\n', voters=NODES)
+    try:
+        cluster.start(*cluster.nodes)
+        for name, figure in phases(cluster, options):
+            figures[name] = figure
+            print(f"{name}: {figure:.2f}", file=sys.stderr, flush=True)
+    finally:
+        cluster.destroy()
     return figures
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--partitions", type=int, default=300)
+    parser.add_argument("--partitions", type=int, default=3000)
     parser.add_argument("--rounds", type=int, default=1)
-    parser.add_argument("--idle-seconds", type=float, default=60.0)
+    parser.add_argument("--idle-seconds", type=float, default=70.0)
+    parser.add_argument("--phases", nargs="*", choices=PHASES, default=PHASES, help="after the creation; default: all")
     parser.add_argument("--flush", choices=["ack", "interval", "os"], default="ack")
     options = parser.parse_args()
     found = []
     for _ in range(options.rounds):
         with tempfile.TemporaryDirectory(prefix="logeion-bench-") as scratch:
             found.append(measure(Path(scratch), options))
-            print(found[-1], flush=True)
     report.append("many_replicas", dict(vars(options)), found)
     print(report.heading(f"{options.partitions} partitions, RF 3, three nodes"))
-    rows = [[number + 1, *(one[name] for name in FIGURES)] for number, one in enumerate(found)]
-    print(report.table(["round", *FIGURES], rows))
+    rows = [[name, *(one[name] for one in found)] for name in found[0]]
+    print(report.table(["", *(f"round {number + 1}" for number in range(len(found)))], rows))
 
 
 if __name__ == "__main__":

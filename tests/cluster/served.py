@@ -69,6 +69,10 @@ class Served:
         """The Kafka listeners of the nodes that run."""
         return ",".join(f"127.0.0.1:{self.ports[node]}" for node in self._running)
 
+    def listener(self, node: int) -> str:
+        """``host:port`` of the node's Kafka listener."""
+        return f"127.0.0.1:{self.ports[node]}"
+
     def start(self, *nodes: int) -> None:
         """Start these, and return when they are ready."""
         for node in nodes:

@@ -35,9 +35,6 @@ SETTINGS = "[replica]\nfetch_wait_ms = 200\n"
 class Mixed(Served):
     """Nodes with what a ``Run`` asks of its cluster."""
 
-    def listener(self, node: int) -> str:
-        return f"127.0.0.1:{self.ports[node]}"
-
     def folder_of(self, node: int, key: str = "") -> Path:
         return self.folder / f"data-{node}" / key
 
