@@ -1,7 +1,7 @@
-"""Who really runs on this host: what the Supervisor lists and reports, and what the actors say of themselves. Pure.
+"""The actors that really run on this host, by the reports of the Supervisor, the workers and the actors. Pure.
 
-A fresh Node adopts the processes that its predecessor had started, once they say hello; what that one asked for long
-ago may come later, or be missing.
+A fresh Node adopts the actors that its predecessor had started, once they say hello. An actor that the predecessor had
+only asked for may appear later, or never.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ from .events import AnyEffect, Greeted, Reported, Stop
 from .local import FOLLOWER, LEADER, Process
 
 MANAGED = frozenset((LEADER, FOLLOWER))
-# How long a process may take to die before SIGKILL, and before SIGKILL is sent again.
+# How long an actor may take to end before it is killed, and before it is killed again.
 STOP_GRACE_S = 0.2
 KILLED_S, KILL_AGAIN_S = 1.0, 5.0
-# How long the Supervisor may take to fork before it is asked whom it has, and how often it is before others are told;
-# how long a process found by a fresh Node may take to say hello.
+# How long a start may stay unconfirmed before Node asks for the Supervisor's list, and how often Node asks before the
+# owner is told. HELLO_S: how long an actor that a fresh Node has found may take to say hello.
 FORK_S, FORKS_MAX = 1.0, 3
 HELLO_S = 3.0
-# What has not come to run after this is reported to the owner (``on_late``): it may read its log for long.
+# An actor that does not run after this time is reported to the owner (``on_late``): reading a log may take long.
 START_S = 5.0
 # How often a killed actor gets more time because its worker is still ending other actors.
 QUEUED_MAX = 10
@@ -31,59 +31,59 @@ CROWD = 32
 
 
 class Owner(Protocol):
-    """What a node's machine is to the processes it has."""
+    """What ``Processes`` needs of its owner."""
 
     @property
     def listing(self) -> int:
         """The number of the list that the Supervisor was asked for last."""
 
     def emit(self, effect: AnyEffect) -> None:
-        """Have this done."""
+        """Have the shell carry out this effect."""
 
     def ask_list(self) -> None:
-        """Ask the Supervisor whom it has, under the next number (``listing``)."""
+        """Ask the Supervisor for its list, under the next number (``listing``)."""
 
     def on_greeted(self, process: Process, now: float) -> None:
-        """It has connected, and is not on its way out."""
+        """The actor has connected, and is not on its way out."""
 
     def on_reported(self, process: Process, change: m.StateChanged, now: float) -> None:
-        """It says what it does."""
+        """The actor reports its state."""
 
     def on_exited(self, process: Process, event: m.ActorExited, now: float) -> None:
-        """It is gone, and not in ``Processes.all`` any more."""
+        """The actor is gone, and not in ``Processes.all`` any more."""
 
     def on_late(self, process: Process, now: float) -> None:
-        """It has taken too long to come to run, or to end."""
+        """The actor has taken too long to start or to end."""
 
 
 class Processes:
-    """The processes of one owner, by their actors' ids: Partitions and Replicas, or what runs beside them."""
+    """The actors of one owner, by their ids: Partitions and Replicas, or companions, or workers."""
 
     def __init__(self, owner: Owner) -> None:
         self.owner = owner
         self.all: dict[str, Process] = {}
         self.listed: bool = False
-        # Those on their way up.
+        # The ids of the actors that are starting, and of those that are ending.
         self._starting: set[str] = set()
         self._stopping: set[str] = set()
-        # When the last actor ended that was told to, and when the Supervisor was last asked about an overdue one.
+        # When an actor last ended by order, and when the Supervisor was last asked about an overdue actor.
         self._ended_at = self._asked_at = float("-inf")
         self._deadlines: Deadlines[Process] = Deadlines(lambda one: one.deadline)
-        # What actors said before the Supervisor had said who runs.
+        # The actors' messages that came before the Supervisor's first list.
         self._early: dict[tuple[str, type], Greeted | Reported] = {}
 
     @property
     def starting(self) -> int:
-        """How many are on their way up."""
+        """How many actors are starting."""
         return len(self._starting)
 
     @property
     def crowded(self) -> bool:
-        """Whether many are on their way out."""
+        """Whether many actors are ending."""
         return len(self._stopping) >= CROWD
 
     def _note(self, process: Process) -> None:
-        """Its state or its deadline may have changed."""
+        """Note that this actor's state or deadline may have changed."""
         if process.state in ("asked", "starting"):
             self._starting.add(process.actor)
         else:
@@ -93,19 +93,19 @@ class Processes:
         self._deadlines.note(process)
 
     def at(self, directory: str) -> list[Process]:
-        """Who holds this directory, or is about to."""
+        """The actors that hold this directory, or are about to."""
         found = (self.all.get(f"{LEADER}/{directory}"), self.all.get(f"{FOLLOWER}/{directory}"))
         return [process for process in found if process is not None]
 
     def asked(self, process: Process, now: float) -> None:
-        """The Supervisor is being asked for this one."""
+        """Note that the start of this actor was asked for."""
         process.deadline = now + FORK_S
         process.since = self.owner.listing
         self.all[process.actor] = process
         self._note(process)
 
     def stop(self, process: Process, now: float, *, force: bool) -> None:
-        """End it; what does not end in time is killed, again and again."""
+        """End this actor. An actor that does not end in time is killed, again and again."""
         process.state = "stopping"
         process.deadline = now + (STOP_GRACE_S if not force else KILL_AGAIN_S if process.killed else KILLED_S)
         process.killed = force
@@ -113,7 +113,7 @@ class Processes:
         self.owner.emit(Stop(actor=process.actor, incarnation=process.incarnation, force=force))
 
     def ends(self, process: Process, now: float) -> None:
-        """It says that it ends by itself."""
+        """The actor says that it ends by itself."""
         process.state, process.deadline, process.killed = "stopping", now + KILL_AGAIN_S, False
         self._note(process)
 
@@ -126,7 +126,7 @@ class Processes:
     # The Supervisor
 
     def found(self, entries: Iterable[m.ActorEntry], number: int, now: float) -> None:
-        """Who really runs, in the list of this number (0: nobody asked for it, and it may be of any age)."""
+        """Compare with the Supervisor's list of this number. A list with number 0 may be of any age."""
         alive = {entry.actor: entry for entry in entries}
         self.listed = True
         for entry in alive.values():
@@ -136,7 +136,7 @@ class Processes:
             elif known.incarnation == entry.incarnation:
                 self._forked(known, entry.pid, entry.restarts, now)
             else:
-                # Nobody here asked for that one, and it is in the way.
+                # This Node has not asked for that incarnation, which is in the way.
                 self.owner.emit(Stop(actor=entry.actor, incarnation=entry.incarnation, force=True))
         for process in list(self.all.values()):
             entry_of = alive.get(process.actor)
@@ -169,10 +169,10 @@ class Processes:
             self._note(process)
 
     def started(self, event: m.ActorStarted, now: float) -> None:
-        """The process exists."""
+        """The actor exists."""
         process = self.all.get(event.actor)
         if process is None:
-            # A predecessor asked for it after it had been listed to us, or it is older than its own exit.
+            # An earlier Node's start came after the list, or the actor's exit has overtaken this message.
             self._stranger(event.actor, event.incarnation, event.pid, event.restarts, now)
         elif process.incarnation == event.incarnation:
             self._forked(process, event.pid, event.restarts, now)
@@ -180,7 +180,7 @@ class Processes:
             self.owner.emit(Stop(actor=event.actor, incarnation=event.incarnation, force=True))
 
     def exited(self, event: m.ActorExited, now: float) -> None:
-        """The process is gone."""
+        """The actor is gone."""
         self._forget_early(event)
         process = self.all.get(event.actor)
         if process is not None and process.incarnation == event.incarnation:
@@ -193,7 +193,7 @@ class Processes:
             self.owner.on_exited(process, event, now)
 
     def _forget_early(self, event: m.ActorExited) -> None:
-        """What a process said before the Supervisor's list must not outlive it: it would be believed to run."""
+        """Drop the early messages of an actor that has ended. Otherwise Node would believe that the actor runs."""
         greeted = self._early.get((event.actor, Greeted))
         if isinstance(greeted, Greeted) and greeted.hello.incarnation == event.incarnation:
             del self._early[event.actor, Greeted]
@@ -201,17 +201,17 @@ class Processes:
         if isinstance(reported, Reported) and reported.incarnation == event.incarnation:
             del self._early[event.actor, Reported]
 
-    # What they say
+    # The actors' messages
 
     def greeted(self, event: Greeted, now: float) -> None:
-        """One has connected (again)."""
+        """An actor has connected (again)."""
         hello = event.hello
         if not self.listed:
             self._early[hello.actor, Greeted] = event
             return
         process = self.all.get(hello.actor)
         if process is None:
-            # A predecessor had it started, and was told so.
+            # An earlier Node has started this actor, and got the confirmation.
             process = self._stranger(hello.actor, hello.incarnation, hello.pid, 0, now)
         greeted = process.greeted(hello)
         if greeted and process.state == "starting":
@@ -221,14 +221,14 @@ class Processes:
             self.owner.on_greeted(process, now)
 
     def parted(self, actor: str, incarnation: int, now: float) -> None:
-        """The lane of one has closed."""
+        """An actor's lane has closed."""
         process = self.all.get(actor)
         if process is not None:
             process.part(incarnation, now)
             self._note(process)
 
     def reported(self, event: Reported, now: float) -> None:
-        """One says what it does."""
+        """An actor reports its state."""
         if not self.listed:
             self._early[event.actor, Reported] = event
             return
@@ -243,12 +243,12 @@ class Processes:
     # Time
 
     def elapsed(self, now: float) -> None:
-        """Something has taken too long."""
+        """Deal with the actors whose deadline has passed."""
         for process in self._deadlines.due(now):
             if process.deadline is None or process.deadline > now:
                 continue
             if not process.pid or process.parted:
-                # A request or its answer, or what was told of an exit, is lost: who runs?
+                # A request, its answer or the report of an exit is lost. The next list will tell.
                 process.deadline = now + FORK_S
                 self._note(process)
                 self._ask_list(now)
@@ -259,19 +259,19 @@ class Processes:
                 process.deadline = None
                 self.owner.on_late(process, now)
             elif process.killed and process.overdue < QUEUED_MAX and (self.crowded or now < self._ended_at + KILLED_S):
-                # It waits for its turn. To call it late would have its partition elected once more.
+                # The actor waits for its turn in the worker. Reporting it as late would cause another election.
                 process.overdue += 1
                 process.deadline = now + KILLED_S
                 self._note(process)
             else:
                 if process.killed:
-                    # It will not die, or its exit was not told.
+                    # The actor does not end, or its exit was not told.
                     self.owner.on_late(process, now)
                     self._ask_list(now)
                 self.stop(process, now, force=True)
 
     def _ask_list(self, now: float) -> None:
-        """One list serves all that are overdue at about the same time: Node compares each list with all its actors."""
+        """Ask for one list for all actors that are overdue at about this time: each list costs a pass over all."""
         if now >= self._asked_at + FORK_S / 2:
             self._asked_at = now
             self.owner.ask_list()

@@ -1,7 +1,7 @@
 """Whether the last stop of this host was an orderly one, with all that was written on the disk. Blocking.
 
 The file ``clean-shutdown`` is left by the last act of a stop and taken away, durably, by the next start, before
-anything is written: whoever finds it knows that not even a power cut has cost this directory anything.
+anything is written: a Node that finds the file knows that not even a power cut has cost this directory anything.
 
 A log that is closed cleanly is synced and marked. What is left to sync here are the logs without that mark: logs at
 rest, the small logs of a full worker, and logs of an actor that crashed shortly before the stop. Many of them share one
@@ -28,7 +28,7 @@ FEW = 32
 
 
 def take(data_dir: Path, directory_id: str, files: Files = DISK) -> bool:
-    """Whether the stop before this start was clean. Asked again, the answer is no."""
+    """Whether the stop before this start was clean. The call removes the mark, so a second call returns False."""
     path = data_dir / NAME
     try:
         found = files.read_file(str(path), _LIMIT).decode("ascii", "replace").strip()
@@ -43,7 +43,7 @@ def take(data_dir: Path, directory_id: str, files: Files = DISK) -> bool:
 
 
 def leave(data_dir: Path, directory_id: str, files: Files = DISK) -> None:
-    """All actors have ended well: sync what none of them has, and say so."""
+    """Sync the logs that no actor has synced, and write the mark. All actors must have ended well."""
     path = data_dir / NAME
     try:
         logs = [one.path for one in partitions(data_dir, files) if not files.exists(f"{one.path}/{CLEAN_SHUTDOWN}")]

@@ -1,9 +1,9 @@
-"""What runs beside the leaders of ``__consumer_offsets``: one group index each, and a Coordinator for every group that
-somebody wants. Pure.
+"""Companions: the group indexes and Coordinators beside the leaders of ``__consumer_offsets``. Pure.
 
-All of them live for one leader epoch of their partition. A Coordinator that ends without having said that it is idle is
-started again at once; an idle one goes, and comes back when it is wanted. Nothing of this is in the metadata log: a
-fresh Node adopts who runs, and who is missing is wanted again by the first request for it.
+Each such leader has one group index, and a Coordinator for every group in use. A companion lives for one leader epoch
+of its partition. A Coordinator that ends without having said that it is idle is started again at once. An idle
+Coordinator ends, and starts again on demand. Nothing of this is in the metadata log: a fresh Node adopts the companions
+that run, and the first request for a missing Coordinator starts it.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class Companion(Backoff, kw_only=True):
 
 
 class CompanionsMachine(Protocol):
-    """What a node's machine is to its companions."""
+    """What this module needs of the node's machine."""
 
     node: int
     image: MetadataImage
@@ -52,19 +52,19 @@ class CompanionsMachine(Protocol):
         """The epoch in which this host's leader of the partition serves now."""
 
     def new_incarnation(self) -> int:
-        """One that no actor of this host has ever had."""
+        """An incarnation that no actor of this host has ever had."""
 
     listing: int
 
     def emit(self, effect: AnyEffect) -> None:
-        """Have this done."""
+        """Have the shell carry out this effect."""
 
     def ask_list(self) -> None:
-        """Ask the Supervisor whom it has, under the next number (``listing``)."""
+        """Ask the Supervisor for its list, under the next number (``listing``)."""
 
 
 class Companions:
-    """The part of a node's machine that deals with them: ``all`` should run, ``processes`` do."""
+    """The companions of a node: ``all`` has those that should run, ``processes`` those that do."""
 
     def __init__(self, machine: CompanionsMachine, coordinators_max: int) -> None:
         self.machine = machine
@@ -86,22 +86,22 @@ class Companions:
         return self.machine.listing
 
     def emit(self, effect: AnyEffect) -> None:
-        """Have this done."""
+        """Have the shell carry out this effect."""
         self.machine.emit(effect)
 
     def ask_list(self) -> None:
-        """Ask the Supervisor whom it has."""
+        """Ask the Supervisor for its list."""
         self.machine.ask_list()
 
-    # Who is wanted
+    # The companions that should run
 
     def want(self, asker: str, wish: m.EnsureCoordinator, now: float) -> None:
-        """``asker`` is told at once if it runs already, else with everybody else when it does."""
+        """Have a group's Coordinator run. ``asker`` is told at once if it runs already, else all gateways later."""
         actor = COORDINATOR + wish.group
         one = self.all.get(actor)
         if one is None:
             if len(self.all) >= self.coordinators_max:
-                # Somebody may think of any number of groups; those that are idle make room before long.
+                # Clients may name any number of groups. Idle Coordinators make room before long.
                 cause = f"{len(self.all)} coordinators run on this node (groups.coordinators_max)"
                 stopped = m.CoordinatorStopped(group=wish.group, incarnation=0, cause=cause)
                 self.machine.emit(ToGateways(message=stopped, actor=asker))
@@ -141,7 +141,7 @@ class Companions:
                 and process.state != "stopping"
                 and (not here or epoch not in (None, process.epoch))
             ):
-                # Whatever it still does can be of no use.
+                # The companion's leader epoch is over, so its further work is of no use.
                 self.processes.stop(process, now, force=True)
                 self.machine.emit(ToGateways(message=self._stopped(one, process.incarnation)))
         if epoch is not None:
@@ -149,7 +149,7 @@ class Companions:
                 self._try(self.all[actor])
 
     def _try(self, one: Companion) -> None:
-        """Queue its start, if nothing stands against it."""
+        """Queue this companion's start, if the companion may start now."""
         if one.retry_at is None and self._can_start(one):
             self._queue[one.actor] = None
 
@@ -164,7 +164,7 @@ class Companions:
         return bool(self._queue)
 
     def pump(self, room: int, now: float) -> None:
-        """Start what waits, at most ``room``."""
+        """Start at most ``room`` of the waiting companions."""
         while self._queue and room > 0:
             actor = next(iter(self._queue))
             del self._queue[actor]
@@ -209,21 +209,21 @@ class Companions:
         self.all.pop(one.actor, None)
         self._queue.pop(one.actor, None)
 
-    # What becomes of them
+    # The companions that run
 
     def _of(self, process: Process) -> Companion:
-        """Whose process this is. An earlier Node may have started it: then it says itself what it stands beside."""
+        """The companion of this actor. An actor that an earlier Node has started names its partition by ``Hello``."""
         actor = process.actor
         group = actor.removeprefix(COORDINATOR) if actor.startswith(COORDINATOR) else None
         return self.all.setdefault(actor, Companion(actor=actor, group=group, key=None))
 
     def listed(self) -> None:
-        """The Supervisor has said who runs: who is missing may be started."""
+        """The Supervisor's list has come: the missing companions may start."""
         for one in list(self.all.values()):
             self._try(one)
 
     def on_exited(self, process: Process, event: m.ActorExited, now: float) -> None:
-        """One is gone."""
+        """A companion is gone."""
         one = self._of(process)
         if process.state != "stopping":
             process.restarts = max(process.restarts, event.restarts)
@@ -235,20 +235,20 @@ class Companions:
             self._drop(one)
 
     def on_greeted(self, process: Process, now: float) -> None:
-        """One has connected (again)."""
+        """A companion has connected (again)."""
         if process.topic_id is not None and process.partition is not None:
             self._of(process).key = (process.topic_id, process.partition)
             self.follow((process.topic_id, process.partition), now)
 
     def on_reported(self, process: Process, change: m.StateChanged, now: float) -> None:
-        """One says what it does."""
+        """A companion reports its state."""
         one = self._of(process)
         if change.state == "failed":
             one.cause = change.cause
         elif process.state == "stopping":
             return
         elif change.state == "stopping" and change.cause == IDLE:
-            # Whoever wants it from now on gets the next one.
+            # Any later request for the group starts a new Coordinator.
             one.wanted = False
             self.processes.ends(process, now)
             self.machine.emit(ToGateways(message=self._stopped(one, process.incarnation)))
@@ -257,19 +257,21 @@ class Companions:
             self._tell(one, process, None)
 
     def on_late(self, process: Process, now: float) -> None:
-        """One has taken too long to come to run. If it has connected, it reads a long log, and pings find one that
-        hangs."""
+        """Kill a companion that starts too slowly, unless it has connected.
+
+        A connected companion is reading a long log, and pings would find a hang.
+        """
         if process.state == "starting" and not process.connected:
             self.processes.stop(process, now, force=True)
 
     def greeted_gateway(self, gateway: str) -> None:
-        """A gateway that is new is told who runs."""
+        """Tell a new gateway which companions run."""
         for process in self.processes.all.values():
             if process.state == "running":
                 self._tell(self._of(process), process, gateway)
 
     def _tell(self, one: Companion, process: Process, gateway: str | None) -> None:
-        """That it runs, to this gateway or to all."""
+        """Tell this gateway, or all gateways, that the companion runs."""
         if process.topic_id is None or process.partition is None or process.epoch is None:
             return
         message: m.CoordinatorRunning | m.IndexRunning
@@ -301,7 +303,7 @@ class Companions:
     # Time
 
     def elapsed(self, now: float) -> None:
-        """Somebody may start again, or has taken too long for something."""
+        """Start the companions whose back-off is over, and deal with overdue companions."""
         for one in list(self.all.values()):
             if one.retry_at is not None and one.retry_at <= now:
                 one.retry_at = None

@@ -24,16 +24,18 @@ log: logging.Logger = logging.getLogger(__name__)
 LONGEST_S = 0.05
 REQUEST_S = 10.0
 REGISTER_AGAIN_S = 1.0
-# A heartbeat that is older has been followed by others.
+# How long a heartbeat's answer is awaited. By then further heartbeats have been sent.
 BEAT_S = 2.0
-# What the partitions of this host propose: how long one may take, and how many may be under way.
+# The ISR proposals of this host's leaders: how long a proposal may take, and how many may be under way.
 RELAY_S = 8.0
 RELAYS_MAX = 10_000
 
 
 class ControllerLane:
-    """Keeps that lane up. ``image`` and ``applied`` are what Node has of the metadata log, ``registration`` is its
-    registration."""
+    """Keeps the lane to the Controller open.
+
+    ``image`` and ``applied`` are what Node has of the metadata log, ``registration`` is its registration.
+    """
 
     def __init__(
         self,
@@ -48,8 +50,8 @@ class ControllerLane:
         self._loop = system.loop
         self._step = step
         self._registration = registration
-        # Heartbeats alone see to it that a Controller that hangs is found soon. One that waits for a quorum answers
-        # none of these requests either, but its loop turns, and it answers the ping.
+        # The heartbeats suffice to find a hung Controller soon. A Controller that waits for a quorum answers no
+        # heartbeat either, but does answer the ping.
         self._suspicion = Suspicion(self._loop, self._suspect)
         self._relays = 0
         self._lane = MetadataLane(
@@ -64,7 +66,7 @@ class ControllerLane:
         )
 
     def close(self) -> None:
-        """Follow no more."""
+        """Stop following the metadata log."""
         self._lane.close()
         self._suspicion.close()
 
@@ -81,7 +83,7 @@ class ControllerLane:
             self._loop.call_later(REGISTER_AGAIN_S, self.register)
 
     def ask(self, message: m.GrantEpochs | m.ReplicasDown) -> None:
-        """Ask; the answer, or that there is none, becomes an event, never before this returns."""
+        """Send a request. The answer or the failure becomes an event, never before this returns."""
         on_reply = self._on_granted if isinstance(message, m.GrantEpochs) else self._on_recorded
         self.call(message, on_reply, REQUEST_S)
 
@@ -112,7 +114,7 @@ class ControllerLane:
             self._step(DownFailed(code=_code(reply), reason=str(reply)))
 
     def on_beaten(self, attempt: int, reply: m.AnyMessage | LaneError) -> None:
-        """What became of a heartbeat, whichever way it went."""
+        """Turn a heartbeat's result into an event, whichever way the heartbeat went."""
         if isinstance(reply, m.HeartbeatAnswered):
             self._step(BeatAnswered(attempt=attempt, may_stop=reply.may_stop))
         elif not isinstance(reply, LaneTimeout):
@@ -144,5 +146,5 @@ class ControllerLane:
 
 
 def _code(reply: m.AnyMessage | LaneError) -> int:
-    """Kafka's code of a refusal; 0 if nobody answered."""
+    """Kafka's code of a refusal; 0 if there was no answer."""
     return reply.code if isinstance(reply, RefusedError) else 0

@@ -1,4 +1,4 @@
-"""Lanes from Node to other hosts' Controllers, for heartbeats that this host's own does not answer."""
+"""Lanes from Node to other hosts' Controllers, for heartbeats that this host's own Controller does not answer."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class Detours:
         self._tasks: dict[int, asyncio.Task[None]] = {}
 
     def close(self) -> None:
-        """Ask nobody any more."""
+        """Close all lanes, and stop dialling."""
         for timer in self._idle.values():
             timer.cancel()
         for task in self._tasks.values():
@@ -38,7 +38,7 @@ class Detours:
             lane.close()
 
     def call(self, voter: int, message: m.Message, on_reply: OnReply) -> None:
-        """Ask that node's Controller. A lane is made if there is none; while one is being made, the answer is no."""
+        """Ask that node's Controller, and dial first if need be. Further requests fail while the dial is under way."""
         lane, address = self._lanes.get(voter), self._addresses().get(voter)
         if lane is not None and not lane.closed:
             self._stay(voter)

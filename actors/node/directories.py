@@ -1,8 +1,8 @@
 """The directories of partitions that are gone: put aside by a rename, deleted at leisure. Blocking: not for the loop.
 
 A directory is touched only if its ``partition.metadata`` names the topic that is meant: a new topic of the same name
-uses the same directory name. What is deleted is first ``<topic id>-<partition>.deleted``; what cannot be used any more
-and may be of use to a person is ``<topic id>-<partition>.failed``.
+uses the same directory name. A directory to delete is first renamed to ``<topic id>-<partition>.deleted``. A failed
+log, which may still help an operator, is renamed to ``<topic id>-<partition>.failed``.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ def leftovers(data_dir: Path, files: Files = DISK) -> list[Path]:
 
 
 def partitions(data_dir: Path, files: Files = DISK) -> list[Found]:
-    """All directories of partitions that say whose they are."""
+    """All directories of partitions that name their topic's id."""
     found = []
     for name in _names(data_dir, files):
         match = _PARTITION.fullmatch(name)

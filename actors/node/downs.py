@@ -1,4 +1,4 @@
-"""Which replicas the controller has to be told are down: one request at a time, with all that wait by then. Pure."""
+"""Reports to the controller of replicas that are down: one request at a time, with all waiting reports. Pure."""
 
 from __future__ import annotations
 
@@ -10,27 +10,27 @@ from .grants import TOGETHER_MAX
 
 
 class Downs:
-    """``wish`` is idempotent; ``waits`` says whether a start must wait for what the controller makes of it."""
+    """The reports. ``wish`` is idempotent; ``waits`` says whether a start must wait for the controller's decision."""
 
     def __init__(self) -> None:
         self._wishes: dict[Key, bool] = {}
         self._out: dict[Key, bool] = {}
         self._committed: int | None = None
-        # After a failure: not before this.
+        # The earliest time of the next request after a failure.
         self.retry_at: float | None = None
 
     def wish(self, key: Key, *, lost: bool) -> None:
-        """The next request tells of this one."""
+        """Report this replica in the next request."""
         told = self._out.get(key)
         if told is None or (lost and not told):
             self._wishes[key] = self._wishes.get(key, False) or lost
 
     def forget(self, key: Key) -> None:
-        """It is no business of ours any more."""
+        """Drop the waiting report of this replica."""
         self._wishes.pop(key, None)
 
     def waits(self, key: Key) -> bool:
-        """Whether the controller has not yet said what becomes of this one."""
+        """Whether the controller has not yet said what becomes of this replica."""
         return key in self._wishes or key in self._out
 
     def request(self, node: int, broker_epoch: int, epoch_of: Callable[[Key], int | None]) -> m.ReplicasDown | None:
@@ -49,18 +49,18 @@ class Downs:
         return m.ReplicasDown(node=node, broker_epoch=broker_epoch, replicas=told) if told else None
 
     def answered(self, committed: int) -> None:
-        """What the controller made of it is in the metadata log below ``committed``."""
+        """The controller's decision is in the metadata log below ``committed``."""
         self._committed = committed
 
     def settled(self, applied: int) -> list[Key]:
-        """The keys of the request whose outcome is known once the log is applied so far; then it is over."""
+        """End the request and return its keys, if the metadata log is applied up to the controller's decision."""
         if self._committed is None or applied < self._committed:
             return []
         keys, self._out, self._committed = list(self._out), {}, None
         return keys
 
     def failed(self, retry_at: float) -> list[Key]:
-        """The request came to nothing. What is lost is told again; the other keys are on their own."""
+        """The request has failed. Lost logs are reported again; the keys of the other replicas are returned."""
         out, self._out, self._committed = self._out, {}, None
         for key, lost in out.items():
             if lost:
@@ -69,6 +69,6 @@ class Downs:
         return [key for key, lost in out.items() if not lost]
 
     def elapsed(self, now: float) -> None:
-        """What failed may be told again."""
+        """Allow the next request once the pause after a failure is over."""
         if self.retry_at is not None and self.retry_at <= now:
             self.retry_at = None

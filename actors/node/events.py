@@ -1,4 +1,4 @@
-"""What a node's machine is told besides the messages themselves, and what it wants done."""
+"""The events of a node's machine, apart from plain messages, and the machine's effects."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from .. import messages as m
 
 
 class Event(msgspec.Struct, frozen=True, kw_only=True):
-    """The root of what happens to a Node."""
+    """The base class of the events."""
 
 
 class GrantFailed(Event, frozen=True, kw_only=True):
-    """``GrantEpochs`` was refused with ``code``, or (code 0) nobody answered; what became of it is unknown."""
+    """``GrantEpochs`` was refused with ``code``, or (code 0) not answered; its outcome is unknown."""
 
     code: int
     reason: str
@@ -25,7 +25,7 @@ class Greeted(Event, frozen=True, kw_only=True):
 
 
 class Reported(Event, frozen=True, kw_only=True):
-    """An actor says what it does now."""
+    """An actor reports its state."""
 
     actor: str
     incarnation: int
@@ -62,18 +62,18 @@ class Stray(Event, frozen=True, kw_only=True):
 
 
 class DownFailed(Event, frozen=True, kw_only=True):
-    """``ReplicasDown`` was refused with ``code``, or (code 0) nobody answered."""
+    """``ReplicasDown`` was refused with ``code``, or (code 0) not answered."""
 
     code: int
     reason: str
 
 
 class Stale(Event, frozen=True, kw_only=True):
-    """Somebody was refused because this node's broker epoch is not the newest."""
+    """A request was refused because this node's broker epoch is not the newest."""
 
 
 class BeatAnswered(Event, frozen=True, kw_only=True):
-    """A heartbeat's answer. Whether this node is fenced the metadata log says."""
+    """A heartbeat's answer. Only the metadata log says whether this node is fenced."""
 
     attempt: int
     may_stop: bool = False
@@ -87,7 +87,7 @@ class BeatFailed(Event, frozen=True, kw_only=True):
 
 
 class Suspected(Event, frozen=True, kw_only=True):
-    """Somebody waits in vain for this actor of the host."""
+    """Another actor waits in vain for an answer of this actor."""
 
     actor: str
     incarnation: int
@@ -108,7 +108,7 @@ class AtWork(Event, frozen=True, kw_only=True):
 
 
 class DrainAsked(Event, frozen=True, kw_only=True):
-    """The host is about to be stopped; ``request`` names who waits for ``Drained``."""
+    """The host is about to be stopped; ``request`` comes back in ``Drained``."""
 
     request: int
     timeout_s: float
@@ -162,13 +162,15 @@ AnyEvent = (
 
 
 class Effect(msgspec.Struct, frozen=True, kw_only=True):
-    """The root of what the shell does for the machine."""
+    """The base class of the effects, which the shell carries out for the machine."""
 
 
 class Start(Effect, frozen=True, kw_only=True):
-    """Have a worker start this partition's leader, once, for this epoch; or its follower (``kind`` replica, no
-    epoch); or a Coordinator or group index beside the leader of that epoch (``kind`` coordinator; ``group`` None is
-    the index)."""
+    """Have a worker start an actor, once.
+
+    The actor is this partition's leader for this epoch, or its follower (``kind`` replica, no epoch), or a companion of
+    that epoch's leader (``kind`` coordinator; ``group`` None is the group index).
+    """
 
     actor: str
     incarnation: int
@@ -192,7 +194,7 @@ class Stop(Effect, frozen=True, kw_only=True):
 
 
 class List(Effect, frozen=True, kw_only=True):
-    """Ask the Supervisor whom it has; its list carries the ``number``."""
+    """Ask the Supervisor for its list, which will carry this ``number``."""
 
     number: int
 
@@ -245,7 +247,7 @@ class Beat(Effect, frozen=True, kw_only=True):
 
 
 class Drained(Effect, frozen=True, kw_only=True):
-    """Tell who asked for it that the host may be stopped now."""
+    """Answer this drain request: the host may be stopped now."""
 
     request: int
 

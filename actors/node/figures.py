@@ -15,7 +15,7 @@ from ..metadata import MetadataImage, MetadataRecord, PartitionChanged
 
 
 class Figures:
-    """What only a look at each change can count, since this process started."""
+    """Counts of ISR changes and elections since this process started. The image alone does not show them."""
 
     isr_shrinks: int
     isr_expands: int
@@ -41,7 +41,7 @@ class Figures:
 
 
 def cluster_row(image: MetadataImage, quorum_leader: int) -> ClusterRow:
-    """The cluster as the image has it; ``quorum_leader`` -1 is nobody."""
+    """The cluster as the image has it; ``quorum_leader`` -1 means that the quorum has no leader."""
     leads = Counter(state.leader for state in image.partitions())
     nodes = [
         NodeRow(

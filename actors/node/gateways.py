@@ -11,43 +11,43 @@ from .local import LEADER, Local
 
 
 class GatewaysMachine(Protocol):
-    """What a node's machine is to its gateways."""
+    """What this module needs of the node's machine."""
 
     image: MetadataImage
     locals: dict[Key, Local]
 
     def serving(self, local: Local) -> bool:
-        """Whether what should run for it does."""
+        """Whether the right actor runs for this partition."""
 
     def emit(self, effect: AnyEffect) -> None:
-        """Have this done."""
+        """Have the shell carry out this effect."""
 
 
 class Gateways:
-    """``all`` maps each one that is connected to its addresses."""
+    """The gateways. ``all`` maps each connected gateway to its addresses."""
 
     def __init__(self, machine: GatewaysMachine) -> None:
         self.machine = machine
         self.all: dict[str, list[str]] = {}
-        # Those that were told to end: the host is being stopped.
+        # The gateways that were told to end: the host is being stopped.
         self.leaving: set[str] = set()
 
     def bound(self, event: Bound) -> None:
-        """One listens: the cluster has to know where."""
+        """A gateway listens: register again, so that the cluster knows the address."""
         self.all[event.actor] = event.addresses
         self.machine.emit(Register())
 
     def gone(self, gateway: str) -> None:
-        """Its lane has closed."""
+        """A gateway's lane has closed."""
         self.all.pop(gateway, None)
 
     def leaves(self, gateway: str) -> None:
-        """It says that it ends, as it was told to."""
+        """A gateway says that it ends, as it was told to."""
         if gateway in self.all:
             self.leaving.add(gateway)
 
     def greeted(self, gateway: str) -> None:
-        """One that is new is told who runs, and who is offline."""
+        """Tell a new gateway which leaders run, and which partitions are offline."""
         self.all.setdefault(gateway, [])
         self.leaving.discard(gateway)
         for local in self.machine.locals.values():
@@ -58,7 +58,7 @@ class Gateways:
                 self.machine.emit(ToGateways(message=local.stopped(state.leader_epoch), actor=gateway))
 
     def serves(self, local: Local, gateway: str | None = None) -> bool:
-        """Tell this one, or all, of the partition's leader here if it runs; whether it does."""
+        """Tell this gateway, or all gateways, if the partition's leader runs here. Returns whether the leader runs."""
         state = self.machine.image.partition(*local.key)
         if state is None or local.role != LEADER or not self.machine.serving(local):
             return False

@@ -20,12 +20,12 @@ class Grants:
         self._committed: int | None = None
 
     def wish(self, key: Key) -> None:
-        """The next request asks for this one too."""
+        """Ask for this partition's epoch in the next request."""
         if key not in self._out:
             self._wishes[key] = None
 
     def forget(self, key: Key) -> None:
-        """It is not wanted any more."""
+        """This partition needs no epoch any more."""
         self._wishes.pop(key, None)
 
     def request(self, node: int, broker_epoch: int, epoch_of: Callable[[Key], int | None]) -> m.GrantEpochs | None:
@@ -48,12 +48,12 @@ class Grants:
         self._committed = committed
 
     def settled(self, applied: int) -> list[Key]:
-        """The keys of the request that is answered for good once the log is applied so far; then it is over."""
+        """End the request and return its keys, if the metadata log is applied up to the granted epochs."""
         if self._committed is None or applied < self._committed:
             return []
         return self.failed()
 
     def failed(self) -> list[Key]:
-        """The keys of the request that is given up; what it did is known only from the log."""
+        """Give up the request, and return its keys. Only the metadata log tells whether epochs were granted."""
         keys, self._out, self._committed = list(self._out), {}, None
         return keys

@@ -1,7 +1,7 @@
 """The admin HTTP port. Bound at once, so that its address is known and taken; served from the first connection on.
 
 uvicorn and starlette are imported only then: they cost a tenth of a second, which Kafka clients need not wait for, and
-9 MB, which a node that nobody looks at can do without. The first connection waits in the socket's backlog.
+9 MB, which a node without HTTP clients can do without. The first connection waits in the socket's backlog.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ class AdminPort:
 
     @property
     def port(self) -> int:
-        """The port of all of them."""
+        """The port that all sockets share."""
         return int(self._sockets[0].getsockname()[1])
 
     @property
@@ -64,7 +64,7 @@ class AdminPort:
         return [show_address(*bound.getsockname()[:2]) for bound in self._sockets]
 
     def when_asked(self, loop: asyncio.AbstractEventLoop, serve: Callable[[], None]) -> None:
-        """Call ``serve`` when somebody connects for the first time."""
+        """Call ``serve`` at the first connection."""
 
         def asked() -> None:
             for bound in self._sockets:

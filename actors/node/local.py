@@ -1,4 +1,4 @@
-"""One partition that this node should hold, the process that an actor id names, and how long a failing one waits."""
+"""Node's records: a partition that this node should hold, one start of an actor, and a failing actor's back-off."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from .deadlines import Deadlines
 # The kinds of actor that hold a partition's directory, one at a time.
 LEADER, FOLLOWER = "partition", "replica"
 
-# How soon after its lane closes an actor's exit is told, or its next lane there.
+# How long Node waits for an actor's exit or next lane, after the actor's lane has closed.
 PARTED_S = 1.0
 
 BACKOFF_MIN_S = 0.1
@@ -22,18 +22,18 @@ BACKOFF_MAX_S = 5.0
 # Starts in a row that never came to run, after which a partition is offline and tried only now and then.
 FAILED_STARTS_MAX = 8
 OFFLINE_RETRY_S = 30.0
-# Exits of a running actor that are answered at once; they are forgotten at four a second, so that an actor that is
-# killed again and again comes back without delay, and one that crashes as soon as it serves does not eat the machine.
+# So many exits of a running actor are followed by a start at once; four exits a second are forgotten. So an actor that
+# is killed again and again comes back without delay, but an actor that crashes as soon as it serves is slowed down.
 FREE_EXITS = 4
 FORGOTTEN_PER_S = 4.0
 
 
 class Process(msgspec.Struct, kw_only=True):
-    """What holds an actor id on this host, whoever started it.
+    """One start of an actor on this host, by this Node or an earlier Node.
 
-    ``state``: ``asked`` (StartActor is out), ``starting`` (the process is there), ``running``, ``stopping``.
-    ``topic_id`` is None for a process found by a fresh Node that has not said hello yet; a Replica has no ``epoch``.
-    ``slice`` is what it was told last of its partition.
+    ``state``: ``asked`` (StartActor is out), ``starting`` (the actor exists), ``running``, ``stopping``. ``topic_id``
+    is None for an actor found by a fresh Node that has not said hello yet; a Replica has no ``epoch``. ``slice`` is the
+    last slice that the actor was told.
     """
 
     actor: str
@@ -47,11 +47,11 @@ class Process(msgspec.Struct, kw_only=True):
     ran: bool = False
     connected: bool = False
     killed: bool = False
-    # Its lane has closed: if it is not there again soon, its exit may have been told to nobody.
+    # The actor's lane has closed. If no new lane comes soon, the report of the actor's exit may be lost.
     parted: bool = False
-    # The list that was asked for last before it was: who is missing in a later one is not there.
+    # The number of the last list that was asked for before this start. An actor missing from a later list is gone.
     since: int = 0
-    # How often the Supervisor was asked about it since.
+    # How often the actor's deadline was extended.
     overdue: int = 0
     # When something must have happened: started, said hello, or died.
     deadline: float | None = None
@@ -69,24 +69,24 @@ class Process(msgspec.Struct, kw_only=True):
 
     @property
     def answers(self) -> bool:
-        """Whether it runs, and can be asked for a sign of life."""
+        """Whether the actor runs, and can be asked for a sign of life."""
         return self.state == "running" and self.connected
 
     def part(self, incarnation: int, now: float) -> None:
-        """Its lane has closed: most likely it has ended."""
+        """The actor's lane has closed: most likely the actor has ended."""
         if self.incarnation == incarnation and self.connected:
             self.connected = False
-            # Of what it was told, the last may have been lost with the lane.
+            # The last messages to the actor may have been lost with the lane.
             self.configs = self.slice = None
             if self.state in ("starting", "running"):
                 self.parted, self.deadline = True, now + PARTED_S
 
     def greeted(self, hello: m.Hello) -> bool:
-        """It has connected (again): whether it is this incarnation, and not on its way out."""
+        """The actor has connected (again). Returns whether the actor is this incarnation and is not ending."""
         if self.incarnation != hello.incarnation:
             return False
         if self.connected:
-            # The same, before the end of its former lane was seen.
+            # The actor has dialled again before the end of its former lane was seen.
             self.configs = self.slice = None
         self.connected, self.parted = True, False
         self.pid = self.pid or hello.pid
@@ -101,8 +101,7 @@ class Process(msgspec.Struct, kw_only=True):
 
 
 class Backoff(msgspec.Struct, kw_only=True):
-    """How soon the next process of an actor may start after one has ended by itself. ``retries`` is told of each
-    ``retry_at``."""
+    """How soon an actor may start again after it has ended by itself. ``retries`` is told of each ``retry_at``."""
 
     restarts: int = 0
     failed_starts: int = 0
@@ -115,15 +114,15 @@ class Backoff(msgspec.Struct, kw_only=True):
     retries: Deadlines[Any] | None = None
 
     def retry(self, at: float) -> None:
-        """Look at this one again at this moment."""
+        """Look at this actor again at this time."""
         self.retry_at = at
         if self.retries is not None:
             self.retries.note(self)
 
     def note_exit(self, process: Process, now: float) -> None:
-        """Its process has ended by itself: when may the next one start?
+        """The actor has ended by itself: set the time of its next start.
 
-        ``process.restarts`` is what the Supervisor counts by now, this exit included.
+        ``process.restarts`` already includes this exit.
         """
         self.restarts = max(self.restarts + 1, process.restarts)
         if process.ran:
@@ -147,7 +146,7 @@ class Backoff(msgspec.Struct, kw_only=True):
         self.retry(now + OFFLINE_RETRY_S)
 
     def note_running(self) -> None:
-        """Its process serves."""
+        """The actor serves: forget its failed starts."""
         self.failed_starts = 0
         self.offline = False
         self.cause = ""
@@ -168,9 +167,9 @@ class Local(Backoff, kw_only=True):
     # A leader epoch that was committed while this Node lives and that no start has used: good for one start.
     unused_epoch: int = -1
     removing: bool = False
-    # Its log cannot be used any more; others have it, so it is begun afresh once nobody counts on it.
+    # The log is unusable. Other replicas have the data, so the log begins afresh once this node has left ISR and ELR.
     lost: bool = False
-    # Not before this is its directory set aside again.
+    # The earliest time at which the directory may be set aside again.
     aside_at: float = 0.0
     # The partition's key, and the name of its directory, which another topic of this name would use too.
     key: tuple[str, int] = ("", -1)
@@ -190,12 +189,12 @@ class Local(Backoff, kw_only=True):
         return f"{self.role or LEADER}/{self.directory}"
 
     def begin_afresh(self) -> None:
-        """Its directory is out of the way: what it failed of is past."""
+        """The directory is out of the way: forget the old log's failures."""
         self.lost = False
         self.note_running()
 
     def stopped(self, epoch: int) -> m.PartitionStopped:
-        """What gateways are told while nobody leads here; with a cause once it is offline."""
+        """The message for gateways while no leader runs here, with a cause if the partition is offline."""
         return m.PartitionStopped(
             topic_id=self.topic_id,
             partition=self.partition,

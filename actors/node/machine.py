@@ -1,13 +1,13 @@
 """What a node decides: which actors should run on this host, and what is done about the difference. Pure.
 
 Desired state comes from the metadata log, actual state from the Supervisor and the actors' own lanes. The rule that
-everything turns on: a leader epoch is used by one start. Records that a dead process wrote and those of its successor
+everything turns on: a leader epoch is used by one start. Records that a dead leader wrote and those of its successor
 must never share an epoch, or two contents could have one (epoch, offset) and no epoch check would see it. So an epoch
-is used only if it was committed while this Node lives (its predecessor could not have used it) and no start of ours
-has used it; any other start first asks the controller for a new one, all that wait together in one request.
+is used only if it was committed while this Node lives (its predecessor could not have used it) and no start of ours has
+used it; any other start first asks the controller for a new one, all that wait together in one request.
 
-A partition's directory is held by one process: its Partition where this node leads, its Replica where it follows. From
-one to the other goes the way over the first one's exit.
+A partition's directory is held by one actor: its Partition where this node leads, its Replica where it follows. When
+the role changes, the new actor starts only after the old actor's exit.
 """
 
 from __future__ import annotations
@@ -61,8 +61,11 @@ from .updates import Updates
 
 
 class NodeMachine:
-    """``first_incarnation`` is a clock's value: most likely above that of every actor a Node of this host has started,
-    and if the clock was set back, the Supervisor knows."""
+    """A node's machine.
+
+    ``first_incarnation`` comes from the clock, so it most likely exceeds all earlier incarnations on this host; if the
+    clock was set back, the Supervisor's list corrects the number.
+    """
 
     def __init__(
         self,
@@ -77,17 +80,17 @@ class NodeMachine:
     ) -> None:
         self.node = node
         self.image: MetadataImage = image
-        # Who leads the metadata quorum as the Controller here knows, -1 for nobody.
+        # The leader of the metadata quorum as this host's Controller knows it; -1 if there is none.
         self.quorum_leader: int = -1
         self.figures: Figures = Figures(node)
         self.applied: int = 0
         self.broker_epoch: int | None = None
         self.locals: dict[Key, Local] = {}
-        # Whom of the locals to look at again, and when.
+        # The partitions to look at again, and when.
         self.retries: Deadlines[Local] = Deadlines(lambda one: one.retry_at)
         self.fixed: dict[str, m.ActorEntry] = {}
         self._next_incarnation = first_incarnation
-        # The number of the list that the Supervisor was asked for last; a predecessor's, told to us, has a lower one.
+        # The number of the last list that was asked of the Supervisor. An earlier Node's lists have lower numbers.
         self.listing: int = first_incarnation
         # Records from this offset on were committed while this Node lives.
         self._fresh_from: int | None = None
@@ -160,7 +163,7 @@ class NodeMachine:
         return self._effects
 
     def _finish(self, now: float) -> None:
-        """What several events may have made due."""
+        """Do the work that any event may have made due."""
         for key in self.starts.settle(self.applied, now):
             self._reconcile(key, now)
         if self.draining and not self._others():
@@ -183,7 +186,7 @@ class NodeMachine:
         moments += (moment for moment in (self.retries.next, self.starts.deadline) if moment is not None)
         return min(moments, default=None)
 
-    # What its parts see of it
+    # For the machine's parts
 
     @property
     def processes(self) -> dict[str, Process]:
@@ -192,7 +195,7 @@ class NodeMachine:
 
     @property
     def listed(self) -> bool:
-        """Whether the Supervisor has said who runs."""
+        """Whether the list of running actors has come."""
         return self.actors.listed
 
     @property
@@ -224,24 +227,24 @@ class NodeMachine:
         return self.processes[local.actor].epoch
 
     def new_incarnation(self) -> int:
-        """One that no actor of this host has ever had."""
+        """An incarnation that no actor of this host has ever had."""
         incarnation = self._next_incarnation
         self._next_incarnation += 1
         return incarnation
 
     def _incarnation_seen(self, incarnation: int) -> None:
-        """A predecessor, by another clock, has used this one."""
+        """Never use this incarnation: an earlier Node, by another clock, has used it."""
         self._next_incarnation = max(self._next_incarnation, incarnation + 1)
 
     def ask_list(self) -> None:
-        """Ask the Supervisor whom it has."""
-        # One is enough for many processes that are overdue at the same moment.
+        """Ask the Supervisor for its list."""
+        # One list is enough for all actors that are overdue at the same moment.
         if not self._effects or not isinstance(self._effects[-1], List):
             self.listing += 1
             self.emit(List(number=self.listing))
 
     def emit(self, effect: AnyEffect) -> None:
-        """Have this done."""
+        """Have the shell carry out this effect."""
         self._effects.append(effect)
 
     @property
@@ -250,7 +253,7 @@ class NodeMachine:
         return self._readiness.ready
 
     def unready(self) -> list[str]:
-        """Why clients cannot be served yet; empty when they can. A partition that is offline keeps nobody waiting."""
+        """Why clients cannot be served yet; empty when they can. Offline partitions do not count."""
         return self._readiness.reasons()
 
     @property
@@ -259,17 +262,17 @@ class NodeMachine:
         return self.to_gateways.all
 
     def due(self, local: Local) -> bool:
-        """Whether something should run for it now; what nobody leads has nothing to follow."""
+        """Whether an actor should run for this partition now. A partition without a leader needs no follower."""
         state = self.image.partition(*local.key)
         return local.role is not None and state is not None and (local.role == LEADER or state.leader >= 0)
 
     def serving(self, local: Local) -> bool:
-        """Whether what should run for it does."""
+        """Whether the right actor runs for this partition."""
         process = self.processes.get(local.actor)
         return process is not None and process.state == "running" and self.right(process, local)
 
     def right(self, process: Process, local: Local) -> bool:
-        """Whether this is what the metadata log wants for the partition."""
+        """Whether the metadata log wants this actor for the partition."""
         state = self.image.partition(*local.key)
         if state is None or process.topic_id != local.topic_id or process.kind != local.role:
             return False
@@ -293,7 +296,7 @@ class NodeMachine:
         return event.snapshot and self.image.goes_back(self.applied, event.next_offset, event.records)
 
     def _follow(self, event: m.Committed, now: float) -> None:
-        # Whether another leader epoch than before may be the newest that is known here.
+        # The changed partitions, and whether each may have a new leader epoch.
         touched: dict[Key, bool] = {}
         self.quorum_leader = event.leader
         if self.goes_back(event):
@@ -313,7 +316,7 @@ class NodeMachine:
                 local.role = self._role(self.image.partition(*key))
                 self._reconcile(key, now)
                 if newer:
-                    # A leader that a predecessor had started may have been heard of before what it leads.
+                    # An adopted leader may have reported before the metadata log named its partition.
                     self.to_gateways.serves(local)
         if event.snapshot:
             self._configure_all()
@@ -321,7 +324,7 @@ class NodeMachine:
         self.updates.slices()
 
     def _catch_up(self, now: float) -> None:
-        """From the moment on when all that a predecessor can have known is applied, this Node acts."""
+        """Begin to act, once this Node has applied all records that an earlier Node can have known."""
         if self.caught_up or self._fresh_from is None or self.applied < self._fresh_from:
             return
         self.caught_up = True
@@ -402,7 +405,7 @@ class NodeMachine:
         self.updates.slices()
 
     def _refused(self, event: GrantFailed | DownFailed | BeatFailed | Stale, now: float) -> None:
-        """What was asked may have been committed all the same: then the log says so."""
+        """Handle a failed request. If the request was committed all the same, the metadata log will say so."""
         if (isinstance(event, Stale) or event.code == StaleBrokerEpochError.code) and self.broker_epoch is not None:
             self.broker_epoch = None
             self.beats.pause()
@@ -451,12 +454,12 @@ class NodeMachine:
         return self.companions.processes if is_companion(actor) else self.actors
 
     def on_exited(self, process: Process, event: m.ActorExited, now: float) -> None:
-        """A Partition or Replica is gone: it was asked to, or by itself."""
+        """A Partition or Replica has ended, by order or by itself."""
         self.directories.remove_unknown(process)
         for key in self.directories.of_name(process.directory):
             local = self.locals.get(key)
             if local is None:
-                continue  # dropped with the one before it
+                continue  # dropped together with an earlier partition of this name
             if process.topic_id == local.topic_id:
                 if process.state != "stopping" and event.status != EXIT_MOVED:
                     self._failed(local, process, event, now)
@@ -465,7 +468,7 @@ class NodeMachine:
             self._reconcile(key, now)
 
     def _failed(self, local: Local, process: Process, event: m.ActorExited, now: float) -> None:
-        """It has ended by itself: who leads now, when it may start again, and with which directory."""
+        """The actor has ended by itself: decide on its back-off, its log, and a report to the controller."""
         process.restarts = max(process.restarts, event.restarts)
         local.note_exit(process, now)
         if event.status == EXIT_STORAGE:
@@ -474,14 +477,14 @@ class NodeMachine:
             self.starts.report_down(local)
 
     def _lose(self, local: Local, code: int, now: float) -> None:
-        """Starting it again is of no use. Where others have the data, its log is not trusted any more either."""
+        """Take the partition offline: a restart would not help. A failed log with other replicas counts as lost."""
         local.code = local.code or code
         local.go_offline(now, code)
         state = self.image.partition(*local.key)
         local.lost = code == KafkaStorageError.code and state is not None and len(state.replicas) > 1
 
     def on_late(self, process: Process, now: float) -> None:
-        """A leader that recovers for long, or a follower that will not make way for one: others have the data too."""
+        """Report a leader that recovers for long, or a follower that does not make way: another replica may lead."""
         local = self._local_of(process)
         if local is not None and local.role == LEADER:
             self.starts.report_down(local)
@@ -489,7 +492,7 @@ class NodeMachine:
     # The actors
 
     def _routine(self) -> list[str]:
-        """Whom to ask for a sign of life now and then: the processes. An actor in a worker must be suspected first."""
+        """The actors of the routine pings: the processes. An actor in a worker is pinged only when suspected."""
         return list(self._running)
 
     def _answering(self, actor: str) -> int | None:
@@ -531,7 +534,7 @@ class NodeMachine:
         return self.locals.get((process.topic_id, process.partition))
 
     def _stop_orphan(self, process: Process, now: float) -> None:
-        """It holds something that does not exist any more, or not here."""
+        """Kill an actor whose partition no longer exists, or no longer belongs on this node."""
         if self.caught_up and process.connected and process.state != "stopping" and self._local_of(process) is None:
             self.actors.stop(process, now, force=True)
 
@@ -546,7 +549,7 @@ class NodeMachine:
                 self.to_gateways.leaves(event.actor)
 
     def on_reported(self, process: Process, change: m.StateChanged, now: float) -> None:
-        """A Partition or Replica says what it does."""
+        """A Partition or Replica reports its state."""
         local = self._local_of(process)
         if local is None:
             return
@@ -576,7 +579,7 @@ class NodeMachine:
         state = self.image.partition(*key)
         holders = self.actors.at(local.directory)
         for process in holders:
-            # One that has not said hello may be the right one; its deadline bounds the doubt.
+            # An actor that has not said hello may be the right actor; its deadline limits the wait.
             mine = process.topic_id == local.topic_id
             if mine and process.state != "stopping" and not self.right(process, local):
                 hurry = self.actors.crowded and not self.draining and not self.leaving
@@ -606,15 +609,15 @@ class NodeMachine:
             self._reconcile(key, now)
 
     def _found_stray(self, key: Key, now: float) -> None:
-        """It is removed like any that is assigned elsewhere; should it be ours again before, its start waits."""
+        """Remove a directory that is assigned elsewhere. If the partition comes back meanwhile, its start waits."""
         if self.image.topic_by_id(key[0]) is not None and self.caught_up:
             self._want(key)
             self._reconcile(key, now)
 
     def _drop(self, key: Key, now: float) -> None:
-        """Nothing of this partition is left here; whoever waits for its directory's name may go on."""
+        """Forget this partition. Other partitions that wait for its directory's name may go on."""
         self.starts.forget(key)
-        # Those that are to go, too, first: what lies there may be theirs.
+        # Partitions that are to be removed come first: the files in the directory may be theirs.
         for other in sorted(self.directories.drop(key), key=lambda other: self.locals[other].role is not None):
             self._reconcile(other, now)
 

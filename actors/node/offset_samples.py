@@ -16,14 +16,14 @@ from ..metadata import MetadataImage
 
 
 class Offsets(msgspec.Struct, kw_only=True):
-    """What was gathered: logs by (topic id, partition), and groups. What nobody answered for is missing."""
+    """The gathered offsets: logs by (topic id, partition), and groups. Unanswered parts are missing."""
 
     logs: dict[tuple[str, int], LogEnds] = {}
     groups: list[GroupPositions] = []
 
 
 def lag(log: LogEnds, position: int) -> int:
-    """How many records a group still has to read; those that were deleted before it came there are none."""
+    """How many records a group still has to read. Deleted records do not count."""
     return max(0, log.end - max(position, log.start))
 
 

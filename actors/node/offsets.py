@@ -1,7 +1,7 @@
-"""The offsets of the whole cluster, gathered when somebody looks at them: nothing is asked while nobody does.
+"""The offsets of the whole cluster, gathered only when an HTTP client asks for them.
 
-Where the logs led on this host begin and end, their Partitions say; for other hosts their Nodes do. What groups have
-committed, the group index of each offsets partition says, wherever it runs.
+This host's Partitions report where their logs begin and end; the Nodes of other hosts report the logs led there. The
+group index of each offsets partition, on any host, reports the groups' committed offsets.
 """
 
 from __future__ import annotations
@@ -28,13 +28,16 @@ log: logging.Logger = logging.getLogger(__name__)
 
 Result = TypeVar("Result")
 
-# What has not come by then is left out: Prometheus waits 10 s for the whole page.
+# Later answers are left out: Prometheus waits 10 s for the whole page.
 POSITIONS_S, LOGS_S = 4.0, 2.0
 
 
 class OffsetsGathering:
-    """``leaders`` are the lanes to this host's Partitions, ``image`` the cluster as it is known now. A node that is
-    ``alone`` asks no other."""
+    """Gathers the offsets.
+
+    ``leaders`` are the lanes to this host's Partitions, ``image`` the cluster as it is known now. A node that is
+    ``alone`` asks no other node.
+    """
 
     def __init__(
         self,
@@ -57,7 +60,7 @@ class OffsetsGathering:
         self._answering: set[asyncio.Task[None]] = set()
 
     async def gather(self) -> Offsets:
-        """All that can be had in time. Who asks while it is gathered gets the same."""
+        """The offsets that arrive in time. Concurrent callers share one gathering."""
         if self._gathering is None:
             self._gathering = self._loop.create_task(self._gather())
             self._gathering.add_done_callback(self._gathered)
@@ -101,7 +104,7 @@ class OffsetsGathering:
             lane.close("that was all")
 
     async def _logs_of(self, broker: BrokerRegistered) -> list[m.LogEnds]:
-        """What is led on another host."""
+        """The ends of the logs that another host leads."""
         lane = await self._dial(broker, "node")
         try:
             reply = await lane.request(m.DescribeLogs(), timeout_s=LOGS_S)
@@ -117,7 +120,7 @@ class OffsetsGathering:
         return await self._system.dial_host(broker.cluster_host, broker.cluster_port, target)
 
     async def _logs_here(self) -> list[m.LogEnds]:
-        """What is led on this host, by those Partitions that answer."""
+        """The ends of the logs that this host leads, from the Partitions that answer."""
 
         async def ask(lane: Lane) -> m.LogEnds | None:
             with suppress(LaneError):
@@ -147,7 +150,7 @@ class OffsetsGathering:
 
 
 async def _within(seconds: float, work: Awaitable[Result], otherwise: Result) -> Result:
-    """What comes of it in time."""
+    """The result of ``work``; ``otherwise`` if the work fails or takes too long."""
     try:
         async with asyncio.timeout(seconds):
             return await work

@@ -1,9 +1,9 @@
 """Which actors of this host are asked for a sign of life, and which have not given one in time. Pure.
 
-An actor that somebody waits for in vain is pinged at once. Those that the owner names for a routine round are pinged
-now and then, spread evenly. Only those that run are pinged: a long recovery is no hang. If this Node itself was late
-(the machine slept, or is overloaded), the answers may lie unread in its sockets: then everybody gets more time. An
-actor whose process computes, or waits for a CPU or a disk, gets ten times as long.
+A suspected actor is pinged at once. The actors that the owner names for a routine round are pinged now and then, spread
+evenly. Only running actors are pinged: a long recovery is no hang. If this Node itself was late (the machine slept, or
+is overloaded), the answers may lie unread in its sockets: then every actor gets more time. An actor whose process
+computes, or waits for a CPU or a disk, gets ten times as long.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ import msgspec
 from .deadlines import Deadlines
 from .events import AnyEffect, SendPing, Stop
 
-# Everybody is pinged about once in this time, by steps of no less than TICK_S.
+# Each process is pinged about once in this time, by steps of no less than TICK_S.
 ROUND_S = 10.0
 TICK_S = 0.1
-# How long the answer may take: to somebody's suspicion, and out of the blue.
+# How long the answer may take: after a suspicion, and in a routine round.
 SUSPECT_S = 0.5
 ROUTINE_S = 1.0
-# A timer of ours that is later than this says that we did not run.
+# A timer that is later than this shows that Node itself did not run.
 LATE_S = 0.1
 KILL_AGAIN_S = 5.0
 # How long an actor whose process is at work may owe an answer.
@@ -40,8 +40,11 @@ class Waiting(msgspec.Struct):
 
 
 class Pings:
-    """``routine`` names the actors of the next round. ``running`` gives an actor's incarnation, None if it cannot be
-    asked now."""
+    """The pings of one node.
+
+    ``routine`` names the actors of the next round. ``running`` gives an actor's incarnation, None if the actor cannot
+    be asked now.
+    """
 
     def __init__(
         self,
@@ -68,12 +71,12 @@ class Pings:
             yield earliest
 
     def begin(self, now: float) -> None:
-        """From now on."""
+        """Begin the routine rounds."""
         if self._next_at is None:
             self._next_at = now + ROUND_S
 
     def suspect(self, actor: str, incarnation: int, now: float) -> None:
-        """Somebody waits in vain for this one. If it does not run, that is no wonder."""
+        """Ping an actor whose answer another actor misses, unless the suspected actor does not run."""
         if self._running(actor) != incarnation:
             return
         one = self._waiting.get(actor)
@@ -83,13 +86,13 @@ class Pings:
             self._wait(one, now + SUSPECT_S)
 
     def ponged(self, actor: str, incarnation: int) -> None:
-        """It lives."""
+        """The actor has answered its ping."""
         one = self._waiting.get(actor)
         if one is not None and one.incarnation == incarnation and not one.killed:
             self._forget(one)
 
     def at_work(self, actor: str, incarnation: int, now: float) -> None:
-        """Its process computes, or waits for a CPU or a disk."""
+        """Give the actor more time: its process computes, or waits for a CPU or a disk."""
         one = self._waiting.get(actor)
         if one is None or one.incarnation != incarnation or one.killed or one.deadline is None:
             return
@@ -97,7 +100,7 @@ class Pings:
             self._wait(one, max(one.deadline, now + SUSPECT_S))
 
     def gone(self, actor: str, incarnation: int) -> None:
-        """It has ended, or its lane has."""
+        """The actor has ended, or its lane has closed."""
         one = self._waiting.get(actor)
         if one is not None and one.incarnation == incarnation:
             self._forget(one)
@@ -119,7 +122,7 @@ class Pings:
         self._emit(SendPing(actor=actor, incarnation=incarnation))
 
     def elapsed(self, now: float) -> list[str]:
-        """Ping who is next, kill who hangs. Returns the actors that have been killed and have still not ended."""
+        """Ping the next actors, and kill hung actors. Returns the killed actors that have still not ended."""
         stuck = []
         for one in self._deadlines.due(now):
             if not one.killed and one.deadline is not None and now - one.deadline > LATE_S:

@@ -10,7 +10,7 @@ from .local import Local
 
 
 class ReadinessMachine(Protocol):
-    """What a node's machine is to this part of it."""
+    """What this module needs of the node's machine."""
 
     broker_epoch: int | None
     caught_up: bool
@@ -22,22 +22,25 @@ class ReadinessMachine(Protocol):
 
     @property
     def listed(self) -> bool:
-        """Whether the Supervisor has said who runs."""
+        """Whether the list of running actors has come."""
 
     @property
     def gateways(self) -> dict[str, list[str]]:
         """The gateways of this host, and where they listen."""
 
     def due(self, local: Local) -> bool:
-        """Whether something should run for it now."""
+        """Whether an actor should run for this partition now."""
 
     def serving(self, local: Local) -> bool:
-        """Whether what should run for it does."""
+        """Whether the right actor runs for this partition."""
 
 
 class Readiness:
-    """While a node starts, ``ready`` is asked after each event. So it looks at all partitions only when each of those
-    that lagged at the last look has caught up."""
+    """The readiness of one node.
+
+    While a node starts, ``ready`` is asked after each event. So all partitions are checked only when the partitions
+    that lagged at the last check have caught up.
+    """
 
     def __init__(self, machine: ReadinessMachine) -> None:
         self.machine = machine
@@ -45,7 +48,7 @@ class Readiness:
 
     @property
     def ready(self) -> bool:
-        """Whether clients can be served. A partition that is offline keeps nobody waiting."""
+        """Whether clients can be served. Offline partitions do not count."""
         return next(self._of_the_node(), None) is None and self._nobody_lags()
 
     def reasons(self) -> list[str]:
@@ -77,6 +80,6 @@ class Readiness:
         return not self._lagging
 
     def _lags(self, local: Local) -> bool:
-        """Whether this one should serve, is about to, and does not yet."""
+        """Whether this partition's actor should serve, is about to, and does not yet."""
         machine = self.machine
         return machine.due(local) and not local.offline and not local.lost and not machine.serving(local)

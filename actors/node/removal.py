@@ -1,7 +1,7 @@
-"""Whose a partition's directory is, and when one is removed or set aside. Pure.
+"""Which partition owns a directory, and when a directory is removed or set aside. Pure.
 
 A topic that is created again under its former name uses the same directory name, and a replica that is assigned again
-its former directory: nothing is started there before what was there is out of the way.
+its former directory: nothing is started there before the old files are out of the way.
 """
 
 from __future__ import annotations
@@ -13,12 +13,12 @@ from .deadlines import Deadlines
 from .events import AnyEffect, RemoveDirectory
 from .local import OFFLINE_RETRY_S, Local, Process
 
-# What was refused is asked for again after this.
+# A refused request is repeated after this time.
 REFUSED_AGAIN_S = 1.0
 
 
 class DirectoriesMachine(Protocol):
-    """What a node's machine is to its directories."""
+    """What this module needs of the node's machine."""
 
     node: int
     image: MetadataImage
@@ -27,7 +27,7 @@ class DirectoriesMachine(Protocol):
     retries: Deadlines[Local]
 
     def emit(self, effect: AnyEffect) -> None:
-        """Have this done."""
+        """Have the shell carry out this effect."""
 
 
 class Directories:
@@ -35,13 +35,13 @@ class Directories:
 
     def __init__(self, machine: DirectoriesMachine) -> None:
         self.machine = machine
-        # Whose a name is, until its directory is removed; and who would have it.
+        # For each directory name: its owner until the directory is removed, and all partitions with that name.
         self._owners: dict[str, Key] = {}
         self._named: dict[str, list[Key]] = {}
         self._of_topic: dict[str, dict[Key, None]] = {}
 
     def add(self, local: Local) -> Local:
-        """A partition that this host has anything to do with."""
+        """Add a partition that this host holds, or has to remove."""
         self.machine.locals[local.key] = local
         local.retries = self.machine.retries
         self._of_topic.setdefault(local.topic_id, {})[local.key] = None
@@ -49,7 +49,7 @@ class Directories:
         return local
 
     def drop(self, key: Key) -> list[Key]:
-        """Nothing of this partition is left here. Returns who else would have its directory's name."""
+        """Forget this partition. Returns the other partitions with the same directory name."""
         local = self.machine.locals.pop(key, None)
         if local is None:
             return []
@@ -75,29 +75,29 @@ class Directories:
         return list(self._named.get(directory, ()))
 
     def owned_by(self, local: Local) -> bool:
-        """Whether the directory's name is this one's, or free (then it is from now on)."""
+        """Whether this partition owns the directory's name. The partition takes a name that is free."""
         return self._owners.setdefault(local.directory, local.key) == local.key
 
     def is_being_freed(self, local: Local) -> bool:
-        """Whether the name is that of one whose directory is on its way out.
+        """Whether the name belongs to another partition whose directory is being removed.
 
-        A Node that starts knows only from the log who had a name, one after the other, and not whose files lie there:
-        each of them is removed in its turn.
+        The metadata log tells a starting Node which partitions have had a name, but not whose files lie there. So each
+        of these partitions is removed in turn.
         """
         owner = self.machine.locals.get(self._owners.get(local.directory, local.key))
         return owner is not None and owner is not local and owner.role is None
 
     def remove(self, local: Local, *, keep: bool = False) -> None:
-        """Have the directory put out of the way; nobody holds it any more."""
+        """Have the directory put out of the way; no actor holds it any more."""
         local.removing = True
         self.machine.emit(
             RemoveDirectory(topic=local.topic, topic_id=local.topic_id, partition=local.partition, keep=keep)
         )
 
     def remove_unknown(self, process: Process) -> None:
-        """A process that a predecessor had started late may have made a deleted topic's directory again.
+        """Remove a deleted topic's directory, which an earlier Node's late actor may have made again.
 
-        Until that is gone, the name is not free for a new topic, even if that one had it in mind already.
+        Until the directory is gone, its name is not free, even for a new topic that had already taken the name.
         """
         machine = self.machine
         if not machine.caught_up or process.topic_id is None or process.partition is None:
@@ -111,9 +111,9 @@ class Directories:
         self.remove(local)
 
     def set_aside(self, local: Local, now: float) -> bool:
-        """A follower's lost log is begun afresh once the committed metadata counts on it no more and others lead.
+        """Begin a follower's lost log afresh, once this node has left ISR and ELR and another node leads.
 
-        Returns whether the controller has to be told (again) that it is lost.
+        Returns whether the controller has to be told (again) that the log is lost.
         """
         state = self.machine.image.partition(*local.key)
         if state is None or self.machine.node in state.isr or self.machine.node in state.elr:
@@ -125,12 +125,12 @@ class Directories:
             local.aside_at = now + OFFLINE_RETRY_S
             self.remove(local, keep=True)
         elif state.leader >= 0 and local.retry_at is None:
-            # Lost again so soon: nobody else will remind us.
+            # The log is lost again too soon, and no other event will bring the next attempt.
             local.retry(local.aside_at)
         return False
 
     def put_aside(self, local: Local, *, failed: bool, now: float) -> None:
-        """It was lost and is begun afresh, or is assigned again after it had been removed."""
+        """The rename is over, for a lost log or for a partition that was assigned here again meanwhile."""
         local.removing = False
         if local.lost and failed:
             local.retry(now + OFFLINE_RETRY_S)

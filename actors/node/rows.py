@@ -11,7 +11,7 @@ from .companions import Companion
 from .local import FOLLOWER, LEADER, Local, Process
 from .machine import NodeMachine
 
-# What a process is shown as while it only exists.
+# The state that is shown for an actor whose start was only asked for.
 _SHOWN = {"asked": "starting"}
 
 
@@ -94,7 +94,7 @@ def _companion(machine: NodeMachine, one: Companion) -> ActorRow:
 
 
 def _leaving(machine: NodeMachine, process: Process) -> ActorRow:
-    """A process whose partition is deleted or led elsewhere by now."""
+    """An actor whose partition is deleted or led elsewhere by now."""
     topic, _, partition = process.actor.partition("/")[2].rpartition("-")
     return ActorRow(
         kind=process.kind,

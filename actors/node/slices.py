@@ -22,8 +22,7 @@ _THROTTLES = frozenset((LEADERS, LEADER_RATE, FOLLOWERS, FOLLOWER_RATE))
 
 
 class Peers:
-    """The nodes of the other replicas, as this node's actors are told of them. Partitions on the same nodes share
-    them."""
+    """The nodes of the other replicas, as slices name them. Partitions on the same nodes share one mapping."""
 
     def __init__(self, node: int) -> None:
         self.node = node
@@ -31,7 +30,7 @@ class Peers:
         self._known: dict[tuple[int, ...], dict[int, m.Peer]] = {}
 
     def among(self, image: MetadataImage, replicas: list[int]) -> dict[int, m.Peer]:
-        """Those of a partition with these replicas."""
+        """The peers of a partition with these replicas."""
         if self._changed != image.brokers_changed:
             self._changed = image.brokers_changed
             self._known.clear()
@@ -72,7 +71,7 @@ def make_slice(
 
 
 def same(one: m.Slice | None, other: m.Slice) -> bool:
-    """Whether they say the same, whenever they were made."""
+    """Whether two slices are equal apart from ``applied``."""
     return one is not None and msgspec.structs.replace(one, applied=other.applied) == other
 
 
@@ -97,7 +96,7 @@ class Dirty:
                 pass
 
     def take(self, keys: Iterable[Key], image: MetadataImage) -> list[Key]:
-        """Those of ``keys`` to be looked at; from now on they are clean."""
+        """The keys whose slices may have changed. These keys count as clean from now on."""
         found = list(self._keys)
         if self.everything:
             found = list(keys)

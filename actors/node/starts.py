@@ -1,7 +1,7 @@
 """When a partition's actor may be started, and what must be asked of the controller before. Pure.
 
-A leader needs an epoch that no start has used; one that cannot be started at once is told to the controller first, so
-that another replica is elected if there is one. Followers need nothing, and come after the leaders.
+A leader needs an epoch that no start has used. A leader that cannot be started at once is reported to the controller
+first, so that another replica is elected if there is one. Followers need nothing, and come after the leaders.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ HURRIED = "hurried"
 
 
 class StartsMachine(Protocol):
-    """What a node's machine is to its starts."""
+    """What this module needs of the node's machine."""
 
     node: int
     image: MetadataImage
@@ -40,16 +40,16 @@ class StartsMachine(Protocol):
 
     @property
     def draining(self) -> bool:
-        """Whether the host is about to be stopped: nobody counts on its followers any more."""
+        """Whether the host is about to be stopped: no leader counts on its followers any more."""
 
     def due(self, local: Local) -> bool:
-        """Whether something should run for it now."""
+        """Whether an actor should run for this partition now."""
 
     def new_incarnation(self) -> int:
-        """One that no actor of this host has ever had."""
+        """An incarnation that no actor of this host has ever had."""
 
     def emit(self, effect: AnyEffect) -> None:
-        """Have this done."""
+        """Have the shell carry out this effect."""
 
 
 class Starts:
@@ -62,7 +62,7 @@ class Starts:
         self._downs = Downs()
         # The partitions for which clients wait.
         self._hurried: set[Key] = set()
-        # The leaders of those come first, then other leaders, then followers.
+        # The leaders of these partitions come first, then other leaders, then followers.
         self._queues: dict[str, OrderedDict[Key, None]] = {rank: OrderedDict() for rank in (HURRIED, LEADER, FOLLOWER)}
 
     @property
@@ -79,7 +79,7 @@ class Starts:
         self._downs.forget(key)
 
     def want(self, key: Key) -> None:
-        """A start, or an epoch to start with, is wanted, unless something else must come first."""
+        """Queue this partition's start, or a request for its epoch, unless something else must come first."""
         local, state = self.machine.locals[key], self.machine.image.partition(*key)
         if state is None or local.role is None or local.retry_at is not None or not self._may_start(local):
             return
@@ -108,7 +108,7 @@ class Starts:
     # The controller
 
     def report_down(self, local: Local) -> None:
-        """If somebody else can take over, the controller decides, and a start here waits for that."""
+        """Report this replica as down if its log is lost or another can lead. A start here awaits the decision."""
         image = self.machine.image
         state = image.partition(*local.key)
         if state is None or len(state.replicas) < 2:
@@ -126,13 +126,13 @@ class Starts:
         self._grants.answered(committed)
 
     def settle(self, applied: int, now: float) -> list[Key]:
-        """The log is applied so far. Returns the partitions of which the controller has said what becomes of them."""
+        """The metadata log is applied so far. Returns the partitions about which the controller has decided."""
         for key in self._grants.settled(applied):
             self._grant_again(key, now, GRANT_AGAIN_S)
         return self._downs.settled(applied)
 
     def refused(self, event: GrantFailed | DownFailed, now: float) -> list[Key]:
-        """What was asked may have been committed all the same: then the log says so. Returns whom to look at again."""
+        """Handle a failed request, which may have been committed anyway. Returns the partitions to look at again."""
         if isinstance(event, DownFailed):
             return self._downs.failed(now + REFUSED_AGAIN_S)
         for key in self._grants.failed():
@@ -140,7 +140,7 @@ class Starts:
         return []
 
     def _grant_again(self, key: Key, now: float, pause_s: float) -> None:
-        """Its request is over; if that brought no epoch, the next one follows after a pause."""
+        """The partition's request is over. Without a new epoch, the next request follows after a pause."""
         local, state = self.machine.locals.get(key), self.machine.image.partition(*key)
         if local is None or local.role != LEADER or state is None or self.machine.actors.at(local.directory):
             return
@@ -150,13 +150,13 @@ class Starts:
             local.retry(max(local.retry_at or 0.0, now + pause_s))
 
     def elapsed(self, now: float) -> None:
-        """What was refused may be asked again."""
+        """Allow refused requests again after their pause."""
         self._downs.elapsed(now)
 
     # Starting
 
     def ask(self) -> None:
-        """Ask for what is wished, all at once."""
+        """Send the waiting reports and requests for epochs to the controller."""
         machine = self.machine
         if machine.broker_epoch is not None:
             down = self._downs.request(machine.node, machine.broker_epoch, self._epoch)
@@ -172,7 +172,7 @@ class Starts:
         return any(self._queues.values())
 
     def pump(self, now: float) -> int:
-        """Start what may start, so many at a time. Returns how many more may."""
+        """Start waiting actors, up to the limit of concurrent starts. Returns how many more may start."""
         machine = self.machine
         room = self.starts_max - machine.actors.starting
         for queue in self._queues.values():

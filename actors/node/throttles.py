@@ -23,8 +23,11 @@ NOBODY = Shares()
 
 
 def shares(image: MetadataImage) -> Shares:
-    """Who catches up under a throttle now. A rate is a broker's, as Kafka's is, and each replica a process of its own:
-    so each gets its part of it, by what all nodes read in the metadata log."""
+    """Count the replicas that catch up under a throttle now.
+
+    A rate belongs to a broker, as in Kafka, but each replica is an actor of its own. So each replica gets a part of the
+    rate, which all nodes compute alike from the metadata log.
+    """
     followers: Counter[int] = Counter()
     leaders: Counter[int] = Counter()
     for name in image.throttled:
@@ -59,7 +62,9 @@ def _named(replicas: str, partition: int, node: int) -> bool:
 
 
 def _rate(image: MetadataImage, node: int, key: str, among: dict[int, int]) -> int | None:
-    """One replica's part of the broker's own rate, else of the one of all brokers; one that is not counted (its node is
-    about to be let in) takes what each of the others has."""
+    """One replica's part of the broker's own rate, or else of the default rate of all brokers.
+
+    A replica that is not counted, because its node is about to be let in, gets as much as each counted replica.
+    """
     value = image.configs_of("broker", str(node)).get(key, image.configs_of("broker", "").get(key))
     return None if value is None else max(1, int(value) // max(1, among.get(node, 0)))

@@ -19,7 +19,7 @@ from .throttles import NOBODY, Shares, shares
 
 
 class UpdatesMachine(Protocol):
-    """What a node's machine is to this part of it."""
+    """What this module needs of the node's machine."""
 
     node: int
     image: MetadataImage
@@ -30,20 +30,20 @@ class UpdatesMachine(Protocol):
     actors: Processes
 
     def right(self, process: Process, local: Local) -> bool:
-        """Whether this is what the metadata log wants for the partition."""
+        """Whether the metadata log wants this actor for the partition."""
 
     def emit(self, effect: AnyEffect) -> None:
-        """Have this done."""
+        """Have the shell carry out this effect."""
 
 
 class Updates:
-    """Nobody is told twice what it knows."""
+    """Sends each actor its configuration and its slice, but only when they have changed."""
 
     def __init__(self, machine: UpdatesMachine) -> None:
         self.machine = machine
         self._dirty = Dirty()
         self._peers = Peers(machine.node)
-        # Who shares the rates of throttled brokers, for which image, and as the actors were told last.
+        # The shares of throttled brokers' rates, the image that they were counted for, and the shares last sent.
         self._shares: Shares = NOBODY
         self._shares_of: tuple[MetadataImage, int] | None = None
         self._shared: Shares = NOBODY
@@ -57,7 +57,7 @@ class Updates:
         self._dirty.everything = True
 
     def configure(self, local: Local | None) -> None:
-        """Tell the actor its topic's configuration, if it may have another and can be told."""
+        """Send the actor its topic's configuration, if the actor may have an older configuration and is connected."""
         process = self._told(local)
         if local is None or process is None:
             return
@@ -80,14 +80,14 @@ class Updates:
                     self.slice(local)
 
     def _among(self) -> Shares:
-        """Counted once for all slices of one image."""
+        """The shares of the throttles, counted once for all slices of one image."""
         image = self.machine.image
         if self._shares_of != (image, image.version):
             self._shares, self._shares_of = shares(image), (image, image.version)
         return self._shares
 
     def slice(self, local: Local) -> None:
-        """Tell the actor of this one what has changed."""
+        """Send this partition's actor its slice, if the slice has changed."""
         process, machine = self._told(local), self.machine
         if process is None:
             return
@@ -100,7 +100,7 @@ class Updates:
             self.machine.emit(Tell(actor=process.actor, incarnation=process.incarnation, message=newest))
 
     def slice_of(self, key: Key) -> m.Slice | None:
-        """What the partition's actor is told of it."""
+        """The present slice of this partition."""
         machine = self.machine
         state = machine.image.partition(*key)
         if state is None or machine.broker_epoch is None:
@@ -108,7 +108,7 @@ class Updates:
         return make_slice(machine.image, self._peers, machine.broker_epoch, machine.applied, state, self._among())
 
     def _told(self, local: Local | None) -> Process | None:
-        """The process that is right for this partition, if it can be told something."""
+        """The right actor of this partition, if that actor can get messages now."""
         if not self.machine.caught_up:
             return None
         process = self.machine.actors.all.get(local.actor) if local is not None else None
