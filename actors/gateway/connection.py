@@ -74,11 +74,11 @@ class Exchange:
         assert self._frame is not None
         return self._frame.view[PREFIX:]
 
-    def keep(self) -> Callable[[], None]:
-        """Keep the request's bytes for another reader, who calls the result once to release them."""
+    @property
+    def frame(self) -> Frame:
+        """The request's frame, for a reader that retains it beyond the answer."""
         assert self._frame is not None
-        self._frame.retain()
-        return self._frame.release
+        return self._frame
 
     def answer(self, body: Any, on_sent: Callable[[], None] | None = None) -> None:
         """Send this response after all earlier ones; nothing is sent if the connection is closed.

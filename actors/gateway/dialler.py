@@ -23,6 +23,7 @@ from ..messages import (
     PartitionRunning,
     PartitionStopped,
     PartitionWanted,
+    ResumeAppends,
 )
 from ..metadata import Key
 from .state import GatewayState
@@ -188,3 +189,5 @@ class Dialler:
             link.learn(message)
         elif isinstance(message, HoldAppends):
             link.hold(request)
+        elif isinstance(message, ResumeAppends):
+            link.resume()

@@ -244,6 +244,12 @@ class Link:
         self.held_batches.hold()
         self._let_move()
 
+    def resume(self) -> None:
+        """The leader stays: send it the held batches."""
+        if self._moving:
+            self._moving = 0
+            self._send_again(self.held_batches.serving())
+
     def _let_move(self) -> None:
         if self.lane is not None and not self.held_batches.under_way:
             self.lane.reply(self._moving, Done())
@@ -279,7 +285,7 @@ class Link:
         if lane is None:
             return  # it closed while an earlier batch was sent, and ``disconnected`` has dealt with all of them
         part = held.work
-        if part.call.exchange.closed:
+        if held.acks and part.call.exchange.closed:
             self.held_batches.withdraw(held)
             part.failed(NotLeaderOrFollowerError("the client went away before a leader served"))
             return
@@ -294,9 +300,10 @@ class Link:
             self._on_append(held, lane, reply)
 
         # The lane sends from the request's frame, which must last until then even if the client disconnects.
-        release = part.call.exchange.keep()
+        frame = part.call.frame
+        frame.retain()
         timeout_s = part.timeout_ms / 1000 + SLACK_S
-        lane.call(message, (part.records,), on_reply=on_reply, timeout_s=timeout_s, on_sent=release)
+        lane.call(message, (part.records,), on_reply=on_reply, timeout_s=timeout_s, on_sent=frame.release)
 
     def _on_append(self, held: Held[Part], lane: Lane, reply: Message | LaneError) -> None:
         if isinstance(reply, LaneClosed) or lane is not (self.lane or (self._forward and self._forward.lane)):

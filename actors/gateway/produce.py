@@ -37,6 +37,7 @@ from .links import Link
 from .requests import told
 
 if TYPE_CHECKING:
+    from ..lanes.stream import Frame
     from ..metadata import Topic
     from ..refusals import Producer
     from .connection import Exchange
@@ -109,12 +110,16 @@ class ProduceCall:
     ``remaining`` starts at 1, for the handler: otherwise a part that fails at once could end the request too early.
     """
 
-    __slots__ = ("acks", "exchange", "failure", "gateway", "remaining", "response")
+    __slots__ = ("acks", "exchange", "frame", "gateway", "remaining", "response")
 
     def __init__(self, gateway: GatewayState, exchange: Exchange, acks: int) -> None:
         self.gateway: GatewayState = gateway
         self.exchange: Exchange = exchange
         self.acks: int = acks
+        self.frame: Frame = exchange.frame
+        if not acks:
+            # Such a client may close its connection at once, and its batches are appended all the same.
+            self.frame.retain()
         self.remaining: int = 1
         self.response: ProduceResponse = ProduceResponse(responses=[])
 
@@ -126,6 +131,7 @@ class ProduceCall:
             self.exchange.answer(self.response)
             return
         codes = {one.error_code for topic in self.response.responses for one in topic.partition_responses} - {0}
+        self.frame.release()
         self.exchange.drop()
         if codes:
             # With acks=0 there is no response: only a closed connection tells the client of the error, as in Kafka.

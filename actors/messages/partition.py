@@ -32,6 +32,10 @@ class HoldAppends(Message, frozen=True, kw_only=True):
     """Partition to a Gateway of its host: keep new batches for the next leader. Answer Done when none is under way."""
 
 
+class ResumeAppends(Message, frozen=True, kw_only=True):
+    """Partition to a Gateway after ``HoldAppends``: this leader stays; send it the held batches."""
+
+
 class Watch(Message, frozen=True, kw_only=True):
     """Gateway to Partition: answer as soon as the high watermark is above ``offset``.
 
@@ -105,6 +109,7 @@ AnyPartitionMessage = (
     Append
     | Appended
     | HoldAppends
+    | ResumeAppends
     | Watch
     | Advanced
     | FindOffset

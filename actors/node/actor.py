@@ -107,7 +107,9 @@ class NodeShell(Shell):
             image=MetadataImage(self.config.topic_defaults(), self.spec.node),
             coordinators_max=self.config.groups.coordinators_max,
         )
-        self.workers: Workers = Workers(spec.node, self.config.workers(cores), self.machine.new_incarnation)
+        self.workers: Workers = Workers(
+            spec.node, self.config.workers(cores), self.machine.new_incarnation, self.machine.beats.in_touch
+        )
         # Events that have come while another one is dealt with.
         self._events: deque[AnyEvent] = deque()
         self._stepping = self._concluding = self._stopped = False

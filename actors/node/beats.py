@@ -57,6 +57,10 @@ class Beats:
         self.due = None
         self._waiting = False
 
+    def in_touch(self, now: float) -> bool:
+        """Whether the Controller answers the heartbeats of this node, which is not about to stop."""
+        return self.due is not None and not self.stopping and not (self._waiting and now > self._began + PATIENCE_S)
+
     def hurry(self, now: float) -> None:
         """There is news for the controller: the next one goes out now."""
         if self.due is not None and not self._waiting:

@@ -86,7 +86,9 @@ class Worker(msgspec.Struct, kw_only=True):
 class Workers:
     """``most`` is the limit of the node; ``new_incarnation`` gives a number that no actor here has ever had."""
 
-    def __init__(self, node: int, most: int, new_incarnation: Callable[[], int]) -> None:
+    def __init__(
+        self, node: int, most: int, new_incarnation: Callable[[], int], may_move: Callable[[float], bool]
+    ) -> None:
         self.most = most
         self.all: dict[str, Worker] = {}
         self.processes: Processes = Processes(self)
@@ -95,6 +97,7 @@ class Workers:
         self._new_incarnation = new_incarnation
         # Who has an actor.
         self._places: dict[str, Worker] = {}
+        self._may_move = may_move
         self._balance = Balance()
         # The leader that has last ended in order to move, and the worker that it has left.
         self._moving = ("", "")
@@ -350,7 +353,8 @@ class Workers:
         others = [one.actor for one in self.all.values() if one is not worker and not self._is_ending(one)]
         if len(others) + 1 < self.most:
             others.append("a new worker")
-        leader = self._balance.reported(worker.actor, report, others, now)
+        # A leader that has moved needs a new epoch from the Controller.
+        leader = self._balance.reported(worker.actor, report, others if self._may_move(now) else (), now)
         if leader is not None:
             self._orders.append(ToWorker(worker.actor, worker.incarnation, m.Disturb(actor=leader, how="move")))
 

@@ -87,9 +87,8 @@ class PartitionShell(LogShell[LeaderService]):
     async def _move(self) -> None:
         if self._opening is not None:
             await self._opening
-        if self.serving is not None:
-            await settle(self.serving)
-        self.system.exit(EXIT_MOVED)
+        if self.serving is None or await settle(self.serving):
+            self.system.exit(EXIT_MOVED)
 
     def abandon(self, done: Callable[[], None]) -> None:
         """A log that is not open yet stays closed."""

@@ -6,26 +6,35 @@ fate when the leader ends, and even a producer without idempotence gets no error
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 
 from ..lanes.lane import Lane, LaneError
-from ..messages import HoldAppends
+from ..messages import HoldAppends, ResumeAppends
 from .leader import LeaderService
 
-# After so long the leader ends anyway, as in a crash. The gateways must not hold batches until they expire.
-SETTLE_S = 1.0
+# After so long the move is called off: the gateways must not hold batches until they expire.
+SETTLE_S = 0.5
 # A gateway that has only just dialled misses the request, so the request is repeated.
 ASK_S = 0.1
+LOOK_S = 0.002
 
 
-async def settle(leader: LeaderService) -> None:
-    """Return when no gateway of this host has a batch under way to this leader."""
+async def settle(leader: LeaderService) -> bool:
+    """Wait until no batch of this host's gateways and no sync is under way. False: the leader has to stay."""
     deadline = leader.loop.time() + SETTLE_S
     holding: set[Lane] = set()
     while leader.loop.time() < deadline:
         sending = next((lane for lane in leader.gateways if lane not in holding), None)
-        if sending is None:
-            return
-        with contextlib.suppress(LaneError):
-            await sending.request(HoldAppends(), timeout_s=ASK_S)
-            holding.add(sending)
+        if sending is not None:
+            with contextlib.suppress(LaneError):
+                await sending.request(HoldAppends(), timeout_s=ASK_S)
+                holding.add(sending)
+        elif leader.syncer.runs:
+            # The next leader could not start before the end of that sync.
+            await asyncio.sleep(LOOK_S)
+        else:
+            return True
+    for lane in leader.gateways:
+        lane.tell(ResumeAppends())
+    return False

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import threading
+from collections.abc import Iterator
 
 from logeion.log.files import Files
 
@@ -21,12 +22,27 @@ def _free(fd: int) -> None:
 
 
 def _close(fd: int) -> None:
+    large = False
     with contextlib.suppress(OSError):
         found = os.fstat(fd)
-        if not found.st_nlink and found.st_size >= LARGE_BYTES and _places.acquire(blocking=False):
-            threading.Thread(target=_free, args=(fd,), name="free", daemon=True).start()
-            return
-    os.close(fd)
+        large = not found.st_nlink and found.st_size >= LARGE_BYTES
+    if not (large and _places.acquire(blocking=False)):
+        os.close(fd)
+        return
+    try:
+        threading.Thread(target=_free, args=(fd,), name="free", daemon=True).start()
+    except RuntimeError:  # the host allows no further thread
+        _free(fd)
+
+
+@contextlib.contextmanager
+def _held_open(path: str) -> Iterator[None]:
+    """Keep a large file open while it loses its name."""
+    with contextlib.ExitStack() as stack:
+        with contextlib.suppress(OSError):
+            if os.stat(path).st_size >= LARGE_BYTES:
+                stack.callback(_close, os.open(path, os.O_RDONLY))
+        yield
 
 
 class LargeFiles(Files):
@@ -36,12 +52,5 @@ class LargeFiles(Files):
         _close(fd)
 
     def unlink(self, path: str) -> None:
-        last = None
-        with contextlib.suppress(OSError):
-            if os.stat(path).st_size >= LARGE_BYTES:
-                last = os.open(path, os.O_RDONLY)
-        try:
+        with _held_open(path):
             super().unlink(path)
-        finally:
-            if last is not None:
-                _close(last)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-import os
 
 from .large_files import LargeFiles
 
@@ -58,7 +57,7 @@ class OwnFiles(LargeFiles):
         """Close all that is open, for good. No thread may use these files any more."""
         self._released = True
         while self._open:
-            os.close(self._open.pop())
+            super().close(self._open.pop())
 
     def _check(self) -> None:
         if self._released:

@@ -36,8 +36,7 @@ LOOP_LOGS = 8
 LOOP_S = 0.005
 # For so many turns of the loop these logs wait until other actors are done.
 LOOP_WAITS = 4
-# After one sync has held the loop for ``SLOW_S``, threads do all syncs for ``SHUN`` times as long.
-SLOW_S = 0.02
+# After one sync has held the loop for ``LOOP_S``, threads do all syncs for ``SHUN`` times as long.
 SHUN = 20
 
 
@@ -117,7 +116,7 @@ class SharedSyncs:
         began = self._system.loop.time()
         job.run()
         took = self._system.loop.time() - began
-        if took > SLOW_S and self._others_busy is not None:
+        if took > LOOP_S and self._others_busy is not None:
             self._slow_until = began + SHUN * took
 
     def _is_quick(self) -> bool:

@@ -60,6 +60,11 @@ class LogSyncer:
         self._again = False
         self._drained: Callable[[], None] | None = None
 
+    @property
+    def runs(self) -> bool:
+        """Whether a sync of the log is under way."""
+        return self._runs
+
     def sync(self, batches: int, size: int) -> None:
         """Sync all that is written; ``batches`` and ``size`` (bytes) tell how much of it is new."""
         if self._runs:

@@ -1,5 +1,6 @@
 """A busy leader moves to another worker, and a producer that never tries again gets no error."""
 
+import contextlib
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -9,6 +10,7 @@ from bench.rawclient import RawClient, batch
 from logeion.testing.disturb import disturb
 from tests.cluster.broker import until
 from tests.cluster.cluster import running_cluster
+from tests.cluster.histories import create_topic
 
 MOVES = 6
 BURST = 20
@@ -41,8 +43,12 @@ def move(node, actor):
         return next((r for r in rows if (r["id"], r["state"]) == (actor, "running") and r["pid"] != not_in), None)
 
     before = until(running, 10, actor)["pid"]
-    assert not disturb(node.folder_of(1), actor, "move", 10)
-    return until(lambda: running(not_in=before), 10, f"{actor} in another worker\n{node.tail()}")
+    # A slow disk calls a move off.
+    for _ in range(5):
+        assert not disturb(node.folder_of(1), actor, "move", 10)
+        with contextlib.suppress(AssertionError):
+            return until(lambda: running(not_in=before), 5)
+    pytest.fail(f"{actor} stays in its worker\n{node.tail()}")
 
 
 @pytest.mark.parametrize("acks", [-1, 0])
@@ -58,3 +64,31 @@ def test_a_leader_moves_without_an_error_and_every_batch_is_written_once(node, a
             done.set()
         assert sent.result() + 1 == client.end_offset(topic, 0)
     assert rows[-1]["restarts"] == 0, "a move is no failure"
+
+
+def test_a_batch_with_acks_0_is_appended_although_its_client_has_gone_before_the_leader_is_dialled(node):
+    with RawClient(node.bootstrap) as client:
+        client.create_topic("hasty", 5)
+        for partition in range(5):
+            with RawClient(node.bootstrap) as hasty:
+                hasty.produce("hasty", partition, batch(1, b"bye"), acks=0)
+        until(lambda: all(client.end_offset("hasty", partition) for partition in range(5)), 10, "all five records")
+
+
+def test_a_leader_stays_and_serves_on_while_a_batch_waits_for_a_follower(tmp_path):
+    settings = {"LOGEION_NODE__WORKERS": "2"}
+    with running_cluster(tmp_path, 2, environment=settings) as cluster:
+        create_topic(cluster.bootstrap, "slow", 1, 2, {"min.insync.replicas": "1"})
+        cluster.wait_healthy()
+        leader = cluster.leader("slow-0")
+        with RawClient(cluster.listener(leader.node)) as client:
+            client.settle("slow", 1)
+            cluster.pause(cluster.actor("replica", name="slow-0"))
+            client.produce("slow", 0, batch(1, b"waits"))
+            segment = cluster.folder_of(leader.node, "slow-0") / f"{0:020d}.log"
+            until(lambda: b"waits" in segment.read_bytes(), 10, "the batch in the leader's log")
+            assert not disturb(cluster.folder_of(leader.node), "partition/slow-0", "move", 10)
+            client.must_be_acked("slow")
+            client.produce("slow", 0, batch(1, b"follows"))
+            client.must_be_acked("slow")
+        cluster.resume_all()

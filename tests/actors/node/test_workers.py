@@ -34,7 +34,8 @@ class Bench:
     def __init__(self, most: int = 2) -> None:
         self.now = 0.0
         self.incarnations = count(100)
-        self.workers = Workers(1, most, lambda: next(self.incarnations))
+        self.in_touch = True
+        self.workers = Workers(1, most, lambda: next(self.incarnations), lambda now: self.in_touch)
         self.workers.processes.listed = True
         self.forked: list[StartWorker] = []
         self.told: list[ToWorker] = []
@@ -283,6 +284,9 @@ def test_a_new_actor_avoids_a_worker_as_long_as_that_worker_is_busy():
 def test_a_busy_worker_gives_up_the_leader_that_evens_the_loads_best():
     bench = two_workers()
     moved_after(bench, 1, 0.2, {1: 0.2})
+    bench.in_touch = False
+    assert moved_after(bench, 0, 0.9, {0: 0.55, 2: 0.35}) == [], "the leader would get no epoch"
+    bench.in_touch = True
     assert moved_after(bench, 0, 0.9, {0: 0.55, 2: 0.35}) == ["partition/orders-2"]
     assert moved_after(bench, 0, 0.9, {0: 0.55, 2: 0.35}) == [], "one move at a time"
     bench.now += FRESH_S
