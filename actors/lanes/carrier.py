@@ -217,7 +217,7 @@ class Carrier:
         try:
             number, message, frame.view = unpack(frame.view)
         except msgspec.DecodeError as error:
-            self.close(f"the peer sent a message that is none of ours: {error}")
+            self.close(f"the peer sent an unknown or damaged message: {error}")
             return
         if self.shared:
             at = number >> LANE_SHIFT & LANE_MAX
@@ -228,7 +228,7 @@ class Carrier:
             if lane is not None:
                 lane.heard(number & _OF_LANE, message, frame)
             elif not self._was_opened(at):
-                self.close(f"nobody has opened lane {at}")
+                self.close(f"a frame has come for the unopened lane {at}")
         elif self.shared is None:
             self._begin(message)
         elif (lane := self._lanes.get(0)) is not None:
@@ -281,7 +281,7 @@ class Carrier:
         """The peer opens this lane."""
         if self._receive(self, number, hello):
             return
-        reason = f"nobody listens here as {hello.to or 'what was dialled'}"
+        reason = f"no actor listens here as {hello.to or 'what was dialled'}"
         self.say(number, Refused(code=UnknownServerError.code, reason=reason))
         if not self.shared:
             self.close(reason)

@@ -153,9 +153,9 @@ class HostPort:
             host = str(peer[0])
             mates = self._of_address.get(host, {})
             if len(mates) >= STRANGERS_PER_ADDRESS:
-                next(iter(mates)).drop(f"more than {STRANGERS_PER_ADDRESS} connections of its address prove nothing")
+                next(iter(mates)).drop(f"more than {STRANGERS_PER_ADDRESS} unproved connections from this address")
             elif len(self._strangers) >= STRANGERS_MAX:
-                next(iter(self._strangers)).drop(f"more than {STRANGERS_MAX} connections prove nothing")
+                next(iter(self._strangers)).drop(f"more than {STRANGERS_MAX} unproved connections")
             arrival = _Arrival(self, sock, host, int(peer[1]))
             self._strangers[arrival] = None
             self._of_address.setdefault(host, {})[arrival] = None
@@ -256,7 +256,7 @@ class _Arrival:
             return
         if not data:
             # The dialler may have ended, or a program has only checked whether the port is open.
-            self.drop("it went away in the middle of the handshake" if self._data else "it said nothing", logging.INFO)
+            self.drop("the peer left during the handshake" if self._data else "the peer sent nothing", logging.INFO)
             return
         self._data += data
         if len(self._data) < self._need:
@@ -333,7 +333,7 @@ class _Arrival:
         if self._inbox is not None:
             self._refuse(handshake.BUSY, f"{self._target.decode()} did not take the connection")
         else:
-            self.drop(f"it proved nothing within {HANDSHAKE_S:.0f} s")
+            self.drop(f"the peer sent no proof within {HANDSHAKE_S:.0f} s")
 
     def drop(self, cause: str, level: int = logging.WARNING) -> None:
         """Close the connection without an answer; ``cause`` is for our log."""
@@ -421,13 +421,15 @@ async def _in_time(target: str, host: str, port: int) -> AsyncIterator[None]:
 
 async def _prove(loop: asyncio.AbstractEventLoop, sock: socket.socket, target: str, secret: bytes) -> tuple[int, str]:
     """Do the dialler's side of the handshake. Returns the status and the reason of the port's answer."""
-    theirs = handshake.read_greeting(await _read(loop, sock, handshake.GREETING_SIZE, "it closed before its greeting"))
+    theirs = handshake.read_greeting(
+        await _read(loop, sock, handshake.GREETING_SIZE, "the peer closed before its greeting")
+    )
     nonce = os.urandom(handshake.NONCE_SIZE)
     await loop.sock_sendall(sock, handshake.claim(secret, theirs, nonce, target))
-    head = await _read(loop, sock, handshake.ANSWER_HEAD, "it did not accept our proof: is the secret the same?")
+    head = await _read(loop, sock, handshake.ANSWER_HEAD, "the peer did not accept our proof: is the secret the same?")
     size = handshake.answer_size(head)
     if size > len(head):
-        head += await _read(loop, sock, size - len(head), "it closed in the middle of its answer")
+        head += await _read(loop, sock, size - len(head), "the peer closed in the middle of its answer")
     return handshake.read_answer(secret, theirs, nonce, target, head)
 
 

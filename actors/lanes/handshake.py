@@ -72,7 +72,7 @@ def read_claim(secret: bytes, nonce: bytes, data: bytes) -> tuple[bytes, bytes]:
     """Check the dialler's proof, and return its nonce and its target; raises ``HandshakeError``."""
     theirs, mac, name = data[:NONCE_SIZE], data[NONCE_SIZE : CLAIM_HEAD - 1], data[CLAIM_HEAD:]
     if not hmac.compare_digest(mac, _mac(secret, b"dialler", nonce, theirs, name)):
-        raise HandshakeError("it does not know our cluster secret")
+        raise HandshakeError("the peer does not know our cluster secret")
     return theirs, _checked(name)
 
 
@@ -94,7 +94,7 @@ def read_answer(secret: bytes, theirs: bytes, nonce: bytes, target: str, data: b
     """Status and reason, if the port proves itself; raises ``HandshakeError``."""
     mac, tail = data[:MAC_SIZE], data[MAC_SIZE:]
     if not hmac.compare_digest(mac, _mac(secret, b"port", theirs, nonce, target.encode(), tail)):
-        raise HandshakeError("it does not prove that it knows our cluster secret")
+        raise HandshakeError("the peer does not prove that it knows our cluster secret")
     return tail[0], tail[2:].decode(errors="replace")
 
 

@@ -36,7 +36,7 @@ async def reach(dial: Callable[[], Awaitable[Lane]], accepts: Callable[[Lane], b
         else:
             if not lane.closed and accepts(lane):
                 return lane
-            lane.close("not the one that was dialled")
+            lane.close("not the actor that was dialled")
         await asyncio.sleep(pause_s)
         pause_s = min(2 * pause_s, longest_s)
 

@@ -76,7 +76,7 @@ def introduction() -> Hello:
 
 
 def _unexpected(lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
-    lane.close(f"nobody here expects {type(message).__name__}")
+    lane.close(f"this actor does not expect {type(message).__name__}")
 
 
 def run_as(loop: asyncio.AbstractEventLoop, callback: Callable[..., None], *arguments: object) -> None:

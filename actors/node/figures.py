@@ -112,7 +112,7 @@ def node_metrics(image: MetadataImage, figures: Figures, quorum_leader: int) -> 
         _counter(
             f"{manager}_isrshrinks_total", "times that a replica left the ISR of what is led here", figures.isr_shrinks
         ),
-        _counter(f"{manager}_isrexpands_total", "times that a replica joined it", figures.isr_expands),
+        _counter(f"{manager}_isrexpands_total", "times that a replica joined an ISR led here", figures.isr_expands),
         _counter("logeion_leader_elections_total", "elections that this node has won", figures.elections),
         _counter(
             "kafka_controller_controllerstats_uncleanleaderelections_total",
@@ -137,9 +137,7 @@ def node_metrics(image: MetadataImage, figures: Figures, quorum_leader: int) -> 
         _gauge(f"{controller}_globalpartitioncount", "partitions", sum(1 for _ in image.partitions()) * active),
         _gauge(f"{controller}_activebrokercount", "nodes that are not fenced", len(brokers.keys() - image.fenced)),
         _gauge(f"{controller}_fencedbrokercount", "nodes that are fenced", len(brokers.keys() & image.fenced)),
-        _gauge(
-            "kafka_server_raftmetrics_current_leader", "who leads the metadata quorum, -1 for nobody", quorum_leader
-        ),
+        _gauge("kafka_server_raftmetrics_current_leader", "leader of the metadata quorum, -1 for none", quorum_leader),
     ]
 
 
@@ -158,7 +156,7 @@ def cluster_metrics(image: MetadataImage) -> list[Metric]:
         Metric(
             "kafka_broker_info",
             "gauge",
-            "1 for each of them",
+            "1 for each node that is not fenced",
             [({"id": str(one.node), "address": f"{one.host}:{one.port}"}, 1) for one in alive],
         ),
         Metric(

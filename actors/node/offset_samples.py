@@ -74,9 +74,9 @@ def offset_metrics(image: MetadataImage, offsets: Offsets) -> list[Metric]:
         Metric(f"{topic}_current_offset", "gauge", "the offset behind the last record that can be read", ends),
         Metric(f"{topic}_oldest_offset", "gauge", "the offset of the first record", starts),
         Metric(f"{group}_current_offset", "gauge", "what a group has committed", positions()),
-        Metric(f"{group}_current_offset_sum", "gauge", "the same for a topic", position_sums()),
+        Metric(f"{group}_current_offset_sum", "gauge", "sum of committed offsets in a topic", position_sums()),
         Metric(f"{group}_lag", "gauge", "records that exist and that a group still has to read", lags()),
-        Metric(f"{group}_lag_sum", "gauge", "the same for a topic", lag_sums()),
+        Metric(f"{group}_lag_sum", "gauge", "sum of a group's lags in a topic", lag_sums()),
         Metric(f"{group}_members", "gauge", "members of a group", members()),
     ]
 

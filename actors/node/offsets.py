@@ -114,7 +114,7 @@ class OffsetsGathering:
 
     async def _dial(self, broker: BrokerRegistered | None, target: str) -> Lane:
         if broker is None:
-            raise LaneError(f"nobody leads {target}")
+            raise LaneError(f"there is no leader for {target}")
         if self._alone or not supports(broker.features, SETTINGS, 1):
             raise LaneError(f"node {broker.node} is of a release that does not tell offsets")
         return await self._system.dial_host(broker.cluster_host, broker.cluster_port, target)
@@ -142,7 +142,7 @@ class OffsetsGathering:
             self._answering.add(task)
             task.add_done_callback(self._answering.discard)
         else:
-            refusal = f"node does not answer {type(message).__name__} of another one"
+            refusal = f"node does not answer {type(message).__name__} of another node"
             lane.reply(request, m.Refused(code=InvalidRequestError.code, reason=refusal))
 
     async def _answer(self, lane: Lane, request: int) -> None:

@@ -65,7 +65,7 @@ class Readiness:
         elif machine.fenced:
             yield "the controller has not let this node in yet"
         if not machine.listed:
-            yield "the supervisor has not said who runs"
+            yield "the supervisor has not listed the running actors"
         if not any(machine.gateways.values()):
             yield "no gateway listens"
 

@@ -272,7 +272,7 @@ class FollowerService:
         try:
             end = self.log.append_fetched(self._payload, now_ms=self._now_ms())
         except (CorruptMessageError, WireError) as error:
-            log.error("%s was sent what it cannot append: %s", self.name, error)
+            log.error("%s cannot append the fetched batches: %s", self.name, error)
             self._run(self.machine.append_failed(now))
             return
         except StorageError as error:
@@ -304,7 +304,7 @@ class FollowerService:
 
     def _reset(self, offset: int) -> None:
         log.warning(
-            "%s begins anew at %d: its leader has nothing of its end %d", self.name, offset, self.log.end_offset
+            "%s begins anew at %d: the leader's log does not contain offset %d", self.name, offset, self.log.end_offset
         )
         try:
             self.log.reset(offset)

@@ -78,7 +78,7 @@ class Outlet(io.RawIOBase):
 
 def missing_lines(count: int) -> str:
     """The note that stands in the place of dropped lines."""
-    return f"{count} {'line is' if count == 1 else 'lines are'} missing here: nobody took what was written"
+    return f"{count} {'line is' if count == 1 else 'lines are'} missing here: the output could not be written"
 
 
 def put(descriptor: int, data: bytes, patience_s: float) -> int:

@@ -83,7 +83,7 @@ class NodeEnd:
                 del self._out[: self._lane.send(self._out)]
             except (BlockingIOError, InterruptedError):
                 if len(self._out) > UNREAD_MAX:
-                    self._close("it does not read")
+                    self._close("Node does not read")
                 return
             except OSError:
                 # Node is gone. The lane stays open until Node's last messages are read.

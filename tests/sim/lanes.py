@@ -113,7 +113,7 @@ class SimLane(Lane):
 
 
 def _unexpected(lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
-    lane.close(f"nobody here expects {type(message).__name__}")
+    lane.close(f"this actor does not expect {type(message).__name__}")
 
 
 def read_buffer(process: AsyncProcess, buffer: Buffer) -> bytes:

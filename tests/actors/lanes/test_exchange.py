@@ -86,11 +86,11 @@ def test_nobody_of_that_name_is_not_up_yet_and_the_connection_stays(tmp_path: Pa
         stale = socket_path(world.run_dir, "stale")
         stale.symlink_to("far.sock")
         for _ in range(3):
-            with pytest.raises(ConnectionRefusedError, match="nobody listens here as stale"):
+            with pytest.raises(ConnectionRefusedError, match="no actor listens here as stale"):
                 await world.dial("stale")
         assert world.connections == 1
         # A peer that shares nothing is told as well.
-        with pytest.raises(ConnectionRefusedError, match="nobody listens here as stale"):
+        with pytest.raises(ConnectionRefusedError, match="no actor listens here as stale"):
             await dial(world.near.loop, stale)
         actor = world.actor("stale")
         assert await (await world.dial("stale")).request(Ping(), timeout_s=5) == Pong()

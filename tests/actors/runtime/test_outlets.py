@@ -77,7 +77,7 @@ def test_a_reader_that_takes_nothing_costs_lines_but_no_time_and_hears_of_them_l
     after = taken(reading)
     # The line that was cut short is ended first.
     assert after.startswith(b"\n") == bool(len(before) % 100)
-    told = f"{lost} lines are missing here: nobody took what was written\n"
+    told = f"{lost} lines are missing here: the output could not be written\n"
     assert after.decode().lstrip("\n") == told + "after\nand so on\n"
     # The shell and its other jobs have the same open file.
     assert fcntl.fcntl(writing, fcntl.F_GETFL) == flags
