@@ -39,7 +39,7 @@ from .resets import Resets
 from .retries import advise
 
 FETCH, LIST_OFFSETS = 1, 2
-NOBODY = -1  # stands for the node id of a missing leader
+NO_LEADER = -1  # stands for the node id of a missing leader
 ISOLATION = {"read_uncommitted": 0, "read_committed": 1}
 # After a final error a partition is fetched again, and its error raised again, only after this time.
 QUIET_S = 1.0
@@ -377,8 +377,8 @@ class Consumer:
                     if node not in self._fetchers:
                         self._begin(node, self._fetch(node, positions))
             # In a task of its own, so that partitions with a leader are fetched meanwhile.
-            if leaderless and NOBODY not in self._fetchers:
-                self._begin(NOBODY, self._find_leaders())
+            if leaderless and NO_LEADER not in self._fetchers:
+                self._begin(NO_LEADER, self._find_leaders())
             await self._wanted.wait()
             self._wanted.clear()
 
@@ -387,7 +387,7 @@ class Consumer:
         task.add_done_callback(lambda done: self._fetched(node, done))
 
     async def _find_leaders(self) -> None:
-        await clock.sleep(self._troubles.wait_s(NOBODY, clock.now()))
+        await clock.sleep(self._troubles.wait_s(NO_LEADER, clock.now()))
         await self._refresh()
 
     def _fetched(self, node: int, done: asyncio.Task[None]) -> None:

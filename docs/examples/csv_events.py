@@ -1,6 +1,6 @@
 """A CSV export turned into events, for several readers.
 
-Somebody exports orders as a CSV file, again and again, and each export holds the old rows too. This program publishes
+A shop exports orders as a CSV file, again and again, and each export holds the old rows too. This program publishes
 each row once: the log itself says which rows it has, in a header of each event, so there is no state file to lose.
 Then three readers that know nothing of each other take from it what they need.
 

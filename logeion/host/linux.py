@@ -289,7 +289,7 @@ def notice_lost_peer(sock: socket.socket, *, unanswered_ms: int, idle_s: int, in
 
 
 def mark_port(number: int) -> int:
-    """Mark a port of this network namespace for whoever holds the returned descriptor. Raises ``OSError`` if another
+    """Mark a port of this network namespace for the holder of the returned descriptor. Raises ``OSError`` if another
     process has marked it."""
     mark = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
     try:
@@ -419,7 +419,7 @@ def ignores_case(directory: Path) -> bool:
 
 def write_now(descriptor: int, data: bytes, piece: int) -> int:
     """Write to a pipe or a terminal that others use too, without waiting. Returns the bytes taken; a pipe takes
-    ``piece`` bytes in one piece, whoever else writes to it. Raises ``OSError``."""
+    ``piece`` bytes in one piece, even beside other writers. Raises ``OSError``."""
     try:
         # The same pipe or terminal, opened once more: only this description is told not to wait.
         own = os.open(f"/proc/self/fd/{descriptor}", os.O_WRONLY | os.O_NONBLOCK | os.O_NOCTTY | os.O_CLOEXEC)

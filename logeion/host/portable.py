@@ -77,7 +77,7 @@ class _Kin:
         self.alive, self.below = (), self.below[:1]
 
     def forget(self) -> None:
-        """Nobody is below."""
+        """No process is below."""
         for descriptor in self.below:
             os.close(descriptor)
         self.below = ()
@@ -466,7 +466,7 @@ def boot_id() -> str:
 
 @functools.cache
 def _boot_id() -> str:
-    """``sysctl`` knows it, under a name that depends on the system. An id that nobody knows stands for a crash."""
+    """``sysctl`` knows it, under a name that depends on the system. An unknown id stands for a crash."""
     for name in ("kern.bootsessionuuid", "kernel.random.boot_id"):
         with contextlib.suppress(OSError):
             done = subprocess.run(["sysctl", "-n", name], capture_output=True, text=True)
