@@ -47,6 +47,11 @@ KAFKA_JVM = [
 QUICK_JVM = ["-Xmx256M", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
 ARCHIVE_JVM = [f"-XX:SharedArchiveFile={KAFKA_CLASSES}", "-Xlog:cds=off", "-Xlog:cds+dynamic=off"]
 READY_WITHIN_S = 60.0
+# Kafka's defaults would make a test wait five minutes for retention.
+KAFKA_FOR_TESTS = {
+    "log.retention.check.interval.ms": "1000",
+    "log.initial.task.delay.ms": "1000",
+}
 
 
 @dataclass(frozen=True)
@@ -278,7 +283,7 @@ def main() -> int:
         return 0
     command = options.arguments[1:] if options.arguments[:1] == ["--"] else options.arguments
     with tempfile.TemporaryDirectory() as folder:
-        start = kafka_broker if options.peer == "kafka" else tansu_broker
+        start = partial(kafka_broker, overrides=KAFKA_FOR_TESTS) if options.peer == "kafka" else tansu_broker
         with start(Path(folder)) as peer:
             named = os.environ | {"KAFKA_BOOTSTRAP": peer.bootstrap, "KAFKA_PEER": options.peer}
             print(f"{peer.name} {peer.version} at {peer.bootstrap}", flush=True)

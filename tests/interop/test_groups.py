@@ -289,15 +289,20 @@ def test_what_a_dead_member_owned_is_owned_again_within_its_session_and_a_second
     assert time.monotonic() - killed < 6.0 + 1.0
 
 
-@pytest.mark.parametrize("kind", ("java 848", "confluent 848"))
+@pytest.mark.parametrize(
+    ("kind", "options"),
+    # With a java.util.regex.Pattern, Java's client matches the names itself, and joins with an empty subscription.
+    [("java 848", {}), ("java 848", {"client_matches": True}), ("confluent 848", {})],
+    ids=["java 848", "java 848 Pattern", "confluent 848"],
+)
 def test_a_quoted_pattern_that_matches_no_topic_yet_waits_for_the_first(
-    kind: str, start: Start, make_topic: MakeTopic, client_named: Callable[[str], Any]
+    kind: str, options: dict[str, bool], start: Start, make_topic: MakeTopic, client_named: Callable[[str], Any]
 ) -> None:
     topic = f"{make_topic(partitions=1)}.later"
-    member = start(kind, group=f"early-{topic}", pattern=rf"\Q{topic}\E")
+    member = start(kind, group=f"early-{topic}", pattern=rf"\Q{topic}\E", **options)
     until_told(lambda: member.of("subscribing"), PATIENCE_S, [member])
     maker = client_named("confluent-kafka")
-    watcher = start(kind, group=f"early-{topic}", topics=[topic.removesuffix(".later")])
+    watcher = start("confluent 848", group=f"early-{topic}", topics=[topic.removesuffix(".later")])
     until_told(lambda: watcher.owned, PATIENCE_S, [watcher, member])  # the group has had time to refuse the first one
     maker.create_topic(topic, 1, {})
     try:

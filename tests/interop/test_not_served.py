@@ -16,6 +16,9 @@ from confluent_kafka.admin import AdminClient
 from kafka import KafkaProducer
 from kafka.errors import KafkaError as PythonError
 
+from logeion.wire.apis import ZERO_UUID, ApiVersionsRequest, GetTelemetrySubscriptionsRequest, PushTelemetryRequest
+from logeion.wire.errors import UnknownSubscriptionIdError
+from tests.interop.asking import ask
 from tests.interop.conftest import need_java
 from tests.interop.peers import java
 
@@ -68,6 +71,15 @@ def test_java_with_sasl_ends_at_once_with_the_cause(bootstrap: str, tmp_path: Pa
 def test_java_is_told_that_there_are_no_access_control_lists(bootstrap: str) -> None:
     command = ("org.apache.kafka.tools.AclCommand", "--list", "--bootstrap-server", bootstrap)
     assert "SecurityDisabledException" in output(*command)
+
+
+def test_no_client_is_asked_for_its_metrics(bootstrap: str) -> None:
+    assert not {71, 72} & {api.api_key for api in ask(bootstrap, 18, 0, ApiVersionsRequest()).api_keys}
+    told = ask(bootstrap, 71, 0, GetTelemetrySubscriptionsRequest())
+    assert (told.error_code, list(told.requested_metrics), told.push_interval_ms) == (0, [], 300_000)
+    assert told.client_instance_id != ZERO_UUID
+    push = PushTelemetryRequest(client_instance_id=told.client_instance_id, subscription_id=told.subscription_id ^ 1)
+    assert ask(bootstrap, 72, 0, push).error_code == UnknownSubscriptionIdError.code
 
 
 @pytest.mark.skipif("KAFKA_BOOTSTRAP" in os.environ, reason="other brokers serve transactions")

@@ -144,7 +144,7 @@ public class Member {
             List<String> topics = JSON.convertValue(wanted.get("topics"), JSON.getTypeFactory()
                 .constructCollectionType(List.class, String.class));
             consumer.subscribe(topics, listener);
-        } else if (protocol.equals("consumer")) {
+        } else if (protocol.equals("consumer") && !wanted.path("client_matches").asBoolean(false)) {
             consumer.subscribe(new SubscriptionPattern(pattern + ".*"), listener);
         } else {
             consumer.subscribe(Pattern.compile(pattern + ".*"), listener);
