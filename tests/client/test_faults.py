@@ -23,7 +23,7 @@ from logeion.errors import LogeionError, TopicAuthorizationFailedError
 from logeion.testing import Broker, Cluster, Fault, Faults, TopicFactory
 from tests.client.traffic import PARTITIONS, READERS, WITHIN_S, traffic
 from tests.cluster.broker import running_broker
-from tests.interop.peers import free_ports
+from tests.ports import free_ports
 from tests.tools import todays
 
 # One broker, and the proxy before it

@@ -17,7 +17,7 @@ from logeion.client.cluster import Cluster
 from logeion.client.errors import ConnectError
 from logeion.client.pace import FORGOTTEN_S, OVER_S, Pace, Troubles
 from tests.cluster.broker import running_broker
-from tests.interop.peers import free_ports
+from tests.ports import free_ports
 
 from .traffic import PARTITIONS, traffic
 

@@ -8,7 +8,6 @@ import os
 import secrets
 import shutil
 import signal
-import socket
 import subprocess
 import sys
 from collections.abc import Iterator, Sequence
@@ -19,6 +18,7 @@ from logeion.wire.apis import MetadataRequest
 from tests.cluster.actors import Processes, lives
 from tests.cluster.broker import until
 from tests.cluster.cluster import METADATA, METADATA_VERSION, Partition, exchange
+from tests.ports import free_ports
 
 READY_S, STOP_S = 30.0, 20.0
 # This release as one that knows no level of metadata.version but the first.
@@ -26,15 +26,6 @@ OLDER = (
     "from logeion.actors.controller.features import SUPPORTED; SUPPORTED['metadata.version'] = [1, 1]; "
     "from logeion.cli.main import main; main()"
 )
-
-
-def free_ports(count: int) -> list[int]:
-    """Ports that nobody has now."""
-    with contextlib.ExitStack() as stack:
-        held = [stack.enter_context(socket.socket()) for _ in range(count)]
-        for one in held:
-            one.bind(("127.0.0.1", 0))
-        return [one.getsockname()[1] for one in held]
 
 
 class Served:

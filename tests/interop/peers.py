@@ -25,6 +25,7 @@ from functools import partial
 from pathlib import Path
 
 from tests.cluster.broker import running_broker
+from tests.ports import free_ports
 from tests.tools import ROOT, TOOLS
 
 KAFKA_POM = ROOT / "tests/interop/java/pom.xml"
@@ -152,15 +153,6 @@ FETCHERS: dict[str, Callable[[], None]] = {
     "tansu": fetch_tansu,
     **{name: partial(fetch_environment, name) for name in ENVIRONMENTS},
 }
-
-
-def free_ports(count: int) -> list[int]:
-    """Ports that were free a moment ago, for peers that cannot be told to take any and say which."""
-    with contextlib.ExitStack() as stack:
-        sockets = [stack.enter_context(socket.socket()) for _ in range(count)]
-        for each in sockets:
-            each.bind(("127.0.0.1", 0))
-        return [each.getsockname()[1] for each in sockets]
 
 
 def answers(port: int) -> bool:
