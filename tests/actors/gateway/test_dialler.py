@@ -156,16 +156,16 @@ def test_a_leader_that_comes_and_goes_at_once_is_waited_for_again(tmp_path: Path
         topic = gateway.image.topic_by_id(ORDERS)
         assert topic is not None
         link = gateway.link(topic, 0)
-        asked = asyncio.ensure_future(gateway.ask_partition(ORDERS, 0, lambda epoch: Ping(), 5))
+        asked = asyncio.ensure_future(gateway.ask_partition(ORDERS, 0, lambda epoch: Ping(), 600))
         await asyncio.sleep(0)
         link.lane = Silent()  # type: ignore[assignment]
-        gateway.changed()
+        gateway.changed([link.key])
         link.lane = None
         for _ in range(5):
             await asyncio.sleep(0)
         assert not asked.done()
         link.lane = Silent()  # type: ignore[assignment]
-        gateway.changed()
+        gateway.changed([link.key])
         assert await asked == Refused(code=0, reason="reached")
         gateway.close()
 

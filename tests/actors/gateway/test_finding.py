@@ -98,6 +98,7 @@ def test_a_node_that_is_alone_says_at_once_that_it_coordinates_and_has_the_topic
         async def controller(message: m.Message, timeout_s: float) -> m.AnyMessage:
             asked.set()
             await answer.wait()
+            gateway.leaders[INTERNAL, 0] = 0
             hear(gateway, RECORDS[before], partition(INTERNAL, 0, leader=1))
             return m.TopicsChanged(results=[m.TopicResult(name=OFFSETS_TOPIC, topic_id=INTERNAL)], committed=0)
 
