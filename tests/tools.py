@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 import shutil
-import time
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import NoReturn, TypeVar
@@ -23,16 +22,15 @@ AS_ON_A_MAC = {
     "LOGEION_PORTABLE": "1",
     "PYTHONPATH": os.pathsep.join(filter(None, (str(ROOT / "tests/mac"), os.environ.get("PYTHONPATH")))),
 }
-# Where every case would take minutes and one more finds little, each day has its share: this runs them all.
+# Where every case would take minutes and one more finds little, a run takes a fixed share: this runs them all.
 EVERY_CASE = os.environ.get("LOGEION_EVERY_CASE") == "1"
-TODAY = int(os.environ.setdefault("LOGEION_TEST_DAY", str(int(time.time() // 86_400))))  # for all workers the same
 
 
-def todays(rows: Iterable[A], columns: Sequence[B]) -> list[tuple[A, B]]:
-    """Each row with one of the columns, tomorrow with the next; or every pair."""
+def pairs(rows: Iterable[A], columns: Sequence[B]) -> list[tuple[A, B]]:
+    """Each row with one of the columns, which take turns; or every pair."""
     if EVERY_CASE:
         return [(row, column) for row in rows for column in columns]
-    return [(row, columns[(number + TODAY) % len(columns)]) for number, row in enumerate(rows)]
+    return [(row, columns[number % len(columns)]) for number, row in enumerate(rows)]
 
 
 def missing(reason: str) -> NoReturn:

@@ -24,7 +24,7 @@ from logeion.testing import Broker, Cluster, Fault, Faults, TopicFactory
 from tests.client.traffic import PARTITIONS, READERS, WITHIN_S, traffic
 from tests.cluster.broker import running_broker
 from tests.ports import free_ports
-from tests.tools import todays
+from tests.tools import pairs
 
 # One broker, and the proxy before it
 
@@ -120,7 +120,7 @@ def test_a_broker_that_comes_back_at_another_port_is_found_again(tmp_path: Path)
 FAULTS = ["kill node", "pause node", "kill leader", "pause leader", "restart node"]
 
 
-@pytest.mark.parametrize(("fault", "reader"), todays(FAULTS, list(READERS)))
+@pytest.mark.parametrize(("fault", "reader"), pairs(FAULTS, list(READERS)))
 def test_a_leader_that_is_lost_costs_a_pause_and_nothing_else(
     logeion_cluster: Cluster, logeion_topic: TopicFactory, fault: str, reader: str
 ) -> None:
@@ -146,7 +146,7 @@ def test_a_leader_that_is_lost_costs_a_pause_and_nothing_else(
         running.check(logeion_cluster.records)
 
 
-@pytest.mark.parametrize(("reader", "how"), todays(READERS, ["kill", "pause"]))
+@pytest.mark.parametrize(("reader", "how"), pairs(READERS, ["kill", "pause"]))
 def test_a_coordinator_that_is_lost_costs_a_pause_and_nothing_else(
     logeion_cluster: Cluster, logeion_topic: TopicFactory, how: str, reader: str
 ) -> None:

@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.group_kills import group_broker, run
-from tests.tools import todays
+from tests.tools import pairs
 
-# Each way to die by one protocol, tomorrow by the other.
-DEATHS = todays(["alone", "with members"], ["classic", "consumer"])
+# Each way to die by one protocol; by both with LOGEION_EVERY_CASE=1.
+DEATHS = pairs(["alone", "with members"], ["classic", "consumer"])
 
 
 @pytest.mark.slow

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 
 from logeion.log.files import Data, Entry, Files
 
@@ -176,6 +176,11 @@ class MemoryDisk(Files):
         copy.directories, copy.durable_directories = set(self.directories), set(self.durable_directories)
         copy._next_inode = self._next_inode
         return copy
+
+    def image(self) -> Hashable:
+        """All that a process can read. Crashes that leave equal images need only one recovery between them."""
+        files = frozenset((path, bytes(inode.data), inode.modified_ms) for path, inode in self.names.items())
+        return self.boot, frozenset(self.directories), files
 
     def _step(self, kind: str, path: str) -> None:
         if self.crash_at is not None and self.steps >= self.crash_at:

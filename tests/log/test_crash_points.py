@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Hashable
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -10,9 +11,9 @@ import pytest
 from logeion.log.log import Log
 from tests.log.disk import HOST_CRASHES, Crash, MemoryDisk
 from tests.log.world import NOW, append, batches_of, open_log, records_of
-from tests.tools import EVERY_CASE, TODAY
+from tests.tools import EVERY_CASE
 
-# Of the points of a recovery one in so many is tried, from each crash another one, and tomorrow the next.
+# Of the points of a recovery one in so many is tried, from each crash another one.
 STRIDE = 1 if EVERY_CASE else 3
 
 
@@ -116,8 +117,12 @@ def _check(log: Log, told: Told, *, process_crash: bool) -> None:
         assert found.base_offset <= offset <= found.last_offset
 
 
-def _restart(disk: MemoryDisk, told: Told, *, process_crash: bool) -> None:
-    """Two starts and an append between them."""
+def _restart(disk: MemoryDisk, told: Told, seen: set[Hashable], *, process_crash: bool) -> None:
+    """Two starts and an append between them, unless the same files have been checked for the same promises."""
+    case = disk.image(), repr(told), process_crash
+    if case in seen:
+        return
+    seen.add(case)
     log = open_log(disk)
     _check(log, told, process_crash=process_crash)
     end = log.end_offset
@@ -148,6 +153,7 @@ def _stopped_at(step: int | None, *, compact: bool) -> tuple[MemoryDisk, Told]:
 @pytest.mark.parametrize("compact", [False, True], ids=["delete", "compact"])
 def test_every_crash_point_of_a_short_run_recovers_to_all_that_was_reported_durable(compact: bool) -> None:
     steps = _stopped_at(None, compact=compact)[0].steps
+    seen: set[Hashable] = set()
     assert steps > 100
     for step in range(steps):
         disk, told = _stopped_at(step, compact=compact)
@@ -155,10 +161,10 @@ def test_every_crash_point_of_a_short_run_recovers_to_all_that_was_reported_dura
             for content, names in HOST_CRASHES:
                 crashed = disk.fork()
                 crashed.crash_host(content, names)
-                _restart(crashed, told, process_crash=False)
+                _restart(crashed, told, seen, process_crash=False)
             disk.crash_process()
             content = names = "process"
-            _restart(disk, told, process_crash=True)
+            _restart(disk, told, seen, process_crash=True)
         except Exception as error:
             raise AssertionError(
                 f"step {step} of {steps}, {content}/{names}, after {disk.trace[-4:]}: {error!r}"
@@ -168,10 +174,11 @@ def test_every_crash_point_of_a_short_run_recovers_to_all_that_was_reported_dura
 @pytest.mark.parametrize("compact", [False, True], ids=["delete", "compact"])
 def test_a_crash_during_recovery_is_recovered_from_too(compact: bool) -> None:
     steps = _stopped_at(None, compact=compact)[0].steps
+    seen: set[Hashable] = set()
     for turn, step in enumerate(range(0, steps, STRIDE)):
         stopped, told = _stopped_at(step, compact=compact)
         for content, names in [("torn", "kept"), ("lost", "lost"), ("process", "process")]:
-            inner = (TODAY + turn) % STRIDE
+            inner = turn % STRIDE
             while True:
                 disk = stopped.fork()
                 if content == "process":
@@ -188,9 +195,9 @@ def test_a_crash_during_recovery_is_recovered_from_too(compact: bool) -> None:
                 try:
                     again = disk.fork()
                     again.crash_host("torn", "half")
-                    _restart(again, told, process_crash=False)
+                    _restart(again, told, seen, process_crash=False)
                     disk.crash_process()
-                    _restart(disk, told, process_crash=content == "process")
+                    _restart(disk, told, seen, process_crash=content == "process")
                 except Exception as error:
                     where = f"step {step}, {content}/{names}, then step {inner} of the recovery"
                     raise AssertionError(f"{where} after {disk.trace[-4:]}: {error!r}") from error

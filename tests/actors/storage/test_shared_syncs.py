@@ -20,12 +20,8 @@ from logeion.wire.errors import StorageError
 from tests.actors.storage.sync_world import Served, SyncWorld
 from tests.log.disk import HOST_CRASHES, Crash, MemoryDisk
 from tests.log.world import append, open_log, records_of
-from tests.tools import EVERY_CASE, TODAY
 
 GIGABYTE = 1 << 30
-
-# One crash point in so many is tried, tomorrow the next.
-STRIDE = 1 if EVERY_CASE else 4
 
 
 @pytest.fixture
@@ -325,11 +321,16 @@ def test_no_crash_point_of_shared_syncs_loses_what_a_log_was_told(together: bool
 
     steps = crashed_at(None)[0].steps
     assert steps > 100
-    for step in range(TODAY % STRIDE, steps, STRIDE):
+    seen = set()
+    for step in range(steps):
         disk, durable = crashed_at(step)
         for content, names in HOST_CRASHES:
             again = disk.fork()
             again.crash_host(content, names)
+            case = again.image(), tuple(durable.items())
+            if case in seen:
+                continue
+            seen.add(case)
             for directory, end in durable.items():
                 log = open_log(again, Path(directory))
                 assert log.end_offset >= end, (step, content, names, disk.trace[-4:])
