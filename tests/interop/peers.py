@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import fcntl
 import os
 import re
 import shutil
@@ -19,6 +20,7 @@ import subprocess
 import sys
 import tempfile
 import time
+import zlib
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
@@ -30,7 +32,7 @@ from tests.tools import ROOT, TOOLS
 
 KAFKA_POM = ROOT / "tests/interop/java/pom.xml"
 KAFKA_LIBS = TOOLS / "kafka/libs"
-KAFKA_CLASSES = KAFKA_LIBS / "classes.jsa"
+KAFKA_CLASSES = KAFKA_LIBS / "clients.jsa"
 MIRROR_POM = ROOT / "tests/interop/java/mirror.xml"
 MIRROR_LIBS = TOOLS / "mirror/libs"
 NODE_PACKAGE = ROOT / "tests/interop/kafkajs/package.json"
@@ -43,10 +45,16 @@ KAFKA_JVM = [
     *("-Xms1G", "-Xmx1G", "-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20"),
     *("-XX:InitiatingHeapOccupancyPercent=35", "-XX:+ExplicitGCInvokesConcurrent", "-Djava.awt.headless=true"),
 ]
-# What starts the many short lives of clients and tools in a third of the time: no second compiler, no threads for
+# What starts the many short lives of clients and tools in a third of the time: little compiling, no threads for
 # garbage, and the classes as they lie in memory (without a word where another Java finds that it cannot use them).
-QUICK_JVM = ["-Xmx256M", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
-ARCHIVE_JVM = [f"-XX:SharedArchiveFile={KAFKA_CLASSES}", "-Xlog:cds=off", "-Xlog:cds+dynamic=off"]
+QUICK_JVM = ["-Xmx256M", "-XX:TieredStopAtLevel=1", "-XX:CompileThresholdScaling=10", "-XX:+UseSerialGC"]
+ARCHIVE_JVM = [f"-XX:SharedArchiveFile={KAFKA_CLASSES}", "-Xlog:cds=off"]
+TYPICAL_RUNS = (
+    "org.apache.kafka.tools.EndToEndLatency --topic any --producer-acks all --num-records 20 --record-size 10",
+    "org.apache.kafka.tools.VerifiableConsumer --topic any --group-id a --max-messages 1 --group-protocol classic",
+    "org.apache.kafka.tools.VerifiableConsumer --topic any --group-id b --max-messages 1 --group-protocol consumer",
+    "kafka.admin.ConfigCommand --describe --entity-type topics",
+)
 READY_WITHIN_S = 60.0
 # Kafka's defaults would make a test wait five minutes for retention.
 KAFKA_FOR_TESTS = {
@@ -94,13 +102,19 @@ def fetch_kafka() -> None:
 
 
 def archive_classes() -> None:
-    """Keep the classes that an admin client, a producer and a consumer load: see QUICK_JVM."""
+    """Keep the classes that Kafka's tools and clients load: see QUICK_JVM."""
     with tempfile.TemporaryDirectory() as folder, running_broker(Path(folder)) as broker:
-        made = Path(folder) / KAFKA_CLASSES.name
-        about = ["--bootstrap-server", broker.bootstrap, "--topic", "any", "--producer-acks", "all"]
-        about += ["--num-records", "20", "--record-size", "10"]
-        jvm = [*QUICK_JVM, f"-XX:ArchiveClassesAtExit={made}", "-Xlog:cds=off", "-Xlog:cds+dynamic=off"]
-        subprocess.run(java("org.apache.kafka.tools.EndToEndLatency", *about, jvm=jvm), check=True, capture_output=True)
+        listed, made = Path(folder) / "classes", Path(folder) / KAFKA_CLASSES.name
+        names: list[str] = []
+        for run in TYPICAL_RUNS:
+            jvm = [*QUICK_JVM, f"-XX:DumpLoadedClassList={listed}"]
+            command = java(*run.split(), "--bootstrap-server", broker.bootstrap, jvm=jvm)
+            subprocess.run(command, check=True, capture_output=True, timeout=120)
+            # Newer JVMs number the classes of a list, and the numbers of two lists would clash.
+            names += (line.partition(" id: ")[0] for line in listed.read_text().splitlines())
+        listed.write_text("".join(f"{name}\n" for name in dict.fromkeys(names)))
+        dump = ["java", "-Xshare:dump", f"-XX:SharedClassListFile={listed}", f"-XX:SharedArchiveFile={made}"]
+        subprocess.run([*dump, "-cp", f"{KAFKA_LIBS}/*"], check=True, capture_output=True, timeout=300)
         shutil.copyfile(made, KAFKA_CLASSES)
 
 
@@ -187,11 +201,26 @@ def stop(process: subprocess.Popen[bytes]) -> None:
         process.wait()
 
 
-def java(main: str, *arguments: str, jvm: list[str] | None = None) -> list[str]:
-    """The command line of a Java main class with Apache Kafka's jars on its class path."""
+def java(main: str, *arguments: str, jvm: list[str] | None = None, classes: Path | None = None) -> list[str]:
+    """The command line of a Java main class with Apache Kafka's jars, and then ``classes``, on its class path."""
     quiet = "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"
     jvm = jvm or [*QUICK_JVM, *(ARCHIVE_JVM if KAFKA_CLASSES.exists() else ())]
-    return ["java", *jvm, quiet, "-cp", f"{KAFKA_LIBS}/*", main, *arguments]
+    path = f"{KAFKA_LIBS}/*" + (f":{classes}" if classes else "")
+    return ["java", *jvm, quiet, "-cp", path, main, *arguments]
+
+
+def java_program(name: str, *arguments: str) -> list[str]:
+    """The command line of a program in tests/interop/java. Each version of its source is compiled once."""
+    source = KAFKA_POM.with_name(f"{name}.java")
+    classes = KAFKA_LIBS / f"{name}-{zlib.crc32(source.read_bytes()):08x}"
+    with KAFKA_LIBS.with_name("compiling").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not classes.exists():
+            made = classes.with_suffix(".new")
+            javac = ["javac", *(f"-J{flag}" for flag in QUICK_JVM), "-proc:none", "-cp", f"{KAFKA_LIBS}/*"]
+            subprocess.run([*javac, "-d", str(made), str(source)], check=True, timeout=120)
+            made.rename(classes)
+    return java(name, *arguments, classes=classes)
 
 
 def kafka_properties(data: Path, port: int, controller_port: int, overrides: Mapping[str, str]) -> str:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import subprocess
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -16,7 +15,7 @@ from tests.cluster.broker import until
 from tests.interop.clients import Record
 from tests.interop.conftest import need_java, need_kcat, need_node
 from tests.interop.members.driver import PATIENCE_S, MemberProcess, until_owned, until_told
-from tests.interop.peers import KAFKA_LIBS, NODE_MODULES, TOOLS, java
+from tests.interop.peers import NODE_MODULES, TOOLS, java_program
 from tests.tools import EVERY_CASE, ROOT, require_file
 
 PARTITIONS = 4
@@ -70,27 +69,8 @@ def in_environment(name: str, errors: Path, **options: Any) -> MemberProcess:
     return MemberProcess(command, errors, {"PYTHONPATH": str(ROOT)})
 
 
-@pytest.fixture(scope="session")
-def java_member(tmp_path_factory: pytest.TempPathFactory) -> Callable[..., MemberProcess]:
-    """The Java member, compiled once."""
-    classes: list[Path] = []
-
-    def start(errors: Path, **options: Any) -> MemberProcess:
-        need_java()
-        if not classes:
-            folder = tmp_path_factory.mktemp("java")
-            program = ROOT / "tests/interop/java/Member.java"
-            subprocess.run(["javac", "-cp", f"{KAFKA_LIBS}/*", "-d", str(folder), str(program)], check=True)
-            classes.append(folder)
-        command = java("Member", json.dumps(options))
-        command[command.index("-cp") + 1] += f":{classes[0]}"
-        return MemberProcess(command, errors)
-
-    return start
-
-
 @pytest.fixture
-def start(bootstrap: str, tmp_path: Path, java_member: Callable[..., MemberProcess]) -> Iterator[Start]:
+def start(bootstrap: str, tmp_path: Path) -> Iterator[Start]:
     """Start a member of this kind; all are ended with the test."""
     members: list[MemberProcess] = []
 
@@ -107,7 +87,8 @@ def start(bootstrap: str, tmp_path: Path, java_member: Callable[..., MemberProce
                 command = ["node", str(program), json.dumps(options)]
                 member = MemberProcess(command, errors, {"NODE_PATH": str(NODE_MODULES)})
             case "java":
-                member = java_member(errors, **options)
+                need_java()
+                member = MemberProcess(java_program("Member", json.dumps(options)), errors)
             case "kcat":
                 need_kcat()
                 member = KcatMember(errors, **options)

@@ -12,7 +12,7 @@ from tests.cluster.broker import running_broker
 from tests.interop.clients import Record
 from tests.interop.clients.confluent import Confluent
 from tests.interop.conftest import need_java
-from tests.interop.peers import KAFKA_LIBS, MIRROR_LIBS, stop
+from tests.interop.peers import MIRROR_LIBS, java, stop
 from tests.interop.settings import DELETE, SET, TOPIC, Admin, until
 from tests.tools import require_file
 
@@ -52,8 +52,7 @@ def mirrored(tmp_path: Path, source: str, bootstrap: str, topic_name: str) -> It
     }
     properties = tmp_path / "mirror.properties"
     properties.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
-    command = ["java", "-Xmx512M", "-cp", f"{MIRROR_LIBS}/*:{KAFKA_LIBS}/*"]
-    command += ["org.apache.kafka.connect.mirror.MirrorMaker", str(properties)]
+    command = java("org.apache.kafka.connect.mirror.MirrorMaker", str(properties), classes=MIRROR_LIBS / "*")
     with (tmp_path / "mirror.log").open("wb") as log:
         process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
     try:

@@ -17,7 +17,7 @@ from typing import Any
 import msgspec
 
 from tests.interop.clients import At, Client, ProduceFailed, Reader, Record
-from tests.interop.peers import KAFKA_LIBS, NODE_MODULES, java
+from tests.interop.peers import KAFKA_LIBS, NODE_MODULES, java_program
 from tests.tools import ROOT
 
 ANSWER_WITHIN_S = 50.0
@@ -131,10 +131,9 @@ class Kafkajs(BridgedClient):
 
 
 class Java(BridgedClient):
-    """Apache Kafka's own client, the program compiled from source by the launcher."""
+    """Apache Kafka's own client."""
 
     name = "java"
 
     def __init__(self, bootstrap: str) -> None:
-        program = ROOT / "tests/interop/java/Bridge.java"
-        super().__init__(bootstrap, java(str(program)), {"KAFKA_LIBS": str(KAFKA_LIBS)})
+        super().__init__(bootstrap, java_program("Bridge"), {"KAFKA_LIBS": str(KAFKA_LIBS)})
