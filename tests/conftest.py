@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import signal
 import sys
@@ -34,6 +35,8 @@ IMPORTED = pytest.StashKey[set[str]]()
 
 def pytest_configure(config: pytest.Config) -> None:
     config.stash[IMPORTED] = set()
+    # Collecting the tests and simulating worlds make many objects and little garbage.
+    gc.set_threshold(50_000)
     # A shell starts its background jobs with SIGINT ignored, and children inherit that: no test could press Ctrl-C.
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
@@ -43,6 +46,12 @@ def pytest_configure(config: pytest.Config) -> None:
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """The cluster of the session comes last: once started, its many processes run until the end."""
     items.sort(key=lambda item: "logeion_cluster" in getattr(item, "fixturenames", ()))
+
+
+def pytest_collection_finish() -> None:
+    """The modules and tests live until the end, so the garbage collector need not walk them again and again."""
+    gc.collect()
+    gc.freeze()
 
 
 @pytest.hookimpl(optionalhook=True)

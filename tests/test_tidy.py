@@ -6,7 +6,6 @@ import ast
 import re
 import subprocess
 import sys
-from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
 
@@ -54,8 +53,9 @@ def in_product(path: Path) -> bool:
     return path.parts[0] in PRODUCT
 
 
-def nodes(path: Path) -> Iterator[ast.AST]:
-    return ast.walk(tree_of(path))
+@cache
+def nodes(path: Path) -> tuple[ast.AST, ...]:
+    return tuple(ast.walk(tree_of(path)))
 
 
 def test_nothing_is_left_for_later() -> None:

@@ -23,7 +23,8 @@ STOP_S = 20.0
 
 def until(condition: Callable[[], Any], seconds: float, what: str = "") -> Any:
     """Poll until the condition holds; its value. Fails the test when it does not in time."""
-    deadline = time.monotonic() + seconds
+    began = time.monotonic()
+    deadline = began + seconds
     while True:
         asked = time.monotonic()
         value = condition()
@@ -31,19 +32,24 @@ def until(condition: Callable[[], Any], seconds: float, what: str = "") -> Any:
             return value
         now = time.monotonic()
         assert now < deadline, f"not within {seconds} s: {what or condition}"
-        # To look at all processes takes long: who waits leaves the processor to those that are waited for.
-        time.sleep(min(max(0.002, 4 * (now - asked)), 0.1))
+        # A costly condition and a long wait are polled less often, which leaves the CPU to the awaited processes.
+        time.sleep(min(max(0.002, 4 * (now - asked), (now - began) / 50), 0.1))
 
 
 class Broker:
-    """One ``logeion up``. ``flags`` are appended to the command."""
+    """One ``logeion up``. ``flags`` are appended to the command.
 
-    def __init__(self, folder: Path, *flags: str) -> None:
+    Tests find an actor by the title of its process, so each actor has a worker of its own. With ``shared``, the actors
+    share workers, as they do for users.
+    """
+
+    def __init__(self, folder: Path, *flags: str, shared: bool = False) -> None:
         folder.mkdir(parents=True, exist_ok=True)
         self.data = folder / "data"
         self.ready_file = folder / "ready"
         self.log = folder / "log"
         self.flags = flags
+        self._settings = {} if shared else {"LOGEION_NODE__WORKERS": "1000"}
         self.process: subprocess.Popen[bytes] | None = None
         # How long the last start took.
         self.took = 0.0
@@ -60,8 +66,7 @@ class Broker:
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=subprocess.STDOUT,
-                # Tests find an actor by the title of its process, which names it only if it is alone there.
-                env=os.environ | {"LOGEION_NODE__WORKERS": "1000"},
+                env=os.environ | self._settings,
             )
         self.process = process
         until(lambda: self.ready_file.exists() or process.poll() is not None, READY_S, "ready")
@@ -152,9 +157,9 @@ def gone(before: dict[int, str], seconds: float = 2.0) -> None:
 
 
 @contextlib.contextmanager
-def running_broker(folder: Path, *flags: str) -> Iterator[Broker]:
+def running_broker(folder: Path, *flags: str, shared: bool = False) -> Iterator[Broker]:
     """A broker that serves; stopped at the end, with the proof that no process is left."""
-    broker = Broker(folder, *flags)
+    broker = Broker(folder, *flags, shared=shared)
     try:
         broker.start()
         yield broker

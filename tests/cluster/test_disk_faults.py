@@ -57,6 +57,9 @@ def produce(
             "batch.num.messages": batch,
         }
     )
+    # An answer to Metadata makes librdkafka ask for its producer id at once, and not at its next timer.
+    for _ in range(2):
+        producer.list_topics(topic, timeout=10)
     outcome: list[int | None] = [None] * len(values)
     for number, value in enumerate(values):
 

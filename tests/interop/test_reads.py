@@ -53,7 +53,8 @@ def test_librdkafka_announces_the_end_of_a_partition_only_behind_what_was_acknow
         client.create(topic, 2)
         client.produce(topic, 0, count=100)
     producer = Producer({"bootstrap.servers": bootstrap, "acks": "all", "linger.ms": 0})
-    consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": "reads", "enable.partition.eof": True})
+    settings = {"group.id": "reads", "enable.partition.eof": True, "fetch.wait.max.ms": 50}
+    consumer = Consumer({"bootstrap.servers": bootstrap} | settings)
     early = []
     for number in range(ROUNDS):
         producer.produce(topic, b"value", partition=1)

@@ -56,10 +56,13 @@ def test_another_process_tells_the_same_history() -> None:
 
 
 def test_a_world_has_what_the_seeds_are_for() -> None:
-    worlds: list[ClusterWorld] = [run_seed(seed) for seed in range(100, 130)]
-    words = "\n".join("\n".join(world.engine.trace) for world in worlds)
-    for what in ("truncates from", "the power goes", "does not reach", "killed in the middle of a change", "proposes"):
-        assert what in words, what
+    missing = {"truncates from", "the power goes", "does not reach", "killed in the middle of a change", "proposes"}
+    for seed in range(100, 130):
+        words = "\n".join(run_seed(seed).engine.trace)
+        missing = {what for what in missing if what not in words}
+        if not missing:
+            break
+    assert not missing
 
 
 @pytest.mark.parametrize(

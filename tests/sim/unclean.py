@@ -10,7 +10,6 @@ beyond what the promise takes (I2): what may be lost then is ``permitted_loss``'
 from __future__ import annotations
 
 import argparse
-import gc
 import random
 import sys
 import time
@@ -254,10 +253,7 @@ def run_some(numbers: tuple[int, int]) -> Tally:
     from tests.sim.permitted_loss import UncleanJudge
 
     tally = Tally()
-    gc.disable()
     for number in range(*numbers):
-        if number % 5 == 0:
-            gc.collect()
         world = ClusterWorld(number * UNCLEAN + CLASS)
         try:
             tell(world)
