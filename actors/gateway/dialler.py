@@ -1,6 +1,6 @@
 """The lanes that a gateway dials: to the Controller, whose metadata log it follows, and to this host's leaders.
 
-A leader is dialled when a link first needs it (``want``): a partition that nobody uses costs no lane.
+A leader is dialled when a link first needs it (``want``): an unused partition costs no lane.
 """
 
 from __future__ import annotations

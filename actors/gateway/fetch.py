@@ -194,7 +194,7 @@ class _Reading:
 
     def __init__(self, call: FetchCall, *, final: bool = False) -> None:
         self.call = call
-        # Whether nobody can be asked any more: the client has waited long enough.
+        # Whether it is too late to ask a leader: the client has waited long enough.
         self.final = final
         self.failed = False
         self.size = 0
@@ -261,7 +261,7 @@ class _Reading:
             raise link.offline
         sure = link.look() or link.key in self.call.fresh
         if not sure:
-            # Also if other partitions have records enough, so that this attempt asks nobody: the next fetch will know.
+            # Also if other partitions have records enough, so that this attempt asks no leader: the next fetch knows.
             link.need()
         state = link.state
         if state is None:

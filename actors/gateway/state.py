@@ -98,7 +98,7 @@ class GatewayState:
         self.groups: Groups = Groups(self, data_dir / "run")
         self._controller: Lane | None = None
         self._waiters = Waiters(loop)
-        # The offsets of the metadata log that somebody waits for.
+        # The offsets of the metadata log that tasks wait for.
         self._awaited: list[int] = []
 
     def now_ms(self) -> int:

@@ -35,7 +35,7 @@ class LaneEnded(Message, frozen=True, kw_only=True):
 class Refused(Message, frozen=True, kw_only=True):
     """Any actor to the sender of a request: refused, with Kafka's error code and a sentence for a person.
 
-    In place of the listener's ``Hello``: nobody of the name in ``to`` listens.
+    In place of the listener's ``Hello``: no actor of the name in ``to`` listens.
 
     ``records`` are the faulty records of a batch, each with its number in the batch and a sentence.
     """

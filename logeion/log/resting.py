@@ -1,4 +1,4 @@
-"""A log at rest has no open file and no lock. Its next use takes the lock again, and makes sure that nobody else has
+"""A log at rest has no open file and no lock. Its next use takes the lock again, and checks that no other writer has
 written meanwhile."""
 
 from __future__ import annotations

@@ -14,7 +14,7 @@ FULL = frozenset((errno.ENOSPC, errno.EDQUOT))
 
 
 def is_full(error: StorageError) -> bool:
-    """Whether there was only no room for what was to be written: somebody can make room, and the disk is not broken."""
+    """Whether a write failed only for lack of room: the disk is not broken, and an operator can make room."""
     cause = error.__cause__
     return isinstance(cause, OSError) and cause.errno in FULL
 
