@@ -1,4 +1,4 @@
-"""Node: this host's agent, as a process. It starts and stops what the metadata log says, and tells who runs."""
+"""Node: this host's agent, as a process. Node starts and stops actors as the metadata log says, and reports them."""
 
 from __future__ import annotations
 
@@ -72,9 +72,9 @@ from .workers import KIND as WORKER
 
 log: logging.Logger = logging.getLogger(__name__)
 
-# The machine decides how long a ping may take; beyond this nobody waits for its answer.
+# The machine decides how long a ping may take; after this time the lane gives the ping up.
 PING_S = 10.0
-# How often a process is looked at that owes an answer, and the kernel's letters for one that runs or waits for a disk.
+# How often Node looks at a process that owes an answer, and the kernel's letters for "runs" and "waits for a disk".
 LOOK_S = 0.2
 WORKING = "RD"
 # A node with more partitions logs only the starts that follow a crash.
@@ -89,12 +89,12 @@ class NodeShell(Shell):
     tells_node = False
 
     async def start(self) -> None:
-        """Listen for the actors, dial the Controller, ask the Supervisor who runs."""
+        """Listen for the actors, dial the Controller, ask the Supervisor for its list."""
         spec = self.spec
         self.data_dir: Path = Path(spec.data_dir)
         files = self.system.files
         self.identity: identity.Identity = identity.load(self.data_dir, spec.node, self._new_directory_id(), files)
-        # Taken now, so that its address can be told; served later.
+        # The port is bound now, so that its address can be announced. HTTP is served later.
         self.admin: AdminPort = await self.open_admin_port()
         voters = self.config.voters()
         cores = os.cpu_count() or 1
@@ -118,12 +118,12 @@ class NodeShell(Shell):
         self._incarnation = f"{self.identity.directory_id}:{self._boot_id}:{self.system.tree()}"
         self._clean = cleanliness.take(self.data_dir, self.identity.directory_id, files)
         self._killed = False
-        # What this node's loggers were told while it runs, as its processes know it; None before that can be known.
+        # The log levels that were set at run time, as Node last told its processes; None until they are known.
         self._levels: dict[str, str] | None = None
         self._lanes: dict[str, Lane] = {}
         self._states: dict[str, str] = {}
         self._pids: dict[str, int] = {}
-        # Who waits, and for how many nodes of the cluster.
+        # The AwaitReady requests: lane, request number, and how many nodes must be in the cluster.
         self._awaiting: list[tuple[Lane, int, int]] = []
         self._timer: asyncio.TimerHandle | None = None
         self._ready = self._swept = False
@@ -176,7 +176,7 @@ class NodeShell(Shell):
         return NodePort(self.system, self.config.cluster, self.spec.run_dir, self.machine)
 
     async def stop(self) -> None:
-        """Nobody is told anything any more."""
+        """Close all lanes and ports, and mark the stop as clean if all actors have ended well."""
         self._stopped = True
         if self._http is not None:
             self._http.cancel()
@@ -194,7 +194,7 @@ class NodeShell(Shell):
             cleanliness.leave(self.data_dir, self.identity.directory_id, self.system.files)
 
     def on_supervisor(self, message: m.AnyMessage) -> None:
-        """What the Supervisor says."""
+        """Handle a message of the Supervisor."""
         if isinstance(message, (m.ActorsListed, m.ActorStarted, m.ActorExited)):
             self._note_killed(message)
             self.workers.supervisor(message, self.loop.time())
@@ -288,7 +288,7 @@ class NodeShell(Shell):
             self._answer_ready()
 
     def _note_fencing(self) -> None:
-        """Say who is let in and who is not any more; not of the past, nor of one that has just registered anew."""
+        """Log the nodes that were let in or fenced. Old records and a new registration's fencing are not logged."""
         image = self.machine.image
         inside = {node: one.broker_epoch for node, one in image.brokers.items() if node not in image.fenced}
         for node in sorted(inside.keys() - self._inside.keys()):
@@ -362,7 +362,7 @@ class NodeShell(Shell):
         return lane if lane is not None and lane.peer is not None and lane.peer.incarnation == incarnation else None
 
     def _ping(self, effect: SendPing) -> None:
-        """One whose lane has just closed is not asked: it ends, or comes back by itself."""
+        """Ping an actor, unless its lane has just closed: such an actor ends, or dials again by itself."""
         lane, alive = self._lane_to(effect.actor, effect.incarnation), Ponged(**msgspec.structs.asdict(effect))
         if lane is None:
             self.loop.call_soon(self._step, alive)
@@ -419,7 +419,7 @@ class NodeShell(Shell):
     def _tell_worker(self, order: ToWorker) -> None:
         lane, what = self._lane_to(order.worker, order.incarnation), order.what
         if lane is None:
-            return  # it has just closed: the worker says who runs as soon as there is another one
+            return  # the lane has just closed: the worker lists its actors on the next lane
         if isinstance(what, m.Disturb):
             lane.tell(what)
             return
@@ -432,7 +432,7 @@ class NodeShell(Shell):
             node=self.spec.node,
             incarnation=what.incarnation,
             data_dir=self.spec.data_dir,
-            config=b"",  # the worker has it
+            config=b"",  # the worker has the configuration
             topic=what.topic,
             topic_id=what.topic_id,
             partition=what.partition,
@@ -562,7 +562,7 @@ class NodeShell(Shell):
         there.call(message, on_reply=on_reply, timeout_s=PING_S)
 
     def _alter(self, lane: Lane, request: int, message: m.AlterPartition) -> None:
-        """A leader proposes: its Node says for which registration."""
+        """Relay a leader's ISR proposal to the Controller, with this node's broker epoch."""
         epoch = self.machine.broker_epoch
         if epoch is None:
             lane.reply(request, m.Refused(code=NotControllerError.code, reason="this node is not registered"))
@@ -619,6 +619,6 @@ class NodeShell(Shell):
 
 
 class Node(ActorBase):
-    """The Thespian actor around it."""
+    """The Thespian actor that runs ``NodeShell``."""
 
     shell: type[Shell] = NodeShell

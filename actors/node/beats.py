@@ -1,7 +1,8 @@
 """This node's heartbeats: when the next is due, which way it goes, and what the answers say. Pure.
 
-One is outstanding. It goes to this host's Controller, which forwards it to the one that leads; unanswered for a while,
-the next goes to another voter's. The way that worked is kept, but this host's own is tried again now and then.
+One heartbeat is outstanding at a time. This host's Controller forwards the heartbeat to the quorum's leader. If no
+answer comes, the next heartbeat goes to another voter's Controller. The way that worked is kept, but this host's own
+Controller is tried again now and then.
 """
 
 from __future__ import annotations
@@ -11,17 +12,19 @@ from collections.abc import Callable, Iterable, Sequence
 from .. import messages as m
 from .events import AnyEffect, Beat, Drained
 
-# Unanswered for so long, the next one goes another way.
+# After this time without an answer, the next heartbeat goes another way.
 PATIENCE_S = 0.3
-# What was refused or could not be sent is repeated after this.
+# A heartbeat that was refused or could not be sent is repeated after this time.
 AGAIN_S = 0.05
 # How long a detour is kept before this host's own Controller is tried again.
 DETOUR_S = 5.0
 
 
 class Beats:
-    """``voters`` are the other nodes whose Controllers may be asked, until the metadata log knows of others. Nothing is
-    sent before ``start``."""
+    """The heartbeats of one node; none is sent before ``start``.
+
+    ``voters`` are the other nodes whose Controllers may be asked, until the metadata log names others.
+    """
 
     def __init__(self, node: int, interval_s: float, voters: Sequence[int], emit: Callable[[AnyEffect], None]) -> None:
         self.node = node
@@ -41,7 +44,7 @@ class Beats:
         self.know(())
 
     def know(self, voters: Iterable[int]) -> None:
-        """Who votes as the metadata log says, if it does: the first to be asked, then those of the configuration."""
+        """Take the voters that the metadata log names. These voters are asked before the configured voters."""
         known = dict.fromkeys((*sorted(voters), *self._configured))
         known.pop(self.node, None)
         if self.voters != list(known):
@@ -53,7 +56,7 @@ class Beats:
         self.due = now
 
     def pause(self) -> None:
-        """Its registration is not valid any more."""
+        """Stop the heartbeats: the node's registration is no longer valid."""
         self.due = None
         self._waiting = False
 
@@ -62,7 +65,7 @@ class Beats:
         return self.due is not None and not self.stopping and not (self._waiting and now > self._began + PATIENCE_S)
 
     def hurry(self, now: float) -> None:
-        """There is news for the controller: the next one goes out now."""
+        """There is news for the controller: the next heartbeat goes out now."""
         if self.due is not None and not self._waiting:
             self.due = now
 
@@ -108,7 +111,7 @@ class Beats:
                 self._drained(request)
 
     def failed(self, attempt: int, now: float) -> None:
-        """It was refused, or could not be sent; only the newest attempt counts."""
+        """A heartbeat was refused, or could not be sent; only the newest attempt counts."""
         if self._waiting and attempt == self._attempt:
             self.due = now + AGAIN_S
 
@@ -119,7 +122,7 @@ class Beats:
         self.hurry(now)
 
     def drained(self) -> None:
-        """Nobody else could lead anything: whoever waits may go on."""
+        """Answer all drain requests at once: no other node could take over a partition."""
         for request in list(self._drains):
             self._drained(request)
 

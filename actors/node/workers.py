@@ -65,10 +65,9 @@ Order = ToSupervisor | StartWorker | ToWorker | ToMachine
 
 
 class Worker(msgspec.Struct, kw_only=True):
-    """One worker's process. ``actors`` are those in it and those on their way to it, with their incarnations.
+    """One worker's process. ``actors`` are the actors in the worker or on their way there, with their incarnations.
 
-    ``waiting`` are the starts that it has not been told of, because it is not ``ready``: it has not said who runs in
-    it.
+    A worker is ``ready`` once it has listed its actors. Until then its starts are kept in ``waiting``.
     """
 
     actor: str
@@ -76,9 +75,9 @@ class Worker(msgspec.Struct, kw_only=True):
     actors: dict[str, int] = {}
     waiting: dict[str, Start] = {}
     ready: bool = False
-    # Whether this Node has started it: nothing runs in it that Node does not know.
+    # Whether this Node has started the worker, and so knows all of its actors.
     fresh: bool = False
-    # The highest incarnation that it was ever asked to start.
+    # The highest incarnation that the worker was ever asked to start.
     highest: int = 0
     empty_since: float | None = None
 
@@ -95,14 +94,14 @@ class Workers:
         self.listing: int = 0
         self._node = node
         self._new_incarnation = new_incarnation
-        # Who has an actor.
+        # The worker of each actor.
         self._places: dict[str, Worker] = {}
         self._may_move = may_move
         self._balance = Balance()
         # The leader that has last ended in order to move, and the worker that it has left.
         self._moving = ("", "")
         self._orders: list[Order] = []
-        # The Supervisor's newest list, while a worker in it has not said who runs there.
+        # The Supervisor's newest list, until every worker in the list has listed its actors.
         self._list: m.ActorsListed | None = None
 
     def orders(self) -> list[Order]:
@@ -217,7 +216,7 @@ class Workers:
                     self._gone([message])
 
     def _pass_list_on(self) -> None:
-        """Give the machine the list of all actors, once each worker has said who runs in it."""
+        """Give the machine the list of all actors, once each worker has listed its own."""
         found = self._list
         if found is None:
             return
@@ -236,7 +235,7 @@ class Workers:
         self._orders.append(ToMachine([msgspec.structs.replace(found, actors=actors, highest=highest)]))
 
     def _worker(self, actor: str, incarnation: int) -> Worker:
-        """The worker of this process. One that an earlier Node had started is met here."""
+        """The record of this worker, which is made here for a worker that an earlier Node has started."""
         worker = self.all.get(actor)
         if worker is None or worker.incarnation != incarnation:
             self._empty_out(actor, 0)
@@ -258,7 +257,7 @@ class Workers:
         )
 
     def ask_list(self) -> None:
-        """Ask the Supervisor whom it has."""
+        """Ask the Supervisor for its list."""
         self._orders.append(ToSupervisor(m.ListActors(number=self.listing)))
 
     def emit(self, effect: AnyEffect) -> None:
@@ -272,13 +271,13 @@ class Workers:
         self._empty_out(process.actor, event.status)
 
     def on_greeted(self, process: Process, now: float) -> None:
-        """A worker has connected. It says next who runs in it."""
+        """A worker has connected, and will list its actors next."""
 
     def on_reported(self, process: Process, change: m.StateChanged, now: float) -> None:
-        """A worker says what it does. One that ends gets no more actors."""
+        """A worker reports its state. A worker that is ending gets no more actors."""
         if change.state == "stopping" and process.state != "stopping":
             self.processes.ends(process, now)
-            # It may have many logs to close. Whoever has asked it to end watches it.
+            # The worker may have many logs to close. The process that has asked for the end watches the worker.
             process.deadline = None
 
     def on_late(self, process: Process, now: float) -> None:
@@ -290,12 +289,12 @@ class Workers:
         """A worker has connected (again)."""
         worker = self.all.get(event.hello.actor)
         if worker is not None and worker.incarnation == event.hello.incarnation and worker.ready:
-            # The end of its former lane was not seen yet, and what was said there last may be lost.
+            # The end of the worker's former lane was not seen yet, and the last messages there may be lost.
             worker.ready = worker.fresh = False
         self.processes.greeted(event, now)
 
     def reported(self, event: Reported, now: float) -> None:
-        """A worker says what it does."""
+        """A worker reports its state."""
         self.processes.reported(event, now)
 
     def parted(self, event: Parted, now: float) -> None:
@@ -306,11 +305,11 @@ class Workers:
             return
         worker.ready = worker.fresh = False
         if self.processes.listed and event.actor not in self.processes.all:
-            # Its exit was told before its last words had come.
+            # The report of the worker's exit has overtaken the worker's last messages.
             self._empty_out(event.actor, 0)
 
     def heard(self, hello: m.Hello, message: m.ActorsListed | m.ActorExited | m.WorkerBusy, now: float) -> None:
-        """A worker says who runs in it, that an actor in it has ended, or how busy it is."""
+        """A worker reports its actors, the end of an actor, or its load."""
         known = self.all.get(hello.actor)
         if known is not None and known.incarnation > hello.incarnation:
             return

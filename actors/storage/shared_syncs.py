@@ -25,9 +25,9 @@ SIDE_BY_SIDE = 4
 # up to 0.1 s.
 LATE_S = 0.25
 
-# syncfs writes what all processes have in the page cache. It pays as long as that is less than so much for each log.
+# syncfs writes the dirty pages of all processes, so it pays only below this many dirty bytes for each log.
 DIRTY_EACH = 256 * 1024
-# Up to so much is written all the same, but only once in so many seconds: after that there is less.
+# Up to DIRTY_MOST bytes are written anyway, once in CLEAN_AGAIN_S: the following syncs then find fewer dirty pages.
 DIRTY_MOST = 32 * 1024 * 1024
 CLEAN_AGAIN_S = 1.0
 
@@ -53,7 +53,7 @@ class Waiting(Protocol):
         """Give the job a handle for all that is written now; False if there is nothing to sync."""
 
     def note(self, job: Job) -> Callable[[], None]:
-        """Take note of the result; returns whom to tell of it after the next sync has begun."""
+        """Take note of the result. Returns a callback that tells the actor, to be run after the next sync has begun."""
 
 
 class Job:
@@ -97,10 +97,10 @@ class SharedSyncs:
         self._others_busy = others_busy
         self._threads: Executor | None = None
         self._urgent: Turns[Job] = Turns(TURNS, LATE_S)
-        # Syncs for which no producer waits may have gigabytes to write: they hold up each other, but nobody else.
+        # Syncs for which no producer waits may have gigabytes to write: they hold up each other, but no urgent sync.
         self._unhurried: Turns[Job] = Turns(1, LATE_S)
         self._futures: dict[Turn[Job], list[Future[None]]] = {}
-        # The threads put in here what the loop has not been told yet.
+        # The jobs that threads have finished and the loop has not collected yet.
         self._done: deque[Job] = deque()
         self._planned = False
         self._alarm_set = False
@@ -108,7 +108,7 @@ class SharedSyncs:
         self._cleaned_at = self._slow_until = float("-inf")
 
     def may_sync_in_loop(self) -> bool:
-        """Whether the event loop may wait for a short sync itself: nobody else needs the loop or the disk."""
+        """Whether the event loop may wait for a short sync itself: no other actor needs the loop or the disk."""
         return self._urgent.idle and self._is_quick() and (self._others_busy is None or not self._others_busy())
 
     def sync_in_loop(self, job: Job) -> None:
@@ -264,7 +264,7 @@ class SharedSyncs:
         try:
             self._files.sync_all(directory)
         except OSError:
-            # It may be the error of any file, also of another program. So each file is synced, and tells its own.
+            # The error may be that of any file, also of another program. So each file is synced, to get its own result.
             self._sync_each(turn)
             return
         while (job := turn.take()) is not None:
@@ -278,5 +278,5 @@ class SharedSyncs:
             job.run()
             self._done.append(job)
             if turn.left:
-                # Its producers need not wait for the other logs.
+                # This log's producers need not wait for the other logs.
                 self._system.loop.call_soon_threadsafe(self._collect)

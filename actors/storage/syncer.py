@@ -25,7 +25,7 @@ SMALL_BYTES = 32_768
 
 
 def _nothing() -> None:
-    """What is told of a sync that nobody waits for."""
+    """The callback of a sync that no producer waits for."""
 
 
 class LogSyncer:
@@ -86,7 +86,8 @@ class LogSyncer:
         job = Job(self, urgent=True)
         if self.prepare(job):
             self._syncs.sync_in_loop(job)
-            # Called as it is: the actor's own code is under way, and must not go on if ``fatal`` ends the actor.
+            # Called without ``run_as``: the actor's own code is under way, and must not go on if ``fatal`` ends the
+            # actor.
             self._settle(job)()
 
     def _add(self, *, urgent: bool) -> None:
@@ -128,11 +129,11 @@ class LogSyncer:
     def note(self, job: Job) -> Callable[[], None]:
         """See ``shared_syncs.Waiting``."""
         answer = self._settle(job)
-        # Whoever drains may have ended, and is told all the same.
+        # The callback of ``drain`` must run even if the actor has ended, so it bypasses the actor's loop.
         return answer if answer is self._drained else partial(run_as, self._loop, answer)
 
     def _settle(self, job: Job) -> Callable[[], None]:
-        """Take note of the result; returns what the actor is to be told."""
+        """Take note of the result; returns the callback that tells the actor."""
         error, again = job.error, self._again
         self._runs = self._again = False
         if error is not None:
@@ -168,8 +169,10 @@ class LogSyncer:
             drained()
 
     def close(self) -> None:
-        """Begin no further sync, and wait here for the one that is under way. An actor whose loop has others to serve
-        calls ``drain`` before."""
+        """Begin no further sync, and block until the running sync has ended.
+
+        An actor that shares its worker calls ``drain`` first.
+        """
         self._drained = _nothing
         self._forget()
         if self._runs or self._own:
