@@ -52,7 +52,8 @@ class Durability:
         self._loose: set[str] = set() if synced else {names.METADATA, names.EPOCHS}
         self._rolls = bool(synced)
         self._since_point = 0
-        self._since_told = 0
+        # The first sync ends the doubt. Otherwise the doubt would grow with each of many quick restarts.
+        self._since_told = 0 if self.doubt is None else TELL_BYTES
 
     def note_written(self, size: int) -> None:
         """The log has grown by so many bytes."""

@@ -8,7 +8,7 @@ failed sync is final.
 
 from __future__ import annotations
 
-from collections import deque
+from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple, cast
@@ -28,7 +28,7 @@ from logeion.wire.errors import (
 from . import checkpoints, compaction, lookup, names, replicated_append, resting, retention, truncation
 from .admission import admit
 from .config import LogConfig
-from .durability import CHECKPOINT_BYTES, Durability
+from .durability import Durability
 from .epochs import EpochCache
 from .files import Data, Files
 from .opening import open_log
@@ -43,9 +43,6 @@ from .sync import SyncHandle
 
 __all__ = ["AppendInfo", "Log", "SyncHandle"]
 
-# Each batch after the last snapshot costs a start 5 µs. Writing a snapshot costs 5 µs for each producer, so the next
-# one waits for at least as many batches as there are producers.
-CHECKPOINT_BATCHES = 1_000
 # The log remembers the ends of at most this many batches, so that the high watermark's position needs no search.
 _REMEMBERED_ENDS = 65_536
 
@@ -91,7 +88,7 @@ class Log:
         self.high_watermark: int = min(max(state.high_watermark if state else 0, self.start_offset), self.end_offset)
         self.epochs: EpochCache = found.epochs
         self.producers: ProducerStates = found.producers
-        self.snapshots: Snapshots = Snapshots(store, found.snapshots)
+        self.snapshots: Snapshots = Snapshots(store, found.snapshots, found.replayed, now_ms)
         self.warnings: list[str] = store.warnings
         self.was_clean: bool = found.clean
         self.after_host_crash: bool = found.host_crash
@@ -105,12 +102,10 @@ class Log:
         # Called when a log that has rested has opened its files again.
         self.on_wake: Callable[[], object] | None = None
         self._used = True
-        self._ends: deque[tuple[int, int, int]] = deque()
+        self._ends: list[tuple[int, int, int]] = []
         self._position: tuple[int, int] | None = None
         self._last_sync_ms = 0
         self._unsynced_records = 0
-        self._since_snapshot = 0
-        self._batches_since_snapshot = 0
 
     @classmethod
     def open(
@@ -284,10 +279,7 @@ class Log:
         base = self.segment_files.active.base
         if len(self._ends) < _REMEMBERED_ENDS:
             self._ends.extend((batch.last_offset + 1, base, batch.position + batch.size) for batch in run.placed)
-        self._since_snapshot += written
-        self._batches_since_snapshot += len(run.placed)
-        batches = max(CHECKPOINT_BATCHES, len(self.producers))
-        if self._since_snapshot >= CHECKPOINT_BYTES or self._batches_since_snapshot >= batches:
+        if self.snapshots.is_due_after(len(run.placed), written, len(self.producers), now_ms):
             self._interim_snapshot()
 
     def undo_run(self, run: Run) -> None:
@@ -445,10 +437,9 @@ class Log:
     def watermark_position(self) -> tuple[int, int]:
         """(segment, position): the high watermark as a base offset and a byte position in that segment's file."""
         if self._position is None:
-            found = None
-            ends = self._ends
-            while ends and ends[0][0] <= self.high_watermark:
-                found = ends.popleft()
+            passed = bisect_left(self._ends, (self.high_watermark + 1,))
+            found = self._ends[passed - 1] if passed else None
+            del self._ends[:passed]
             if found is not None and found[0] == self.high_watermark:
                 self._position = found[1:]
             else:
@@ -520,7 +511,7 @@ class Log:
         self.durability.cut(offset)
         if self.epochs.truncate_end(epochs_end) or epochs_end < 0:
             self.write_epochs()
-        self.producers = load_producers(self.store, self.segments, self.snapshots.offsets, offset, self.now_ms)
+        self.producers, _ = load_producers(self.store, self.segments, self.snapshots.offsets, offset, self.now_ms)
         self.forget_positions()
         if lower:
             self.write_lower_state()
@@ -603,7 +594,6 @@ class Log:
             raise failed(error, "write", self.store.path(names.STATE)) from error
 
     def _interim_snapshot(self) -> None:
-        self._since_snapshot = self._batches_since_snapshot = 0
         try:
             self._write_snapshot(self.end_offset)
         except StorageError as error:

@@ -139,6 +139,8 @@ def _failure(store: Store) -> checkpoints.Failure | None:
 def _check_topic_id(store: Store, topic_id: str | None) -> None:
     path = store.path(names.METADATA)
     data = store.read(names.METADATA, checkpoints.LIMIT)
+    if topic_id is not None and data == checkpoints.encode_topic_id(topic_id):
+        return
     if not data or checkpoints.is_torn_topic_id(data):
         if topic_id is not None:
             store.replace(names.METADATA, checkpoints.encode_topic_id(topic_id), durable=not store.is_blank)

@@ -14,6 +14,7 @@ as an error, never cut off.
 from __future__ import annotations
 
 import struct
+from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
@@ -27,7 +28,7 @@ from . import index as indexes
 from .compaction import finish_swap
 from .config import LogConfig
 from .epochs import EpochCache
-from .producers import ProducerStates
+from .producers import REMEMBERED, ProducerStates
 from .segment import Segment
 from .store import Store, failed
 from .walk import Walk
@@ -51,6 +52,8 @@ class Recovered:
     told_end: int
     certain: int
     cut_bytes: int = 0
+    # How many batches follow the newest snapshot.
+    replayed: int = 0
 
 
 @dataclass
@@ -116,7 +119,7 @@ class Recovery:
         else:
             certain = next_offset
         epochs = self._epochs(segments, next_offset, suspect_from)
-        producers = load_producers(store, segments, snapshots, next_offset, self._now_ms)
+        producers, replayed = load_producers(store, segments, snapshots, next_offset, self._now_ms)
         return Recovered(
             segments=segments,
             next_offset=next_offset,
@@ -131,6 +134,7 @@ class Recovery:
             told_end=told_end,
             certain=certain,
             cut_bytes=self._cut_bytes,
+            replayed=replayed,
         )
 
     # The directory -------------------------------------------------------------------------------------------------
@@ -370,8 +374,9 @@ class Recovery:
 
 def load_producers(
     store: Store, segments: SortedDict[int, Segment], snapshots: list[int], end: int, now_ms: int
-) -> ProducerStates:
-    """The producers as of ``end``: the newest snapshot that can be read, then the headers after it.
+) -> tuple[ProducerStates, int]:
+    """The producers as of ``end``: the newest snapshot that can be read, then the headers after it. Also returns
+    the number of those headers.
 
     Snapshots that cannot be read are removed, from ``snapshots`` too. A producer that is found in a batch header counts
     as having appended now: the header says when the batch was made, not when it arrived.
@@ -391,7 +396,10 @@ def load_producers(
         start = base
         break
     if start >= end:
-        return states
+        return states, 0
+    replayed = 0
+    # Only the last batches of a producer count. The producer that appended longest ago comes first.
+    last: dict[int, deque[BatchHeader]] = {}
     first = max(segments.bisect_right(start) - 1, 0)
     for segment in list(segments.values())[first:]:
         found = segment.locate(start) if start > segment.base else (0, None)
@@ -400,9 +408,15 @@ def load_producers(
         for _position, header in segment.walk(found[0]):
             if header.base_offset >= end:
                 break
+            replayed += 1
             if header.producer_id >= 0 and not header.is_control and header.base_offset >= start:
-                states.note(header, header.base_offset, now_ms)
-    return states
+                producer = header.producer_id
+                kept = last[producer] = last.pop(producer) if producer in last else deque(maxlen=REMEMBERED)
+                kept.append(header)
+    for kept in last.values():
+        for header in kept:
+            states.note(header, header.base_offset, now_ms)
+    return states, replayed
 
 
 def walk_tail(store: Store, last: Segment, on_batch: Callable[[BatchHeader], None]) -> Walk | None:

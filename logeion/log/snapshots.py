@@ -5,15 +5,36 @@ from __future__ import annotations
 from collections.abc import Container
 
 from . import names
+from .durability import CHECKPOINT_BYTES
 from .store import Store
+
+# Each batch after the last snapshot costs a start 2 µs. Writing a snapshot costs 5 µs for each producer, so the next
+# one waits for at least as many batches as there are producers.
+CHECKPOINT_BATCHES = 1_000
+# A log that grows slowly gets a snapshot after fewer batches: a worker may have to open hundreds of such logs at once.
+SLOW_BATCHES, SLOW_MS = 200, 10_000
 
 
 class Snapshots:
     """The ``offsets`` of the snapshots that exist, ascending: those at the bases of segments, and the newest one."""
 
-    def __init__(self, store: Store, offsets: list[int]) -> None:
+    def __init__(self, store: Store, offsets: list[int], replayed: int, now_ms: int) -> None:
+        """``replayed`` is the number of batches that the log has after its newest snapshot."""
         self._store = store
         self.offsets: list[int] = offsets
+        self._batches, self._bytes = replayed, 0
+        self._slow_from_ms = now_ms if replayed else now_ms + SLOW_MS
+
+    def is_due_after(self, batches: int, size: int, producers: int, now_ms: int) -> bool:
+        """Count an append. Returns whether a snapshot is to be written now; then the count begins again."""
+        self._batches += batches
+        self._bytes += size
+        enough = SLOW_BATCHES if now_ms >= self._slow_from_ms else CHECKPOINT_BATCHES
+        if self._bytes < CHECKPOINT_BYTES and (self._batches < enough or self._batches < producers):
+            return False
+        self._batches = self._bytes = 0
+        self._slow_from_ms = now_ms + SLOW_MS
+        return True
 
     def write(self, offset: int, data: bytes, bases: Container[int]) -> None:
         """Write a snapshot; the one before it stays only if a segment begins there. Raises ``StorageError``."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from logeion.wire.batch import HEADER_SIZE, BatchHeader, read_header, verify_crc
+from logeion.wire.batch import HEADER_SIZE, LENGTH_OVERHEAD, BatchHeader, read_header, verify_crc
 from logeion.wire.errors import KafkaError, WireError
 
 from .files import Files
@@ -50,32 +50,24 @@ class Walk:
             except (WireError, KafkaError) as error:
                 self.fault = str(error)
                 return
-            fault = self._fault_of(header)
-            if fault:
-                self.fault = fault
+            size = LENGTH_OVERHEAD + header.length
+            if header.base_offset < self.next_offset or header.last_offset_delta < 0:
+                self.fault = f"offset {header.base_offset} after offset {self.next_offset - 1}"
+                return
+            if self.position + size > self._end:
+                self.fault = "torn"
                 return
             if self._check_from is not None and header.base_offset >= self._check_from:
-                batch = memoryview(chunk)[at : at + header.size]
-                if len(batch) < header.size:
-                    batch = memoryview(self._files.read_exactly(self._fd, header.size, self.position))
+                batch = memoryview(chunk)[at : at + size]
+                if len(batch) < size:
+                    batch = memoryview(self._files.read_exactly(self._fd, size, self.position))
                 try:
                     verify_crc(batch, header)
                 except (WireError, KafkaError) as error:
                     self.fault = str(error)
                     return
-            ahead = 4_096 if header.size > _LARGE else _AHEAD
+            ahead = 4_096 if size > _LARGE else _AHEAD
             position = self.position
-            self.position += header.size
-            self.next_offset = header.next_offset
+            self.position += size
+            self.next_offset = header.base_offset + header.last_offset_delta + 1
             yield position, header
-
-    def _fault_of(self, header: BatchHeader) -> str:
-        if header.magic != 2:
-            return f"the batch has magic {header.magic}, not 2"
-        if header.length < HEADER_SIZE - 12:
-            return f"the batch has the impossible length {header.length}"
-        if header.base_offset < self.next_offset or header.last_offset_delta < 0:
-            return f"offset {header.base_offset} after offset {self.next_offset - 1}"
-        if self.position + header.size > self._end:
-            return "torn"
-        return ""

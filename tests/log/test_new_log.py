@@ -13,6 +13,7 @@ import pytest
 from logeion.log import checkpoints, names
 from logeion.log.epochs import EpochCache, extends
 from logeion.log.log import Log
+from logeion.log.snapshots import SLOW_BATCHES
 from logeion.wire.errors import MalformedError, StorageError
 from tests.log.disk import MemoryDisk
 from tests.log.world import DIRECTORY, NOW, TOPIC_ID, append, open_log, records_of
@@ -96,3 +97,16 @@ def test_epochs_that_are_half_written_in_place_are_never_taken_for_others(known:
     for written in range(len(new) if extends(new, old) else 0):
         with contextlib.suppress(MalformedError):
             assert EpochCache.decode(new[:written] + old[written:]).entries == entries[:-1]
+
+
+def test_many_quick_restarts_leave_the_next_start_little_to_read_and_to_write_again() -> None:
+    disk = MemoryDisk()
+    for epoch in range(25):
+        log = open_log(disk)
+        assert log.end_offset - max(log.snapshots.offsets, default=0) < SLOW_BATCHES
+        assert log.end_offset - log.durability.told_end <= 20
+        log.become_leader(epoch)
+        for _ in range(20):
+            append(log, b"small")
+            log.sync()
+        disk.crash_process()
