@@ -65,38 +65,46 @@ class KeptLane:
         self._on_message = on_message
         self._on_closed = on_closed
         self._first_s, self._longest_s = first_s, longest_s
-        self._gone = asyncio.Event()
-        self._task = loop.create_task(self._keep())
-        self._task.add_done_callback(raise_errors)
+        self._pause_s = first_s
+        self._began = 0.0
+        self._closed = False
+        # There is a task only while the lane is dialled: a worker has thousands of these lanes.
+        self._task: asyncio.Task[None] | None = None
+        self._begin(again=False)
 
     def close(self, reason: str = "closed here") -> None:
         """End the lane, and dial no more."""
-        self._task.cancel()
+        self._closed = True
+        if self._task is not None:
+            self._task.cancel()
         if self.lane is not None:
             self.lane.close(reason)
 
-    async def _keep(self) -> None:
-        pause_s = self._first_s
+    def _begin(self, *, again: bool) -> None:
+        self._task = self._loop.create_task(self._reach(again))
+        self._task.add_done_callback(raise_errors)
+
+    async def _reach(self, again: bool) -> None:
         while True:
-            self._gone.clear()
-            began = self._loop.time()
+            if again:
+                if self._loop.time() - self._began > self._longest_s:
+                    self._pause_s = self._first_s
+                await asyncio.sleep(self._pause_s)
+                self._pause_s = min(2 * self._pause_s, self._longest_s)
+            again, self._began = True, self._loop.time()
             try:
                 lane = await self._dial(on_message=self._on_message, on_closed=self._ended)
             except (OSError, LaneError):
-                pass  # not up yet, or just killed
-            else:
-                if not lane.closed:
-                    self.lane = lane
-                    self._on_open(lane)
-                    await self._gone.wait()
-            if self._loop.time() - began > self._longest_s:
-                pause_s = self._first_s
-            await asyncio.sleep(pause_s)
-            pause_s = min(2 * pause_s, self._longest_s)
+                continue  # not up yet, or just killed
+            if not lane.closed:
+                self.lane, self._task = lane, None
+                self._on_open(lane)
+                return
 
     def _ended(self, lane: Lane, reason: str) -> None:
         if self.lane is lane:
             self.lane = None
             if self._on_closed is not None:
                 self._on_closed(lane, reason)
-        self._gone.set()
+            if not self._closed:
+                self._begin(again=True)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from functools import cached_property
 from pathlib import Path
 from typing import Any
 
@@ -70,6 +69,7 @@ class PartitionShell(LogShell[LeaderService]):
             await self._lead(early)
         except ConfigError as error:
             self.fail(error, starting=True)
+        self._early = self._opening = self.openings = None
 
     async def stop(self) -> None:
         """Mark the log as cleanly closed, if it is open."""
@@ -96,8 +96,10 @@ class PartitionShell(LogShell[LeaderService]):
             self.openings.forget(self)
         super().abandon(done)
 
-    @cached_property
+    @property
     def _path(self) -> Path:
+        if self._early is not None:
+            return self._early.listener.path
         return socket_path(self.spec.run_dir, f"partition-{self.spec.topic_id}-{self.spec.partition}")
 
     async def _lead(self, early: EarlyMessages | None = None) -> None:

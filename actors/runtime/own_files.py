@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import errno
+import os
 
 from .large_files import LargeFiles
+
+PAGE = 4_096
 
 
 class OwnFiles(LargeFiles):
@@ -16,7 +19,7 @@ class OwnFiles(LargeFiles):
     """
 
     def __init__(self) -> None:
-        self._open: set[int] = set()
+        self._open: dict[int, None] = {}
         self._released = False
 
     @property
@@ -27,27 +30,38 @@ class OwnFiles(LargeFiles):
     def open(self, path: str, flags: int, mode: int = 0o644) -> int:
         self._check()
         fd = super().open(path, flags, mode)
-        self._open.add(fd)
+        self._open[fd] = None
         return fd
 
     def duplicate(self, fd: int) -> int:
         self._check()
         copy = super().duplicate(fd)
-        self._open.add(copy)
+        self._open[copy] = None
         return copy
 
     def lock(self, path: str) -> int:
         self._check()
         fd = super().lock(path)
-        self._open.add(fd)
+        self._open[fd] = None
         return fd
 
     def close(self, fd: int) -> None:
         if self._released:
             return
         # First forgotten, then closed: from then on the number may belong to another actor's file.
-        self._open.discard(fd)
+        self._open.pop(fd, None)
         super().close(fd)
+
+    def read_file(self, path: str, limit: int) -> bytes:
+        # Opening a log reads ten small files. Their descriptors do not outlive this call, so they are not noted.
+        self._check()
+        fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+        try:
+            data = os.read(fd, min(limit, PAGE))
+            whole = not os.read(fd, 1)
+        finally:
+            os.close(fd)
+        return data if whole else super().read_file(path, limit)
 
     def unlink(self, path: str) -> None:
         if not self._released:
@@ -57,7 +71,7 @@ class OwnFiles(LargeFiles):
         """Close all that is open, for good. No thread may use these files any more."""
         self._released = True
         while self._open:
-            super().close(self._open.pop())
+            super().close(self._open.popitem()[0])
 
     def _check(self) -> None:
         if self._released:

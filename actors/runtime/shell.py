@@ -11,9 +11,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import errno
+import fcntl
 import gc
 import logging
 import os
+import resource
 import signal
 import sys
 import threading
@@ -56,6 +58,14 @@ RESTORE = (
 SWITCH_INTERVAL_S = 0.0005
 # Python looks for cycles after 700 new objects by default. That is after every few starts of an actor.
 COLLECT_AFTER = 10_000
+DESCRIPTORS = 4_096
+
+
+def _reserve_descriptors(any_open: int) -> None:
+    """Let the table of descriptors grow now. Once the process has threads, each doubling stops it for milliseconds."""
+    with contextlib.suppress(OSError):
+        highest = min(DESCRIPTORS, resource.getrlimit(resource.RLIMIT_NOFILE)[0]) - 1
+        os.close(fcntl.fcntl(any_open, fcntl.F_DUPFD_CLOEXEC, highest))
 
 
 @lru_cache(maxsize=8)
@@ -254,6 +264,7 @@ class ActorBase(Actor):
         assert requirements is not None
         self._spec = ActorSpec.decode(requirements["spec"])
         self._wake, self._waker = host.wake_pipe()
+        _reserve_descriptors(self._wake)
         self._watch = ThespianWatch([self._wake])
         self._loop = asyncio.new_event_loop()
         # A small request reads the clock ten times: without a call in Python around it.

@@ -225,8 +225,9 @@ def _make_run_dir(directory: Path) -> None:
 
 def clear_run(run_dir: Path) -> None:
     """Remove the sockets, notes and scratch folders of a tree that is gone."""
-    for stale in run_dir.iterdir():
-        if stale.is_dir() and not stale.is_symlink():
+    for stale in list(os.scandir(run_dir)):
+        if stale.is_dir(follow_symlinks=False):
             shutil.rmtree(stale)
         else:
-            stale.unlink(missing_ok=True)
+            with contextlib.suppress(FileNotFoundError):
+                os.unlink(stale)

@@ -123,3 +123,13 @@ def test_what_is_left_of_an_ended_actor_touches_no_file_of_another_one(tmp_path:
     with pytest.raises(StorageError, match="the actor of these files has ended"):
         log.sync_handle(everything=True)
     neighbour.release()
+
+
+@pytest.mark.parametrize("size", [0, 100, 4_096, 4_097])
+def test_an_actor_reads_a_small_file_whole_or_not_at_all(tmp_path: Path, size: int) -> None:
+    path = tmp_path / "small"
+    path.write_bytes(b"x" * size)
+    assert OwnFiles().read_file(str(path), size) == b"x" * size
+    path.write_bytes(b"x" * (size + 1))
+    with pytest.raises(OSError, match="expected at most"):
+        OwnFiles().read_file(str(path), size)

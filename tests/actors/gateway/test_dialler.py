@@ -30,6 +30,7 @@ from logeion.actors.messages import (
     ListGroups,
     PartitionRunning,
     PartitionStopped,
+    PartitionWanted,
     Ping,
     Refused,
 )
@@ -121,6 +122,21 @@ def test_a_leader_that_node_says_serves_is_dialled_at_once_however_long_the_retr
         gateway.close()
 
     asyncio.run(asyncio.wait_for(run(), 10))
+
+
+@pytest.mark.anyio
+async def test_node_hears_once_of_each_missing_leader_for_which_a_client_waits(tmp_path: Path) -> None:
+    gateway = GatewayState(node=1, config=Config(), data_dir=tmp_path, loop=asyncio.get_running_loop())
+    gateway.apply(0, len(RECORDS), RECORDS, False)
+    told: list[Any] = []
+    dialler = Dialler(gateway, tmp_path, told.append)
+    park(gateway).need()
+    assert told == [PartitionWanted(topic_id=ORDERS, partition=0)]
+    dialler.node_said(PartitionRunning(topic_id=ORDERS, partition=0, epoch=3))
+    dialler.node_said(PartitionStopped(topic_id=ORDERS, partition=0, epoch=3))
+    assert told == [told[0]] * 2
+    dialler.close()
+    gateway.close()
 
 
 class Silent:

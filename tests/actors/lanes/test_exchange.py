@@ -314,3 +314,17 @@ def test_ten_thousand_lanes_on_one_connection(tmp_path: Path) -> None:
         assert len(actor.closed) == 10_000
 
     run(tmp_path, body, 60)
+
+
+def test_actors_are_found_on_a_file_system_without_hard_links(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(*paths: str, follow_symlinks: bool) -> None:
+        raise PermissionError("no hard links")
+
+    async def body(world: World) -> None:
+        socket_path(world.run_dir, "moved").symlink_to("gone.sock")
+        for name in ("new", "moved"):
+            world.actor(name)
+            assert await (await world.dial(name)).request(Ping(), timeout_s=5) == Pong()
+
+    monkeypatch.setattr("os.link", refuse)
+    run(tmp_path, body)

@@ -66,6 +66,20 @@ def test_after_a_full_restart_all_partitions_are_granted_in_one_request() -> Non
     assert host.node.ready
 
 
+def test_a_leader_for_which_a_client_waits_starts_before_the_others(host: Host) -> None:
+    host.create("orders", 100)
+    host.settle()
+    topic_id = host.starts[0].topic_id
+    host.processes.clear()
+    host.boot()
+    host.step(m.PartitionWanted(topic_id=topic_id, partition=77))
+    host.connect()
+    host.step(m.PartitionWanted(topic_id=topic_id, partition=55))
+    host.settle()
+    again = [start.partition for start in host.starts[100:]]
+    assert set(again[:2]) == {55, 77} and sorted(again) == list(range(100))
+
+
 def test_a_clock_that_was_set_back_gives_no_incarnation_that_others_would_take_for_an_old_one(host: Host) -> None:
     host.create("orders", 2)
     host.settle()
