@@ -1,4 +1,4 @@
-"""Partition: the one writer of a topic-partition in one leader epoch, as a process."""
+"""Partition: the actor that is the one writer of a topic-partition in one leader epoch."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ ALTER_S = 3.0
 
 
 class PartitionShell(LogShell[LeaderService]):
-    """The process around a ``LeaderService``. In a worker it may listen before it opens the log (``openings``)."""
+    """The shell around a ``LeaderService``. In a worker the shell may listen before it opens the log (``openings``)."""
 
     # When the worker opens the log; None: at the start.
     openings: Openings | None = None
@@ -38,7 +38,7 @@ class PartitionShell(LogShell[LeaderService]):
         self._asked: list[tuple[Lane, int]] = []
 
     async def start(self) -> None:
-        """Lead the log, or only listen until somebody needs it."""
+        """Lead the log, or only listen until a request needs the log."""
         if self.openings is None or not self._can_wait():
             await self._lead()
             return
@@ -49,7 +49,7 @@ class PartitionShell(LogShell[LeaderService]):
         self.openings.later(self)
 
     def _can_wait(self) -> bool:
-        """Whether nobody misses anything while the log is not open: no follower, no group, no recovery to report."""
+        """Whether the log may stay closed for now: no follower, no group, no recovery to report."""
         slice = self.spec.slice
         alone = slice is None or (len(slice.replicas) == 1 and not slice.recovering)
         return alone and self.spec.topic != OFFSETS_TOPIC
@@ -130,7 +130,7 @@ class PartitionShell(LogShell[LeaderService]):
             lane.reply(request, self.serving.described())
 
     def on_node(self, request: int, message: AnyMessage) -> None:
-        """Node may ask for the log's figures, too."""
+        """Handle Node's messages, including its question for the log's figures."""
         if not isinstance(message, DescribeLog):
             super().on_node(request, message)
         elif self.node_lane is None:
@@ -142,7 +142,7 @@ class PartitionShell(LogShell[LeaderService]):
             self._needed()
 
     def _propose(self, message: AlterPartition, on_altered: OnAltered) -> None:
-        """Ask the controller, by Node."""
+        """Send an ISR proposal to the controller, through Node."""
 
         def on_reply(reply: AnyMessage | LaneError) -> None:
             if isinstance(reply, PartitionAltered):
