@@ -300,7 +300,8 @@ class Part:
 
     def __init__(self) -> None:
         self.answers: list[object] = []
-        self.call = SimpleNamespace(exchange=SimpleNamespace(closed=False, keep=lambda: lambda: None))
+        frame = SimpleNamespace(retain=lambda: None, release=lambda: None)
+        self.call = SimpleNamespace(exchange=SimpleNamespace(closed=False), frame=frame)
         self.replied = self.failed = self.answers.append
 
 
