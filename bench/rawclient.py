@@ -104,25 +104,37 @@ class RawClient:
                 raise RuntimeError(f"creating {topic}: error {code}")
             time.sleep(0.002)
 
-    def create_topics(self, topics: Mapping[str, int]) -> None:
-        """Creates topics with so many partitions and one replica, in one request."""
-        each = (text(topic) + struct.pack(">ihii", count, 1, 0, 0) for topic, count in topics.items())
-        self.send(CREATE_TOPICS, 2, struct.pack(">i", len(topics)), *each, struct.pack(">ib", 60_000, 0))
-        self.must_be_done("creating", len(topics), with_reasons=True)
+    def create_topics(self, topics: Mapping[str, int], within_s: float = 60.0) -> None:
+        """Creates topics with so many partitions and one replica, in one request. Tries again like `create_topic`."""
+        deadline = time.monotonic() + within_s
+        while True:
+            each = (text(topic) + struct.pack(">ihii", count, 1, 0, 0) for topic, count in topics.items())
+            self.send(CREATE_TOPICS, 2, struct.pack(">i", len(topics)), *each, struct.pack(">ib", 60_000, 0))
+            errors = self.topic_errors(with_reasons=True)
+            if not errors:
+                return
+            if time.monotonic() > deadline:
+                raise RuntimeError(f"creating topics: errors {errors}")
+            topics = {topic: topics[topic] for topic in errors}
+            time.sleep(0.02)
 
     def delete_topics(self, topics: Collection[str]) -> None:
         """Deletes topics in one request."""
         self.send(DELETE_TOPICS, 1, struct.pack(">i", len(topics)), *map(text, topics), struct.pack(">i", 60_000))
-        self.must_be_done("deleting", len(topics), with_reasons=False)
+        if errors := self.topic_errors(with_reasons=False):
+            raise RuntimeError(f"deleting topics: errors {errors}")
 
-    def must_be_done(self, doing: str, topics: int, *, with_reasons: bool) -> None:
+    def topic_errors(self, *, with_reasons: bool) -> dict[str, int]:
+        """The error codes in the next CreateTopics or DeleteTopics answer, by topic."""
         answer, at = self.receive(), 8
-        for _ in range(topics):
+        errors = {}
+        for _ in range(struct.unpack_from(">i", answer, 4)[0]):
             topic, at = text_at(answer, at)
             (code,) = struct.unpack_from(">h", answer, at)
-            reason, at = text_at(answer, at + 2) if with_reasons else ("", at + 2)
+            at = text_at(answer, at + 2)[1] if with_reasons else at + 2
             if code:
-                raise RuntimeError(f"{doing} {topic}: error {code} {reason}")
+                errors[topic] = code
+        return errors
 
     def settle_all(self, requests: Sequence[Mapping[str, Sequence[int]]], within_s: float, in_flight: int = 5) -> None:
         """Writes one record to each partition of each request. Refused partitions are tried again."""
