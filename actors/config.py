@@ -111,7 +111,7 @@ class ControllerSection(Section, frozen=True, kw_only=True):
 
 class ReplicaSection(Section, frozen=True, kw_only=True):
     """How followers fetch. ``lag_time_max_ms`` is replica.lag.time.max.ms, ``fetch_wait_ms`` is how long a leader parks
-    a fetch while it has nothing new, and ``fetch_max_bytes`` is the most that one answer carries."""
+    a fetch before that fetch stands, and ``fetch_max_bytes`` is the most that one answer carries."""
 
     lag_time_max_ms: Annotated[int, Meta(ge=100, le=INT_MAX)] = 1_500
     fetch_wait_ms: Annotated[int, Meta(ge=10, le=600_000)] = 30_000
