@@ -10,6 +10,7 @@ follows the other. At the end the features are finalised. The clients and the ch
 from __future__ import annotations
 
 import argparse
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -17,7 +18,10 @@ import time
 from pathlib import Path
 from typing import cast
 
+import msgspec
+
 from logeion.actors.features import SUPPORTED
+from tests.checker.report import report
 from tests.cluster.broker import until
 from tests.cluster.cluster import Cluster, View, view_at
 from tests.cluster.histories import Run, create_topic
@@ -80,7 +84,8 @@ def upgrade(folder: Path, commit: str) -> bool:
         create_topic(cluster.bootstrap, TOPIC, PARTITIONS, 3, {"min.insync.replicas": "2"})
         create_topic(cluster.bootstrap, "idle", 3, 3)
         cluster.wait_healthy()
-        run.start(per_second=300.0)
+        # A gateway of the first release may name an end below an acknowledged record (decision 0018).
+        run.start(per_second=300.0, ends=0.0 if commit == FIRST_RELEASE else 4.0)
         for node in cluster.nodes:
             del cluster.sources[node]
             restart(cluster, run, node, kill=False)
@@ -93,6 +98,7 @@ def upgrade(folder: Path, commit: str) -> bool:
         run.end()
         cluster.destroy()
     judgement = run.judge()
+    (folder / "verdict.json").write_bytes(msgspec.json.encode(report(judgement, run.paths, 0.0)))
     pauses = [round(max(gaps.values(), default=0.0)) for gaps in judgement.fault_gaps]
     print(f"{run.acked()} records acknowledged, {run.batches} batches of {run.replicas} replicas compared")
     print(f"longest pause of a partition in each step: {pauses} ms")
@@ -105,10 +111,13 @@ def main() -> int:
     parser.add_argument("--commit", default=FIRST_RELEASE)
     parser.add_argument("--keep", type=Path, help="a new folder for data, logs and histories, which then stay")
     wanted = parser.parse_args()
-    with tempfile.TemporaryDirectory(prefix="logeion-upgrade-") as scratch:
-        folder = (wanted.keep or Path(scratch)).resolve()
-        folder.mkdir(parents=True, exist_ok=True)
-        return 0 if upgrade(folder, wanted.commit) else 1
+    folder = (wanted.keep or Path(tempfile.mkdtemp(prefix="logeion-upgrade-"))).resolve()
+    folder.mkdir(parents=True, exist_ok=True)
+    print(f"data, logs and verdict.json stay in {folder} if the run fails", flush=True)
+    valid = upgrade(folder, wanted.commit)
+    if valid and wanted.keep is None:
+        shutil.rmtree(folder)
+    return 0 if valid else 1
 
 
 if __name__ == "__main__":
