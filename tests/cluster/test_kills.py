@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import signal
 import socket
@@ -31,7 +32,9 @@ def kill(broker: Broker, *names: str) -> dict[int, str]:
     victims = {pid: title for pid, title in processes.items() for name in names if name in title and pid != broker.pid}
     assert len(victims) >= len(names), processes
     for pid in victims:
-        os.kill(pid, signal.SIGKILL)
+        # The death of an earlier victim may have taken this one along.
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGKILL)
     return victims
 
 

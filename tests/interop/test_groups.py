@@ -192,8 +192,8 @@ def test_the_first_record_reaches_a_new_group_within_a_second_at_defaults(
     member = start(kind, group=f"first-of-{topic}", topics=[topic], heartbeat_ms=0)
     until_told(lambda: member.records, PATIENCE_S, [member])
     took = member.records[0]["t"] - member.of("subscribing")[0]["t"]
-    # Apache Kafka waits 3 s for more members of a new classic group.
-    limit = 5.0 if "KAFKA_BOOTSTRAP" in os.environ else 1.0
+    # Apache Kafka waits 3 s for more members of a new classic group, and its first group takes seconds more.
+    limit = 15.0 if "KAFKA_BOOTSTRAP" in os.environ else 1.0
     assert took < limit, f"{took:.2f} s from subscribe to the first record\n{member.story()}"
 
 
