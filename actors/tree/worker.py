@@ -167,7 +167,7 @@ class WorkerShell(Shell):
             # A restarted leader opens its log at once: the last start may have failed at just that.
             shell.openings = self._openings
         if isinstance(shell, ReplicaShell):
-            pass
+            shell.finder = self._finder
         return shell
 
     def _is_busy(self) -> bool:
