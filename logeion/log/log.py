@@ -365,10 +365,12 @@ class Log:
                 handle.add(segment, names.SEGMENT_FILES)
             if active:
                 handle.add(self.active, names.SEGMENT_FILES[:1])
+            if store.id_dirty:
+                handle.add_file(store.path(names.METADATA))
         except StorageError:
             handle.discard()
             raise
-        store.names_dirty = store.is_new = False
+        store.names_dirty = store.is_new = store.id_dirty = False
         return handle
 
     def note_synced(self, handle: SyncHandle) -> int:

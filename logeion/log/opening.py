@@ -49,6 +49,10 @@ def open_log(
         except OSError as error:
             raise failed(error, "read the boot id for", store.directory) from error
         found = Recovery(store, config, boot_id=boot_id, now_ms=now_ms).run()
+        if not found.synced and found.told_end <= 0 and not found.clean:
+            # No sync is known. The process that made this log may have crashed before its first one.
+            store.is_new = store.names_dirty = True
+            store.id_dirty = topic_id is not None
         log = kind(store, config, lock_fd, boot_id, found, now_ms)
         _settle(log, found.log_start, failure)
         store.is_blank = False

@@ -35,13 +35,18 @@ def failed(error: OSError, doing: str, path: str) -> StorageError:
 class Store:
     """A partition's directory. ``names_dirty``: a name was added, changed or removed since the last directory sync.
     ``is_new``: the directory's own name was not synced yet. ``is_blank``: no file was here when the log was opened, so
-    that recovery need not look for each."""
+    that recovery need not look for each.
+
+    ``id_dirty``: the topic id must be synced with the first record. After a power cut, Node would take a directory
+    without an id for that of a deleted topic of the same name.
+    """
 
     def __init__(self, files: Files, directory: str) -> None:
         self.files = files
         self.directory = directory
         self.names_dirty: bool = False
         self.is_new: bool = False
+        self.id_dirty: bool = False
         self.is_blank: bool = False
         self.warnings: list[str] = []
 

@@ -33,12 +33,15 @@ class SyncHandle:
         """Include these files of the segment. Raises ``StorageError`` if a file cannot be opened."""
         kept = (segment.fd, segment.index_fd, segment.time_fd)
         for suffix, fd in zip(suffixes, kept, strict=False):
-            path = segment.store.path(segment.name + suffix)
-            try:
-                own = self._files.duplicate(fd) if fd >= 0 else self._files.open(path, os.O_RDONLY)
-            except OSError as error:
-                raise failed(error, "open", path) from error
-            self._descriptors.append((own, path))
+            self.add_file(segment.store.path(segment.name + suffix), fd)
+
+    def add_file(self, path: str, fd: int = -1) -> None:
+        """Include this file, which may be open as ``fd``. Raises ``StorageError`` if the file cannot be opened."""
+        try:
+            own = self._files.duplicate(fd) if fd >= 0 else self._files.open(path, os.O_RDONLY)
+        except OSError as error:
+            raise failed(error, "open", path) from error
+        self._descriptors.append((own, path))
 
     def begin(self) -> None:
         """Let the kernel begin to write, so that ``run`` takes less time."""

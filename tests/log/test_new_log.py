@@ -33,11 +33,35 @@ def test_a_new_log_is_led_without_a_sync_and_durable_with_its_first_record() -> 
     append(log, b"first")
     assert synced(disk) == []
     assert log.sync() == 1
-    assert synced(disk) == [f"sync {LOG_FILE}", f"sync_dir {DIRECTORY}", "sync_dir /data"]
+    assert synced(disk) == [
+        f"sync {LOG_FILE}",
+        f"sync {DIRECTORY}/{names.METADATA}",
+        f"sync_dir {DIRECTORY}",
+        "sync_dir /data",
+    ]
     log.become_leader(2)
     append(log, b"second")
     log.sync()
-    assert synced(disk)[3:] == [f"sync {LOG_FILE}"]
+    assert synced(disk)[4:] == [f"sync {LOG_FILE}"]
+
+
+@pytest.mark.parametrize("before", ["nothing", "a crash of the process", "a sync of the names"])
+def test_the_first_synced_record_survives_a_power_cut_together_with_its_topic_id(before: str) -> None:
+    """Node takes a directory without an id for that of a deleted topic of the same name, and removes it."""
+    disk = MemoryDisk()
+    log = open_log(disk)
+    if before == "a crash of the process":
+        disk.crash_process()
+        log = open_log(disk)
+    elif before == "a sync of the names":
+        log.store.sync_names()
+    log.become_leader(1)
+    append(log, b"first")
+    log.sync()
+    assert "sync_dir /data" in synced(disk)
+    disk.crash_host("lost", "lost")
+    assert disk.read_file(f"{DIRECTORY}/{names.METADATA}", 100) == WHOLE
+    assert records_of(open_log(disk)) == {0: b"first"}
 
 
 def test_its_small_files_are_durable_before_it_has_a_second_segment_or_another_recovery_point() -> None:
