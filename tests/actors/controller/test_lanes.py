@@ -499,7 +499,7 @@ def test_a_full_disk_refuses_and_is_used_again_once_there_is_room(
                     raise OSError(errno.ENOSPC, "No space left on device")
                 return super().pwritev(fd, buffers, at)  # type: ignore[arg-type]
 
-        monkeypatch.setattr("logeion.actors.runtime.system.Files", Disk)
+        monkeypatch.setattr("logeion.actors.runtime.system.LargeFiles", Disk)
         monkeypatch.setattr("logeion.actors.controller.actor.FULL_AGAIN_S", 0.05)
         async with quorum(tmp_path, monkeypatch, voters=1) as world:
             host = world.hosts[1]

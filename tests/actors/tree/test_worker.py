@@ -93,3 +93,20 @@ async def test_a_long_recovery_ends_no_worker_and_keeps_none_from_its_end(
     async with asyncio.timeout(5):
         await worker.stop()
     may_end.set()
+
+
+@pytest.mark.anyio
+async def test_the_followers_of_a_worker_share_one_finder(tmp_path, monkeypatch):
+    finders = asyncio.Queue()
+
+    class Follower(SHELLS["replica"]):
+        tells_node = False
+
+        async def start(self):
+            finders.put_nowait(self.finder)
+
+    monkeypatch.setitem(SHELLS, "partition", Follower)
+    worker = worker_in(tmp_path)
+    for incarnation in (1, 2):
+        start(worker, incarnation)
+    assert await finders.get() is await finders.get() is not None
