@@ -181,7 +181,7 @@ class Processes:
 
     def exited(self, event: m.ActorExited, now: float) -> None:
         """The actor is gone."""
-        self._forget_early(event)
+        self._forget_early(event.actor, event.incarnation)
         process = self.all.get(event.actor)
         if process is not None and process.incarnation == event.incarnation:
             del self.all[event.actor]
@@ -192,14 +192,14 @@ class Processes:
             process.deadline = None
             self.owner.on_exited(process, event, now)
 
-    def _forget_early(self, event: m.ActorExited) -> None:
-        """Drop the early messages of an actor that has ended. Otherwise Node would believe that the actor runs."""
-        greeted = self._early.get((event.actor, Greeted))
-        if isinstance(greeted, Greeted) and greeted.hello.incarnation == event.incarnation:
-            del self._early[event.actor, Greeted]
-        reported = self._early.get((event.actor, Reported))
-        if isinstance(reported, Reported) and reported.incarnation == event.incarnation:
-            del self._early[event.actor, Reported]
+    def _forget_early(self, actor: str, incarnation: int) -> None:
+        """Drop the early messages of an actor that may have ended. An actor that lives repeats them."""
+        greeted = self._early.get((actor, Greeted))
+        if isinstance(greeted, Greeted) and greeted.hello.incarnation == incarnation:
+            del self._early[actor, Greeted]
+        reported = self._early.get((actor, Reported))
+        if isinstance(reported, Reported) and reported.incarnation == incarnation:
+            del self._early[actor, Reported]
 
     # The actors' messages
 
@@ -222,6 +222,7 @@ class Processes:
 
     def parted(self, actor: str, incarnation: int, now: float) -> None:
         """An actor's lane has closed."""
+        self._forget_early(actor, incarnation)
         process = self.all.get(actor)
         if process is not None:
             process.part(incarnation, now)

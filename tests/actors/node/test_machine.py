@@ -567,3 +567,17 @@ def test_a_process_that_spoke_and_died_before_the_list_came_is_not_believed_to_r
     host.connect()
     host.settle()
     assert [process.epoch for process in host.processes.values()] == [1]
+
+
+def test_an_actor_whose_lane_closed_before_the_list_came_is_not_believed_to_run(host: Host) -> None:
+    """Its worker died before it had named its actors to the new Node, so no exit of the actor is reported."""
+    host.create("orders")
+    host.settle()
+    host.boot()
+    host.greet("partition/orders-0")
+    host.run("partition/orders-0")
+    dead = host.processes.pop("partition/orders-0")
+    host.node.step(Parted(actor="partition/orders-0", incarnation=dead.incarnation), host.now)
+    host.connect()
+    host.settle()
+    assert [process.epoch for process in host.processes.values()] == [1]
