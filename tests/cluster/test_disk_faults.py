@@ -225,7 +225,7 @@ def test_a_waiting_producer_goes_on_by_itself_when_there_is_room_again(small_dis
 # A broken disk --------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("call", ["pwritev,pwritev2", "fdatasync"], ids=["write", "sync"])
+@pytest.mark.parametrize("call", ["pwritev,pwritev2,pwrite64", "fdatasync,fsync"], ids=["write", "sync"])
 def test_an_io_error_takes_the_partition_offline_and_says_where(broker: Broker, tmp_path: Path, call: str) -> None:
     acked = [b"%d" % number for number in range(100)]
     assert produce(broker, SICK, acked) == [None] * 100
@@ -239,13 +239,13 @@ def test_an_io_error_takes_the_partition_offline_and_says_where(broker: Broker, 
             until(lambda: row(broker)["state"] == "failed", 10, "offline")
             assert str(path) in row(broker)["cause"]
             assert str(path) in shown(broker)
-        if call == "fdatasync":
+        if "sync" in call:
             # What the device holds is unknown for good: it stays offline until an operator accepts what is left.
             errors = produce(broker, SICK, [b"after"], seconds=2.0)
             assert errors[0] is not None
     # Tried again every now and then, and at once by a node that starts.
     broker.stop()
-    if call == "fdatasync":
+    if "sync" in call:
         broker.start()
         until(lambda: row(broker)["state"] == "failed", 10, "offline after a restart")
         assert str(path) in row(broker)["cause"]
