@@ -59,8 +59,10 @@ def produce(bootstrap: str, topic: str, partitions: int, records: int) -> dict[s
 
 
 def consume(bootstrap: str, topic: str, partitions: int, records: int) -> dict[str, Any]:
-    """Reads all records from the start of assigned partitions, with librdkafka's default settings."""
-    consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": "bench", "enable.auto.commit": False})
+    """Reads all records from the start of assigned partitions."""
+    # By default librdkafka stops fetching for a second once its queue is full. That strikes the faster broker.
+    settings = {"group.id": "bench", "enable.auto.commit": False, "fetch.queue.backoff.ms": 10}
+    consumer = Consumer({"bootstrap.servers": bootstrap, **settings})
     consumer.list_topics(topic, 30)
     begin = time.monotonic()
     consumer.assign([TopicPartition(topic, each, 0) for each in range(partitions)])
