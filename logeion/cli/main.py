@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import errno
-import importlib
 import sys
 
 import click
 
 from .common import FAILED, INTERRUPTED, OK, USAGE, CliError, end_quietly
+from .lazy import LazyGroup
 from .terminal import OutputError, flush, leave, note, set_up_streams
 
 # Command -> (module, what --help says). The command in the module has the command's name.
@@ -23,6 +23,7 @@ COMMANDS = {
     "actors": ("logeion.cli.actors", "Show the actors of every node."),
     "config": ("logeion.cli.config", "Show the settings of a node and where each comes from."),
     "log": ("logeion.cli.log", "Read, check or repair a partition's files, without a broker."),
+    "generate": ("logeion.cli.generate", "Write certificates, and files for other tools."),
     "demo": ("logeion.cli.demo", "Publish Python's standard library, kill a leader, and count what is lost."),
 }
 
@@ -31,38 +32,7 @@ COMMANDS = {
 _BARE_COMMAND = getattr(click.exceptions, "NoArgsIsHelpError", ())
 
 
-class LazyGroup(click.Group):
-    """A group that knows the names of its commands and imports a command only to run it."""
-
-    def list_commands(self, ctx: click.Context) -> list[str]:
-        return list(COMMANDS)
-
-    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        entry = COMMANDS.get(cmd_name)
-        if entry is None:
-            return None
-        command: click.Command = getattr(importlib.import_module(entry[0]), cmd_name)
-        return command
-
-    def resolve_command(
-        self, ctx: click.Context, args: list[str]
-    ) -> tuple[str | None, click.Command | None, list[str]]:
-        try:
-            return super().resolve_command(ctx, args)
-        except click.UsageError as error:
-            import difflib
-
-            close = difflib.get_close_matches(args[0], COMMANDS, 1) if args else []
-            if close:
-                raise click.UsageError(f"no command {args[0]!r}; did you mean {close[0]!r}?", ctx) from error
-            raise
-
-    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        with formatter.section("Commands"):
-            formatter.write_dl([(name, text) for name, (_, text) in COMMANDS.items()])
-
-
-@click.group(cls=LazyGroup, context_settings={"help_option_names": ["-h", "--help"]})
+@click.group(cls=LazyGroup, table=COMMANDS, context_settings={"help_option_names": ["-h", "--help"]})
 @click.version_option(package_name="logeion", message="logeion %(version)s")
 def cli() -> None:
     """A replicated, partitioned commit log that speaks Kafka's protocol."""

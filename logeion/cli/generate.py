@@ -1,0 +1,15 @@
+"""``logeion generate``: writes files that a cluster, or a tool beside it, needs."""
+
+from __future__ import annotations
+
+import click
+
+from .lazy import LazyGroup
+
+# Command -> (module, what --help says).
+COMMANDS: dict[str, tuple[str, str]] = {}
+
+
+@click.group(cls=LazyGroup, table=COMMANDS)
+def generate() -> None:
+    """Write certificates, and files for other tools."""
