@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Protocol
 
 import msgspec
@@ -18,9 +18,10 @@ import msgspec
 from logeion.wire.buffers import Buffer, FileRange
 from logeion.wire.errors import UnknownServerError
 
-from ..messages import AnyMessage, Hello, LaneEnded, Message, Refused
+from ..messages import AnyMessage, FetchPart, Hello, LaneEnded, Message, Refused, SharedFetch
 from .errors import LaneClosed, LaneError
 from .frames import ANSWER, LANE_MAX, LANE_SHIFT, REQUEST_MAX, measure, pack, unpack
+from .shared_fetch import NextFetch, is_whole
 from .stream import SOCKET_BUFFER, Frame, FrameStream
 from .turns import Turns, Waiting
 
@@ -33,10 +34,10 @@ ROOM = 128 * 1024
 # The kernel's buffer for a connection that can be shared. A small request waits behind all bytes in that buffer.
 SHARED_BUFFER = 512 * 1024
 
-# Frames are gathered when different lanes send within this time, and up to this size.
-GATHER_S, GATHER_BYTES = 0.001, 64 * 1024
+# A fetch is shared when different lanes send within this time.
+TOGETHER_S = 0.001
 
-_WORDS = (Hello, LaneEnded, Refused)
+_WORDS = (Hello, LaneEnded, Refused, SharedFetch)
 _OF_LANE = ANSWER | REQUEST_MAX
 
 
@@ -88,8 +89,8 @@ class Carrier:
         self._on_begun, self._on_closed = on_begun, on_closed
         self._lanes: dict[int, Carried] = {}
         self._turns = Turns()
-        # The frames that leave together after this turn of the loop; the lane that gathered last, and when.
-        self._gathered = bytearray()
+        # The fetch that leaves after this turn of the loop; the lane that offered a part last, and when.
+        self._fetch = NextFetch()
         self._last_lane, self._last_at = -1, float("-inf")
         # The last numbers that this side and the peer have given to lanes.
         self._ours, self._theirs = (-1, 0) if dialled else (0, -1)
@@ -163,8 +164,8 @@ class Carrier:
 
     def send(self, lane: int, buffers: list[Buffer], size: int, on_sent: Callable[[], None] | None) -> None:
         """Send a frame of this lane after those before it; ``on_sent`` as in ``FrameStream.write``."""
-        if self._gathered:
-            self._send_gathered()
+        if self._fetch.parts:
+            self._send_fetch()
         stream, turns = self._stream, self._turns
         if not self.shared or not (stream.waiting or turns):
             stream.write(buffers, on_sent)
@@ -173,28 +174,25 @@ class Carrier:
             stream.write((), self._next)
         turns.put(lane, Waiting(buffers, size, on_sent))
 
-    def gather(self, lane: int, buffers: list[Buffer], size: int) -> None:
-        """Send a frame, in one write with the frames that other lanes gather in this turn of the loop.
+    def share(self, lane: int, message: FetchPart, payload: Sequence[Buffer]) -> bool:
+        """Put the message into the ``SharedFetch`` that leaves after this turn of the loop.
 
-        The frames of a lane that is busy alone leave at once. So do large frames, after those gathered before them.
+        False: the message needs a frame of its own. The messages of a lane that is busy alone leave at once. Large
+        answers take turns on the connection, so that they hold back no other partition.
         """
         now = self.loop.time()
-        together = bool(self._gathered) or (lane != self._last_lane and now < self._last_at + GATHER_S)
+        together = bool(self._fetch.parts) or (lane != self._last_lane and now < self._last_at + TOGETHER_S)
         self._last_lane, self._last_at = lane, now
-        fits = together and len(self._gathered) + size <= GATHER_BYTES and FileRange not in map(type, buffers)
-        if not fits or self._stream.waiting or self._turns:
-            self.send(lane, buffers, size, None)
-            return
-        if not self._gathered:
-            self.loop.call_soon(self._send_gathered)
-        for buffer in buffers:
-            assert not isinstance(buffer, FileRange)
-            self._gathered += buffer
+        if not together or self._stream.waiting or self._turns or not self._fetch.add(lane, message, payload):
+            return False
+        if len(self._fetch.parts) == 1:
+            self.loop.call_soon(self._send_fetch)
+        return True
 
-    def _send_gathered(self) -> None:
-        if self._gathered:
-            gathered, self._gathered = self._gathered, bytearray()
-            self._stream.write([gathered])
+    def _send_fetch(self) -> None:
+        if self._fetch.parts:
+            fetch, self._fetch = self._fetch, NextFetch()
+            self._stream.write(fetch.frame())
 
     def congested(self, lane: int) -> bool:
         """Whether this lane has so many unsent bytes that the peer cannot be reading."""
@@ -222,7 +220,10 @@ class Carrier:
         if self.shared:
             at = number >> LANE_SHIFT & LANE_MAX
             if not number & REQUEST_MAX and isinstance(message, _WORDS):
-                self._word(at, message)
+                if isinstance(message, SharedFetch):
+                    self._deal_out(message, frame.view)
+                else:
+                    self._word(at, message)
                 return
             lane = self._lanes.get(at)
             if lane is not None:
@@ -235,6 +236,17 @@ class Carrier:
             lane.heard(number, message, frame)
         else:
             self.close(f"{type(message).__name__} has come before the lane was open")
+
+    def _deal_out(self, fetch: SharedFetch, payload: memoryview) -> None:
+        """Give each lane its part. The parts of closed lanes are dropped."""
+        if not is_whole(fetch, len(payload)):
+            self.close("the parts of a shared fetch do not add up to its payload")
+            return
+        at = 0
+        for number, message, size in fetch.parts:
+            if (lane := self._lanes.get(number)) is not None:
+                lane.heard(0, message, Frame(payload[at : at + size], None))
+            at += size
 
     def _begin(self, message: AnyMessage) -> None:
         """Handle the connection's first frame, which says whether the peer can share the connection."""

@@ -19,7 +19,7 @@ import msgspec
 from logeion.host import same_user, short_name
 from logeion.wire.buffers import Buffer
 
-from ..messages import AnyMessage, Hello, Message
+from ..messages import AnyMessage, FetchPart, Hello, Message
 from .calls import Calls, OnReply, OnSent
 from .carrier import Carrier
 from .door import Door
@@ -97,7 +97,6 @@ class Lane:
         "_enter",
         "_home",
         "_number",
-        "gathers",
         "loop",
         "on_closed",
         "on_message",
@@ -115,8 +114,6 @@ class Lane:
         self.on_closed: OnClosed | None = None
         # Set where requests are parked at the peer, and those behind them must not wait; 0 is REQUESTS_MAX.
         self.requests_max: int = 0
-        # Set where small messages may leave together with those of other lanes; see ``Carrier.gather``.
-        self.gathers: bool = False
         self._enter: Callable[..., None] | None = getattr(loop, "enter", None)
         self._carrier: Carrier | None = carrier
         self._number = number
@@ -187,7 +184,14 @@ class Lane:
 
     def tell(self, message: Message, payload: Sequence[Buffer] = (), on_sent: OnSent | None = None) -> None:
         """Send a message that has no answer. The message is lost if the lane closes."""
-        self._send(0, message, payload, on_sent)
+        carrier = self._carrier
+        if (
+            on_sent
+            or not carrier
+            or not isinstance(message, FetchPart)
+            or not carrier.share(self._number, message, payload)
+        ):
+            self._send(0, message, payload, on_sent)
 
     def reply(
         self, request: int, message: Message, payload: Sequence[Buffer] = (), on_sent: OnSent | None = None
@@ -204,10 +208,7 @@ class Lane:
                 # The connection may call ``on_sent`` while another actor's code runs.
                 on_sent = partial(self._enter, on_sent)
             buffers, size = pack(self._number << LANE_SHIFT | number, message, payload)
-            if self.gathers and on_sent is None:
-                self._carrier.gather(self._number, buffers, size)
-            else:
-                self._carrier.send(self._number, buffers, size, on_sent)
+            self._carrier.send(self._number, buffers, size, on_sent)
         elif on_sent is not None:
             on_sent()
 

@@ -48,7 +48,6 @@ class Feeder:
 
     def send(self, lane: Lane, offset: int, max_bytes: int, message: LogFetched) -> None:
         """Tell ``message`` with batches from ``offset`` on. Raises ``StorageError``."""
-        lane.gathers = True
         segment, position = self._place(lane, offset)
         size = self._size(segment, position, max_bytes)
         if position + size == segment.size and segment is self._log.active:

@@ -213,7 +213,6 @@ class FollowerService:
             self._run(self.machine.disconnected(dial, self.loop.time(), host_gone=host_gone))
             return
         self._lane = lane
-        lane.gathers = True
         self._run(self.machine.connected(dial, self.loop.time()))
 
     def _hang_up(self) -> None:
