@@ -151,6 +151,16 @@ class LimitsSection(Section, frozen=True, kw_only=True):
     partitions: Count = 20_000
 
 
+class AclsSection(Section, frozen=True, kw_only=True):
+    """The authorizer. If it is ``enabled``, a client may do only what an ACL allows. ``super_users`` (such as
+    ``User:admin``) may do everything. ``allow_if_no_acl`` is Kafka's allow.everyone.if.no.acl.found: a resource that no
+    ACL is about is open to all clients."""
+
+    enabled: bool = False
+    super_users: list[Annotated[str, Meta(pattern=r"^User:.")]] = []
+    allow_if_no_acl: bool = False
+
+
 class GroupsSection(Section, frozen=True, kw_only=True):
     """Kafka's group settings. ``offsets_partitions`` applies only when ``__consumer_offsets`` is created."""
 
@@ -198,6 +208,7 @@ class Config(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     topics: TopicsSection = TopicsSection()
     gateway: GatewaySection = GatewaySection()
     limits: LimitsSection = LimitsSection()
+    acls: AclsSection = AclsSection()
     groups: GroupsSection = GroupsSection()
     http: HttpSection = HttpSection()
     log: LogSection = LogSection()

@@ -19,10 +19,14 @@ SETTINGS = "settings.version"
 # Level 1: a consumer group can change its protocol while it has members.
 GROUP_VERSION, MIGRATING = "group.version", 1
 
+# Level 1: the metadata log may hold SCRAM credentials, ACLs and quotas. The first of them finalises the level.
+SECURITY = "security.version"
+
 # What this release supports, each from the lowest to the highest level.
 SUPPORTED: dict[str, list[int]] = {
     METADATA_VERSION: [ALONE, REPLICATED],
     SETTINGS: [0, 1],
+    SECURITY: [0, 1],
     GROUP_VERSION: [0, MIGRATING],
 }
 

@@ -14,6 +14,9 @@ import msgspec
 
 from logeion.log.config import BROKER_NAMES, TOPIC_CONFIGS
 
+from .metadata_entry import MetadataEntry
+from .security_metadata import AclChanged, CredentialChanged, QuotaChanged, SecurityImage, SecurityRecord
+
 METADATA_VERSION = "metadata.version"
 QUORUM, ADDRESS = "quorum", "address"
 # The topic configs that name its throttled replicas (KIP-73).
@@ -23,10 +26,6 @@ T = TypeVar("T")
 
 Key = tuple[str, int]
 """A partition: its topic's id, and its number."""
-
-
-class MetadataEntry(msgspec.Struct, frozen=True, kw_only=True, tag=True, omit_defaults=True, gc=False):
-    """The base class of the metadata records; the tag is the class's name."""
 
 
 class ClusterCreated(MetadataEntry, frozen=True, kw_only=True):
@@ -146,6 +145,7 @@ MetadataRecord = (
     | PartitionChanged
     | ConfigChanged
     | ProducerIdsReserved
+    | SecurityRecord
 )
 
 # The fields of a partition that are lists of nodes.
@@ -193,6 +193,7 @@ class MetadataImage:
         # time.
         self.voters: dict[int, tuple[str, int]] = {}
         self.next_producer_id: int = 0
+        self.security: SecurityImage = SecurityImage()
         self.own_defaults: dict[str, str] = dict(defaults)
         self.defaults: dict[str, str] = self.own_defaults
         self._ids: dict[str, str] = {}
@@ -263,6 +264,8 @@ class MetadataImage:
                 self._apply_config(record)
             case ProducerIdsReserved():
                 self.next_producer_id = record.next_id
+            case AclChanged() | CredentialChanged() | QuotaChanged():
+                self.security.apply(record)
 
     def _share_lists(self, state: PartitionChanged) -> None:
         """Let partitions with equal replicas share the lists: else these are most of what a partition takes."""
@@ -456,6 +459,7 @@ class MetadataImage:
             found.append(TopicCreated(topic_id=topic.topic_id, name=topic.name, internal=topic.internal))
             found += topic.partitions.values()
         found += self.set_configs()
+        found += self.security.records()
         if self.next_producer_id:
             found.append(ProducerIdsReserved(next_id=self.next_producer_id))
         return found
