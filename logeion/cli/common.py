@@ -246,6 +246,14 @@ def count(number: int, noun: str) -> str:
     return f"{number} {noun}" if number == 1 else f"{number} {noun}s"
 
 
+def size_text(size: int | None) -> str | None:
+    """``312 B``, ``1.5 kB``, ``20.0 GB``; None for an unknown size."""
+    if size is None:
+        return None
+    power = min((len(str(size)) - 1) // 3, 4)
+    return f"{size / 1000**power:.1f} {' kMGT'[power]}B" if power else f"{size} B"
+
+
 def milliseconds(text: str) -> int:
     """Milliseconds since 1970, from a number or a time in ISO form. Raises ValueError.
 

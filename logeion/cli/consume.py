@@ -1,29 +1,46 @@
-"""``logeion consume``: prints a topic's records to stdout, one a line."""
+"""``logeion consume``: prints the records of topics to stdout."""
 
 from __future__ import annotations
 
 import select
 import sys
-from collections.abc import Callable
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Literal
 
 import click
 
 from .common import CliError, connection_options, milliseconds, output_option, run_client
 from .progress import Progress
-from .terminal import harmless, harmless_json, note, on_terminal, writing
+from .terminal import note, on_terminal, writing
 
 if TYPE_CHECKING:
     from logeion.client.cluster import Cluster
     from logeion.client.consumer import Consumer
-    from logeion.client.positions import Start, TopicPartition
-    from logeion.wire.records import Record
+    from logeion.client.positions import Start
+
+    from .record_format import Printer
 
 LOOK_AGAIN_S = 0.5
 
+Isolation = Literal["read_uncommitted", "read_committed"]
 
-@click.command()
-@click.argument("topic")
+
+class _Command(click.Command):
+    """``-f`` is ``--follow``, but ``--format`` before a text with a ``%``, as in kcat. No topic has such a name."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        pairs = zip(args, [*args[1:], ""], strict=False)
+        return super().parse_args(
+            ctx, ["--format" if word == "-f" and _is_format(after) else word for word, after in pairs]
+        )
+
+
+def _is_format(word: str) -> bool:
+    return "%" in word and not word.startswith("--format=")
+
+
+@click.command(cls=_Command)
+@click.argument("topics", nargs=-1, required=True, metavar="TOPIC…")
 @click.option(
     "--from", "begin", metavar="start|end|N|-N|@TIME", default=None,
     help="Where to begin: an offset N, the last N records of each partition, or a time in ISO form or ms.  "
@@ -39,51 +56,117 @@ LOOK_AGAIN_S = 0.5
     multiple=True,
     help="Read only this partition; may be repeated.",
 )
+@click.option(
+    "-g", "--group", help="Read as a member of this group: go on from its offsets, commit, and wait for more."
+)
+@click.option("--committed", is_flag=True, help="Leave out the records of open and aborted transactions.")
+@click.option(
+    "--format", "form", metavar="TEXT",
+    help="Print each record by TEXT, also as -f TEXT: %v value, %k key, %h headers, %t topic, %p partition, %o offset, "
+    "%d time, %T time in ms, %V and %K lengths, \\n a new line.",
+)  # fmt: skip
 @output_option
 @connection_options
 def consume(
-    topic: str,
+    topics: tuple[str, ...],
     begin: str | None,
     count: int | None,
     follow: bool,
     partitions: tuple[int, ...],
+    group: str | None,
+    committed: bool,
+    form: str | None,
     output: str,
     bootstrap: str,
     timeout_s: float,
 ) -> None:
-    """Print the records of TOPIC: each value on a line; with -o json an object for each record."""
-    start = parse_start(begin if begin is not None else "end" if follow else "start")
-    line = _lines(output)
+    """Print the records of topics: each value on a line; with -o json an object for each record."""
+    start = parse_start(begin if begin is not None else "end" if follow and group is None else "start")
+    if group is not None and (partitions or start.kind not in ("start", "end")):
+        raise click.UsageError("with --group the group chooses partitions and offsets; `logeion group reset` moves it")
+    line = _printer(form, output)
+    isolation: Isolation = "read_committed" if committed else "read_uncommitted"
 
     async def work(cluster: Cluster) -> None:
         from logeion.client.consumer import Consumer
 
         from .names import existing_topic
 
-        await existing_topic(cluster, topic)
-        left = count
-        async with Consumer(cluster, auto_offset_reset="earliest") as consumer:
-            await consumer.assign(topic, start, partitions=partitions or None, to_end=not follow)
-            _say_if_past_the_end(consumer, topic, start, begin or "", follow)
-            total = _to_read(consumer) if not follow and not on_terminal() else 0
-            done = 0
-            with Progress(min(total, total if count is None else count)) as progress:
-                while (some := await consumer.getmany(timeout_s=LOOK_AGAIN_S if follow else None)) or follow:
-                    if follow and reader_gone():
-                        raise BrokenPipeError
-                    for tp, records in some.items():
-                        shown = records if left is None else records[:left]
-                        _write(b"".join([line(tp, record) for record in shown]))
-                        done += len(shown)
-                        if left is not None:
-                            left -= len(shown)
-                            if left == 0:
-                                return
-                    progress.at(done, f"{done:,} records")
+        for topic in topics:
+            await existing_topic(cluster, topic)
+        if group is not None:
+            await _print_as_member(cluster, topics, group, start, isolation, line, count or sys.maxsize)
+            return
+        async with Consumer(cluster, auto_offset_reset="earliest", isolation_level=isolation) as consumer:
+            for topic in dict.fromkeys(topics):
+                await consumer.assign(topic, start, partitions=partitions or None, to_end=not follow)
+            _say_if_past_the_end(consumer, ", ".join(topics), start, begin or "", follow)
+            await _print(consumer, follow, line, count or sys.maxsize)
 
     with writing():
         pass  # reports a closed stdout before anything is read
     run_client(bootstrap, timeout_s, work)
+
+
+def _printer(form: str | None, output: str) -> Printer:
+    from .record_format import by_format, by_output
+
+    if form is None:
+        return by_output(output, on_terminal())
+    if output == "json":
+        raise click.UsageError("--format and -o json both say how to print: leave one out")
+    try:
+        return by_format(form, on_terminal())
+    except ValueError as cause:
+        raise click.UsageError(f"--format: {cause}") from None
+
+
+async def _print(consumer: Consumer, follow: bool, line: Printer, most: int) -> None:
+    total = _to_read(consumer) if not follow and not on_terminal() else 0
+    done = 0
+    with Progress(min(total, most)) as progress:
+        while (some := await consumer.getmany(timeout_s=LOOK_AGAIN_S if follow else None)) or follow:
+            if follow and reader_gone():
+                raise BrokenPipeError
+            for tp, records in some.items():
+                shown = records[: most - done]
+                _write(b"".join([line(tp, record) for record in shown]))
+                done += len(shown)
+                if done == most:
+                    return
+            progress.at(done, f"{done:,} records")
+
+
+async def _print_as_member(
+    cluster: Cluster, topics: Sequence[str], group: str, start: Start, isolation: Isolation, line: Printer, left: int
+) -> None:
+    """Only records that were printed are committed. ``start`` applies where the group has no offset."""
+    from logeion.client.positions import TopicPartition
+    from logeion.client.subscriber import Subscriber, typed
+    from logeion.wire.records import Record
+
+    async with Subscriber(
+        cluster,
+        typed(topics),
+        group_id=group,
+        auto_offset_reset="earliest" if start.kind == "start" else "latest",
+        isolation_level=isolation,
+    ) as member:
+        while left:
+            if reader_gone():
+                raise BrokenPipeError
+            lines = [
+                line(
+                    TopicPartition(one.topic, one.partition),
+                    Record(one.offset, one.timestamp_ms, one.key, one.value, one.headers),
+                )
+                for one in member.ready_batch(min(left, member.max_records))
+            ]
+            _write(b"".join(lines))
+            member.finish()
+            left -= len(lines)
+            if not lines:
+                await member.fill(LOOK_AGAIN_S)
 
 
 def _to_read(consumer: Consumer) -> int:
@@ -142,17 +225,3 @@ def parse_start(text: str) -> Start:
     if text.startswith("-") and text[1:].isdecimal():
         return Start("last", int(text[1:]))
     raise click.UsageError(f"--from {text!r}: write start, end, an offset, -N for the last N, or @TIME")
-
-
-def _lines(output: str) -> Callable[[TopicPartition, Record], bytes]:
-    """The function that formats a record. A pipe gets the exact bytes; a terminal gets control characters escaped."""
-    shown = on_terminal()
-    if output == "table":
-        if not shown:
-            return lambda tp, record: (record.value or b"") + b"\n"
-        return lambda tp, record: harmless((record.value or b"").decode(errors="backslashreplace")).encode() + b"\n"
-    from .record_json import write_line
-
-    if not shown:
-        return lambda tp, record: write_line(tp.topic, tp.partition, record).encode() + b"\n"
-    return lambda tp, record: harmless_json(write_line(tp.topic, tp.partition, record)).encode() + b"\n"

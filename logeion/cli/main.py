@@ -17,13 +17,14 @@ COMMANDS = {
     "serve": ("logeion.cli.serve", "Run one node of a cluster of several hosts until SIGTERM."),
     "topic": ("logeion.cli.topic", "Create, list, describe, configure, grow and delete topics."),
     "produce": ("logeion.cli.produce", "Publish lines or JSON records to a topic."),
-    "consume": ("logeion.cli.consume", "Read a topic's records."),
+    "consume": ("logeion.cli.consume", "Read the records of topics."),
     "cluster": ("logeion.cli.cluster", "Show health and nodes; move replicas, leaders and voters."),
     "group": ("logeion.cli.group", "List, describe, watch, reset and delete consumer groups."),
     "actors": ("logeion.cli.actors", "Show the actors of every node."),
     "config": ("logeion.cli.config", "Show the settings of a node and where each comes from."),
     "log": ("logeion.cli.log", "Read, check or repair a partition's files, without a broker."),
     "generate": ("logeion.cli.generate", "Write certificates, and files for other tools."),
+    "completion": ("logeion.cli.completion", "Print the script for completion in bash, zsh or fish."),
     "demo": ("logeion.cli.demo", "Publish Python's standard library, kill a leader, and count what is lost."),
 }
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING
 
 from logeion.client.positions import TopicPartition
@@ -65,6 +66,25 @@ async def no_topic(cluster: Cluster, name: str) -> CliError:
     near = await near_topic(cluster, name)
     meant = f"; did you mean {near!r}?" if near else ""
     return CliError(f"there is no topic {name!r}{meant}", f"`{again('topic ls')}` lists the topics", NOT_FOUND)
+
+
+def is_pattern(name: str) -> bool:
+    """Whether the name has a wildcard. Kafka allows none of these characters in a topic's name."""
+    return any(wildcard in name for wildcard in "*?[")
+
+
+async def matching_topics(cluster: Cluster, names: Iterable[str]) -> tuple[str, ...]:
+    """The names, each pattern replaced by its topics. Raises CliError for a pattern that matches no topic."""
+    from logeion.client.admin import Admin
+
+    existing = sorted(info.name for info in await Admin(cluster).topics() if not info.internal)
+    found = []
+    for name in names:
+        matches = [one for one in existing if fnmatchcase(one, name)] if is_pattern(name) else [name]
+        if not matches:
+            raise CliError(f"no topic matches {name!r}", f"`{again('topic ls')}` lists the topics", NOT_FOUND)
+        found += matches
+    return tuple(dict.fromkeys(found))
 
 
 async def no_group(cluster: Cluster, name: str) -> CliError:

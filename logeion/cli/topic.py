@@ -17,6 +17,7 @@ from .common import (
     print_json,
     print_table,
     run_client,
+    size_text,
     yes_option,
 )
 from .terminal import say
@@ -26,8 +27,9 @@ if TYPE_CHECKING:
     from logeion.client.cluster import Cluster
     from logeion.client.metadata import TopicInfo
     from logeion.client.operations import PartitionState
+    from logeion.client.sizes import TopicSize
 
-# How long `describe` waits for the offsets of one leader, in seconds. After that the table is shown without them.
+# How long `ls` and `describe` wait for the offsets of one leader, in seconds. Then the table is shown without them.
 OFFSETS_S = 5.0
 
 
@@ -83,25 +85,29 @@ def create(
 @output_option
 @connection_options
 def ls(internal: bool, output: str, bootstrap: str, timeout_s: float) -> None:
-    """List the topics."""
+    """List the topics, with the records and the size of one copy."""
 
-    async def work(cluster: Cluster) -> list[TopicInfo]:
+    async def work(cluster: Cluster) -> tuple[list[TopicInfo], dict[str, TopicSize]]:
         from logeion.client.admin import Admin
+        from logeion.client.sizes import topic_sizes
 
-        return await Admin(cluster).topics()
+        shown = [info for info in await Admin(cluster).topics() if internal or not info.internal]
+        return shown, await topic_sizes(cluster, shown, min(OFFSETS_S, timeout_s / 2))
 
-    shown = [info for info in run_client(bootstrap, timeout_s, work) if internal or not info.internal]
+    shown, sizes = run_client(bootstrap, timeout_s, work)
     if output == "json":
-        print_json([_as_object(info) for info in shown])
+        print_json([_as_object(info) | sizes[info.name]._asdict() for info in shown])
         return
     print_table(
-        ["topic", "partitions", "replicas", "leaderless"],
+        ["topic", "partitions", "replicas", "leaderless", "records", "size"],
         [
             (
                 info.name,
                 len(info.partitions),
                 max((len(partition.replicas) for partition in info.partitions), default=0),
                 sum(partition.leader < 0 for partition in info.partitions),
+                sizes[info.name].records,
+                size_text(sizes[info.name].size_bytes),
             )
             for info in shown
         ],
@@ -251,8 +257,16 @@ def grow(name: str, partitions: int, output: str, bootstrap: str, timeout_s: flo
 @output_option
 @connection_options
 def delete(names: tuple[str, ...], yes: bool, output: str, bootstrap: str, timeout_s: float) -> None:
-    """Delete topics with all their records. Asks first on a terminal."""
-    confirm(f"Delete {', '.join(names)} and all records?", yes, unattended=True)
+    """Delete topics with all their records. Asks first on a terminal.
+
+    A NAME with * ? or [] is a pattern; quote it. A pattern matches no internal topic, and needs --yes in a script.
+    """
+    from .names import is_pattern, matching_topics
+
+    by_pattern = any(map(is_pattern, names))
+    if by_pattern:
+        names = run_client(bootstrap, timeout_s, lambda cluster: matching_topics(cluster, names))
+    confirm(f"Delete {', '.join(names)} and all records?", yes, unattended=not by_pattern)
 
     async def one(cluster: Cluster, name: str) -> None:
         from logeion.client.admin import Admin

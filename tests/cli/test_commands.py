@@ -167,3 +167,30 @@ def test_ctrl_c_in_the_demo_leaves_nothing_behind(tmp_path: Path) -> None:
     assert demo.stderr.read().strip() == b""
     until(lambda: not any(process.is_running() for process in below), 5, "no process left")
     assert list(tmp_path.iterdir()) == []
+
+
+def test_several_topics_are_printed_by_a_format_and_dash_f_alone_still_follows(bootstrap: str) -> None:
+    for topic in ("left", "right"):
+        logeion(bootstrap, "produce", topic, "-K", ":", given=f"k:{topic} 100%\n")
+    shown = logeion(bootstrap, "consume", "left", "right", "-f", r"%t %k %v %o\n").stdout
+    assert sorted(shown.splitlines()) == ["left k left 100% 0", "right k right 100% 0"]
+    assert logeion(bootstrap, "consume", "-f", "left", "--from", "start", "-n", "1").stdout == "left 100%\n"
+
+
+def test_a_group_goes_on_behind_the_last_printed_record(bootstrap: str) -> None:
+    logeion(bootstrap, "produce", "jobs", given="a\nb\nc\nd\ne\n")
+    for expected in ("a\nb\n", "c\nd\n"):
+        assert logeion(bootstrap, "consume", "jobs", "-g", "workers", "-n", "2").stdout == expected
+
+
+def test_topics_are_listed_with_their_size_and_deleted_by_a_pattern(bootstrap: str) -> None:
+    for topic in ("tmp-1", "tmp-2", "not-tmp-3"):
+        logeion(bootstrap, "produce", topic, given=("x" * 1000 + "\n") * 3)
+    unasked = logeion(bootstrap, "topic", "delete", "tmp-*")
+    assert unasked.returncode == 2 and "tmp-1, tmp-2" in unasked.stderr
+    assert logeion(bootstrap, "topic", "delete", "tmp-*", "--yes").stdout == "deleted tmp-1\ndeleted tmp-2\n"
+    assert logeion(bootstrap, "topic", "delete", "__*", "--yes").returncode == 3
+    (left,) = [
+        one for one in json.loads(logeion(bootstrap, "topic", "ls", "-o", "json").stdout) if "tmp" in one["topic"]
+    ]
+    assert left["records"] == 3 and 3000 < left["size_bytes"] < 3300

@@ -39,6 +39,9 @@ def test_every_command_has_help(command: str, capsys: pytest.CaptureFixture[str]
         ["topic", "grow", "t", "0"],
         ["consume", "t", "--from", "yesterday"],
         ["consume", "t", "--from", "@yesterday"],
+        ["consume", "t", "-f", "%q"],
+        ["consume", "t", "-f", "%v", "-o", "json"],
+        ["consume", "t", "-g", "g", "--from", "5"],
         ["produce", "t", "no-such-file"],
         ["actors", "-o", "xml"],
     ],
@@ -139,3 +142,10 @@ def test_python_m_logeion_is_the_command(tmp_path: Path) -> None:
         [sys.executable, "-m", "logeion", "--version"], cwd=tmp_path, capture_output=True, text=True, env=os.environ
     )
     assert done.returncode == 0 and done.stdout.startswith("logeion ")
+
+
+def test_bash_completes_a_subcommand() -> None:
+    script = """eval "$(logeion completion bash)"; COMP_WORDS=(logeion topic cr); COMP_CWORD=2
+    _logeion_completion logeion; echo "${COMPREPLY[@]}" """
+    path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+    assert subprocess.check_output(["bash", "-c", script], env=os.environ | {"PATH": path}, text=True) == "create\n"
