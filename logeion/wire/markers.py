@@ -1,0 +1,51 @@
+"""The marker that ends a transaction in one partition: a control batch with one record (KIP-98).
+
+The record's key is a version (i16) and a type (i16: 0 abort, 1 commit). Its value is a version (i16) and the
+coordinator epoch (i32).
+"""
+
+from __future__ import annotations
+
+import struct
+from typing import NamedTuple
+
+from .batch import BatchHeader, Bytes
+from .errors import CorruptMessageError
+from .records import Record, batch_records, build_batch
+
+ABORT, COMMIT = 0, 1
+
+_KEY = struct.Struct(">hh")
+_VALUE = struct.Struct(">hi")
+
+
+class Marker(NamedTuple):
+    """How a transaction ended, and the epoch of the coordinator that says so."""
+
+    commit: bool
+    coordinator_epoch: int
+
+
+def build_marker(
+    producer_id: int, producer_epoch: int, *, commit: bool, coordinator_epoch: int, timestamp: int
+) -> bytes:
+    """The control batch that ends this producer's transaction, with base offset 0."""
+    record = Record(0, timestamp, _KEY.pack(0, COMMIT if commit else ABORT), _VALUE.pack(0, coordinator_epoch))
+    return build_batch(
+        [record], producer_id=producer_id, producer_epoch=producer_epoch, transactional=True, control=True
+    )
+
+
+def read_marker(batch: Bytes, header: BatchHeader) -> Marker | None:
+    """The marker in a whole control batch. None for another type of control batch, and for one that Kafka's compaction
+    has emptied. Raises ``CorruptMessageError``."""
+    if header.count != 1 or header.codec:
+        return None
+    (record,) = batch_records(memoryview(batch), header, max_bytes=header.size)
+    try:
+        kind = _KEY.unpack_from(record.key or b"")[1]
+        if kind not in (ABORT, COMMIT):
+            return None
+        return Marker(kind == COMMIT, _VALUE.unpack_from(record.value or b"")[1])
+    except struct.error:
+        raise CorruptMessageError(f"the control record at offset {header.base_offset} is cut short") from None
