@@ -27,7 +27,7 @@ from ..lanes.port_file import PortFile
 from ..lanes.stream import Frame
 from ..metadata import MetadataImage
 from ..resources import LOGGER
-from ..runtime.shell import ActorBase, ActorSpec, Shell
+from ..runtime.shell import ActorBase, Shell
 from ..storage import identity
 from . import cleanliness
 from .controller_lane import ControllerLane
@@ -36,7 +36,6 @@ from .events import (
     AnyEffect,
     AnyEvent,
     Ask,
-    AtWork,
     Beat,
     Bound,
     DrainAsked,
@@ -45,7 +44,6 @@ from .events import (
     Greeted,
     List,
     Parted,
-    Ponged,
     Register,
     RemoveDirectory,
     Reported,
@@ -64,19 +62,16 @@ from .local import LEADER
 from .machine import NodeMachine
 from .offset_samples import offset_metrics
 from .offsets import OffsetsGathering
+from .pinger import PING_S, Pinger
 from .port import NodePort
 from .rows import actor_rows
+from .specs import start_actor, start_worker
 from .sweeper import Sweeper
 from .workers import HOUSED, StartWorker, ToMachine, ToSupervisor, ToWorker, Workers
 from .workers import KIND as WORKER
 
 log: logging.Logger = logging.getLogger(__name__)
 
-# The machine decides how long a ping may take; after this time the lane gives the ping up.
-PING_S = 10.0
-# How often Node looks at a process that owes an answer, and the kernel's letters for "runs" and "waits for a disk".
-LOOK_S = 0.2
-WORKING = "RD"
 # A node with more partitions logs only the starts that follow a crash.
 NAMED_MAX = 1_000
 # The kinds of actors that are processes of their own, besides Node.
@@ -133,8 +128,7 @@ class NodeShell(Shell):
         self._drains = count(1)
         self._http: asyncio.Task[None] | None = None
         self._sweeper = Sweeper(self.system, self.data_dir, self._step)
-        # What the processes did at the last look, by their pids.
-        self._activities: dict[int, tuple[str, int]] = {}
+        self._pinger = Pinger(self.system, self._step)
         self._listener = self.system.listen(socket_path(spec.run_dir, "node"), self._on_lane)
         self._hosts: HostPort | None = None
         self._detours: Detours | None = None
@@ -249,7 +243,7 @@ class NodeShell(Shell):
                 case ToSupervisor():
                     self.tell_supervisor(order.message)
                 case StartWorker():
-                    self._start_worker(order)
+                    self.tell_supervisor(start_worker(self.spec, order))
                 case ToWorker():
                     self._tell_worker(order)
                 case ToMachine():
@@ -346,7 +340,7 @@ class NodeShell(Shell):
                 if lane is not None:
                     lane.tell(effect.message)
             case SendPing():
-                self._ping(effect)
+                self._pinger.ping(self._lane_to(effect.actor, effect.incarnation), effect)
             case Beat():
                 self._beat(effect)
             case Drained():
@@ -361,60 +355,12 @@ class NodeShell(Shell):
         lane = self._lanes.get(actor)
         return lane if lane is not None and lane.peer is not None and lane.peer.incarnation == incarnation else None
 
-    def _ping(self, effect: SendPing) -> None:
-        """Ping an actor, unless its lane has just closed: such an actor ends, or dials again by itself."""
-        lane, alive = self._lane_to(effect.actor, effect.incarnation), Ponged(**msgspec.structs.asdict(effect))
-        if lane is None:
-            self.loop.call_soon(self._step, alive)
-            return
-
-        pid = lane.peer.pid if lane.peer is not None else 0
-        watch: asyncio.TimerHandle
-
-        def look(ticks: int) -> None:
-            """See whether the process that owes the answer is at work."""
-            nonlocal watch
-            states, used = self._activity(pid)
-            watch = self.loop.call_later(LOOK_S, look, used)
-            if set(states) & set(WORKING) or (ticks >= 0 and used != ticks):
-                self._step(AtWork(actor=effect.actor, incarnation=effect.incarnation))
-
-        watch = self.loop.call_later(LOOK_S, look, -1)
-
-        def on_reply(reply: m.AnyMessage | LaneError) -> None:
-            watch.cancel()
-            if isinstance(reply, m.Pong):
-                self._step(alive)
-
-        lane.call(m.Ping(), on_reply=on_reply, timeout_s=PING_S)
-
-    def _activity(self, pid: int) -> tuple[str, int]:
-        """What a process does. Thousands of its actors may owe an answer: one look counts for all of them."""
-        if not self._activities:
-            self.loop.call_later(LOOK_S / 2, self._activities.clear)
-        if pid not in self._activities:
-            self._activities[pid] = self.system.activity(pid)
-        return self._activities[pid]
-
     def _beat(self, effect: Beat) -> None:
         if effect.voter is None or self._detours is None:
             self._controller_lane.beat(effect)
         else:
             on_reply = partial(self._controller_lane.on_beaten, effect.attempt)
             self._detours.call(effect.voter, effect.message, on_reply)
-
-    def _start_worker(self, order: StartWorker) -> None:
-        spec = ActorSpec(
-            actor=order.actor,
-            kind=WORKER,
-            node=self.spec.node,
-            incarnation=order.incarnation,
-            data_dir=self.spec.data_dir,
-            config=self.spec.config,
-        )
-        self.tell_supervisor(
-            m.StartActor(actor=order.actor, kind=WORKER, incarnation=order.incarnation, spec=spec.encode())
-        )
 
     def _tell_worker(self, order: ToWorker) -> None:
         lane, what = self._lane_to(order.worker, order.incarnation), order.what
@@ -426,34 +372,11 @@ class NodeShell(Shell):
         if isinstance(what, Stop):
             lane.tell(m.StopActor(actor=what.actor, incarnation=what.incarnation, force=what.force))
             return
-        spec = ActorSpec(
-            actor=what.actor,
-            kind=what.kind,
-            node=self.spec.node,
-            incarnation=what.incarnation,
-            data_dir=self.spec.data_dir,
-            config=b"",  # the worker has the configuration
-            topic=what.topic,
-            topic_id=what.topic_id,
-            partition=what.partition,
-            epoch=what.epoch,
-            configs=what.configs,
-            group=what.group,
-            slice=what.slice,
-        )
         level = logging.INFO if what.restarts or len(self.machine.locals) <= NAMED_MAX else logging.DEBUG
         log.log(
             level, "starting %s epoch=%s incarnation=%d in %s", what.actor, what.epoch, what.incarnation, order.worker
         )
-        lane.tell(
-            m.StartActor(
-                actor=what.actor,
-                kind=what.kind,
-                incarnation=what.incarnation,
-                spec=spec.encode(),
-                restarts=what.restarts,
-            )
-        )
+        lane.tell(start_actor(self.spec, what))
 
     def _registration(self) -> m.RegisterNode:
         addresses = [address for bound in self.machine.gateways.values() for address in bound]

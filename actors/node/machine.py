@@ -19,7 +19,7 @@ from logeion.wire.errors import KafkaStorageError, StaleBrokerEpochError
 
 from .. import messages as m
 from ..exit_codes import EXIT_MOVED, EXIT_STORAGE
-from ..metadata import ConfigChanged, Key, MetadataImage, MetadataRecord, PartitionChanged, TopicDeleted
+from ..metadata import Key, MetadataImage, PartitionChanged
 from .adoption import MANAGED, Processes
 from .beats import Beats
 from .companions import KIND as COMPANION
@@ -51,6 +51,7 @@ from .events import (
     Wanted,
 )
 from .figures import Figures
+from .following import Following
 from .gateways import Gateways
 from .local import FOLLOWER, LEADER, Local, Process
 from .pings import Pings
@@ -92,8 +93,6 @@ class NodeMachine:
         self._next_incarnation = first_incarnation
         # The number of the last list that was asked of the Supervisor. An earlier Node's lists have lower numbers.
         self.listing: int = first_incarnation
-        # Records from this offset on were committed while this Node lives.
-        self._fresh_from: int | None = None
         self.caught_up: bool = False
         # The fixed actors that run, by their incarnations.
         self._running: dict[str, int] = {}
@@ -104,6 +103,7 @@ class NodeMachine:
         self.starts: Starts = Starts(self, starts_max)
         self.companions: Companions = Companions(self, coordinators_max)
         self.to_gateways: Gateways = Gateways(self)
+        self._following = Following(self)
         self._readiness = Readiness(self)
         self.beats: Beats = Beats(node, heartbeat_s, voters, self.emit)
         self.pings: Pings = Pings(self._routine, self._answering, self.emit)
@@ -121,7 +121,7 @@ class NodeMachine:
                 self.beats.answered(event.attempt, event.may_stop, now)
                 return self._effects
             case m.Committed():
-                self._follow(event, now)
+                self._following.take(event, now)
             case m.NodeRegistered():
                 self._registered(event, now)
             case m.EpochsGranted():
@@ -165,7 +165,7 @@ class NodeMachine:
     def _finish(self, now: float) -> None:
         """Do the work that any event may have made due."""
         for key in self.starts.settle(self.applied, now):
-            self._reconcile(key, now)
+            self.reconcile(key, now)
         if self.draining and not self._others():
             self.beats.drained()
         if not self.leaving:
@@ -278,7 +278,8 @@ class NodeMachine:
             return False
         return process.kind == FOLLOWER or process.epoch == state.leader_epoch
 
-    def _role(self, state: PartitionChanged | None) -> str | None:
+    def role(self, state: PartitionChanged | None) -> str | None:
+        """The kind of actor that this node should run for the partition."""
         if state is None:
             return None
         if state.leader == self.node:
@@ -295,93 +296,15 @@ class NodeMachine:
         """Whether this is a snapshot that must not be taken: what it lacks would be removed from this host."""
         return event.snapshot and self.image.goes_back(self.applied, event.next_offset, event.records)
 
-    def _follow(self, event: m.Committed, now: float) -> None:
-        # The changed partitions, and whether each may have a new leader epoch.
-        touched: dict[Key, bool] = {}
-        self.quorum_leader = event.leader
-        if self.goes_back(event):
-            return
-        if event.snapshot:
-            touched = self._restore(event)
-        else:
-            assert event.offset <= self.applied, f"records {self.applied} to {event.offset} are missing"
-            for at, record in enumerate(event.records, event.offset):
-                if at >= self.applied:
-                    self._apply(at, record, touched)
-        self.applied = max(self.applied, event.next_offset)
-        self.beats.know(self.image.voters)
-        for key, newer in touched.items():
-            local = self.locals.get(key)
-            if local is not None:
-                local.role = self._role(self.image.partition(*key))
-                self._reconcile(key, now)
-                if newer:
-                    # An adopted leader may have reported before the metadata log named its partition.
-                    self.to_gateways.serves(local)
-        if event.snapshot:
-            self._configure_all()
-        self._catch_up(now)
-        self.updates.slices()
-
-    def _catch_up(self, now: float) -> None:
-        """Begin to act, once this Node has applied all records that an earlier Node can have known."""
-        if self.caught_up or self._fresh_from is None or self.applied < self._fresh_from:
-            return
-        self.caught_up = True
-        self.beats.hurry(now)
-        self.pings.begin(now)
-        self._reconcile_all(now)
-        self._configure_all()
-
-    def _configure_all(self) -> None:
-        for local in self.locals.values():
-            self.updates.configure(local)
-
-    def _reconcile_all(self, now: float) -> None:
+    def reconcile_all(self, now: float) -> None:
+        """Reconcile all partitions, and end the actors that have none."""
         for key in list(self.locals):
-            self._reconcile(key, now)
+            self.reconcile(key, now)
         for process in list(self.processes.values()):
             self._stop_orphan(process, now)
 
-    def _restore(self, event: m.Committed) -> dict[Key, bool]:
-        """A snapshot: none of its epochs is known to be fresh."""
-        self.image = self.image.restored(event.records)
-        self.updates.note_everything()
-        for topic in self.image.topics.values():
-            for partition, state in topic.partitions.items():
-                if self._role(state) is not None:
-                    self._want((topic.topic_id, partition))
-        return dict.fromkeys(self.locals, True)
-
-    def _apply(self, offset: int, record: MetadataRecord, touched: dict[Key, bool]) -> None:
-        key = (record.topic_id, record.partition) if isinstance(record, PartitionChanged) else None
-        before = self.image.partition(*key) if key is not None else None
-        self.figures.note(self.image, record)
-        self.image.apply(record)
-        self.updates.note(record)
-        match record:
-            case PartitionChanged():
-                assert key is not None
-                state = self.image.partition(*key)
-                role = self._role(state)
-                newer = before is None or record.leader_epoch > before.leader_epoch
-                if role is not None:
-                    local = self._want(key)
-                    if role == LEADER and newer and self._fresh_from is not None and offset >= self._fresh_from:
-                        local.unused_epoch = record.leader_epoch
-                touched[key] = newer or touched.get(key, False)
-            case TopicDeleted():
-                touched.update((key, False) for key in self.directories.of_topic(record.topic_id))
-            case ConfigChanged():
-                topic = self.image.topic(record.name) if record.resource == "topic" else None
-                for partition in topic.partitions if topic is not None else ():
-                    self.updates.configure(self.locals.get((topic.topic_id, partition)) if topic is not None else None)
-                if record.resource == "broker":
-                    self._configure_all()
-            case _:
-                pass
-
-    def _want(self, key: Key) -> Local:
+    def want(self, key: Key) -> Local:
+        """The record of this partition, which is made if there is none."""
         local = self.locals.get(key)
         if local is None:
             topic = self.image.topic_by_id(key[0])
@@ -396,12 +319,12 @@ class NodeMachine:
         if changed:
             self.updates.note_everything()
         self.broker_epoch = event.broker_epoch
-        if self._fresh_from is None:
-            self._fresh_from = event.committed
+        if self._following.fresh_from is None:
+            self._following.fresh_from = event.committed
         # A node is let in, and then leads, only once clients can reach it.
         if any(self.gateways.values()) and (changed or self.beats.due is None):
             self.beats.start(now)
-        self._catch_up(now)
+        self._following.catch_up(now)
         self.updates.slices()
 
     def _refused(self, event: GrantFailed | DownFailed | BeatFailed | Stale, now: float) -> None:
@@ -413,7 +336,7 @@ class NodeMachine:
         match event:
             case GrantFailed() | DownFailed():
                 for key in self.starts.refused(event, now):
-                    self._reconcile(key, now)
+                    self.reconcile(key, now)
             case BeatFailed():
                 self.beats.failed(event.attempt, now)
             case _:
@@ -439,7 +362,7 @@ class NodeMachine:
                 self.companions.processes.found(kinds[COMPANION], event.number, now)
                 if first:
                     self.companions.listed()
-                    self._reconcile_all(now)
+                    self.reconcile_all(now)
             case m.ActorStarted():
                 self._incarnation_seen(event.incarnation)
                 self._having(event.actor).started(event, now)
@@ -465,7 +388,7 @@ class NodeMachine:
                     self._failed(local, process, event, now)
                 if process.kind == LEADER and process.epoch is not None:
                     self.emit(ToGateways(message=local.stopped(process.epoch)))
-            self._reconcile(key, now)
+            self.reconcile(key, now)
 
     def _failed(self, local: Local, process: Process, event: m.ActorExited, now: float) -> None:
         """The actor has ended by itself: decide on its back-off, its log, and a report to the controller."""
@@ -522,7 +445,7 @@ class NodeMachine:
         local = self._local_of(process)
         if local is not None:
             self.directories.owned_by(local)
-            self._reconcile(local.key, now)
+            self.reconcile(local.key, now)
             self.updates.configure(local)
             self.updates.slice(local)
         else:
@@ -567,7 +490,7 @@ class NodeMachine:
 
     # Reconciling
 
-    def _reconcile(self, key: Key, now: float) -> None:
+    def reconcile(self, key: Key, now: float) -> None:
         """Compare one partition's desired state with what runs, and take the next step towards it."""
         self._take_step(key, now)
         self.companions.follow(key, now)
@@ -606,20 +529,20 @@ class NodeMachine:
             self._drop(key, now)
         elif local is not None:
             self.directories.put_aside(local, failed=event.failed, now=now)
-            self._reconcile(key, now)
+            self.reconcile(key, now)
 
     def _found_stray(self, key: Key, now: float) -> None:
         """Remove a directory that is assigned elsewhere. If the partition comes back meanwhile, its start waits."""
         if self.image.topic_by_id(key[0]) is not None and self.caught_up:
-            self._want(key)
-            self._reconcile(key, now)
+            self.want(key)
+            self.reconcile(key, now)
 
     def _drop(self, key: Key, now: float) -> None:
         """Forget this partition. Other partitions that wait for its directory's name may go on."""
         self.starts.forget(key)
         # Partitions that are to be removed come first: the files in the directory may be theirs.
         for other in sorted(self.directories.drop(key), key=lambda other: self.locals[other].role is not None):
-            self._reconcile(other, now)
+            self.reconcile(other, now)
 
     # Time
 
@@ -629,7 +552,7 @@ class NodeMachine:
         for local in self.retries.due(now):
             if local.retry_at is not None and local.retry_at <= now:
                 local.retry_at = None
-                self._reconcile(local.key, now)
+                self.reconcile(local.key, now)
         self.actors.elapsed(now)
         self.companions.elapsed(now)
         for actor in self.pings.elapsed(now):
