@@ -1,0 +1,160 @@
+"""The interface by which people look at the actors of all hosts and act on them. The node implements it.
+
+New releases only add fields.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal, Protocol
+
+import msgspec
+from msgspec import Meta
+
+from .view import ActorRow
+
+Verb = Literal["restart", "kill", "pause", "resume", "crash", "disconnect", "delay", "partition", "heal"]
+ACTOR_VERBS: tuple[Verb, ...] = ("restart", "kill", "pause", "resume")
+CHAOS_VERBS: tuple[Verb, ...] = ("kill", "pause", "crash", "disconnect", "delay", "partition", "heal")
+
+Seconds = Annotated[float, Meta(gt=0, le=3600)]
+DelayMs = Annotated[int, Meta(ge=1, le=60_000)]
+
+
+class ActorDetail(ActorRow, frozen=True, kw_only=True):
+    """One actor in the tree. ``state`` may also be ``paused``.
+
+    ``waiting`` counts the messages that the actor has not answered. ``handler_s`` is the time in which its code ran
+    since its last start; for a process that is CPU time. Only a process has ``memory``, in bytes.
+    """
+
+    parent: str | None = None
+    waiting: int = 0
+    handler_s: float = 0.0
+    last_error: str = ""
+    last_error_ms: int | None = None
+    memory: int | None = None
+
+    @property
+    def troubled(self) -> bool:
+        """Whether the actor has a problem, or has failed before."""
+        return bool(self.state != "running" or self.cause or self.last_error)
+
+
+class NodeTree(msgspec.Struct, frozen=True, kw_only=True):
+    """The actors of one node, without ``omitted`` actors that are beyond the limit.
+
+    ``state`` is one of ``running fenced stopping down paused unreachable``. ``error`` says why there are no actors.
+    """
+
+    node: int
+    state: str
+    error: str = ""
+    actors: list[ActorDetail] = []
+    omitted: int = 0
+    # The restarts of all actors, also of those that are not listed.
+    restarts: int = 0
+
+
+class Target(msgspec.Struct, frozen=True):
+    """An actor and its process; without ``actor`` a whole node."""
+
+    node: int
+    actor: str = ""
+    pid: int = 0
+
+    def __str__(self) -> str:
+        return f"{self.actor} on node {self.node}" if self.actor else f"node {self.node}"
+
+    @property
+    def name(self) -> str:
+        """A name that means only this target."""
+        return f"{self.actor}@{self.node}" if self.actor else str(self.node)
+
+
+class Order(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """What a person wants done. ``seconds`` is for faults that last. ``dry_run`` only finds the targets."""
+
+    verb: Verb
+    targets: Annotated[list[str], Meta(max_length=100)] = []
+    seconds: Seconds = 10.0
+    delay_ms: DelayMs = 200
+    dry_run: bool = False
+
+
+class Fault(msgspec.Struct, frozen=True, kw_only=True):
+    """An order with its targets found. ``seconds`` is 0 for an act that does not last.
+
+    ``chaos`` is False for an operator's act: it needs no setting, and a paused actor is not replaced.
+    """
+
+    id: str
+    verb: Verb
+    targets: list[Target]
+    text: str
+    at_ms: int
+    seconds: float = 0.0
+    delay_ms: int = 0
+    chaos: bool = True
+
+
+class Tree(msgspec.Struct, frozen=True, kw_only=True):
+    """All nodes, the faults in force, and whether the asked node allows faults."""
+
+    chaos: bool
+    nodes: list[NodeTree]
+    faults: list[Fault]
+
+
+class Chaos(msgspec.Struct, frozen=True, kw_only=True):
+    """The faults in force, and the last acts, oldest first."""
+
+    enabled: bool
+    active: list[Fault]
+    history: list[Fault]
+
+
+class Line(msgspec.Struct, frozen=True, gc=False):
+    """A line of a log (``kind`` is its level) or of a trace (``in``, ``out`` or ``note``)."""
+
+    at_us: int
+    kind: str
+    text: str
+    peer: str = ""
+
+
+class Lines(msgspec.Struct, frozen=True):
+    """The lines of one actor, oldest first."""
+
+    target: Target
+    lines: list[Line]
+
+
+class SteeringError(Exception):
+    """An order or a question is refused; ``status`` is that of HTTP."""
+
+    def __init__(self, status: int, message: str, hint: str = "") -> None:
+        super().__init__(message)
+        self.status: int = status
+        self.hint: str = hint
+
+
+class Steering(Protocol):
+    """One node, which answers for the whole cluster. The methods raise ``SteeringError``."""
+
+    async def actors_here(self) -> list[ActorDetail]:
+        """The actors of this node."""
+
+    async def tree(self, match: str, limit: int) -> Tree:
+        """All processes, and for each node up to ``limit`` other actors with ``match`` in their ids, troubled first."""
+
+    async def show(self, target: str) -> ActorDetail:
+        """One actor."""
+
+    async def lines(self, target: str, after_us: int, *, trace: bool) -> Lines:
+        """An actor's log or trace. A trace begins with the first call, and ends a few seconds after the last call."""
+
+    async def act(self, order: Order, *, chaos: bool) -> Fault:
+        """Carry out the order."""
+
+    def chaos(self) -> Chaos:
+        """The faults that this node knows."""
