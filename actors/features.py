@@ -22,12 +22,16 @@ GROUP_VERSION, MIGRATING = "group.version", 1
 # Level 1: the metadata log may hold SCRAM credentials, ACLs and quotas. The first of them finalises the level.
 SECURITY = "security.version"
 
+# Level 1: transactions are served. Level 2: clients may take a new epoch for each transaction (KIP-890).
+TRANSACTION_VERSION, EPOCH_PER_TRANSACTION = "transaction.version", 2
+
 # What this release supports, each from the lowest to the highest level.
 SUPPORTED: dict[str, list[int]] = {
     METADATA_VERSION: [ALONE, REPLICATED],
     SETTINGS: [0, 1],
     SECURITY: [0, 1],
     GROUP_VERSION: [0, MIGRATING],
+    TRANSACTION_VERSION: [0, EPOCH_PER_TRANSACTION],
 }
 
 # Kafka's numbers by Logeion's level of metadata.version: 4.2-IV1 and 4.3-IV0.

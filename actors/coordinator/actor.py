@@ -31,13 +31,13 @@ from ..messages.groups import IDLE, UPKEEP
 from ..offsets_topic import coordinator_socket, index_socket
 from ..runtime.shell import ActorSpec, Shell
 from ..runtime.system import System
+from ..runtime.topics import Topics
 from .consumer import ConsumerGroup
 from .group_service import GroupService
 from .index_service import IndexService
 from .machine import GroupMachine
 from .records import unpack
 from .step import Settings
-from .topics import Topics
 
 log: logging.Logger = logging.getLogger(__name__)
 

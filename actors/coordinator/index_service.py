@@ -34,12 +34,12 @@ from ..messages import (
     Refused,
     TopicsGone,
 )
+from ..runtime.topics import Topics
+from ..storage.tail import Tail
 from .index import GroupIndex
 from .machine import OFFSETS_CHECK_MS
 from .records import pack
 from .step import Now, Settings
-from .tail import Tail
-from .topics import Topics
 
 if TYPE_CHECKING:
     from .actor import CoordinatorShell

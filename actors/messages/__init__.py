@@ -19,3 +19,4 @@ from .processes import *
 from .quorum import Told as Told
 from .replication import *
 from .requests import *
+from .transactions import *

@@ -15,6 +15,7 @@ from .processes import AnyProcessMessage
 from .quorum import Told
 from .replication import AnyReplicationMessage
 from .requests import AnyControllerRequest
+from .transactions import AnyTransactionMessage
 
 AnyMessage = (
     AnyPlainMessage
@@ -26,6 +27,7 @@ AnyMessage = (
     | AnyReplicationMessage
     | AnyGroupMessage
     | AnyOffsetMessage
+    | AnyTransactionMessage
     | Told
 )
 

@@ -10,6 +10,9 @@ class Append(Message, frozen=True, kw_only=True):
 
     ``verified``: the Gateway has already checked the batch's header, length and CRC. A ``writer`` is refused unless its
     ``incarnation`` is the one that last sent ``OpenWriter``.
+
+    ``enlisted_at`` is an offset that the log had reached before the TransactionCoordinator confirmed this partition. A
+    batch opens a transaction only if its producer has no marker from that offset on (KIP-890).
     """
 
     epoch: int
@@ -18,6 +21,7 @@ class Append(Message, frozen=True, kw_only=True):
     verified: bool = False
     writer: str = ""
     incarnation: int = 0
+    enlisted_at: int = -1
 
 
 class Appended(Message, frozen=True, kw_only=True):

@@ -10,7 +10,7 @@ from logeion.actors.coordinator.classic import ClassicGroup
 from logeion.actors.coordinator.consumer import ConsumerGroup
 from logeion.actors.coordinator.group_service import GroupService
 from logeion.actors.coordinator.step import Step
-from logeion.actors.coordinator.tail import Tail
+from logeion.actors.storage.tail import Tail
 
 
 def commit_after_fencing(patch: pytest.MonkeyPatch) -> None:

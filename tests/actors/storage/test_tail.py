@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from logeion.actors.coordinator.tail import Tail
 from logeion.actors.lanes.lane import Lane, LaneListener, dial, introduce, socket_path
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.lanes.suspicion import Suspicion
 from logeion.actors.messages import Advanced, AnyMessage, Hello, Watch
+from logeion.actors.storage.tail import Tail
 from logeion.log.config import LogConfig
 from logeion.log.log import Log
 from logeion.log.view import LogView

@@ -16,7 +16,7 @@ from ..lanes.lane import Lane, LaneError, socket_path
 from ..lanes.metadata_lane import MetadataLane
 from ..messages import AnyMessage, Committed, DescribeQuorum, QuorumDescribed
 from ..metadata import MetadataImage
-from ..runtime.system import System
+from .system import System
 
 # The longest pause between two attempts to dial the Controller: there may be hundreds of groups on a host.
 LONGEST_S = 0.2

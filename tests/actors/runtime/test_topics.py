@@ -8,8 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from logeion.actors.coordinator import topics as module
-from logeion.actors.coordinator.topics import Topics
 from logeion.actors.lanes.lane import Lane, LaneListener, introduce, socket_path
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.messages import (
@@ -21,7 +19,9 @@ from logeion.actors.messages import (
     Refused,
     Subscribe,
 )
+from logeion.actors.runtime import topics as module
 from logeion.actors.runtime.system import System
+from logeion.actors.runtime.topics import Topics
 from tests.actors.gateway.gateway_world import RECORDS
 
 
