@@ -25,19 +25,11 @@ from msgspec import Meta
 from logeion.log.config import validate
 from logeion.wire.errors import ConfigError
 
+from .listeners import Listener, ListenersSection, SaslSection, TlsSection
+from .section import INT_MAX, Bytes, Count, Milliseconds, NodeId, Port, Section
+
 PREFIX = "LOGEION_"
-INT_MAX = 2**31 - 1
 VOTERS_MAX = 9
-
-NodeId = Annotated[int, Meta(ge=0, le=INT_MAX)]
-Port = Annotated[int, Meta(ge=0, le=65_535)]
-Count = Annotated[int, Meta(ge=1, le=INT_MAX)]
-Milliseconds = Annotated[int, Meta(ge=0, le=INT_MAX)]
-Bytes = Annotated[int, Meta(ge=1, le=2**40)]
-
-
-class Section(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The base class of all sections."""
 
 
 class NodeSection(Section, frozen=True, kw_only=True):
@@ -59,15 +51,6 @@ class NodeSection(Section, frozen=True, kw_only=True):
     spares: Annotated[int, Meta(ge=-1, le=64)] = -1
     # A Node or Supervisor that gives no sign of life for this long is killed (see tree/vigil.py); 0: never.
     hung_ms: Milliseconds = 2_000
-
-
-class ListenersSection(Section, frozen=True, kw_only=True):
-    """The Kafka port. ``port`` 0 takes any free one; ``advertise`` is HOST[:PORT], empty for the address that each
-    client connected to."""
-
-    bind: list[str] = msgspec.field(default_factory=lambda: ["127.0.0.1", "::1"])
-    port: Port = 9092
-    advertise: str = ""
 
 
 class StorageSection(Section, frozen=True, kw_only=True):
@@ -93,6 +76,12 @@ class ClusterSection(Section, frozen=True, kw_only=True):
     bind: str = "127.0.0.1"
     port: Port = 9645
     advertise: str = ""
+    # TLS between hosts, in place of the secret. Every certificate of the authorities in ``ca_file`` is a node's.
+    cert_file: str = ""
+    key_file: str = ""
+    ca_file: str = ""
+    # While a running cluster changes to TLS: nodes without certificates still take part, with the secret.
+    tls_optional: bool = False
 
 
 class ControllerSection(Section, frozen=True, kw_only=True):
@@ -147,6 +136,9 @@ class LimitsSection(Section, frozen=True, kw_only=True):
     connections: Count = 10_000
     connections_per_address: Count = 2_000
     idle_ms: Milliseconds = 600_000
+    # How many connections of a Gateway may be in their TLS and SASL handshakes, and for how long.
+    handshakes: Count = 2_000
+    handshake_ms: Count = 10_000
     # Partitions of the whole cluster.
     partitions: Count = 20_000
 
@@ -187,6 +179,9 @@ class HttpSection(Section, frozen=True, kw_only=True):
 
     bind: list[str] = msgspec.field(default_factory=lambda: ["127.0.0.1"])
     port: Port = 9644
+    # With a certificate (PEM) the port speaks HTTPS.
+    cert_file: str = ""
+    key_file: str = ""
 
 
 class LogSection(Section, frozen=True, kw_only=True):
@@ -201,6 +196,8 @@ class Config(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 
     node: NodeSection = NodeSection()
     listeners: ListenersSection = ListenersSection()
+    tls: TlsSection = TlsSection()
+    sasl: SaslSection = SaslSection()
     storage: StorageSection = StorageSection()
     cluster: ClusterSection = ClusterSection()
     controller: ControllerSection = ControllerSection()
@@ -414,6 +411,11 @@ def _field_types(section: str) -> dict[str, Any]:
 def _from_text(kind: Any, text: str, where: str) -> object:
     """The value of an environment variable. Commas separate the items of a list and the ``key=value`` of a table."""
     origin = typing.get_origin(kind)
+    if kind == list[Listener]:
+        try:
+            return msgspec.json.decode(text or "[]")
+        except msgspec.DecodeError as error:
+            raise ConfigError(f'{where}: must be JSON, for example [{{"protocol": "SSL", "port": 9093}}]') from error
     if origin is list:
         return [item.strip() for item in text.split(",") if item.strip()]
     if origin is dict:

@@ -30,6 +30,7 @@ from logeion.wire.codec import (
 from logeion.wire.errors import EncodeError, KafkaError, UnknownApiError, UnknownVersionError, WireError
 
 from ..lanes.stream import Frame, FrameError
+from ..listeners import ANONYMOUS, Listener
 from .dispatch import HANDLERS, Direct
 from .strangers import recognise
 
@@ -132,12 +133,16 @@ class Connection:
         sock: socket.socket,
         peer: tuple[str, int],
         on_closed: Callable[[Connection], None],
+        principal: str = ANONYMOUS,
     ) -> None:
         limits = gateway.config.limits
         self.gateway = gateway
         # The address the client connected to and the client's own, as (host, port).
         self.local: tuple[str, int] = sock.getsockname()[:2]
         self.peer = peer
+        self.listener: Listener = gateway.config.listeners.at(self.local[1])
+        # The authenticated user, as ACLs name it. It is the same for the connection's whole life.
+        self.principal: str = principal
         self.client_id: str | None = None
         self.closed: bool = False
         # Why the client was sent away, if its operator can mend that: another protocol, or too old a client.
