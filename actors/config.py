@@ -182,6 +182,12 @@ class HttpSection(Section, frozen=True, kw_only=True):
     # With a certificate (PEM) the port speaks HTTPS.
     cert_file: str = ""
     key_file: str = ""
+    # A file with the admin token. Empty: a cluster derives the token from its secret, and a single node draws one.
+    token_file: str = ""
+    # Whether all reading needs a token, also of the metrics.
+    private: bool = False
+    # Further DNS names under which the console can be read without a token.
+    hosts: list[str] = []
 
 
 class LogSection(Section, frozen=True, kw_only=True):

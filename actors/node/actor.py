@@ -58,6 +58,7 @@ from .events import (
 )
 from .figures import cluster_metrics, cluster_row, node_metrics
 from .http import AdminPort
+from .http_access import open_guard
 from .local import LEADER
 from .machine import NodeMachine
 from .offset_samples import offset_metrics
@@ -160,6 +161,7 @@ class NodeShell(Shell):
     async def open_admin_port(self) -> AdminPort:
         """Bind the port of the admin HTTP, the same one again after a restart."""
         http = self.config.http
+        self._guard = open_guard(self.config, self.data_dir)
         file = PortFile(self.spec.run_dir / "admin-port", shared=False)
         admin = AdminPort(http.bind, await file.settle(http.bind, http.port, first=True))
         file.keep(admin.port)
@@ -537,7 +539,7 @@ class NodeShell(Shell):
 
     def _serve_http(self) -> None:
         if self._http is None:
-            self._http = self.loop.create_task(self.admin.serve(self))
+            self._http = self.loop.create_task(self.admin.serve(self, self._guard))
             self._http.add_done_callback(raise_errors)
 
 

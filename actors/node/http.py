@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import importlib
 import logging
 import socket
 from collections.abc import Callable
@@ -20,7 +21,9 @@ from ..config import show_address
 if TYPE_CHECKING:
     import uvicorn
 
-    from logeion.console.view import View
+    from logeion.console.access import Guard
+
+    from .actor import NodeShell
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -74,20 +77,24 @@ class AdminPort:
         for bound in self._sockets:
             loop.add_reader(bound, asked)
 
-    async def serve(self, view: View) -> None:
+    async def serve(self, node: NodeShell, guard: Guard) -> None:
         """Answer requests from now on, in the running loop."""
+        # A thread does the imports, so that Node's heartbeats go on.
+        for module in ("uvicorn.protocols.http.h11_impl", f"{__package__}.http_routes"):
+            await asyncio.to_thread(importlib.import_module, module)
         import uvicorn
 
-        from logeion.console.app import console
+        from .http_routes import application
 
         config = uvicorn.Config(
-            console(view),
+            application(node, guard),
             http="h11",
             ws="none",
             loop="none",
             lifespan="off",
             log_config=None,
             access_log=False,
+            proxy_headers=False,
             server_header=False,
             date_header=False,
             limit_concurrency=CONNECTIONS_MAX,

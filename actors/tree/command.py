@@ -22,11 +22,13 @@ from pathlib import Path
 from typing import Any
 
 from logeion import host
+from logeion.console import tokens
 from logeion.wire.errors import ConfigError
 
 from ..config import Config
 from ..exit_codes import EXIT_FAILED
 from ..lanes.lane import socket_path
+from ..node.http_access import console_address, shared_token, with_token
 from ..runtime import outlets
 from ..runtime.processes import end_descendants, reap
 from ..runtime.shell import FAILURE, ActorSpec
@@ -69,6 +71,7 @@ def run(options: Options, defaults: Mapping[str, object] | None = None) -> int:
         if config.cluster.voters and loaded.origins["node.id"] == "default":
             raise ConfigError("node.id is not set; each node of a cluster needs its own number")
         check_cluster(config)
+        shared_token(config)
         if options.guarded:
             check_guarded(config)
         check_kind(options, directory, 1, held_by(directory))
@@ -93,7 +96,7 @@ def run(options: Options, defaults: Mapping[str, object] | None = None) -> int:
         nonlocal announced
         if not announced:
             announced = True
-            _announce(details, took, directory)
+            _announce(details, took, directory, token=not options.guarded)
         if options.ready_file is not None:
             write_ready(options.ready_file, details.pop("cluster_id"), [details])
 
@@ -312,6 +315,8 @@ class Command:
             "node": ready.node,
             "listeners": ready.listeners,
             "admin": ready.admin,
+            "console": console_address(self.config, ready.admin[0]),
+            "token_file": str(self.directory / tokens.ADMIN),
             "pid": os.getpid(),
             "admin_pid": self._admin,
             "supervisor_pid": self._supervisor,
@@ -460,12 +465,15 @@ def _ask_ready(run_dir: Path, nodes: int, waits: Iterator[float]) -> Any:
     return answer if isinstance(answer, Ready) else None
 
 
-def _announce(details: dict[str, Any], took: float, directory: Path) -> None:
+def _announce(details: dict[str, Any], took: float, directory: Path, *, token: bool) -> None:
+    """Print the addresses. A service's output goes to a journal, so only ``up`` asks for the ``token``."""
+    console, file = details["console"], details["token_file"]
     lines = (
         f"logeion: node {details['node']} ready in {took:.2f} s (Ctrl-C stops, data is kept)",
         f"  Kafka  {', '.join(details['listeners'])}",
         f"  Admin  {', '.join('http://' + address for address in details['admin'])}",
         f"  Data   {directory}",
+        f"  Open the console: {with_token(console, file) if token else f'{console} (the token is in {file})'}",
     )
     print("\n".join(lines), flush=True)
 

@@ -82,6 +82,7 @@ def announce(nodes: list[dict[str, Any]], took: float, directory: Path, again: s
     """Prints an overview of the cluster. ``again`` is the command that erases its data and starts it anew."""
     from importlib.metadata import version
 
+    from logeion.actors.node.http_access import with_token
     from logeion.host import descendants, memory
 
     kafka = [node["listeners"][0] for node in nodes]
@@ -94,12 +95,11 @@ def announce(nodes: list[dict[str, Any]], took: float, directory: Path, again: s
     click.echo()
     lines = (
         ("Kafka", ", ".join([kafka[0], *more]), "any Kafka client, unmodified"),
-        ("Console", f"http://{nodes[0]['admin'][0]}", ""),
+        ("Console", with_token(nodes[0]["console"], nodes[0]["token_file"]), ""),
         ("Data", str(directory), ""),
     )
-    width = max(len(value) for _, value, _ in lines)
     for name, value, note in lines:
-        click.echo(f"  {name:<9}  {value:<{width}}   {note}".rstrip())
+        click.echo(f"  {name:<9}  {value}   {note}".rstrip())
     if again:
         click.echo(f"  To erase this data and start over: {again}")
     click.echo()

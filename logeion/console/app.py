@@ -1,4 +1,4 @@
-"""The node's HTTP console: an ASGI application with JSON pages and metrics. It is read-only."""
+"""The node's admin HTTP as an ASGI application. Every route passes the guard, and every answer has the same headers."""
 
 from __future__ import annotations
 
@@ -6,82 +6,140 @@ import asyncio
 from collections.abc import AsyncIterator, Iterable
 
 import msgspec
+from starlette import routing
 from starlette.applications import Starlette
-from starlette.requests import Request
+from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response, StreamingResponse
-from starlette.routing import Route
 
-from .metrics import CONTENT_TYPE, pieces, render
+from .access import Guard, Need
+from .metrics import CONTENT_TYPE, pieces
+from .routes import Call, HttpError, Reply, Route
 from .view import Metric, View
 
+BODY_MAX = 65_536
+BODY_S = 10.0
+TOKEN_HINT = "send the header 'Authorization: Bearer TOKEN'; the token is in admin.token in a node's data directory"
 
-def console(view: View) -> Starlette:
-    """The console's application, with these pages:
+_POLICY = (
+    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; "
+    "form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
+)
+_HEADERS = {
+    "cache-control": "no-store",
+    "content-security-policy": _POLICY,
+    "cross-origin-resource-policy": "same-origin",
+    "referrer-policy": "no-referrer",
+    "x-content-type-options": "nosniff",
+}
+
+
+def console(view: View, guard: Guard | None = None, more: Iterable[Route] = ()) -> Starlette:
+    """The application, with the routes ``more`` and these:
 
     - ``/livez``: answers as long as the event loop runs.
     - ``/readyz``: 200 if clients can be served, else 503 with the reasons.
     - ``/api/actors``: all actors of this host.
     - ``/api/cluster``: the nodes, and the partitions with problems.
+    - ``/api/access``: what the request's token allows.
     - ``/metrics``: the metrics of this node, with the names of Kafka's JMX exporter.
     - ``/metrics/cluster``: the metrics of the whole cluster, with the names of kafka_exporter. One node is enough to
       scrape them from.
     """
+    rules = guard or Guard()
+    routes = [*_routes_of(view), *more]
 
-    async def livez(request: Request) -> Response:
-        return _json({"alive": True, "node": view.node})
+    async def access(request: Request) -> Response:
+        needs = (Need.READ, Need.RECORDS, Need.WRITE)
+        return _response({need.value: not rules.refusal(need, request.headers) for need in needs})
 
     async def readyz(request: Request) -> Response:
         reasons = view.unready()
-        return _json({"ready": not reasons, "node": view.node, "reasons": reasons}, 503 if reasons else 200)
-
-    async def actors(request: Request) -> Response:
-        return _json(view.actors())
-
-    async def cluster(request: Request) -> Response:
-        return _json(view.cluster())
-
-    async def metrics(request: Request) -> Response:
-        return _text(view.metrics())
-
-    async def cluster_metrics(request: Request) -> Response:
-        offsets = await view.offset_metrics()
-        # Ten thousand groups make a hundred thousand lines, so the page is written in pieces: other tasks of the node
-        # can run in between.
-        page = _in_turns(pieces([*view.cluster_metrics(), *offsets]))
-        return StreamingResponse(page, headers={**_HEADERS, "content-type": CONTENT_TYPE})
+        # The reasons name topics.
+        shown = [] if rules.refusal(Need.MONITOR, request.headers) else reasons
+        return _response({"ready": not reasons, "node": view.node, "reasons": shown}, 503 if reasons else 200)
 
     async def not_found(request: Request, error: Exception) -> Response:
-        return _json({"error": f"there is nothing at {request.url.path}", "try": list(pages)}, 404)
+        paths = sorted({route.path for route in served if "." not in route.path})
+        return _response({"error": f"there is nothing at {request.scope['path']}", "try": paths}, 404)
 
     async def not_allowed(request: Request, error: Exception) -> Response:
-        return _json({"error": f"{request.method} is not possible here, only GET"}, 405)
+        methods = " and ".join(_method(route) for route in routes if route.path == request.scope["path"]) or "GET"
+        return _response({"error": f"{request.method} is not possible here, only {methods}"}, 405)
 
-    pages = {
-        "/livez": livez,
-        "/readyz": readyz,
-        "/api/actors": actors,
-        "/api/cluster": cluster,
-        "/metrics": metrics,
-        "/metrics/cluster": cluster_metrics,
-    }
-    return Starlette(
-        routes=[Route(path, page) for path, page in pages.items()],
-        exception_handlers={404: not_found, 405: not_allowed},
-    )
+    served = [routing.Route("/api/access", access), routing.Route("/readyz", readyz)]
+    served += (_guarded(route, rules) for route in routes)
+    return Starlette(routes=served, exception_handlers={404: not_found, 405: not_allowed})
 
 
-_HEADERS = {"cache-control": "no-store", "x-content-type-options": "nosniff"}
+def _routes_of(view: View) -> list[Route]:
+    async def livez(call: Call) -> object:
+        return {"alive": True, "node": view.node}
+
+    async def actors(call: Call) -> object:
+        return view.actors()
+
+    async def cluster(call: Call) -> object:
+        return view.cluster()
+
+    async def metrics(call: Call) -> Reply:
+        return Reply(_in_turns(view.metrics()), CONTENT_TYPE)
+
+    async def cluster_metrics(call: Call) -> Reply:
+        offsets = await view.offset_metrics()
+        return Reply(_in_turns([*view.cluster_metrics(), *offsets]), CONTENT_TYPE)
+
+    return [
+        Route("/livez", Need.NOTHING, livez),
+        Route("/api/actors", Need.MONITOR, actors),
+        Route("/api/cluster", Need.MONITOR, cluster),
+        Route("/metrics", Need.MONITOR, metrics),
+        Route("/metrics/cluster", Need.MONITOR, cluster_metrics),
+    ]
 
 
-def _json(body: object, status: int = 200) -> Response:
-    return Response(msgspec.json.encode(body), status, headers=_HEADERS, media_type="application/json")
+def _method(route: Route) -> str:
+    return "POST" if route.need is Need.WRITE else "GET"
 
 
-async def _in_turns(parts: Iterable[str]) -> AsyncIterator[str]:
-    for part in parts:
-        yield part
+def _guarded(route: Route, guard: Guard) -> routing.Route:
+    async def endpoint(request: Request) -> Response:
+        try:
+            refusal = guard.refusal(route.need, request.headers)
+            if refusal:
+                raise HttpError(401, refusal, TOKEN_HINT)
+            content = await _body(request) if route.need is Need.WRITE else b""
+            return _response(await route.answer(Call(request.query_params, content)))
+        except HttpError as error:
+            return _response({"error": str(error), "hint": error.hint}, error.status)
+
+    return routing.Route(route.path, endpoint, methods=[_method(route)])
+
+
+async def _body(request: Request) -> bytes:
+    content = b""
+    try:
+        async with asyncio.timeout(BODY_S):
+            async for piece in request.stream():
+                if len(content) + len(piece) > BODY_MAX:
+                    raise HttpError(413, f"the body has more than {BODY_MAX} bytes")
+                content += piece
+    except (TimeoutError, ClientDisconnect) as error:
+        raise HttpError(408, f"the body did not arrive within {BODY_S:.0f} s") from error
+    return content
+
+
+def _response(answer: object, status: int = 200) -> Response:
+    reply = answer if isinstance(answer, Reply) else Reply(msgspec.json.encode(answer), status=status)
+    headers = {**_HEADERS, "content-type": reply.content_type}
+    if reply.status == 401:
+        headers["www-authenticate"] = "Bearer"
+    if isinstance(reply.content, bytes):
+        return Response(reply.content, reply.status, headers)
+    return StreamingResponse(reply.content, reply.status, headers)
+
+
+async def _in_turns(metrics: Iterable[Metric]) -> AsyncIterator[bytes]:
+    """The page in pieces, between which Node does its other work. Ten thousand groups make 100,000 lines."""
+    for piece in pieces(metrics):
+        yield piece.encode()
         await asyncio.sleep(0)
-
-
-def _text(metrics: list[Metric]) -> Response:
-    return Response(render(metrics), headers={**_HEADERS, "content-type": CONTENT_TYPE})

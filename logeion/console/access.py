@@ -1,0 +1,91 @@
+"""Which requests of the admin HTTP need a token. Pure.
+
+A token counts only in the header ``Authorization: Bearer``. A browser never adds that header by itself, so a page of
+another site cannot send it. Such a page can point its own DNS name at this port (DNS rebinding). So a request without a
+token must name a host that the node knows.
+"""
+
+from __future__ import annotations
+
+import enum
+import hmac
+import ipaddress
+from collections.abc import Mapping
+
+import msgspec
+
+
+class Need(enum.Enum):
+    """What a route gives away, or does."""
+
+    NOTHING = "nothing"
+    """Signs of life, and the console's own files."""
+    MONITOR = "monitor"
+    """The routes that monitoring systems ask under any host name."""
+    READ = "read"
+    """Names, states and figures."""
+    RECORDS = "records"
+    """The contents of records, of messages, or of log lines."""
+    WRITE = "write"
+    """Any change."""
+
+
+class Guard(msgspec.Struct, frozen=True, kw_only=True):
+    """The rules of one node.
+
+    ``token`` allows everything, ``read_token`` everything but records and changes; an empty one allows nothing.
+    ``private``: all reading needs a token. ``open_records``: a client on this host may read records without a token.
+    ``hosts`` are the node's DNS names, in lower case.
+    """
+
+    token: str = ""
+    read_token: str = ""
+    private: bool = False
+    open_records: bool = False
+    hosts: frozenset[str] = frozenset()
+
+    def __repr__(self) -> str:
+        return "Guard()"
+
+    def refusal(self, need: Need, headers: Mapping[str, str]) -> str:
+        """Why a request with these headers (names in lower case) is refused; empty if it is allowed."""
+        scheme, _, given = headers.get("authorization", "").partition(" ")
+        given = given.strip() if scheme.lower() == "bearer" else ""
+        if need is Need.NOTHING or _same(given, self.token):
+            return ""
+        reader = _same(given, self.read_token)
+        if reader and need in (Need.MONITOR, Need.READ):
+            return ""
+        reason = self._without_token(need, headers)
+        return "the token is not this cluster's" if reason and given and not reader else reason
+
+    def _without_token(self, need: Need, headers: Mapping[str, str]) -> str:
+        host = _host(headers.get("host", ""))
+        if need is Need.WRITE:
+            return "a change needs the admin token"
+        if need is Need.RECORDS:
+            direct = "forwarded" not in headers and "x-forwarded-for" not in headers
+            allowed = self.open_records and not self.private and direct and _cannot_be_rebound(host)
+            return "" if allowed else "records need the admin token"
+        if self.private:
+            return "reading needs a token on this node (http.private)"
+        if need is Need.READ and host not in self.hosts and not _cannot_be_rebound(host):
+            return f"reading needs a token, because the host name {host!r} is not in http.hosts"
+        return ""
+
+
+def _same(given: str, token: str) -> bool:
+    return bool(token) and hmac.compare_digest(given.encode(errors="replace"), token.encode())
+
+
+def _host(header: str) -> str:
+    """The host of a ``Host`` header, without port and brackets."""
+    return (header[1:].partition("]")[0] if header.startswith("[") else header.partition(":")[0]).lower()
+
+
+def _cannot_be_rebound(host: str) -> bool:
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return host == "localhost"
+    return True

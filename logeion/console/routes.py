@@ -1,0 +1,64 @@
+"""How a route of the admin HTTP is declared. This module does not import the web server."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from typing import TypeVar
+
+import msgspec
+
+from logeion.wire.errors import LogeionError
+
+from .access import Need
+
+Shape = TypeVar("Shape")
+
+
+class HttpError(LogeionError):
+    """A route's refusal. The client gets ``status`` and ``{"error": …, "hint": …}``."""
+
+    def __init__(self, status: int, error: str, hint: str = "") -> None:
+        super().__init__(error)
+        self.status: int = status
+        self.hint: str = hint
+
+
+class Call(msgspec.Struct, frozen=True):
+    """One request. Names of topics, groups and actors belong in the query, because they can contain any character."""
+
+    parameters: Mapping[str, str] = {}
+    content: bytes = b""
+
+    def query(self, shape: type[Shape]) -> Shape:
+        """The query's parameters as this Struct. Raises ``HttpError``."""
+        try:
+            return msgspec.convert(dict(self.parameters), shape, strict=False)
+        except msgspec.ValidationError as error:
+            raise HttpError(400, f"bad query: {error}".replace("`$.", "`")) from error
+
+    def body(self, shape: type[Shape]) -> Shape:
+        """The JSON body as this Struct. Raises ``HttpError``."""
+        try:
+            return msgspec.json.decode(self.content or b"{}", type=shape)
+        except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
+            raise HttpError(400, f"bad body: {error}".replace("`$.", "`")) from error
+
+
+class Reply(msgspec.Struct, frozen=True):
+    """An answer that is not JSON with status 200. An iterator is sent piece by piece, until the client leaves."""
+
+    content: bytes | AsyncIterator[bytes]
+    content_type: str = "application/json"
+    status: int = 200
+
+
+class Route(msgspec.Struct, frozen=True):
+    """One route. Its method is POST if it needs ``WRITE``, else GET.
+
+    ``answer`` returns a ``Reply``, or any value that msgspec can write as JSON. It runs in Node's event loop, so it
+    must not compute for more than a few milliseconds between two awaits.
+    """
+
+    path: str
+    need: Need
+    answer: Callable[[Call], Awaitable[object]]
