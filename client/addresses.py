@@ -9,7 +9,8 @@ from typing import NamedTuple
 from logeion.wire.errors import ConfigError
 
 DEFAULT_PORT = 9092
-SCHEMES = ("PLAINTEXT", "KAFKA")
+PROTOCOLS = ("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")
+SCHEMES = (*PROTOCOLS, "KAFKA")
 # One label of a host name. Letters of all languages are allowed, and so is the underscore of container names.
 LABEL = re.compile(r"\w[\w-]{0,62}")
 
@@ -24,25 +25,25 @@ class Address(NamedTuple):
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
 
-def parse_bootstrap(text: str) -> list[Address]:
+def parse_bootstrap(text: str, protocol: str = "PLAINTEXT") -> list[Address]:
     """The addresses in ``host[:port],…``. The default port is 9092. Spaces separate addresses, too.
 
-    ``PLAINTEXT://`` may stand before a host, as in a broker's list of listeners. Raises ConfigError.
+    The client's ``protocol`` and ``://`` may stand before a host, as in a broker's listeners. Raises ConfigError.
 
     >>> [str(address) for address in parse_bootstrap("a, [::1]:9093")]
     ['a:9092', '[::1]:9093']
     """
-    found = [_parse(part) for part in text.replace(",", " ").split()]
+    found = [_parse(part, protocol) for part in text.replace(",", " ").split()]
     if not found:
         raise ConfigError("the list of bootstrap addresses is empty: write host:port")
     return found
 
 
-def _parse(text: str) -> Address:
+def _parse(text: str, protocol: str) -> Address:
     scheme, mark, rest = text.partition("://")
     if mark:
-        if "SSL" in scheme.upper():
-            raise _refused(text, "this client speaks PLAINTEXT only, without TLS and SASL")
+        if scheme.upper() in PROTOCOLS and scheme.upper() != protocol:
+            raise _refused(text, f"security_protocol is {protocol}; set it to {scheme.upper()}")
         if scheme.upper() not in SCHEMES:
             raise _refused(text, f"write host:port without {scheme}://")
         text = rest.removesuffix("/")

@@ -19,6 +19,7 @@ from .forks import closed_here, not_picklable, of_the_parent, watch
 from .metadata import Metadata, TopicInfo
 from .pace import Pace
 from .retries import advise, backoff_s
+from .security import PLAINTEXT, Security
 from .settings import ClientSettings, cluster_settings
 
 METADATA = 3
@@ -49,8 +50,10 @@ class Cluster:
         request_timeout_s: float = 30.0,
         connect_timeout_s: float = 5.0,
         deadline_s: float = 60.0,
+        security: Security = PLAINTEXT,
     ) -> None:
-        self.bootstrap: list[Address] = parse_bootstrap(bootstrap)
+        self.bootstrap: list[Address] = parse_bootstrap(bootstrap, security.protocol)
+        self.security = security
         self.client_id = client_id
         self.request_timeout_s = request_timeout_s
         self.connect_timeout_s = connect_timeout_s
@@ -336,7 +339,11 @@ class Cluster:
     async def _try(self, address: Address, learned_from: str) -> Connection:
         try:
             connection = await Connection.open(
-                address, client_id=self.client_id, timeout_s=self.connect_timeout_s, learned_from=learned_from
+                address,
+                client_id=self.client_id,
+                timeout_s=self.connect_timeout_s,
+                learned_from=learned_from,
+                security=self.security,
             )
         except ConnectError as error:
             self._pace.failed(address, clock.now(), _as_known(error, learned_from))

@@ -3,7 +3,8 @@
 Requests are pipelined and answered in order, each with a deadline. A request that passes its deadline ends the
 connection, because no later request can be answered before it. Versions are negotiated when the connection opens
 (ApiVersions, KIP-35, KIP-511). After an answer with a throttle time nothing is written until that time is over
-(KIP-219). Requests wait here meanwhile, and their deadlines begin when they are sent.
+(KIP-219). Requests wait here meanwhile, and their deadlines begin when they are sent. Requests also wait while the
+connection authenticates again, shortly before its session ends (KIP-368).
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ import asyncio
 import contextlib
 import os
 import socket
+import ssl
 import struct
 from collections import deque
 from collections.abc import Callable
@@ -19,13 +21,15 @@ from typing import NamedTuple, cast
 
 from logeion.wire.apis import APIS, ApiVersionsRequest, ApiVersionsResponse
 from logeion.wire.codec import decode_response, encode_request
-from logeion.wire.errors import UnsupportedVersionError, WireError, for_code
+from logeion.wire.errors import LogeionError, UnsupportedVersionError, WireError, for_code
 from logeion.wire.fields import Struct
 
 from . import clock
 from .addresses import Address
+from .authentication import authenticate
 from .errors import ClientError, ConnectError, ConnectionLostError, DeadlineError, said
 from .forks import cut_off, watch
+from .security import PLAINTEXT, Login, Security
 
 API_VERSIONS = 18
 UNSUPPORTED_VERSION = 35
@@ -45,6 +49,8 @@ THROTTLED_SINCE = {
 # The longest throttle time obeyed. A broker asks for at most its quota window, ten seconds by default; a wrong value
 # must not stop the client for days.
 THROTTLE_MAX_S = 60.0
+# The part of a session after which the next request renews the session, and the time for each step of that.
+RENEW_AFTER, RENEW_S = 0.85, 60.0
 
 
 def throttle_s(api_key: int, version: int, body: Struct) -> float:
@@ -82,10 +88,15 @@ class Connection(asyncio.BufferedProtocol):
         self.versions: dict[int, int] = {}
         self._loop = asyncio.get_running_loop()
         self._transport: asyncio.Transport | None = None
+        self._socket: asyncio.Transport | None = None  # the same transport, or the one below TLS
+        self._login: Login | None = None
+        self._renew_at: float | None = None
+        self._renewing: asyncio.Task[None] | None = None
         self._waiting: deque[_Waiting] = deque()
         self._next_id = 0
         self._throttled_until = 0.0
         self._held: list[bytes] = []
+        self._held_requests = 0  # so many at the end of ``_waiting`` are not written yet
         self._release_timer: clock.Timer | None = None
         self._scratch = bytearray(SCRATCH)
         self._scratch_view = memoryview(self._scratch)
@@ -98,10 +109,13 @@ class Connection(asyncio.BufferedProtocol):
         self._ended = self._loop.create_future()
 
     @classmethod
-    async def open(cls, address: Address, *, client_id: str, timeout_s: float, learned_from: str) -> Connection:
-        """Connects and negotiates versions.
+    async def open(
+        cls, address: Address, *, client_id: str, timeout_s: float, learned_from: str, security: Security = PLAINTEXT
+    ) -> Connection:
+        """Connects, negotiates versions and authenticates.
 
-        Raises ConnectError (refused, not resolved, no answer in time, or not a Kafka broker).
+        Raises ConnectError (refused, not resolved, no answer in time, not trusted, or not a Kafka broker),
+        SaslAuthenticationFailedError and UnsupportedSaslMechanismError.
         """
         loop = asyncio.get_running_loop()
         try:
@@ -118,11 +132,23 @@ class Connection(asyncio.BufferedProtocol):
             hint = _hint(socket.gaierror(), address, learned_from)
             raise ConnectError(str(address), learned_from, "this is not a valid host name", hint) from cause
         try:
+            if security.tls is not None:
+                await connection._start_tls(security.tls, timeout_s)
             await connection._negotiate(timeout_s)
-        except (ConnectionLostError, DeadlineError, WireError) as cause:
+            connection._login = security.login
+            await connection._authenticate(timeout_s)
+        except ssl.SSLCertVerificationError as cause:
+            why = f"its certificate is not trusted: {cause.verify_message}"
+            hint = "check that ssl_cafile has the broker's authority, and the certificate's names and dates"
+            raise ConnectError(str(address), learned_from, why, hint) from cause
+        except (ConnectionLostError, DeadlineError, WireError, OSError) as cause:
             connection.close()
-            hint = "check that a Kafka listener without TLS is at this port"
-            raise ConnectError(str(address), learned_from, f"no broker answers there: {said(cause)}", hint) from cause
+            hint = f"check that a Kafka listener {'with' if security.tls else 'without'} TLS is at this port"
+            hint += (
+                ", and whether it wants another client certificate" if security.tls else ", or set security_protocol"
+            )
+            why = f"no broker answers there: {said(cause) or type(cause).__name__}"
+            raise ConnectError(str(address), learned_from, why, hint) from cause
         except BaseException:
             connection.close()
             raise
@@ -170,8 +196,12 @@ class Connection(asyncio.BufferedProtocol):
 
     @property
     def writable(self) -> bool:
-        """Whether the operating system has taken all bytes so far, and no throttle is on."""
-        return not self._paused and self._release_timer is None
+        """Whether the operating system has taken all bytes so far, and no request is held back."""
+        return not self._paused and not self._holding
+
+    @property
+    def _holding(self) -> bool:
+        return self._release_timer is not None or self._renewing is not None
 
     def when_writable(self, tell: Callable[[], object]) -> None:
         """Calls ``tell`` when the connection is ``writable`` or ends. Registered twice, ``tell`` is called once."""
@@ -186,6 +216,9 @@ class Connection(asyncio.BufferedProtocol):
             now = asyncio.Event()
             self._writers.add(now.set)
             await now.wait()
+        # asyncio does not tell when the transport below TLS has sent its last bytes.
+        while not self.closed and self._socket is not None and self._socket.get_write_buffer_size():
+            await clock.sleep(0.005)
 
     def close(self, why: str = "") -> None:
         """Ends the connection now. Unanswered requests raise ConnectionLostError."""
@@ -199,13 +232,13 @@ class Connection(asyncio.BufferedProtocol):
     def forked(self) -> None:
         """Gives up the socket in a forked child: it belongs to the parent process."""
         self.closed = True
-        if self._transport is not None:
-            cut_off(self._transport.get_extra_info("socket"))
+        if self._socket is not None:
+            cut_off(self._socket.get_extra_info("socket"))
 
     # Called by asyncio
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast(asyncio.Transport, transport)
+        self._transport = self._socket = cast(asyncio.Transport, transport)
         watch(self)
         # 0: asyncio then reports any buffered byte, so that ``writable`` means an empty buffer.
         self._transport.set_write_buffer_limits(high=0)
@@ -239,13 +272,49 @@ class Connection(asyncio.BufferedProtocol):
         self._tell_writers()
 
     def eof_received(self) -> None:
-        self._end(ConnectionLostError(f"{self._peer} closed the connection", "look into the broker's log"))
+        self._end(ConnectionLostError(f"{self._peer} closed the connection", self._after_loss()))
 
     def connection_lost(self, exc: Exception | None) -> None:
         said = f": {_said(exc)}" if isinstance(exc, OSError) else ""
-        self._end(ConnectionLostError(f"the connection to {self._peer} was lost{said}", "look into the broker's log"))
+        self._end(ConnectionLostError(f"the connection to {self._peer} was lost{said}", self._after_loss()))
         if not self._ended.done():
             self._ended.set_result(None)
+
+    # TLS and SASL
+
+    async def _start_tls(self, context: ssl.SSLContext, timeout_s: float) -> None:
+        assert self._socket is not None
+        async with clock.timeout(timeout_s):
+            secured = await self._loop.start_tls(self._socket, self, context, server_hostname=self.address.host)
+        if secured is None:
+            raise ConnectionLostError(f"{self._peer} closed the connection")
+        # This transport pauses at its limit, and not above it.
+        secured.set_write_buffer_limits(high=1, low=0)
+        self._transport = secured
+
+    async def _authenticate(self, timeout_s: float) -> None:
+        def ask(api_key: int, body: Struct) -> asyncio.Future[Struct]:
+            return self._send(api_key, self.version_of(api_key), body, timeout_s, ahead=True)
+
+        if self._login is not None and (session_s := await authenticate(ask, self._login, self._peer)):
+            self._renew_at = clock.now() + session_s * RENEW_AFTER
+
+    async def _renew(self) -> None:
+        try:
+            await self._authenticate(RENEW_S)
+        except LogeionError as error:
+            # The requests are tried again on a new connection, which raises the error if it lasts.
+            self.close(f"the session with {self._peer} could not be renewed: {said(error)}")
+        self._renewing = None
+        self._write_held()
+
+    def _after_loss(self) -> str:
+        """A listener with SASL answers ApiVersions, and closes the connection at any other request."""
+        if self._login is None and self._next_id == 2:
+            return (
+                "if this listener wants SASL, set security_protocol or use --profile; else look into the broker's log"
+            )
+        return "look into the broker's log"
 
     # The rest
 
@@ -336,7 +405,12 @@ class Connection(asyncio.BufferedProtocol):
 
     def _release(self) -> None:
         self._release_timer = None
-        held, self._held = self._held, []
+        self._write_held()
+
+    def _write_held(self) -> None:
+        if self._holding:
+            return
+        held, self._held, self._held_requests = self._held, [], 0
         if held and not self.closed and self._transport is not None:
             self._transport.writelines(held)
         if not self._paused:
@@ -348,23 +422,34 @@ class Connection(asyncio.BufferedProtocol):
             for tell in writers:
                 tell()
 
-    def _send(self, api_key: int, version: int, body: Struct, timeout_s: float) -> asyncio.Future[Struct]:
-        correlation_id = self._write(api_key, version, body)
+    def _send(
+        self, api_key: int, version: int, body: Struct, timeout_s: float, *, ahead: bool = False
+    ) -> asyncio.Future[Struct]:
+        """``ahead``: the request passes those that are held back."""
+        correlation_id = self._write(api_key, version, body, ahead)
         answer: asyncio.Future[Struct] = self._loop.create_future()
         timeout_s = max(timeout_s, 0.001)
         leaves = clock.now() if self._release_timer is None else self._throttled_until
         timer = clock.Timer(leaves + timeout_s, self._late, api_key, timeout_s)
-        self._waiting.append(_Waiting(correlation_id, api_key, version, answer, timer, leaves, timeout_s))
+        entry = _Waiting(correlation_id, api_key, version, answer, timer, leaves, timeout_s)
+        if ahead:
+            self._waiting.insert(len(self._waiting) - self._held_requests, entry)
+        else:
+            self._waiting.append(entry)
+            self._held_requests += bool(self._held)
         return answer
 
-    def _write(self, api_key: int, version: int, body: Struct) -> int:
+    def _write(self, api_key: int, version: int, body: Struct, ahead: bool = False) -> int:
         transport = self._transport
         if self.closed or transport is None:
             raise ConnectionLostError(f"the connection to {self._peer} is closed")
         correlation_id = self._next_id
         self._next_id = (correlation_id + 1) & 0x7FFFFFFF
         frame = encode_request(api_key, version, correlation_id, self.client_id, body)
-        if self._release_timer is None:
+        if self._renew_at is not None and clock.now() >= self._renew_at:
+            self._renew_at = None
+            self._renewing = self._loop.create_task(self._renew())
+        if ahead or not self._holding:
             transport.writelines(cast("list[bytes]", frame))
         else:
             self._held += cast("list[bytes]", frame)
@@ -384,6 +469,8 @@ class Connection(asyncio.BufferedProtocol):
             return
         self.closed = True
         self._held.clear()
+        if self._renewing is not None:
+            self._renewing.cancel()
         if self._release_timer is not None:
             self._release_timer.cancel()
             self._release_timer = None
@@ -394,8 +481,8 @@ class Connection(asyncio.BufferedProtocol):
             if not entry.answer.done():
                 entry.answer.set_exception(cause)
                 entry.answer.exception()  # retrieved, or asyncio logs it if the caller has given up
-        if self._transport is not None:
-            self._transport.abort()
+        if self._socket is not None:
+            self._socket.abort()
 
     async def _negotiate(self, timeout_s: float) -> None:
         request = ApiVersionsRequest(client_software_name="logeion", client_software_version="0.1.0")
@@ -415,7 +502,7 @@ class Connection(asyncio.BufferedProtocol):
 
 
 def _said(cause: OSError) -> str:
-    if isinstance(cause, socket.gaierror) or not cause.errno:
+    if isinstance(cause, socket.gaierror | ssl.SSLError) or not cause.errno:
         return cause.strerror or str(cause) or type(cause).__name__
     return os.strerror(cause.errno)  # asyncio's own words repeat the address
 

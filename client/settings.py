@@ -15,10 +15,12 @@ from typing import Any, ForwardRef, Literal, TypedDict, Union, get_args, get_ori
 
 from logeion.wire.errors import ConfigError
 
+from .kafka_names import translated
 from .partitioner import Partitioner
+from .security import SecuritySettings, security_of
 
 
-class ClientSettings(TypedDict, total=False):
+class ClientSettings(SecuritySettings, total=False):
     """Settings of a connection. ``default_api_timeout_ms`` limits a whole call, including its retries."""
 
     bootstrap_servers: str | Sequence[str]
@@ -83,7 +85,7 @@ class ConsumerSettings(FetchSettings, total=False):
     partition_assignment_strategy: Sequence[str]
 
 
-class StandaloneProducerSettings(ProducerSettings, total=False):
+class StandaloneProducerSettings(ProducerSettings, SecuritySettings, total=False):
     """Settings of a producer with its own connection."""
 
     bootstrap_servers: str | Sequence[str]
@@ -92,7 +94,7 @@ class StandaloneProducerSettings(ProducerSettings, total=False):
     default_api_timeout_ms: int
 
 
-class StandaloneConsumerSettings(ConsumerSettings, total=False):
+class StandaloneConsumerSettings(ConsumerSettings, SecuritySettings, total=False):
     """Settings of a consumer with its own connection."""
 
     bootstrap_servers: str | Sequence[str]
@@ -105,10 +107,6 @@ class StandaloneConsumerSettings(ConsumerSettings, total=False):
 # Settings of other Kafka clients that this client does not have, and what its error says about each.
 ABSENT = {
     "transactional_id": "this client has no transactions",
-    "security_protocol": "this client speaks PLAINTEXT only",
-    "sasl_mechanism": "this client does not authenticate",
-    "sasl_plain_username": "this client does not authenticate",
-    "sasl_plain_password": "this client does not authenticate",
     "retries": "use delivery_timeout_ms, which limits the retries by time",
     "max_in_flight_requests_per_connection": "leave it out: it is always 5, and an idempotent producer keeps the order",
     "key_deserializer": "give the topic a type instead: Topic(name, key=…, value=…)",
@@ -130,7 +128,7 @@ def checked(kind: type, given: Mapping[str, Any], config: Mapping[str, Any] | No
         _known(name, name, known)
         _one_of(name, value, hints[name])
         found[name] = value
-    for dotted, value in (config or {}).items():
+    for dotted, value in translated(config or {}).items():
         name = dotted.replace(".", "_")
         _known(name, dotted, known)
         if name in found:
@@ -145,8 +143,8 @@ def _known(name: str, written: str, known: Mapping[str, Any]) -> None:
         return
     if name in ABSENT:
         raise ConfigError(f"setting {written!r}: {ABSENT[name]}")
-    if name.startswith(("ssl_", "sasl_")):
-        raise ConfigError(f"setting {written!r}: this client speaks PLAINTEXT only and does not authenticate")
+    if name in SecuritySettings.__annotations__:
+        raise ConfigError(f"setting {written!r}: it belongs to the connection; give it to connect()")
     close = difflib.get_close_matches(name, known, n=1)
     raise ConfigError(
         f"unknown setting {written!r}"
@@ -222,4 +220,4 @@ def cluster_settings(settings: Mapping[str, Any]) -> tuple[str, dict[str, Any]]:
     taken: dict[str, Any] = {new: settings[old] / 1000 for old, new in renamed.items() if old in settings}
     if "client_id" in settings:
         taken["client_id"] = settings["client_id"]
-    return bootstrap, taken
+    return bootstrap, taken | {"security": security_of(settings)}

@@ -9,7 +9,9 @@ from collections.abc import Callable, Coroutine, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
+from click.core import ParameterSource
 
+from . import profiles
 from .hints import again, hint_for, hint_for_no_connection
 from .terminal import in_line, leave, note, on_terminal, person_at_stdin, say, say_json, writing
 
@@ -52,12 +54,25 @@ def _addresses(context: click.Context, option: click.Parameter, text: str) -> st
     """The value of ``-b``, separated by commas.
 
     White space separates addresses too, for ``-b "$(cat FILE)"``: the ready file of ``up`` has one address a line.
+    The address of a profile counts unless ``-b`` is typed.
     """
+    if not context.resilient_parsing and context.get_parameter_source("bootstrap") is not ParameterSource.COMMANDLINE:
+        text = profiles.current().bootstrap or text
     return ",".join(text.replace(",", " ").split())
 
 
+def profile_option(command: F) -> F:
+    """--profile; see ``profiles.current``."""
+    return click.option(
+        "--profile", "--command-config", metavar="NAME|FILE", is_eager=True, expose_value=False,
+        callback=profiles.choose,
+        help="Address and credentials: a profile, or a client.properties file.  [env var: LOGEION_PROFILE]",
+    )(command)  # fmt: skip
+
+
 def connection_options(command: F) -> F:
-    """-b/--bootstrap and --timeout, for commands that talk to brokers."""
+    """-b/--bootstrap, --timeout and --profile, for commands that talk to brokers."""
+    command = profile_option(command)
     command = click.option(
         "--timeout", "timeout_s", type=click.FloatRange(min=0.01), default=30.0, show_default=True, metavar="SECONDS",
         help="How long the command may wait in all.",
@@ -104,22 +119,30 @@ def confirm(question: str, yes: bool, *, unattended: bool) -> None:
         raise click.UsageError(f"{question} This needs a confirmation: add --yes")
 
 
+def new_cluster(bootstrap: str, timeout_s: float) -> Cluster:
+    """A Cluster with the credentials of the command's profile, not connected yet. Raises ConfigError."""
+    from logeion.client.cluster import Cluster
+
+    profile = profiles.current()
+    return Cluster(
+        bootstrap,
+        client_id=profile.properties.get("client.id", "logeion-cli"),
+        request_timeout_s=timeout_s,
+        connect_timeout_s=min(5.0, timeout_s),
+        deadline_s=timeout_s,
+        security=profile.security(),
+    )
+
+
 def run_client(bootstrap: str, timeout_s: float, work: Callable[[Cluster], Coroutine[Any, Any, T]]) -> T:
     """Runs ``work`` with a connected Cluster and closes it. Turns the client's errors into CliErrors."""
     _check_text()
     import asyncio
 
-    from logeion.client.cluster import Cluster
     from logeion.errors import LogeionError
 
     async def main() -> T:
-        cluster = Cluster(
-            bootstrap,
-            client_id="logeion-cli",
-            request_timeout_s=timeout_s,
-            connect_timeout_s=min(5.0, timeout_s),
-            deadline_s=timeout_s,
-        )
+        cluster = new_cluster(bootstrap, timeout_s)
         try:
             await cluster.start()
             return await work(cluster)

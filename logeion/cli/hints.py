@@ -7,6 +7,8 @@ import shlex
 import click
 from click.core import ParameterSource
 
+from . import profiles
+
 # Hints by the error's name in Kafka's protocol. They replace the error's own hint where that is meant for programs, or
 # for another case of the same code. A pair is a command and what it does. An empty text means no hint.
 HINTS: dict[str, str | tuple[str, str]] = {
@@ -40,16 +42,18 @@ def hint_for(name: str, otherwise: str) -> str:
 
 
 def again(command: str) -> str:
-    """``logeion COMMAND`` for the same brokers: with -b if the user gave it."""
+    """``logeion COMMAND`` for the same brokers: with -b and --profile if the user gave them."""
     words = ["logeion", *command.split()]
     if _bootstrap_from(ParameterSource.COMMANDLINE):
         words += ["-b", click.get_current_context().params["bootstrap"]]
+    if source := profiles.current().source:
+        words += ["--profile", source]
     return shlex.join(words)
 
 
 def hint_for_no_connection(otherwise: str) -> str:
     """The hint ``otherwise``, which also names LOGEION_BOOTSTRAP if the address comes from there."""
-    if _bootstrap_from(ParameterSource.ENVIRONMENT):
+    if _bootstrap_from(ParameterSource.ENVIRONMENT) and not profiles.current().bootstrap:
         return f"{otherwise}; LOGEION_BOOTSTRAP in the environment names this address"
     return otherwise
 

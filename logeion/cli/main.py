@@ -7,7 +7,7 @@ import sys
 
 import click
 
-from .common import FAILED, INTERRUPTED, OK, USAGE, CliError, end_quietly
+from .common import FAILED, INTERRUPTED, OK, USAGE, CliError, end_quietly, profile_option
 from .lazy import LazyGroup
 from .terminal import OutputError, flush, leave, note, set_up_streams
 
@@ -21,6 +21,7 @@ COMMANDS = {
     "cluster": ("logeion.cli.cluster", "Show health and nodes; move replicas, leaders and voters."),
     "group": ("logeion.cli.group", "List, describe, watch, reset and delete consumer groups."),
     "actors": ("logeion.cli.actors", "Show the actors of every node."),
+    "profile": ("logeion.cli.profile", "Keep the addresses and credentials of clusters."),
     "config": ("logeion.cli.config", "Show the settings of a node and where each comes from."),
     "log": ("logeion.cli.log", "Read, check or repair a partition's files, without a broker."),
     "generate": ("logeion.cli.generate", "Write certificates, and files for other tools."),
@@ -35,6 +36,7 @@ _BARE_COMMAND = getattr(click.exceptions, "NoArgsIsHelpError", ())
 
 @click.group(cls=LazyGroup, table=COMMANDS, context_settings={"help_option_names": ["-h", "--help"]})
 @click.version_option(package_name="logeion", message="logeion %(version)s")
+@profile_option
 def cli() -> None:
     """A replicated, partitioned commit log that speaks Kafka's protocol."""
 

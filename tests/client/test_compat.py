@@ -300,5 +300,5 @@ def test_where_the_shim_says_at_once_what_the_other_waits_for(bootstrap: str) ->
     consumer.close()
     with pytest.raises(shim.errors.NoBrokersAvailable, match="bootstrap"):
         shim.KafkaProducer(bootstrap_servers="127.0.0.1:9")
-    with pytest.raises(shim.errors.KafkaConfigurationError, match="PLAINTEXT"):
-        shim.KafkaProducer(bootstrap_servers=bootstrap, security_protocol="SSL")
+    with pytest.raises(shim.errors.KafkaConfigurationError, match="SCRAM-SHA-256"):
+        shim.KafkaProducer(bootstrap_servers=bootstrap, security_protocol="SASL_SSL", sasl_mechanism="GSSAPI")

@@ -79,8 +79,8 @@ def test_settings_that_make_no_sense_are_refused(
         ({"isolation_level": "committed"}, None, "did you mean read_committed"),
         ({"value_deserializer": bytes.decode}, None, "give the topic a type"),
         ({"retries": 3}, None, "delivery_timeout_ms"),
-        ({"ssl_cafile": "x"}, None, "PLAINTEXT only"),
-        ({"sasl_kerberos_name": "x"}, None, "does not authenticate"),
+        ({"security_protocol": "TLS"}, None, "must be one of PLAINTEXT"),
+        ({"sasl_kerberos_name": "x"}, None, "unknown setting"),
     ],
 )
 def test_values_of_a_list_and_settings_that_cannot_be_had_are_explained(

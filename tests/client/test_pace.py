@@ -85,7 +85,7 @@ class Peers:
         self.tried: list[Address] = []
         self.up: set[Address] = set()
 
-    async def open(self, address: Address, *, client_id: str, timeout_s: float, learned_from: str) -> Peers:
+    async def open(self, address: Address, *, client_id: str, timeout_s: float, learned_from: str, security) -> Peers:
         self.tried.append(address)
         await asyncio.sleep(0)
         if address not in self.up:

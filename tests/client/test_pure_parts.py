@@ -56,7 +56,7 @@ REFUSED = {
     "1:2:3:4:5:6:7:8:9092": "write [1:2:3:4:5:6:7:8]:9092",
     "a:1;b:2": "write host:port",
     "http://a:1": "without http://",
-    "SASL_SSL://a:1": "PLAINTEXT only",
+    "SASL_SSL://a:1": "set it to SASL_SSL",
     "a:1/path": "from 1 to 65535",
     "'a:1'": "not a valid host name",
     "\ufeffa:1": "not a valid host name",

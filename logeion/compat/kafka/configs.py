@@ -6,9 +6,11 @@ import difflib
 from collections.abc import Callable, Mapping
 from typing import Any
 
+from logeion.client.security import SecuritySettings
+
 from .errors import KafkaConfigurationError
 
-CLIENT = {"bootstrap_servers", "client_id", "request_timeout_ms"}
+CLIENT = {"bootstrap_servers", "client_id", "request_timeout_ms", *SecuritySettings.__annotations__}
 
 # Ignored: this client handles sockets, metadata and metrics in its own way, and a program sees no difference.
 IGNORED = frozenset(
@@ -46,9 +48,7 @@ IGNORED = frozenset(
 
 # Setting -> the only values that are supported.
 ONLY: dict[str, tuple[Any, ...]] = {
-    "security_protocol": ("PLAINTEXT",),
     "transactional_id": (None,),
-    "sasl_mechanism": (None,),
     "proxy_url": (None,),
     "socks5_proxy": (None,),
 }
@@ -59,7 +59,7 @@ def taken(kind: str, known: set[str], configs: Mapping[str, Any]) -> dict[str, A
 
     Raises ValueError for an unknown setting, as kafka-python does; KafkaConfigurationError for an unsupported value.
     """
-    found: dict[str, Any] = {}
+    found: dict[str, Any] = {"security_protocol": "PLAINTEXT"}
     unknown = {}
     for name, value in configs.items():
         if name in known or name in CLIENT:

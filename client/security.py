@@ -1,0 +1,134 @@
+"""How a client secures its connections: the settings of TLS and SASL, checked before any connection is made."""
+
+from __future__ import annotations
+
+import os
+import ssl
+from collections.abc import Awaitable, Mapping
+from dataclasses import dataclass, field
+from typing import Any, Literal, Protocol, TypedDict
+
+from logeion.wire.errors import ConfigError
+
+
+class TokenProvider(Protocol):
+    """The source of tokens for OAUTHBEARER."""
+
+    def token(self) -> str | Awaitable[str]:
+        """A valid token. It is asked for at each authentication, in a thread."""
+
+
+class SecuritySettings(TypedDict, total=False):
+    """Settings of TLS and SASL. Files are in PEM format; ``ssl_cadata`` is the text of such a file.
+
+    Without ``ssl_cafile`` and ``ssl_cadata`` the system's authorities are trusted. ``ssl_context`` replaces all other
+    ``ssl_*`` settings. The user's name and password serve SCRAM as well as PLAIN.
+    """
+
+    security_protocol: Literal["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]
+    ssl_context: ssl.SSLContext | None
+    ssl_check_hostname: bool
+    ssl_cafile: str | os.PathLike[str] | None
+    ssl_cadata: str | None
+    ssl_certfile: str | os.PathLike[str] | None
+    ssl_keyfile: str | os.PathLike[str] | None
+    ssl_password: str | None
+    ssl_crlfile: str | os.PathLike[str] | None
+    ssl_ciphers: str | None
+    sasl_mechanism: Literal["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"] | None
+    sasl_plain_username: str | None
+    sasl_plain_password: str | None
+    sasl_oauth_token_provider: TokenProvider | None
+
+
+@dataclass(frozen=True)
+class Login:
+    """A SASL mechanism and its credentials."""
+
+    mechanism: str
+    user: str = ""
+    password: str = field(default="", repr=False)
+    tokens: TokenProvider | None = field(default=None, repr=False)
+
+
+@dataclass(frozen=True)
+class Security:
+    """What each connection does before its first request."""
+
+    tls: ssl.SSLContext | None = None
+    login: Login | None = None
+
+    @property
+    def protocol(self) -> str:
+        """The value of ``security_protocol``."""
+        return ("SASL_" if self.login else "") + ("SSL" if self.tls else "PLAINTEXT")
+
+
+PLAINTEXT: Security = Security()
+
+
+def security_of(settings: Mapping[str, Any]) -> Security:
+    """The security that these checked settings ask for. Reads the files that they name. Raises ConfigError."""
+    protocol = settings.get("security_protocol")
+    if protocol is None:
+        # The records of a user who forgot the protocol would travel in the clear.
+        for name in SecuritySettings.__annotations__:
+            if settings.get(name):
+                raise ConfigError(f"{name} needs security_protocol: set it to SSL, SASL_SSL or SASL_PLAINTEXT")
+        return PLAINTEXT
+    return Security(
+        (settings.get("ssl_context") or _context(settings)) if protocol.endswith("SSL") else None,
+        _login(settings) if protocol.startswith("SASL") else None,
+    )
+
+
+def _login(settings: Mapping[str, Any]) -> Login:
+    mechanism = settings.get("sasl_mechanism")
+    if mechanism is None:
+        raise ConfigError("SASL needs sasl_mechanism: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER")
+    if mechanism == "OAUTHBEARER":
+        tokens = settings.get("sasl_oauth_token_provider")
+        if not callable(getattr(tokens, "token", None)):
+            raise ConfigError("OAUTHBEARER needs sasl_oauth_token_provider: an object with the method token()")
+        return Login(mechanism, tokens=tokens)
+    for name in ("sasl_plain_username", "sasl_plain_password"):
+        if not settings.get(name) or not isinstance(settings[name], str):
+            raise ConfigError(f"{mechanism} needs {name}, as text")
+    return Login(mechanism, settings["sasl_plain_username"], settings["sasl_plain_password"])
+
+
+def _context(settings: Mapping[str, Any]) -> ssl.SSLContext:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = settings.get("ssl_check_hostname", True)
+    if not settings.get("ssl_cafile") and not settings.get("ssl_cadata"):
+        context.load_default_certs()
+    if settings.get("ssl_crlfile"):
+        context.verify_flags |= ssl.VERIFY_CRL_CHECK_LEAF
+    for name in ("ssl_cafile", "ssl_cadata", "ssl_crlfile", "ssl_certfile", "ssl_ciphers"):
+        try:
+            if settings.get(name):
+                _load(context, name, settings)
+        except (OSError, TypeError, ValueError) as cause:
+            raise _unusable(name, settings, cause) from cause
+    return context
+
+
+def _load(context: ssl.SSLContext, name: str, settings: Mapping[str, Any]) -> None:
+    if name == "ssl_certfile":
+        # Without a password OpenSSL would ask for one at the terminal.
+        context.load_cert_chain(settings[name], settings.get("ssl_keyfile"), settings.get("ssl_password") or "")
+    elif name == "ssl_ciphers":
+        context.set_ciphers(settings[name])
+    elif name == "ssl_cadata":
+        context.load_verify_locations(cadata=settings[name])
+    else:
+        context.load_verify_locations(settings[name])
+
+
+def _unusable(name: str, settings: Mapping[str, Any], cause: Exception) -> ConfigError:
+    which = name if name == "ssl_cadata" else f"{name} {str(settings[name])!r}"
+    advice = {
+        "ssl_certfile": "check that it and ssl_keyfile are PEM files of one key, and check ssl_password",
+        "ssl_ciphers": "write a list of OpenSSL's names",
+    }.get(name, "it must be in PEM format; `keytool -list -rfc -keystore FILE` prints a Java store as PEM")
+    return ConfigError(f"{which} cannot be used: {getattr(cause, 'strerror', None) or cause}; {advice}")

@@ -1,0 +1,142 @@
+"""Profiles: the address and the credentials of a cluster, in the format of Kafka's ``client.properties``."""
+
+from __future__ import annotations
+
+import codecs
+import os
+import re
+from collections.abc import Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+if TYPE_CHECKING:
+    from logeion.client.security import Security
+
+SUFFIX = ".properties"
+FILE_MAX = 1 << 20
+ADMIN_TOKEN, TOKEN_FILE = "admin.token", "sasl.oauthbearer.token.file"
+_CHOSEN = "logeion.profile"
+
+
+class Profile:
+    """The properties of one file. ``source`` is the name or the path by which the user chose the file."""
+
+    def __init__(self, source: str, properties: Mapping[str, str]) -> None:
+        self.source = source
+        self.properties = properties
+        self.bootstrap: str = properties.get("bootstrap.servers", "")
+        self.admin_token: str = properties.get(ADMIN_TOKEN, "")
+
+    @property
+    def ca_file(self) -> str:
+        """The file of the trusted authorities; empty for those of the system."""
+        return str(self.settings().get("ssl_cafile", "")) if self.properties else ""
+
+    def settings(self, *, strict: bool = False) -> dict[str, Any]:
+        """The settings of the client's connections.
+
+        A file for Kafka's tools has other properties too. These are left out, or refused if ``strict``.
+        """
+        from logeion.client.kafka_names import translated
+        from logeion.client.settings import ClientSettings, checked
+        from logeion.errors import ConfigError
+
+        try:
+            config = translated(self.properties)
+            config.pop(ADMIN_TOKEN, None)
+            if path := config.pop(TOKEN_FILE, None):
+                config["sasl.oauth.token.provider"] = _TokenFile(Path(path))
+            known = ClientSettings.__annotations__
+            return checked(
+                ClientSettings, {}, {k: v for k, v in config.items() if strict or k.replace(".", "_") in known}
+            )
+        except ConfigError as error:
+            raise click.UsageError(f"profile {self.source}: {error}") from None
+
+    def security(self) -> Security:
+        """TLS and SASL as the properties ask for them."""
+        from logeion.client.security import security_of
+        from logeion.errors import ConfigError
+
+        try:
+            return security_of(self.settings())
+        except ConfigError as error:
+            raise click.UsageError(f"profile {self.source}: {error}") from None
+
+
+class _TokenFile:
+    """A token that another program keeps fresh in a file."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+
+    def token(self) -> str:
+        return self._path.read_text().strip()
+
+
+def folder() -> Path:
+    """Where the named profiles are."""
+    return Path(os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config") / "logeion" / "profiles"
+
+
+def names() -> list[str]:
+    """The named profiles."""
+    return sorted(path.stem for path in folder().glob("*" + SUFFIX))
+
+
+def is_name(source: str) -> bool:
+    """Whether this text names a profile. Any other text is the path of a file."""
+    return re.fullmatch(r"[\w-]+", source) is not None
+
+
+def path_of(source: str) -> Path:
+    """The file of a profile."""
+    return folder() / (source + SUFFIX) if is_name(source) else Path(source)
+
+
+def load(source: str) -> Profile:
+    """The profile of this name, or in this file. Raises a usage error."""
+    import javaproperties
+
+    if is_name(source) and source not in names():
+        known = ", ".join(names()) or "none"
+        raise click.UsageError(f"there is no profile {source!r} (known: {known}); `logeion profile set` creates one")
+    path = path_of(source)
+    try:
+        with path.open("rb") as file:
+            content = file.read(FILE_MAX + 1)
+        if len(content) > FILE_MAX:
+            raise click.UsageError(f"{path} has more than {FILE_MAX} bytes: name a file of KEY=VALUE lines")
+        return Profile(source, {key: value.strip() for key, value in javaproperties.loads(_text(content)).items()})
+    except OSError as cause:
+        raise click.UsageError(f"cannot read the profile {path}: {cause.strerror}") from None
+    except ValueError:
+        raise click.UsageError(f"{path} is not a properties file: check its encoding, and double each \\") from None
+
+
+def _text(content: bytes) -> str:
+    if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        return content.decode("utf-16")
+    try:
+        return content.decode("utf-8-sig")
+    except UnicodeDecodeError:
+        return content.decode("latin-1")  # Java's own encoding of these files
+
+
+def choose(context: click.Context, option: click.Parameter, source: str | None) -> None:
+    """The callback of ``--profile``."""
+    if source:
+        context.meta[_CHOSEN] = source
+
+
+def current() -> Profile:
+    """The profile of the running command: from ``--profile``, else from LOGEION_PROFILE, else an empty one."""
+    context = click.get_current_context(silent=True)
+    meta = context.meta if context is not None else {}
+    chosen: Profile | str | None = meta.get(_CHOSEN) or os.environ.get("LOGEION_PROFILE")
+    if not isinstance(chosen, Profile):
+        # The file is read once, because it may be a pipe.
+        chosen = meta[_CHOSEN] = load(chosen) if chosen else Profile("", {})
+    return chosen
