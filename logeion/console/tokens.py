@@ -46,8 +46,8 @@ def keep(data_dir: Path, token: str) -> None:
 def find(data_dir: str, host: str, port: int) -> str:
     """The token that a command sends to the admin HTTP at this address; empty if there is none.
 
-    That is ``$LOGEION_ADMIN_TOKEN``, else the admin token in ``data_dir``. A broker names both the directory and the address.
-    So the file is used only if the node of that directory has this port, and the address belongs to this host.
+    That is ``$LOGEION_ADMIN_TOKEN``, else the admin token in ``data_dir``. A broker names both the directory and the
+    address. So the file is used only if the node of that directory has this port, and the address belongs to this host.
     """
     given = os.environ.get(ENVIRONMENT, "").strip()
     if given:
