@@ -1,8 +1,9 @@
 """Log compaction: it keeps the last record of each key (KIP-58).
 
 It also keeps tombstones for a while (KIP-534), and each producer's last sequence. Only closed segments that are synced
-and wholly below the high watermark are compacted. The result is written beside them and swapped in so that a crash at
-any point leaves either the old segments or the new one:
+and wholly below the last stable offset are compacted. The result has no aborted record, and so needs no index of
+aborted transactions. It is written beside the old segments and swapped in so that a crash at any point
+leaves either the old segments or the new one:
 
 1. The new log is written as ``.log.cleaned`` and synced. Its indexes are written as ``.swap`` files. Then the log is
    renamed to ``.log.swap``: from this rename on the new segment counts.
@@ -24,6 +25,7 @@ from logeion.wire.records import Record, build_batch
 
 from . import checkpoints, names
 from . import index as indexes
+from .compacted_transactions import CompactedTransactions
 from .config import LONG_MAX
 from .lookup import read_batch
 from .producers import ProducerStates
@@ -69,10 +71,11 @@ def compaction(log: Log, now_ms: int) -> Iterator[None]:
         return
     generation, start = log.generation, log.start_offset
     latest: dict[bytes, int] = {}
+    transactions = CompactedTransactions(log.aborts.ending_from(0))
     mapped = 0
     for segment in dirty:
         for position, header in segment.walk(0):
-            if not header.is_control:
+            if not header.is_control and not transactions.is_aborted(header):
                 for record in read_batch(segment, position, header, log.config) or ():
                     if record.key is not None:
                         latest[_hashed(record.key)] = record.offset
@@ -85,7 +88,7 @@ def compaction(log: Log, now_ms: int) -> Iterator[None]:
     done = dirty[:mapped]
     stop = log.segment_files.end_of(done[-1], log.end_offset)
     for group in _groups(log, [segment for segment in candidates if segment.base < stop]):
-        cleaner = _Cleaner(log, group, latest, now_ms)
+        cleaner = _Cleaner(log, group, latest, transactions, now_ms)
         try:
             for _ in cleaner.run():
                 yield
@@ -134,7 +137,7 @@ def _is_overdue(log: Log, now_ms: int) -> bool:
 
 
 def _cleanable(log: Log, now_ms: int, recovery_point: int) -> list[Segment]:
-    limit = min(log.high_watermark, recovery_point)
+    limit = min(log.last_stable_offset, recovery_point)
     youngest = now_ms - log.config.min_compaction_lag_ms
     found = []
     for segment in log.segments.values():
@@ -192,10 +195,32 @@ def _hashed(key: bytes) -> bytes:
     return key if len(key) < 16 else hashlib.blake2b(key, digest_size=16).digest()
 
 
+def _rebuilt(header: BatchHeader, kept: list[Record], horizon: int | None) -> bytes:
+    """The batch with only these records, and this delete horizon."""
+    return build_batch(
+        kept,
+        codec=header.codec if kept else 0,
+        base_offset=header.base_offset,
+        last_offset=header.last_offset,
+        leader_epoch=header.leader_epoch,
+        producer_id=header.producer_id,
+        producer_epoch=header.producer_epoch,
+        base_sequence=header.base_sequence,
+        transactional=header.is_transactional,
+        control=header.is_control,
+        append_time_ms=header.max_timestamp if header.log_append_time else None,
+        delete_horizon_ms=horizon,
+        # Retention goes by the newest timestamp of a segment, also when no record is left in it.
+        max_timestamp=None if kept else header.max_timestamp,
+    )
+
+
 class _Cleaner:
     """Compacts one group of segments into one segment."""
 
-    def __init__(self, log: Log, group: list[Segment], latest: dict[bytes, int], now_ms: int) -> None:
+    def __init__(
+        self, log: Log, group: list[Segment], latest: dict[bytes, int], transactions: CompactedTransactions, now_ms: int
+    ) -> None:
         self._log = log
         self._group = group
         self._latest = latest
@@ -208,7 +233,9 @@ class _Cleaner:
         self._last_offset = group[0].base
         self._pieces: list[bytes] = []
         self._waiting = 0
-        self._changed = len(group) > 1
+        self._changed = len(group) > 1 or group[0].abort_count is not None
+        self._transactions = transactions
+        self._last_dropped_marker = -1
 
     def run(self) -> Iterator[None]:
         """Write the batches that are kept; each step handles one batch."""
@@ -226,39 +253,44 @@ class _Cleaner:
 
     def _keep(self, segment: Segment, position: int, header: BatchHeader) -> bytes | None:
         """The batch to write: unchanged, with fewer records or with none; None drops the batch."""
-        if header.is_control or not header.count:
-            keeps = header.is_control or self._is_last_of_producer(header)
+        if header.is_control:
+            return self._keep_marker(segment, position, header)
+        self._transactions.note(header)
+        if not header.count:
+            keeps = self._is_last_of_producer(header)
             self._changed |= not keeps
             return segment.read(position, header.size) if keeps else None
-        records = read_batch(segment, position, header, self._log.config)
+        aborted = self._transactions.is_aborted(header)
+        records = [] if aborted else read_batch(segment, position, header, self._log.config)
         if records is None:
             return segment.read(position, header.size)
         horizon = header.delete_horizon_ms
         expired = horizon is not None and self._now_ms > horizon
         kept = [record for record in records if self._retained(record, expired)]
         tombstones = any(record.value is None for record in kept)
-        if len(kept) == len(records) and (horizon is not None or not tombstones):
+        if len(kept) == header.count and (horizon is not None or not tombstones):
             return segment.read(position, header.size)
         self._changed = True
         if not kept and not self._is_last_of_producer(header):
             return None
         if tombstones and horizon is None:
             horizon = self._now_ms + self._log.config.delete_retention_ms
-        return build_batch(
-            kept,
-            codec=header.codec if kept else 0,
-            base_offset=header.base_offset,
-            last_offset=header.last_offset,
-            leader_epoch=header.leader_epoch,
-            producer_id=header.producer_id,
-            producer_epoch=header.producer_epoch,
-            base_sequence=header.base_sequence,
-            transactional=header.is_transactional,
-            append_time_ms=header.max_timestamp if header.log_append_time else None,
-            delete_horizon_ms=horizon if tombstones else None,
-            # Retention goes by the newest timestamp of a segment, also when no record is left in it.
-            max_timestamp=None if kept else header.max_timestamp,
-        )
+        return _rebuilt(header, kept, horizon if tombstones else None)
+
+    def _keep_marker(self, segment: Segment, position: int, header: BatchHeader) -> bytes | None:
+        """The control batch to write; None drops it."""
+        state = self._producers.get(header.producer_id)
+        # Only its markers tell a new replica the epoch of a producer that has no batch in that epoch.
+        fences = state is not None and not state.batches and state.epoch == header.producer_epoch
+        if not self._transactions.ends_any(header) and not fences and header.has_producer:
+            if header.delete_horizon_ms is None:
+                self._changed = True
+                records = read_batch(segment, position, header, self._log.config) or []
+                return _rebuilt(header, records, min(self._now_ms + self._log.config.delete_retention_ms, LONG_MAX))
+            if self._now_ms > header.delete_horizon_ms:
+                self._changed, self._last_dropped_marker = True, header.base_offset
+                return None
+        return segment.read(position, header.size)
 
     def _retained(self, record: Record, expired: bool) -> bool:
         if record.key is None:
@@ -275,7 +307,7 @@ class _Cleaner:
         if header.producer_id < 0:
             return False
         state = self._producers.get(header.producer_id)
-        return state is not None and state.batches[-1].last_offset == header.last_offset
+        return state is not None and bool(state.batches) and state.batches[-1].last_offset == header.last_offset
 
     @property
     def _producers(self) -> ProducerStates:
@@ -308,6 +340,8 @@ class _Cleaner:
             return
         store, log = self._store, self._log
         self._builder.finish()
+        # A replay from an older snapshot would never find the end of a transaction that was open then.
+        log.snapshots.drop_through(self._last_dropped_marker)
         for suffix, data in ((names.INDEX, self._builder.offsets), (names.TIME_INDEX, self._builder.times)):
             store.replace(self._name + suffix + names.SWAP, bytes(data), durable=True)
         store.rename(self._name + names.LOG + names.CLEANED, self._name + names.LOG + names.SWAP)
@@ -347,9 +381,16 @@ def finish_swap(store: Store, base: int, last: int | None = None) -> None:
     for suffix in (names.INDEX, names.TIME_INDEX):
         if store.files.exists(store.path(name + suffix + names.SWAP)):
             store.rename(name + suffix + names.SWAP, name + suffix)
+    # An index of aborted transactions goes after its records, for the sake of readers: see ``LogView.aborted``.
+    store.unlink(name + names.TXN_INDEX)
     for entry in store.list():
         parts = names.parse(entry.name)
-        if parts is not None and not parts.state and base < parts.base <= last and parts.kind in names.SEGMENT_FILES:
+        if (
+            parts is not None
+            and not parts.state
+            and base < parts.base <= last
+            and parts.kind in names.ALL_SEGMENT_FILES
+        ):
             store.unlink(entry.name)
     store.sync_names()
     store.unlink(swap)

@@ -11,30 +11,29 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import NamedTuple, cast
 
 from sortedcontainers import SortedDict
 
-from logeion.wire.batch import BatchHeader, stamped
+from logeion.wire.batch import BatchHeader
 from logeion.wire.errors import (
     FencedLeaderEpochError,
-    KafkaError,
     LogeionError,
     StorageError,
     UnknownLeaderEpochError,
-    WireError,
 )
 
 from . import checkpoints, compaction, lookup, names, replicated_append, resting, retention, truncation
-from .admission import admit
+from .aborts import Aborts
 from .config import LogConfig
 from .durability import Durability
 from .epochs import EpochCache
 from .files import Data, Files
 from .opening import open_log
+from .produced_append import AppendInfo, append_produced
 from .producers import ProducerStates
-from .recovery import Recovered, load_producers
-from .run import Run, must_roll
+from .recovery import Recovered
+from .replay import replay
+from .run import Run
 from .segment import Placed, Segment
 from .segments import Segments
 from .snapshots import Snapshots
@@ -47,24 +46,12 @@ __all__ = ["AppendInfo", "Log", "SyncHandle"]
 _REMEMBERED_ENDS = 65_536
 
 
-class AppendInfo(NamedTuple):
-    """The place of one batch in the log; ``append_time_ms`` is -1 unless the topic has LogAppendTime.
-
-    ``duplicate`` means that the log already had the batch. The producer still gets its answer only when the high
-    watermark passes ``last_offset``, as for any other batch.
-    """
-
-    first_offset: int
-    last_offset: int
-    append_time_ms: int = -1
-    duplicate: bool = False
-
-
 class Log:
     """Made by ``Log.open``. Offsets are absolute, sizes and positions bytes, times milliseconds since 1970.
 
-    ``start_offset`` ≤ ``high_watermark`` ≤ ``end_offset``. A power cut loses no record below ``synced_end``. ``failed``
-    is set, for good, once a sync has failed. ``warnings`` lists the faults that the log could tolerate.
+    ``start_offset`` ≤ ``last_stable_offset`` ≤ ``high_watermark`` ≤ ``end_offset``. A power cut loses no record below
+    ``synced_end``. ``failed`` is set, for good, once a sync has failed. ``warnings`` lists the faults that the log
+    could tolerate.
     """
 
     def __init__(
@@ -87,8 +74,10 @@ class Log:
         self.epoch: int = max(state.epoch if state else -1, found.epochs.latest)
         self.high_watermark: int = min(max(state.high_watermark if state else 0, self.start_offset), self.end_offset)
         self.epochs: EpochCache = found.epochs
-        self.producers: ProducerStates = found.producers
-        self.snapshots: Snapshots = Snapshots(store, found.snapshots, found.replayed, now_ms)
+        self.producers: ProducerStates = found.replayed.producers
+        self.aborts: Aborts = found.replayed.aborts
+        self._stability = found.replayed.stability
+        self.snapshots: Snapshots = Snapshots(store, found.snapshots, found.replayed.batches, now_ms)
         self.warnings: list[str] = store.warnings
         self.was_clean: bool = found.clean
         self.after_host_crash: bool = found.host_crash
@@ -104,6 +93,8 @@ class Log:
         self._used = True
         self._ends: list[tuple[int, int, int]] = []
         self._position: tuple[int, int] | None = None
+        # A last stable offset, with its segment and position.
+        self._stable_at = (-1, (0, 0))
         self._last_sync_ms = 0
         self._unsynced_records = 0
 
@@ -196,54 +187,13 @@ class Log:
 
         Returns one result for each batch: its place, or the error for which it was not appended. A refused batch does
         not stop the others. After a failed write all later batches get its ``StorageError``, and none of them is in the
-        log. The views must be whole batches that ``check_produced`` has passed.
+        log. The views must be whole batches that ``check_produced`` has passed, or markers.
         """
         self.now_ms = now_ms
         refusal = self._refusal(epoch)
         if refusal is not None:
             return [refusal] * len(batches)
-        results: list[AppendInfo | LogeionError] = []
-        run = Run(self.active.size, self.end_offset)
-        broken: StorageError | None = None
-        for view, header in batches:
-            if broken is not None:
-                results.append(broken)
-                continue
-            try:
-                view, header, append_time = admit(view, header, self.config, now_ms)
-                if header.producer_id >= 0:
-                    duplicate = self.producers.check(header)
-                    if duplicate is not None:
-                        if duplicate.last_offset >= self.end_offset:
-                            # The first copy is in this same run: if its write fails, both fail.
-                            run.slots.append(len(results))
-                        results.append(AppendInfo(duplicate.first_offset, duplicate.last_offset, -1, True))
-                        continue
-            except (KafkaError, WireError) as error:
-                results.append(error)
-                continue
-            try:
-                if must_roll(self, run, header, now_ms):
-                    self.write_run(run, now_ms)
-                    self.roll()
-                    run = Run(0, self.end_offset)
-            except StorageError as error:
-                broken = error
-                self._fail_run(run, results, error)
-                results.append(error)
-                run = Run(self.active.size, self.end_offset)
-                continue
-            first = run.next_offset
-            run.slots.append(len(results))
-            results.append(AppendInfo(first, first + header.last_offset_delta, append_time))
-            if header.producer_id >= 0:
-                run.undo.append((header.producer_id, self.producers.note(header, first, now_ms)))
-            self.add_to_run(run, cast("list[Data]", stamped(view, first, epoch)), first, header)
-        try:
-            self.write_run(run, now_ms)
-        except StorageError as error:
-            self._fail_run(run, results, error)
-        return results
+        return append_produced(self, batches, now_ms)
 
     def append_fetched(self, view: Data, *, now_ms: int) -> int:
         """Append whole batches as the leader sent them: offsets, epochs and CRCs stay. Returns the log's new end.
@@ -272,7 +222,11 @@ class Log:
     def write_run(self, run: Run, now_ms: int) -> None:
         if not run.placed:
             return
-        written = self.segment_files.append(run.buffers, run.placed, self.config.index_interval_bytes)
+        if run.ended or self.aborts.surplus:
+            written = self._append_with_markers(run)
+        else:
+            written = self.segment_files.append(run.buffers, run.placed, self.config.index_interval_bytes)
+        run.undo.clear()
         self.durability.note_written(written)
         self._unsynced_records += run.next_offset - self.end_offset
         self.end_offset = run.next_offset
@@ -282,17 +236,20 @@ class Log:
         if self.snapshots.is_due_after(len(run.placed), written, len(self.producers), now_ms):
             self._interim_snapshot()
 
+    def _append_with_markers(self, run: Run) -> int:
+        aborted = [one for one in run.ended if not one.commit]
+        indexed = bool(aborted) or self.aborts.surplus
+        if indexed:
+            self.aborts.prepare(self.active, aborted)
+        written = self.segment_files.append(run.buffers, run.placed, self.config.index_interval_bytes)
+        if indexed:
+            self.aborts.confirm(self.active, aborted)
+        self._stability.note(run.ended, self.high_watermark)
+        return written
+
     def undo_run(self, run: Run) -> None:
         for producer_id, before in reversed(run.undo):
             self.producers.restore(producer_id, before)
-
-    def _fail_run(self, run: Run, results: list[AppendInfo | LogeionError], error: StorageError) -> None:
-        # The run was written before the roll failed, so its batches keep their results.
-        if run.placed and run.next_offset <= self.end_offset:
-            return
-        self.undo_run(run)
-        for slot in run.slots:
-            results[slot] = error
 
     def _refusal(self, epoch: int) -> LogeionError | None:
         try:
@@ -448,6 +405,18 @@ class Log:
                 self._position = self.position_of(self.high_watermark)
         return self._position
 
+    @property
+    def last_stable_offset(self) -> int:
+        """Where ``read_committed`` readers stop: at the oldest transaction without a marker below the watermark."""
+        return max(self._stability.offset(self.producers.first_open(), self.high_watermark), self.start_offset)
+
+    def stable_position(self) -> tuple[int, int]:
+        """(segment, position) of the last stable offset. Raises ``StorageError``."""
+        offset = self.last_stable_offset
+        if offset != self._stable_at[0]:
+            self._stable_at = (offset, self.position_of(offset))
+        return self._stable_at[1]
+
     def position_of(self, offset: int) -> tuple[int, int]:
         """(segment, position) of the batch that holds ``offset``, or of the next batch, or of the log's end.
 
@@ -513,7 +482,9 @@ class Log:
         self.durability.cut(offset)
         if self.epochs.truncate_end(epochs_end) or epochs_end < 0:
             self.write_epochs()
-        self.producers, _ = load_producers(self.store, self.segments, self.snapshots.offsets, offset, self.now_ms)
+        self.producers, self.aborts, self._stability, _ = replay(
+            self.store, self.segments, self.snapshots.offsets, offset, self.high_watermark, self.now_ms
+        )
         self.forget_positions()
         if lower:
             self.write_lower_state()
@@ -602,11 +573,13 @@ class Log:
             self.store.warn(str(error))
 
     def _write_snapshot(self, offset: int) -> None:
+        self.aborts.sync()
         self.snapshots.write(offset, self.producers.encode_snapshot(), self.segments)
 
     def forget_positions(self) -> None:
         """Forget the remembered positions, because segments were rewritten."""
         self._ends.clear()
+        self._stable_at = (-1, (0, 0))
         self._position = None
 
     def close(self, *, clean: bool = True) -> None:

@@ -8,11 +8,14 @@ from typing import NamedTuple
 LOG = ".log"
 INDEX = ".index"
 TIME_INDEX = ".timeindex"
+TXN_INDEX = ".txnindex"
 SNAPSHOT = ".snapshot"
 DELETED = ".deleted"
 CLEANED = ".cleaned"
 SWAP = ".swap"
 SEGMENT_FILES = (LOG, INDEX, TIME_INDEX)
+# Only some segments have the last of these.
+ALL_SEGMENT_FILES = (*SEGMENT_FILES, TXN_INDEX)
 
 EPOCHS = "leader-epoch-checkpoint"
 METADATA = "partition.metadata"
@@ -46,7 +49,8 @@ SINGLE = frozenset(
 )
 
 _SEGMENT = re.compile(
-    r"(\d{20})(\.log|\.index|\.timeindex|\.snapshot)(\.deleted|\.cleaned|\.swap|\.tmp|\.swap\.tmp)?", re.ASCII
+    r"(\d{20})(\.log|\.index|\.timeindex|\.txnindex|\.snapshot)(\.deleted|\.cleaned|\.swap|\.tmp|\.swap\.tmp)?",
+    re.ASCII,
 )
 
 # Snapshots of the metadata log (KIP-630) lie beside its segments; the Controller reads and writes them.

@@ -1,4 +1,4 @@
-"""A partition's state of its idempotent producers (KIP-98, KIP-360): enough to drop a batch that was sent twice.
+"""A partition's state of its producers (KIP-98, KIP-360): their epochs, last batches and open transactions.
 
 Pure: no I/O, no clock. ``ProducerStates`` decides, the log writes; ``encode_snapshot`` and ``decode_snapshot`` are the
 bytes of Kafka's ``.snapshot`` files.
@@ -11,8 +11,17 @@ from typing import NamedTuple
 
 import fastcrc
 
-from logeion.wire.batch import BatchHeader
-from logeion.wire.errors import InvalidProducerEpochError, MalformedError, OutOfOrderSequenceNumberError
+from logeion.wire.batch import TRANSACTIONAL, BatchHeader
+from logeion.wire.errors import (
+    InvalidProducerEpochError,
+    InvalidTxnStateError,
+    MalformedError,
+    OutOfOrderSequenceNumberError,
+    TransactionCoordinatorFencedError,
+)
+from logeion.wire.markers import Marker
+
+from .txn_index import Ended
 
 # Kafka clients have at most five batches in flight, so a retry is one of the last five.
 REMEMBERED = 5
@@ -33,11 +42,22 @@ class ProducerBatch(NamedTuple):
 
 
 class Producer(NamedTuple):
-    """One producer: its epoch, its last batches (oldest first) and when it last appended (milliseconds)."""
+    """One producer: its epoch, its last batches (oldest first) and when it last appended (milliseconds).
+
+    ``batches`` is empty after a marker that began the epoch. ``coordinator_epoch`` is that of the last marker,
+    ``transaction_start`` the first offset of the open transaction; both are -1 if there is none.
+    """
 
     epoch: int
     batches: tuple[ProducerBatch, ...]
     last_append_ms: int
+    coordinator_epoch: int = -1
+    transaction_start: int = -1
+
+
+_UNKNOWN = Producer(-1, (), -1)
+# A snapshot has this in place of the batches of a producer that has none.
+_NO_BATCH = ProducerBatch(-1, -1, -1, -1)
 
 
 def next_sequence(sequence: int, by: int = 1) -> int:
@@ -50,6 +70,8 @@ class ProducerStates:
 
     def __init__(self) -> None:
         self._producers: dict[int, Producer] = {}
+        # The first offset of each open transaction by its producer, the oldest first.
+        self._open: dict[int, int] = {}
 
     def __len__(self) -> int:
         return len(self._producers)
@@ -65,22 +87,35 @@ class ProducerStates:
         """All producers by id, the one that appended longest ago first."""
         return list(self._producers.items())
 
+    def first_open(self) -> int | None:
+        """The first offset of the oldest transaction that has no marker."""
+        return next(iter(self._open.values())) if self._open else None
+
+    def in_transaction(self) -> list[Producer]:
+        """The producers that have an open transaction."""
+        return [self._producers[producer_id] for producer_id in self._open]
+
     def check(self, header: BatchHeader) -> ProducerBatch | None:
         """Whether this batch may be appended: None, or the earlier batch that it repeats.
 
         Raises ``InvalidProducerEpochError`` for an epoch below the producer's, ``OutOfOrderSequenceNumberError`` for a
         gap, and for a repetition of a batch older than the last five. An unknown producer may begin at any sequence:
-        its state may have expired.
+        its state may have expired. A sequence of -1 is not checked. Raises ``InvalidTxnStateError`` for a batch without
+        a transaction while one is open.
         """
         known = self._producers.get(header.producer_id)
         if known is None:
             return None
         if header.producer_epoch < known.epoch:
-            raise InvalidProducerEpochError(
-                f"producer {header.producer_id} sent epoch {header.producer_epoch}, but its epoch is {known.epoch}"
+            raise _old_epoch(header, known)
+        if known.transaction_start >= 0 and not header.is_transactional:
+            raise InvalidTxnStateError(
+                f"producer {header.producer_id} has an open transaction, but this batch is not transactional"
             )
         first = header.base_sequence
-        if header.producer_epoch > known.epoch:
+        if first < 0:
+            return None
+        if header.producer_epoch > known.epoch or not known.batches:
             if first != 0:
                 raise OutOfOrderSequenceNumberError(
                     f"producer {header.producer_id} began epoch {header.producer_epoch} at sequence {first}, not at 0"
@@ -100,26 +135,63 @@ class ProducerStates:
     def note(self, header: BatchHeader, first_offset: int, now_ms: int) -> Producer | None:
         """Remember an appended batch without checking it; returns the state before, for ``restore``."""
         before = self._producers.pop(header.producer_id, None)
+        epoch, batches, _, coordinator_epoch, start = before or _UNKNOWN
         first = header.base_sequence
+        if header.attributes & TRANSACTIONAL:
+            first = max(first, 0)
+            if start < 0:
+                start = self._open[header.producer_id] = first_offset
         batch = ProducerBatch(
             first, next_sequence(first, header.last_offset_delta), first_offset, first_offset + header.last_offset_delta
         )
-        if before is not None and before.epoch == header.producer_epoch:
-            batches = (*before.batches, batch)[-REMEMBERED:]
-        else:
-            batches = (batch,)
-        self._producers[header.producer_id] = Producer(header.producer_epoch, batches, now_ms)
+        batches = (*batches, batch)[-REMEMBERED:] if epoch == header.producer_epoch else (batch,)
+        self._producers[header.producer_id] = Producer(header.producer_epoch, batches, now_ms, coordinator_epoch, start)
         return before
 
+    def check_marker(self, header: BatchHeader, marker: Marker | None) -> None:
+        """Raise ``InvalidProducerEpochError`` or ``TransactionCoordinatorFencedError`` for a marker of an old epoch."""
+        known = self._producers.get(header.producer_id, _UNKNOWN)
+        if header.producer_epoch < known.epoch:
+            raise _old_epoch(header, known)
+        if marker is not None and marker.coordinator_epoch < known.coordinator_epoch:
+            raise TransactionCoordinatorFencedError(
+                f"the marker for producer {header.producer_id} has coordinator epoch {marker.coordinator_epoch}, "
+                f"but an earlier marker had {known.coordinator_epoch}"
+            )
+
+    def note_marker(self, header: BatchHeader, marker: Marker | None, offset: int, now_ms: int) -> Ended | None:
+        """Remember an appended control batch without checking it; returns the transaction that it ends, if any."""
+        producer_id, epoch = header.producer_id, header.producer_epoch
+        before = self._producers.pop(producer_id, _UNKNOWN)
+        batches = before.batches if before.epoch == epoch else ()
+        if marker is None:
+            self._producers[producer_id] = before._replace(epoch=epoch, batches=batches, last_append_ms=now_ms)
+            return None
+        self._producers[producer_id] = Producer(epoch, batches, now_ms, marker.coordinator_epoch)
+        start = self._open.pop(producer_id, None)
+        if start is None:
+            return None
+        return Ended(producer_id, start, offset, next(iter(self._open.values()), offset + 1), marker.commit)
+
     def restore(self, producer_id: int, before: Producer | None) -> None:
-        """Undo the last ``note`` of this producer: its batch was not written."""
+        """Undo the last ``note`` or ``note_marker`` of this producer: its batch was not written."""
         self._producers.pop(producer_id, None)
         if before is not None:
             self._producers[producer_id] = before
+        if self._open.get(producer_id, -1) != (before or _UNKNOWN).transaction_start:
+            self._find_open()
+
+    def _find_open(self) -> None:
+        starts = ((state.transaction_start, producer_id) for producer_id, state in self._producers.items())
+        self._open = {producer_id: start for start, producer_id in sorted(one for one in starts if one[0] >= 0)}
 
     def expire(self, before_ms: int) -> int:
-        """Forget the producers that last appended before this time; returns how many."""
-        silent = [producer_id for producer_id, state in self._producers.items() if state.last_append_ms < before_ms]
+        """Forget the producers that last appended before this time and have no open transaction; returns how many."""
+        silent = [
+            producer_id
+            for producer_id, state in self._producers.items()
+            if state.last_append_ms < before_ms and state.transaction_start < 0
+        ]
         for producer_id in silent:
             del self._producers[producer_id]
         return len(silent)
@@ -133,7 +205,7 @@ class ProducerStates:
         entries = bytearray()
         count = 0
         for producer_id, state in self._producers.items():
-            for batch in state.batches:
+            for batch in state.batches or (_NO_BATCH,):
                 entries += _ENTRY.pack(
                     producer_id,
                     state.epoch,
@@ -141,8 +213,8 @@ class ProducerStates:
                     batch.last_offset,
                     batch.last_offset - batch.first_offset,
                     state.last_append_ms,
-                    -1,
-                    -1,
+                    state.coordinator_epoch,
+                    state.transaction_start,
                 )
                 count += 1
         body = count.to_bytes(4, "big") + entries
@@ -160,11 +232,19 @@ class ProducerStates:
             raise MalformedError("the CRC of the producer snapshot is wrong")
         states = cls()
         for row in _ENTRY.iter_unpack(memoryview(data)[_HEAD.size :]):
-            producer_id, epoch, last_sequence, last_offset, delta, timestamp = row[:6]
+            producer_id, epoch, last_sequence, last_offset, delta, timestamp, coordinator_epoch, start = row
             batch = ProducerBatch(
                 (last_sequence - delta) & MAX_SEQUENCE, last_sequence, last_offset - delta, last_offset
             )
             before = states._producers.pop(producer_id, None)
             earlier = before.batches if before is not None and before.epoch == epoch else ()
-            states._producers[producer_id] = Producer(epoch, (*earlier, batch)[-REMEMBERED:], timestamp)
+            batches = (*earlier, batch)[-REMEMBERED:] if last_offset >= 0 else ()
+            states._producers[producer_id] = Producer(epoch, batches, timestamp, coordinator_epoch, start)
+        states._find_open()
         return states
+
+
+def _old_epoch(header: BatchHeader, known: Producer) -> InvalidProducerEpochError:
+    return InvalidProducerEpochError(
+        f"producer {header.producer_id} sent epoch {header.producer_epoch}, but its epoch is {known.epoch}"
+    )

@@ -14,7 +14,6 @@ as an error, never cut off.
 from __future__ import annotations
 
 import struct
-from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
@@ -23,12 +22,12 @@ from sortedcontainers import SortedDict
 from logeion.wire.batch import BatchHeader
 from logeion.wire.errors import MalformedError, StorageError
 
-from . import checkpoints, names
+from . import checkpoints, names, txn_index
 from . import index as indexes
 from .compaction import finish_swap
 from .config import LogConfig
 from .epochs import EpochCache
-from .producers import REMEMBERED, ProducerStates
+from .replay import Replayed, replay
 from .segment import Segment
 from .store import Store, failed
 from .walk import Walk
@@ -44,7 +43,7 @@ class Recovered:
     log_start: int
     state: checkpoints.State | None
     epochs: EpochCache
-    producers: ProducerStates
+    replayed: Replayed
     snapshots: list[int]
     clean: bool
     host_crash: bool
@@ -52,8 +51,6 @@ class Recovered:
     told_end: int
     certain: int
     cut_bytes: int = 0
-    # How many batches follow the newest snapshot.
-    replayed: int = 0
 
 
 @dataclass
@@ -119,7 +116,7 @@ class Recovery:
         else:
             certain = next_offset
         epochs = self._epochs(segments, next_offset, suspect_from)
-        producers, replayed = load_producers(store, segments, snapshots, next_offset, self._now_ms)
+        replayed = replay(store, segments, snapshots, next_offset, state.high_watermark if state else 0, self._now_ms)
         return Recovered(
             segments=segments,
             next_offset=next_offset,
@@ -127,7 +124,6 @@ class Recovery:
             log_start=log_start,
             state=state,
             epochs=epochs,
-            producers=producers,
             snapshots=snapshots,
             clean=clean,
             host_crash=host_crash,
@@ -195,6 +191,12 @@ class Recovery:
                 index_size=sizes.get(names.INDEX, 0),
                 time_size=sizes.get(names.TIME_INDEX, 0),
             )
+            if names.TXN_INDEX in sizes:
+                segments[base].abort_count = sizes[names.TXN_INDEX] // txn_index.ENTRY.size
+            elif names.INDEX not in sizes:
+                # The index of aborted transactions may have been deleted with the others. A replay writes it again.
+                while listing.snapshots and listing.snapshots[-1] > base:
+                    self._store.unlink(names.stem(listing.snapshots.pop()) + names.SNAPSHOT)
         return segments
 
     # Small files -----------------------------------------------------------------------------------------------------
@@ -344,7 +346,7 @@ class Recovery:
         for segment in reversed(doomed):
             self._cut_bytes += segment.size
             segment.close()
-            for suffix in names.SEGMENT_FILES:
+            for suffix in names.ALL_SEGMENT_FILES:
                 self._store.unlink(segment.name + suffix)
             del segments[segment.base]
 
@@ -370,53 +372,6 @@ class Recovery:
             if epoch > cache.latest and start < next_offset:
                 cache.assign(epoch, start)
         return cache
-
-
-def load_producers(
-    store: Store, segments: SortedDict[int, Segment], snapshots: list[int], end: int, now_ms: int
-) -> tuple[ProducerStates, int]:
-    """The producers as of ``end``: the newest snapshot that can be read, then the headers after it. Also returns
-    the number of those headers.
-
-    Snapshots that cannot be read are removed, from ``snapshots`` too. A producer that is found in a batch header counts
-    as having appended now: the header says when the batch was made, not when it arrived.
-    """
-    states = ProducerStates()
-    start = 0
-    for base in sorted(snapshots, reverse=True):
-        if base > end:
-            continue
-        data = store.read(names.stem(base) + names.SNAPSHOT, 1 << 30)
-        try:
-            states = ProducerStates.decode_snapshot(data or b"")
-        except MalformedError:
-            store.unlink(names.stem(base) + names.SNAPSHOT)
-            snapshots.remove(base)
-            continue
-        start = base
-        break
-    if start >= end:
-        return states, 0
-    replayed = 0
-    # Only the last batches of a producer count. The producer that appended longest ago comes first.
-    last: dict[int, deque[BatchHeader]] = {}
-    first = max(segments.bisect_right(start) - 1, 0)
-    for segment in list(segments.values())[first:]:
-        found = segment.locate(start) if start > segment.base else (0, None)
-        if found is None:
-            continue
-        for _position, header in segment.walk(found[0]):
-            if header.base_offset >= end:
-                break
-            replayed += 1
-            if header.producer_id >= 0 and not header.is_control and header.base_offset >= start:
-                producer = header.producer_id
-                kept = last[producer] = last.pop(producer) if producer in last else deque(maxlen=REMEMBERED)
-                kept.append(header)
-    for kept in last.values():
-        for header in kept:
-            states.note(header, header.base_offset, now_ms)
-    return states, replayed
 
 
 def walk_tail(store: Store, last: Segment, on_batch: Callable[[BatchHeader], None]) -> Walk | None:

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from logeion.wire.batch import iter_headers, verify_crc
+from logeion.wire.batch import CONTROL, iter_headers, verify_crc
 from logeion.wire.errors import CorruptMessageError, StorageError
+from logeion.wire.markers import Marker, read_marker
 
 from . import truncation
 from .files import Data
@@ -29,6 +30,7 @@ def append_fetched(log: Log, view: Data, now_ms: int) -> int:
         truncation.reset(log, headers[0][1].base_offset)
         run = Run(0, log.end_offset)
     expected = log.end_offset
+    markers: dict[int, Marker | None] = {}
     for at, header in headers:
         verify_crc(whole, header, at)
         if header.base_offset < expected or header.leader_epoch < latest:
@@ -37,6 +39,8 @@ def append_fetched(log: Log, view: Data, now_ms: int) -> int:
                 f"after offset {expected - 1} of epoch {latest}"
             )
         expected, latest = header.next_offset, header.leader_epoch
+        if header.attributes & CONTROL and header.producer_id >= 0:
+            markers[at] = read_marker(whole[at:], header)
     try:
         for at, header in headers:
             if must_roll(log, run, header, now_ms):
@@ -45,7 +49,9 @@ def append_fetched(log: Log, view: Data, now_ms: int) -> int:
                 # between segments means lost data.
                 log.roll(header.base_offset if header.last_offset - log.end_offset > MAX_RELATIVE else None)
                 run = Run(0, log.end_offset)
-            if header.producer_id >= 0 and not header.is_control:
+            if at in markers:
+                run.note_marker(log.producers, header, markers[at], header.base_offset, now_ms)
+            elif header.producer_id >= 0:
                 run.undo.append((header.producer_id, log.producers.note(header, header.base_offset, now_ms)))
             epochs_changed |= log.epochs.assign(header.leader_epoch, header.base_offset)
             log.add_to_run(run, [whole[at : at + header.size]], header.base_offset, header)

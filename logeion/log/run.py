@@ -6,11 +6,13 @@ from hashlib import blake2b
 from typing import TYPE_CHECKING
 
 from logeion.wire.batch import BatchHeader
+from logeion.wire.markers import Marker
 
 from . import index as indexes
 from .files import Data
-from .producers import Producer
+from .producers import Producer, ProducerStates
 from .segment import Placed
+from .txn_index import Ended
 
 if TYPE_CHECKING:
     from .log import Log
@@ -22,15 +24,25 @@ MAX_RELATIVE = 2**31 - 1
 class Run:
     """The batches of one write: their bytes, their places, and the producer states to restore if the write fails."""
 
-    __slots__ = ("buffers", "next_offset", "placed", "position", "slots", "undo")
+    __slots__ = ("buffers", "ended", "next_offset", "placed", "position", "slots", "undo")
 
     def __init__(self, position: int, next_offset: int) -> None:
         self.buffers: list[Data] = []
         self.placed: list[Placed] = []
         self.undo: list[tuple[int, Producer | None]] = []
+        self.ended: list[Ended] = []
         self.slots: list[int] = []
         self.position: int = position
         self.next_offset: int = next_offset
+
+    def note_marker(
+        self, producers: ProducerStates, header: BatchHeader, marker: Marker | None, offset: int, now_ms: int
+    ) -> None:
+        """Let a control batch of this run end its producer's transaction."""
+        self.undo.append((header.producer_id, producers.get(header.producer_id)))
+        ended = producers.note_marker(header, marker, offset, now_ms)
+        if ended is not None:
+            self.ended.append(ended)
 
 
 def must_roll(log: Log, run: Run, header: BatchHeader, now_ms: int) -> bool:

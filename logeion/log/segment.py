@@ -11,8 +11,9 @@ from contextlib import contextmanager
 from struct import Struct
 from typing import NamedTuple
 
-from logeion.wire.batch import BatchHeader
-from logeion.wire.errors import StorageError
+from logeion.wire.batch import BatchHeader, verify_crc
+from logeion.wire.errors import CorruptMessageError, StorageError
+from logeion.wire.markers import Marker, read_marker
 
 from . import index as indexes
 from .files import Data
@@ -40,6 +41,7 @@ class Segment:
     __slots__ = (
         "_first_timestamp",
         "_newest",
+        "abort_count",
         "base",
         "fd",
         "index_count",
@@ -62,6 +64,8 @@ class Segment:
         self.index_count: int = index_size // indexes.OFFSET_ENTRY.size
         self.time_count: int = time_size // indexes.TIME_ENTRY.size
         self.fd = self.index_fd = self.time_fd = -1
+        # The entries in the index of aborted transactions; None without that file.
+        self.abort_count: int | None = None
         self.since_index: int = 0
         # A failed write whose bytes could not be cut off yet.
         self.torn: bool = False
@@ -111,7 +115,7 @@ class Segment:
     @contextmanager
     def reading(self, suffix: str = LOG) -> Iterator[int]:
         """A descriptor for reading one of the files, opened if it is not open."""
-        kept = self.fd if suffix == LOG else self.index_fd if suffix == INDEX else self.time_fd
+        kept = self.fd if suffix == LOG else {INDEX: self.index_fd, TIME_INDEX: self.time_fd}.get(suffix, -1)
         if kept >= 0:
             yield kept
             return
@@ -283,6 +287,16 @@ class Segment:
             return self._pread(self.fd, suffix, size, position)
         with self.reading(suffix) as fd:
             return self._pread(fd, suffix, size, position)
+
+    def marker(self, position: int, header: BatchHeader) -> Marker | None:
+        """The marker in the control batch at this position, see ``read_marker``. Raises ``StorageError``."""
+        data = self.read(position, header.size)
+        try:
+            verify_crc(data, header)
+            return read_marker(data, header)
+        except CorruptMessageError as error:
+            path = self.store.path(self.name + LOG)
+            raise StorageError(f"{path} is damaged at byte {position}: {error}", path) from error
 
     def _pread(self, fd: int, suffix: str, size: int, at: int) -> bytes:
         try:

@@ -151,6 +151,10 @@ class Segments:
         for suffix in names.SEGMENT_FILES:
             if self.store.put_aside(segment.name + suffix, names.DELETED):
                 self.remove_later(segment.name + suffix + names.DELETED)
+        if segment.abort_count is not None:
+            # A power cut must not bring records back without the entries that say they were aborted.
+            self.store.sync_names()
+            self.store.unlink(segment.name + names.TXN_INDEX)
 
     def remove_later(self, name: str) -> None:
         """Remove this file ``file.delete.delay.ms`` after the next ``purge``: readers may have it open."""

@@ -55,5 +55,10 @@ class Snapshots:
         while self.offsets and self.offsets[-1] > offset:
             self._remove(self.offsets.pop())
 
+    def drop_through(self, offset: int) -> None:
+        """Remove all snapshots at or below this offset."""
+        while self.offsets and self.offsets[0] <= offset:
+            self._remove(self.offsets.pop(0))
+
     def _remove(self, offset: int) -> None:
         self._store.unlink(names.stem(offset) + names.SNAPSHOT)

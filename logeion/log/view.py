@@ -9,6 +9,8 @@ from __future__ import annotations
 
 import os
 from collections import OrderedDict
+from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -17,9 +19,11 @@ from sortedcontainers import SortedList
 from logeion.wire.errors import KafkaStorageError, OffsetOutOfRangeError, StorageError
 
 from . import index as indexes
+from . import txn_index
 from .files import Files
-from .names import INDEX, LOG, parse, stem
+from .names import INDEX, LOG, TXN_INDEX, parse, stem
 from .store import failed
+from .txn_index import Ended
 from .walk import Walk
 
 
@@ -160,6 +164,49 @@ class LogView:
                 # The segment was deleted, compacted or renamed since the last listing: list the directory again.
                 self._refresh()
         raise KafkaStorageError(f"the segments of {self.directory} were deleted or replaced while they were read")
+
+    def aborted(self, piece: ByteRange, *, last_stable: int, last_abort: int, end_segment: int) -> list[Ended] | None:
+        """The aborted transactions that reach into a slice below ``last_stable``, sorted by their first offsets.
+
+        ``last_abort`` is the offset of the newest abort marker, and the high watermark lies in ``end_segment``. None
+        means that the slice must be taken again: its segment was compacted or deleted meanwhile, so entries may be
+        missing. Raises ``StorageError``.
+        """
+        if end_segment not in self._bases:
+            self._refresh()
+        path = f"{self.directory}/{stem(piece.segment)}{LOG}"
+        try:
+            end = min(self._end_of(piece, last_stable), last_stable)
+            found = []
+            for entry in self._aborts(piece, last_abort):
+                if entry.first_offset < end:
+                    found.append(entry)
+                if entry.stable_offset >= end:
+                    break
+            if self._files.identity_at(path) != piece.file.identity:
+                return None
+        except FileNotFoundError:
+            return None
+        except OSError as error:
+            raise failed(error, "read the aborted transactions of", path) from error
+        return sorted(found, key=lambda entry: entry.first_offset)
+
+    def _end_of(self, piece: ByteRange, otherwise: int) -> int:
+        """The offset of the batch or the segment that follows a slice."""
+        base_offset = piece.file.read(8, piece.position + piece.size)
+        if len(base_offset) == 8:
+            return int.from_bytes(base_offset, "big")
+        return next(self._bases.irange(piece.segment + 1), otherwise)
+
+    def _aborts(self, piece: ByteRange, last_abort: int) -> Iterator[Ended]:
+        """The entries of all indexes from the slice's first offset on."""
+        for base in self._bases.irange(piece.segment, last_abort):
+            try:
+                index = self._descriptors.get(f"{self.directory}/{stem(base)}{TXN_INDEX}")
+            except FileNotFoundError:
+                continue
+            count = self._files.size(index.fd) // txn_index.ENTRY.size
+            yield from txn_index.ending_from(partial(self._files.read_exactly, index.fd), count, piece.first_offset)
 
     def close(self) -> None:
         """Forget this directory's files."""

@@ -1,0 +1,40 @@
+"""What one compaction knows of transactions. Pure.
+
+The records of an aborted transaction are dropped, and hide no older record of their key. A marker stays as long as a
+batch of its transaction does, and then for ``delete.retention.ms``, like a tombstone.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterable
+
+from logeion.wire.batch import BatchHeader
+
+from .txn_index import Ended
+
+
+class CompactedTransactions:
+    """``aborted`` are all aborted transactions that the log still has records of, in the order of their markers."""
+
+    def __init__(self, aborted: Iterable[Ended]) -> None:
+        # By producer: the first offset and the marker's offset of each aborted transaction, in one ascending list.
+        self._bounds: dict[int, list[int]] = {}
+        for one in aborted:
+            self._bounds.setdefault(one.producer_id, []).extend((one.first_offset, one.last_offset))
+        self._open: set[int] = set()
+
+    def is_aborted(self, header: BatchHeader) -> bool:
+        """Whether this batch of records belongs to an aborted transaction."""
+        return bisect_right(self._bounds.get(header.producer_id, ()), header.base_offset) % 2 == 1
+
+    def note(self, header: BatchHeader) -> None:
+        """The compaction has come to this batch of records, and may keep it or not."""
+        if header.is_transactional:
+            self._open.add(header.producer_id)
+
+    def ends_any(self, marker: BatchHeader) -> bool:
+        """The compaction has come to this marker. Returns whether it has seen a batch of the marker's transaction."""
+        seen = marker.producer_id in self._open
+        self._open.discard(marker.producer_id)
+        return seen
