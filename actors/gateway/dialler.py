@@ -24,9 +24,11 @@ from ..messages import (
     PartitionStopped,
     PartitionWanted,
     ResumeAppends,
+    VerifyTransaction,
 )
 from ..metadata import Key
 from .state import GatewayState
+from .verification import verify
 
 # The longest pauses between two attempts to dial. The one for the Controller is short, because clients wait for it; for
 # a partition, Node says when its leader runs.
@@ -187,6 +189,8 @@ class Dialler:
             return
         if isinstance(message, Advanced):
             link.learn(message)
+        elif isinstance(message, VerifyTransaction):
+            verify(link, lane, request, message)
         elif isinstance(message, HoldAppends):
             link.hold(request)
         elif isinstance(message, ResumeAppends):

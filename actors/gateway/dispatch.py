@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from .active_producers import describe_producers
 from .cluster import alter_replica_log_dirs, describe_cluster, describe_log_dirs
 from .configs import alter_configs, describe_configs, incremental_alter_configs, list_config_resources
 from .coordinators import find_coordinator
@@ -86,6 +87,7 @@ HANDLERS: dict[int, AsyncHandler | Direct] = {
     55: describe_quorum,
     57: update_features,
     60: describe_cluster,
+    61: describe_producers,
     64: unregister_broker,
     68: consumer_group_heartbeat,
     69: consumer_group_describe,

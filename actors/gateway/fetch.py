@@ -7,7 +7,10 @@ leader has said how far its log reaches.
 
 A client that gets no records takes the high watermark for the end of the acknowledged records. So the response carries
 it only if this node is certain to lead, and only once it has reached what earlier leaders may have acknowledged;
-otherwise it is -1, which means unknown. There are no transactions yet, so the last stable offset is the high watermark.
+otherwise it is -1, which means unknown.
+
+A ``read_committed`` fetch ends at the last stable offset. It gets the records of aborted transactions too, with a list
+of these transactions, and the client drops them.
 """
 
 from __future__ import annotations
@@ -15,8 +18,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from logeion.log.view import ByteRange
+from logeion.log.view import ByteRange, LogView
 from logeion.wire.apis import (
+    AbortedTransaction,
     FetchableTopicResponse,
     FetchPartition,
     FetchRequest,
@@ -48,6 +52,11 @@ if TYPE_CHECKING:
 
 # The first version that names topics by id.
 IDS_SINCE = 13
+
+READ_COMMITTED = 1
+
+# How often a slice is taken if its segment is replaced meanwhile.
+SLICE_ATTEMPTS = 3
 
 # The most bytes of records in one response, whatever the client asks for (Kafka's fetch.max.bytes of the broker).
 RESPONSE_MAX = 57_671_680
@@ -273,7 +282,7 @@ class _Reading:
                 raise NotLeaderOrFollowerError("the partition's leader is not ready yet")
             return
         high_watermark, offset = state.high_watermark, asked.fetch_offset
-        result.high_watermark = result.last_stable_offset = high_watermark
+        result.high_watermark, result.last_stable_offset = high_watermark, state.last_stable
         result.log_start_offset = state.log_start
         if offset < high_watermark:
             self._slice(link, state, asked, result, room)
@@ -309,13 +318,10 @@ class _Reading:
         if limit <= 0 and self.size:
             return
         try:
-            piece = link.view.slice(
-                offset,
-                max(limit, 0),
-                end_segment=state.segment,
-                end_position=state.position,
-                log_start=state.log_start,
-            )
+            if self.call.request.isolation_level == READ_COMMITTED:
+                piece, aborted = _committed(link.view, state, offset, max(limit, 0))
+            else:
+                piece, aborted = _uncommitted(link.view, state, offset, max(limit, 0)), []
         except StorageError as error:
             raise KafkaStorageError(str(error)) from error
         if piece is None:
@@ -325,6 +331,7 @@ class _Reading:
             piece.release()
             return
         self.slices.append(piece)
+        result.aborted_transactions = aborted
         self.size += piece.size
         result.records = FileRange(piece.fd, piece.position, piece.size)
         self.waits.append((link, state.high_watermark))
@@ -334,6 +341,42 @@ class _Reading:
         slices, self.slices = self.slices, []
         for piece in slices:
             piece.release()
+
+
+def _uncommitted(view: LogView, state: Advanced, offset: int, size: int) -> ByteRange | None:
+    """The batches from ``offset`` up to the high watermark at most."""
+    return view.slice(offset, size, end_segment=state.segment, end_position=state.position, log_start=state.log_start)
+
+
+def _stable(view: LogView, state: Advanced, offset: int, size: int) -> ByteRange | None:
+    """The batches from ``offset`` up to the last stable offset at most."""
+    if state.unstable_from < 0:
+        return _uncommitted(view, state, offset, size)
+    if offset >= state.unstable_from:
+        return None
+    return view.slice(offset, size, end_segment=state.stable_segment, end_position=state.stable_position)
+
+
+def _committed(
+    view: LogView, state: Advanced, offset: int, size: int
+) -> tuple[ByteRange | None, list[AbortedTransaction]]:
+    """A stable slice, and the aborted transactions in it."""
+    for _attempt in range(SLICE_ATTEMPTS):
+        piece, aborted = _stable(view, state, offset, size), None
+        if piece is None or state.last_abort < offset:
+            return piece, []
+        try:
+            aborted = view.aborted(
+                piece, last_stable=state.last_stable, last_abort=state.last_abort, end_segment=state.segment
+            )
+        finally:
+            if aborted is None:
+                piece.release()
+        if aborted is not None:
+            return piece, [
+                AbortedTransaction(producer_id=one.producer_id, first_offset=one.first_offset) for one in aborted
+            ]
+    raise KafkaStorageError(f"the segments of {view.directory} were replaced while they were read")
 
 
 def fetch(gateway: GatewayState, exchange: Exchange, request: FetchRequest) -> None:

@@ -47,13 +47,15 @@ class Part(msgspec.Struct, gc=False):
     asked: FetchPartition
     high_watermark: int = -1
     log_start: int = -1
+    last_stable: int = -1
 
     def tells(self, result: PartitionData) -> bool:
         """Remember this result as told to the client; False if it holds no news for the client."""
         news = bool(result.records) or result.error_code != 0
         high_watermark = -1 if result.error_code else result.high_watermark
-        if (high_watermark, result.log_start_offset) != (self.high_watermark, self.log_start):
-            self.high_watermark, self.log_start = high_watermark, result.log_start_offset
+        offsets = (high_watermark, result.log_start_offset, result.last_stable_offset)
+        if offsets != (self.high_watermark, self.log_start, self.last_stable):
+            self.high_watermark, self.log_start, self.last_stable = offsets
             return True
         return news
 

@@ -16,6 +16,9 @@ from logeion.wire.errors import ConfigError
 
 from ..lanes.kept_lane import raise_errors, reach
 from ..lanes.lane import Lane
+from ..lanes.stream import Frame
+from ..messages import AnyMessage, VerifyTransaction
+from .verification import verify
 
 if TYPE_CHECKING:
     from ..metadata import BrokerRegistered
@@ -56,9 +59,14 @@ class Forward:
             # A missing secret file must not end the gateway for all clients. The held batches fail when they expire.
             log.error("nothing can be forwarded to node %d: %s", self.node, error)
             return
+        self.lane.on_message = self._on_message
         peer = self.lane.peer
         assert peer is not None and peer.epoch is not None
         self._link.reached(self, peer.epoch)
+
+    def _on_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
+        if isinstance(message, VerifyTransaction):
+            verify(self._link, lane, request, message)
 
     def _is_newest(self, lane: Lane) -> bool:
         """Whether the partition is led there in this epoch or a later one."""

@@ -9,6 +9,7 @@ never sent twice.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Generic, TypeVar
 
 import msgspec
@@ -136,6 +137,10 @@ class HeldBatches(Generic[Work]):
     def waiting(self) -> list[Held[Work]]:
         """The batches that wait for a leader, in order."""
         return [self._held[number] for number in sorted(self._held)]
+
+    def unanswered(self) -> Iterator[Work]:
+        """The batches that were sent to the leader and are not answered, the newest first."""
+        return (held.work for held in reversed(self._sent.values()))
 
     def withdraw(self, held: Held[Work]) -> None:
         """Forget this batch; the caller fails it."""

@@ -21,6 +21,7 @@ from logeion.wire.errors import (
 )
 
 from ..messages import FindOffset, OffsetFound
+from .fetch import READ_COMMITTED
 from .links import check_client_epoch
 from .requests import Deadline, ask_partition, each
 
@@ -48,14 +49,16 @@ NOT_AVAILABLE_SINCE = 5
 async def list_offsets(
     gateway: GatewayState, connection: Connection, header: RequestHeader, request: ListOffsetsRequest
 ) -> ListOffsetsResponse:
-    """Handler of ListOffsets. Without transactions the two isolation levels are the same."""
+    """Handler of ListOffsets. With ``read_committed`` the log ends at its last stable offset."""
     deadline = Deadline.of_request(request.timeout_ms or DEFAULT_MS)
     version, began = header.api_version, gateway.loop.time()
 
     async def find(item: tuple[Topic | None, ListOffsetsPartition]) -> ListOffsetsPartitionResponse:
         topic, asked = item
         try:
-            found = await _find(gateway, topic, asked, version, deadline, began)
+            found = await _find(
+                gateway, topic, asked, version, deadline, began, request.isolation_level == READ_COMMITTED
+            )
         except KafkaError as error:
             code = error.code
             if code == OffsetNotAvailableError.code and version < NOT_AVAILABLE_SINCE:
@@ -85,6 +88,7 @@ async def _find(
     version: int,
     deadline: Deadline,
     began: float,
+    read_committed: bool,
 ) -> OffsetFound:
     if topic is None:
         raise UnknownTopicOrPartitionError("there is no such topic")
@@ -108,6 +112,6 @@ async def _find(
     def message(epoch: int) -> FindOffset:
         if epoch < needed:
             raise NotLeaderOrFollowerError("the partition's new leader is not ready yet")
-        return FindOffset(epoch=epoch, timestamp=timestamp)
+        return FindOffset(epoch=epoch, timestamp=timestamp, read_committed=read_committed)
 
     return await ask_partition(gateway, topic.topic_id, asked.partition_index, message, OffsetFound, deadline)

@@ -17,12 +17,14 @@ from logeion.wire.apis import (
     ProduceResponse,
     TopicProduceResponse,
 )
+from logeion.wire.batch import claims_transaction
 from logeion.wire.errors import (
     InvalidRecordError,
     InvalidRequiredAcksError,
     InvalidTopicError,
     KafkaError,
     NotLeaderOrFollowerError,
+    TransactionalIdAuthorizationFailedError,
     UnknownTopicIdError,
     UnknownTopicOrPartitionError,
     for_code,
@@ -35,6 +37,7 @@ from .held_batches import Held
 from .lane_errors import PARTITION, as_kafka
 from .links import Link
 from .requests import told
+from .verification import Verification
 
 if TYPE_CHECKING:
     from ..lanes.stream import Frame
@@ -110,7 +113,7 @@ class ProduceCall:
     ``remaining`` starts at 1, for the handler: otherwise a part that fails at once could end the request too early.
     """
 
-    __slots__ = ("acks", "exchange", "frame", "gateway", "remaining", "response")
+    __slots__ = ("acks", "exchange", "frame", "gateway", "remaining", "response", "verification")
 
     def __init__(self, gateway: GatewayState, exchange: Exchange, acks: int) -> None:
         self.gateway: GatewayState = gateway
@@ -122,6 +125,8 @@ class ProduceCall:
             self.frame.retain()
         self.remaining: int = 1
         self.response: ProduceResponse = ProduceResponse(responses=[])
+        # None for a request without a transactional id.
+        self.verification: Verification | None = None
 
     def part_done(self) -> None:
         self.remaining -= 1
@@ -178,6 +183,8 @@ def produce(gateway: GatewayState, exchange: Exchange, request: ProduceRequest) 
     acks, timeout_ms = request.acks, max(request.timeout_ms, 0)
     hold_ms = min(timeout_ms // 3, gateway.failover_wait_ms)
     call = ProduceCall(gateway, exchange, acks)
+    if request.transactional_id:
+        call.verification = Verification(gateway, request.transactional_id, exchange.header.api_version)
     by_id = exchange.header.api_version >= IDS_SINCE
     image = gateway.image
     for asked in request.topic_data:
@@ -200,6 +207,13 @@ def produce(gateway: GatewayState, exchange: Exchange, request: ProduceRequest) 
                 assert error is not None
                 call.refused(topic, response, error, sender)
                 continue
+            if sender is not None and claims_transaction(records):
+                if call.verification is None:
+                    error = TransactionalIdAuthorizationFailedError("a transactional batch needs a transactional id")
+                    call.refused(topic, response, error, sender)
+                    continue
+                if sender.sequence == 0:
+                    call.verification.expect(sender.producer[1:], (topic.name, data.index))
             link = gateway.link(topic, data.index)
             part = Part(call, link, records, response, timeout_ms, sender)
             call.remaining += 1

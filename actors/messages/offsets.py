@@ -16,6 +16,7 @@ class LogDescribed(Message, frozen=True, kw_only=True):
     """Partition or Replica to Gateway or Node: the log's size in bytes, its offsets and segments.
 
     Records below ``synced_end`` survive a power cut. A leader adds its committed ISR and the state of each follower.
+    It also tells of its open transactions: ``transaction_idle_ms`` is the longest time since one of them got a batch.
     """
 
     size: int
@@ -27,6 +28,9 @@ class LogDescribed(Message, frozen=True, kw_only=True):
     producers: int
     isr: list[int] = []
     followers: list[FollowerState] = []
+    last_stable: int = -1
+    open_transactions: int = 0
+    transaction_idle_ms: int = 0
 
 
 class ListPositions(Message, frozen=True, kw_only=True):

@@ -32,6 +32,17 @@ class Appended(Message, frozen=True, kw_only=True):
     append_time_ms: int = -1
 
 
+class VerifyTransaction(Message, frozen=True, kw_only=True):
+    """Partition to the Gateway whose batch would open a transaction: ask the coordinator. Answer Done or Refused.
+
+    ``epoch_reused``: the producer had another transaction in this epoch, so no earlier answer may be used.
+    """
+
+    producer_id: int
+    producer_epoch: int
+    epoch_reused: bool = False
+
+
 class HoldAppends(Message, frozen=True, kw_only=True):
     """Partition to a Gateway of its host: keep new batches for the next leader. Answer Done when none is under way."""
 
@@ -55,6 +66,9 @@ class Advanced(Message, frozen=True, kw_only=True):
 
     ``epoch_start`` is the first offset of this leader epoch. Until the high watermark has reached it, the "latest"
     offset is unknown.
+
+    A transaction may hold the last stable offset below the high watermark. Then ``unstable_from`` is that offset, and
+    lies in ``stable_segment`` at ``stable_position``. ``last_abort`` is the offset of the newest abort marker.
     """
 
     epoch: int
@@ -64,6 +78,15 @@ class Advanced(Message, frozen=True, kw_only=True):
     end: int
     segment: int
     position: int
+    unstable_from: int = -1
+    stable_segment: int = -1
+    stable_position: int = -1
+    last_abort: int = -1
+
+    @property
+    def last_stable(self) -> int:
+        """The last stable offset, at which ``read_committed`` readers stop."""
+        return self.high_watermark if self.unstable_from < 0 else self.unstable_from
 
 
 class FindOffset(Message, frozen=True, kw_only=True):
@@ -71,6 +94,7 @@ class FindOffset(Message, frozen=True, kw_only=True):
 
     epoch: int
     timestamp: int
+    read_committed: bool = False
 
 
 class OffsetFound(Message, frozen=True, kw_only=True):
@@ -112,6 +136,7 @@ class LogTrimmed(Message, frozen=True, kw_only=True):
 AnyPartitionMessage = (
     Append
     | Appended
+    | VerifyTransaction
     | HoldAppends
     | ResumeAppends
     | Watch

@@ -8,9 +8,12 @@ from collections.abc import Callable, Hashable, Mapping, Sequence
 from pathlib import Path
 from typing import assert_never, cast
 
+from msgspec.structs import replace
+
 from logeion.log.config import LogConfig
 from logeion.log.log import Log
 from logeion.log.store import is_full
+from logeion.wire.batch import claims_transaction
 from logeion.wire.errors import (
     ConfigError,
     InvalidRequestError,
@@ -33,6 +36,7 @@ from ..messages import (
     FindEpochEnd,
     FindOffset,
     Hello,
+    ListProducers,
     LogDescribed,
     LogTrimmed,
     Message,
@@ -40,9 +44,11 @@ from ..messages import (
     OpenWriter,
     PartitionAltered,
     Persisted,
+    ProducersListed,
     Slice,
     TrimLog,
     Watch,
+    WriteMarker,
 )
 from ..runtime.system import System
 from ..storage.leader_state import StateFile
@@ -68,7 +74,8 @@ from .effects import (
     refusal,
 )
 from .feeder import Feeder
-from .machine import Machine
+from .machine import ACKS_ALL, Machine
+from .verification import Mailbox, Verification
 from .writer import Batch, Writer, as_kafka
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -115,6 +122,8 @@ class LeaderService:
         self._fatal = fatal
         self._propose = propose
         self._mail: list[Mail] = []
+        # None until the first transaction.
+        self._verification: Verification | None = None
         self._alarm: Alarm = Alarm(loop, self._tick)
         self._closed = False
         log.become_leader(hello.epoch)
@@ -164,6 +173,8 @@ class LeaderService:
     def close(self, *, clean: bool = True) -> None:
         """Finish what is under way, and mark the log as cleanly closed. Raises ``StorageError``."""
         self._closed = True
+        if self._verification is not None:
+            self._verification.close()
         if self._listener is not None:
             self._listener.close()
         self._alarm.cancel()
@@ -191,23 +202,17 @@ class LeaderService:
         ticket = (lane, request)
         if type(message) is Append:
             frame.retain()
-            # All that waits is written together. Nothing can join a batch that came alone by the only lane.
-            alone = frame.alone and not self._mail and self._listener is not None and len(self._listener.lanes) == 1
-            if not self._mail and not alone:
-                self.loop.call_soon(self._drain)
-            self._mail.append(
-                Mail(
-                    ticket,
-                    message.epoch,
-                    message.acks,
-                    self.loop.time() + message.timeout_ms / 1000,
-                    Batch(frame),
-                    message.writer,
-                    message.incarnation,
-                )
-            )
-            if alone:
+            deadline = self.loop.time() + message.timeout_ms / 1000
+            batch = Batch(frame, message.enlisted_at)
+            mail = Mail(ticket, message.epoch, message.acks, deadline, batch, message.writer, message.incarnation)
+            if claims_transaction(frame.view) and self.machine.check_epoch(message.epoch) is None:
+                self._verifying().take_batch(mail)
+            elif frame.alone and not self._mail and self._listener is not None and len(self._listener.lanes) == 1:
+                # Nothing can join a batch that came alone by the only lane.
+                self._mail.append(mail)
                 self._drain()
+            else:
+                self._post(mail)
         elif type(message) is Persisted:
             self._run(self.machine.persisted(lane, message, self.loop.time()))
         elif type(message) is FetchLog:
@@ -221,6 +226,9 @@ class LeaderService:
             # Earlier batches of this lane are written before the watch is answered.
             self._drain()
             self._run(self.machine.watch(lane, ticket, message.epoch, message.offset))
+        elif type(message) is WriteMarker:
+            mail = Mail(ticket, message.epoch, ACKS_ALL, self.loop.time() + message.timeout_ms / 1000, message)
+            self._verifying().take_marker(mail, message.producer_id)
         elif type(message) is OpenWriter:
             self._drain()
             self._run(self.machine.open_writer(ticket, message.epoch, message.writer, message.incarnation))
@@ -235,10 +243,27 @@ class LeaderService:
                 if not is_full(error):
                     self._fatal(error)
 
+    def _verifying(self) -> Verification:
+        if self._verification is None:
+            mailbox = Mailbox(self._post, self._drain, self._refuse)
+            self._verification = Verification(self.log, self.writer.transactions, mailbox)
+        return self._verification
+
+    def _refuse(self, mail: Mail, error: KafkaError) -> None:
+        self._run([Refuse(mail, refusal(error, self.machine.epoch))])
+
+    def _post(self, mail: Mail) -> None:
+        """All that is posted in one turn of the loop is written together."""
+        if not self._mail:
+            self.loop.call_soon(self._drain)
+        self._mail.append(mail)
+
     def _drain(self) -> None:
         mail, self._mail = self._mail, []
         if not mail:
             return
+        if self._verification is not None:
+            self._verification.drained()
         self._run(self.machine.take(mail))
         self.upkeep.written()
 
@@ -248,7 +273,7 @@ class LeaderService:
         match message:
             case FindOffset():
                 self._check(message.epoch)
-                return self._find(message.timestamp)
+                return self._find(message.timestamp, read_committed=message.read_committed)
             case FindEpochEnd():
                 self._check(message.epoch)
                 epoch, end = self.log.epoch_end(message.asked_epoch)
@@ -257,6 +282,9 @@ class LeaderService:
                 self._check(message.epoch)
                 self._trimmed(self.log.delete_before(machine.trim_target(message.offset)))
                 return LogTrimmed(low_watermark=machine.log_start)
+            case ListProducers():
+                self._check(message.epoch)
+                return ProducersListed(producers=self.writer.transactions.listed())
             case DescribeLog():
                 return self.described()
             case Configure():
@@ -266,6 +294,7 @@ class LeaderService:
 
     def described(self) -> LogDescribed:
         """The log's figures."""
+        idle_ms = [self._now_ms() - producer.last_append_ms for producer in self.log.producers.in_transaction()]
         return LogDescribed(
             size=self.log.size,
             segments=len(self.log.segments),
@@ -276,6 +305,9 @@ class LeaderService:
             producers=len(self.log.producers),
             isr=sorted(self.machine.isr),
             followers=self.machine.described(self.loop.time()),
+            last_stable=self.log.last_stable_offset,
+            open_transactions=len(idle_ms),
+            transaction_idle_ms=max([0, *idle_ms]),
         )
 
     def _check(self, epoch: int) -> None:
@@ -283,16 +315,17 @@ class LeaderService:
         if error is not None:
             raise error
 
-    def _find(self, timestamp: int) -> OffsetFound:
+    def _find(self, timestamp: int, *, read_committed: bool) -> OffsetFound:
         machine, found = self.machine, None
+        end = self.log.last_stable_offset if read_committed else machine.high_watermark
         if timestamp == LATEST:
-            offset = machine.latest()
+            offset = min(machine.latest(), end)
             return OffsetFound(offset=offset, leader_epoch=self._epoch_at(offset))
         if timestamp in (EARLIEST, EARLIEST_LOCAL):
             return OffsetFound(offset=machine.log_start, leader_epoch=self._epoch_at(machine.log_start))
         if timestamp not in (LATEST_TIERED, PENDING_UPLOAD):
             found = self.log.find_offset(timestamp)
-        if found is None:
+        if found is None or found[0] >= end:
             return OffsetFound(offset=-1)
         return OffsetFound(offset=found[0], timestamp=found[1], leader_epoch=found[2])
 
@@ -376,7 +409,12 @@ class LeaderService:
 
     def _state(self) -> Advanced:
         """The log's present state, for gateways."""
-        return self.machine.state(*self.log.watermark_position())
+        state = self.machine.state(*self.log.watermark_position())
+        stable, last_abort = self.log.last_stable_offset, self.log.aborts.last_offset
+        if stable < state.high_watermark:
+            segment, position = self.log.stable_position()
+            state = replace(state, unstable_from=stable, stable_segment=segment, stable_position=position)
+        return state if last_abort < 0 else replace(state, last_abort=last_abort)
 
     def _publish(self) -> None:
         """Let every gateway of this host know what is committed, before any producer is answered."""

@@ -10,38 +10,43 @@ from collections.abc import Sequence
 
 import msgspec
 
+from logeion.log.files import Data
 from logeion.log.log import AppendInfo, Log
 from logeion.log.store import is_full
-from logeion.wire.batch import BatchHeader, check_produced, read_header
+from logeion.wire.batch import TRANSACTIONAL, BatchHeader, check_produced, read_header
 from logeion.wire.errors import (
     CorruptMessageError,
-    InvalidTxnStateError,
     KafkaError,
     KafkaStorageError,
     LogeionError,
     NotEnoughReplicasError,
     StorageError,
 )
+from logeion.wire.markers import build_marker
 
 from ..lanes.stream import Frame
+from ..messages import WriteMarker
 from ..refusals import Refusals
 from .effects import Mail, Refuse, Written
+from .transactions import Transactions
 
 
 class Batch(msgspec.Struct, gc=False):
-    """One received batch: its frame is given back once it is written or refused."""
+    """One received batch: its frame is given back once it is written or refused. See ``Append.enlisted_at``."""
 
     frame: Frame
+    enlisted_at: int = -1
 
 
 class Writer:
-    """Appends batches to one log in one leader epoch."""
+    """Appends to one log in one leader epoch. The ``batch`` of each mail is a ``Batch`` or a ``WriteMarker``."""
 
     def __init__(self, log: Log, epoch: int) -> None:
         self._log = log
         self._epoch = epoch
         self._new_batches = self._new_bytes = 0
         self._refusals = Refusals()
+        self.transactions: Transactions = Transactions(log.producers, log.end_offset)
 
     def unsynced(self) -> tuple[int, int]:
         """How many batches and bytes were written since the last call."""
@@ -52,13 +57,14 @@ class Writer:
     def refuse(self, effect: Refuse) -> None:
         """Release a refused batch, and remember the refusal if the producer must send again from this batch on."""
         batch = effect.mail.batch
-        assert isinstance(batch, Batch)
+        if not isinstance(batch, Batch):
+            return
         if effect.message.code == NotEnoughReplicasError.code:
             with contextlib.suppress(CorruptMessageError, KafkaError):
                 header = read_header(batch.frame.view)
                 # A duplicate is not remembered. Its producer may have the acknowledgement by another lane, and would
                 # then never send the batch again.
-                if header.producer_id >= 0 and self._log.producers.check(header) is None:
+                if header.producer_id >= 0 and not effect.mail.writer and self._log.producers.check(header) is None:
                     self._refusals.note((None, header.producer_id, header.producer_epoch), header.base_sequence)
         batch.frame.release()
 
@@ -77,16 +83,26 @@ class Writer:
         """Append these batches. Returns what became of each, and the error after which this replica must end."""
         log = self._log
         limit = log.config.max_message_bytes
-        results: list[KafkaError | None] = []
-        batches: list[tuple[memoryview, BatchHeader]] = []
+        results: list[Written | KafkaError | None] = []
+        batches: list[tuple[Data, BatchHeader]] = []
+        view: Data
         for item in mail:
-            view = item.batch.frame.view  # type: ignore[attr-defined]
+            batch = item.batch
             try:
-                header = check_produced(view, limit)
-                if header.is_transactional:
-                    raise InvalidTxnStateError("transactions are not served")
-                if self._refusals:
-                    self._check_order(header)
+                if type(batch) is Batch:
+                    view = batch.frame.view
+                    header = _check_own(view, limit) if item.writer else check_produced(view, limit)
+                    if self._refusals:
+                        self._check_order(header)
+                    if header.attributes & TRANSACTIONAL:
+                        self._check_transactional(header, batch.enlisted_at)
+                else:
+                    assert isinstance(batch, WriteMarker)
+                    original = self.transactions.check_marker(batch)
+                    if original is not None:
+                        results.append(Written(original, original))
+                        continue
+                    view, header = _control_batch(batch, now_ms)
             except KafkaError as error:
                 results.append(error)
                 continue
@@ -97,19 +113,44 @@ class Writer:
         infos = iter(log.append_many(batches, epoch=self._epoch, now_ms=now_ms)) if batches else iter(())
         broken: StorageError | None = None
         settled: list[Written | KafkaError] = []
-        for result in results:
+        for item, result in zip(mail, results, strict=True):
             if result is None:
                 info = next(infos)
                 if isinstance(info, AppendInfo):
                     settled.append(Written(info.first_offset, info.last_offset, info.append_time_ms))
+                    if type(item.batch) is WriteMarker:
+                        self.transactions.note_marker(item.batch, info.first_offset)
                     continue
                 if isinstance(info, StorageError) and (log.failed is not None or not is_full(info)):
                     broken = info
                 result = as_kafka(info)
             settled.append(result)
         for item in mail:
-            item.batch.frame.release()  # type: ignore[attr-defined]
+            if type(item.batch) is Batch:
+                item.batch.frame.release()
         return settled, broken
+
+    def _check_transactional(self, header: BatchHeader, enlisted_at: int) -> None:
+        error = self.transactions.objection(header, enlisted_at)
+        if error is not None:
+            raise error
+
+
+def _check_own(view: memoryview, limit: int) -> BatchHeader:
+    """``check_produced`` for a writer's batch. A group writes a transaction's offsets without a sequence."""
+    header = check_produced(view, limit, sequenced=False)
+    return msgspec.structs.replace(header, base_sequence=-1) if header.is_transactional else header
+
+
+def _control_batch(marker: WriteMarker, now_ms: int) -> tuple[bytes, BatchHeader]:
+    batch = build_marker(
+        marker.producer_id,
+        marker.producer_epoch,
+        commit=marker.commit,
+        coordinator_epoch=marker.coordinator_epoch,
+        timestamp=now_ms,
+    )
+    return batch, read_header(batch)
 
 
 def as_kafka(error: LogeionError) -> KafkaError:

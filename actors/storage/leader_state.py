@@ -14,6 +14,7 @@ import struct
 from collections.abc import Callable
 
 import fastcrc
+from msgspec.structs import astuple
 
 from logeion.log.files import Files
 from logeion.log.names import LEADER_STATE
@@ -21,10 +22,10 @@ from logeion.log.names import LEADER_STATE
 from ..messages import Advanced
 
 # Version; then the fields of ``Advanced``, in their order; then a CRC-32C of all that.
-_STATE = struct.Struct(">I7q")
+_STATE = struct.Struct(">I11q")
 _CRC = struct.Struct(">I")
 SIZE = _STATE.size + _CRC.size
-VERSION = 1
+VERSION = 2
 
 # How often a reader tries: it may see half of a write that is under way, which has ended by the next try.
 LOOKS = 5
@@ -32,16 +33,7 @@ LOOKS = 5
 
 def encode(state: Advanced) -> bytes:
     """The file's content. Its size is fixed, so that it can be overwritten in place."""
-    body = _STATE.pack(
-        VERSION,
-        state.epoch,
-        state.epoch_start,
-        state.log_start,
-        state.high_watermark,
-        state.end,
-        state.segment,
-        state.position,
-    )
+    body = _STATE.pack(VERSION, *astuple(state))
     return body + _CRC.pack(fastcrc.crc32.iscsi(body))
 
 
@@ -49,7 +41,7 @@ def decode(data: bytes) -> Advanced | None:
     """The state from the file's content; None if that is half written, damaged or of another version."""
     if len(data) != SIZE or fastcrc.crc32.iscsi(data[: _STATE.size]) != _CRC.unpack_from(data, _STATE.size)[0]:
         return None
-    version, epoch, epoch_start, log_start, high_watermark, end, segment, position = _STATE.unpack_from(data)
+    version, epoch, epoch_start, log_start, high_watermark, end, segment, position, *stable = _STATE.unpack_from(data)
     if version != VERSION:
         return None
     return Advanced(
@@ -60,6 +52,10 @@ def decode(data: bytes) -> Advanced | None:
         end=end,
         segment=segment,
         position=position,
+        unstable_from=stable[0],
+        stable_segment=stable[1],
+        stable_position=stable[2],
+        last_abort=stable[3],
     )
 
 

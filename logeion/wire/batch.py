@@ -167,13 +167,13 @@ def verify_crc(view: Bytes, header: BatchHeader, at: int = 0) -> None:
         )
 
 
-def check_produced(view: Bytes, max_size: int) -> BatchHeader:
+def check_produced(view: Bytes, max_size: int, *, sequenced: bool = True) -> BatchHeader:
     """The broker's checks of one partition's records in a Produce request, except those of the producer's state.
 
     The records must be exactly one whole batch of magic 2, of at most ``max_size`` bytes (``max.message.bytes``). It
     needs a correct CRC, base offset 0, as many records as offsets, a known codec, and a sequence if there is a producer
     id. It may not be a control batch. Raises InvalidRecordError, UnsupportedForMessageFormatError, MessageTooLargeError
-    or CorruptMessageError.
+    or CorruptMessageError. The broker's own batches are not ``sequenced``.
     """
     size = len(view)
     if size > MAGIC_AT and view[MAGIC_AT] < MAGIC:
@@ -200,11 +200,16 @@ def check_produced(view: Bytes, max_size: int) -> BatchHeader:
     if attributes & CODEC_MASK > ZSTD:
         raise InvalidRecordError(f"unknown codec {attributes & CODEC_MASK}")
     if header.producer_id >= 0:
-        if header.base_sequence < 0 or header.producer_epoch < 0:
+        if (header.base_sequence < 0 and sequenced) or header.producer_epoch < 0:
             raise InvalidRecordError(f"producer {header.producer_id} without epoch or sequence")
     elif attributes & TRANSACTIONAL:
         raise InvalidRecordError("a transactional batch without a producer id")
     return header
+
+
+def claims_transaction(view: Bytes) -> bool:
+    """Whether these bytes, which are not checked yet, begin with the header of a transactional batch."""
+    return len(view) >= HEADER_SIZE and view[CRC_FROM + 1] & TRANSACTIONAL != 0 and view[MAGIC_AT] == MAGIC
 
 
 def stamped(view: Bytes, base_offset: int, leader_epoch: int) -> list[Buffer]:
