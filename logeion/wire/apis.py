@@ -161,16 +161,7 @@ APIS: dict[int, Api] = {
         Api(55, "DescribeQuorum", DescribeQuorumRequest, DescribeQuorumResponse, 0, 2, flexible_from=0),
         Api(57, "UpdateFeatures", UpdateFeaturesRequest, UpdateFeaturesResponse, 0, 2, flexible_from=0),
         Api(60, "DescribeCluster", DescribeClusterRequest, DescribeClusterResponse, 0, 2, flexible_from=0),
-        Api(
-            61,
-            "DescribeProducers",
-            DescribeProducersRequest,
-            DescribeProducersResponse,
-            0,
-            0,
-            flexible_from=0,
-            advertised=False,
-        ),
+        Api(61, "DescribeProducers", DescribeProducersRequest, DescribeProducersResponse, 0, 0, flexible_from=0),
         Api(64, "UnregisterBroker", UnregisterBrokerRequest, UnregisterBrokerResponse, 0, 0, flexible_from=0),
         Api(
             65,
