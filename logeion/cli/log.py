@@ -74,7 +74,7 @@ def dump(directory: Path, output: str, records: bool) -> None:
 def verify(directory: Path, output: str) -> None:
     """Check all files of the log in DIR.
 
-    The check covers every CRC, the offsets, both indexes, the leader epochs, the snapshots and the checkpoints. The
+    The check covers every CRC, the offsets, the indexes, the leader epochs, the snapshots and the checkpoints. The
     exit code is 0 if all is well, 1 if something is damaged, 3 if there is no log.
     """
     _must_exist(directory)
@@ -91,7 +91,7 @@ def verify(directory: Path, output: str) -> None:
         first = report.problems[0]
         raise CliError(
             f"damaged places: {len(report.problems)}; the first: {first.path}: {first.what}",
-            "restore the file from a replica; indexes and snapshots may be deleted, the next start writes them again",
+            "restore the file from a replica; or delete all indexes and snapshots: the next start writes them again",
         )
 
 
@@ -160,7 +160,10 @@ def _print_table(rows: Iterator[dict[str, Any]], records: bool) -> bool:
     for row in rows:
         if "base_offset" in row:
             say(" ".join(f"{row[name]:>14}" for name in _COLUMNS))
-        for record in row.get("records", ()) if records else ():
+        if row.get("transactional"):
+            what = f"{row['marker']} by coordinator epoch {row['coordinator_epoch']}" if "marker" in row else "records"
+            say(f"    transaction of producer {row['producer_id']} epoch {row['producer_epoch']}: {what}")
+        for record in row.get("records", ()) if records and "marker" not in row else ():
             say(f"    {record['offset']} @{record['timestamp']} {record['key']!r}: {record['value']!r}")
         if "error" in row:
             damaged |= _is_damage(row)

@@ -76,8 +76,9 @@ class Aborts:
             by_base.setdefault(next(self._from(one.last_offset)).base, []).append(one)
         for segment in self._from(start):
             entries = by_base.get(segment.base, [])
-            if entries or segment.abort_count is not None:
+            if segment.abort_count:
                 segment.abort_count = _count_below(segment, start)
+            if entries or segment.abort_count is not None:
                 self.prepare(segment, entries)
                 self.confirm(segment, entries)
         newest = next((one for one in reversed(self._segments.values()) if one.abort_count), None)

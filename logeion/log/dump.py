@@ -48,6 +48,13 @@ def dump(directory: Path, *, records: bool = False, files: Files | None = None) 
                 "control": header.is_control,
                 "crc": f"{header.crc:08x}",
             }
+            try:
+                if (marker := log.marker(segment, position, header)) is not None:
+                    row.update(
+                        marker="COMMIT" if marker.commit else "ABORT", coordinator_epoch=marker.coordinator_epoch
+                    )
+            except CorruptMessageError as error:
+                row["error"] = str(error)
             if records:
                 data = memoryview(log.read(segment, position, header.size))
                 try:

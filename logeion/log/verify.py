@@ -9,19 +9,22 @@ from __future__ import annotations
 import os
 from bisect import bisect_left
 from collections.abc import Iterator
+from itertools import islice
 from pathlib import Path
 
 import msgspec
 
 from logeion.wire.batch import BatchHeader
-from logeion.wire.errors import MalformedError, StorageError
+from logeion.wire.errors import CorruptMessageError, MalformedError, StorageError
+from logeion.wire.markers import Marker, read_marker
 
-from . import checkpoints, names
+from . import checkpoints, names, txn_index
 from . import index as indexes
 from .epochs import EpochCache
 from .files import Entry, Files
 from .producers import ProducerStates
 from .store import Store, failed
+from .verify_aborts import AbortsCheck
 from .walk import Walk
 
 
@@ -101,6 +104,12 @@ class OfflineLog:
         finally:
             self.files.close(fd)
 
+    def marker(self, segment: OfflineSegment, position: int, header: BatchHeader) -> Marker | None:
+        """The marker at this position; None for any other batch. Raises ``CorruptMessageError``, ``StorageError``."""
+        if not header.is_control or not header.has_producer:
+            return None
+        return read_marker(self.read(segment, position, header.size), header)
+
 
 class Verifier:
     """Checks a directory file by file: CRC, order, indexes, epochs, and the small files."""
@@ -109,6 +118,7 @@ class Verifier:
         self._log = OfflineLog(directory, files)
         self._report = Report(directory=str(directory), segments=len(self._log.segments))
         self._epochs: list[tuple[int, int]] = []
+        self._aborts = AbortsCheck()
 
     def run(self) -> Report:
         """The report; without ``problems`` all is well. Raises ``StorageError`` for a file that cannot be read."""
@@ -123,6 +133,8 @@ class Verifier:
                 )
             end = self._segment(segment, last=segment is self._log.segments[-1])
         report.end_offset = end
+        for producer, first in self._aborts.open.items():
+            report.notes.append(f"producer {producer} has an open transaction from offset {first}")
         self._check_epochs(end)
         self._check_small_files(end)
         return report
@@ -141,6 +153,8 @@ class Verifier:
             end = header.next_offset
             self._report.batches += 1
             self._report.records += header.count
+            if header.is_transactional:
+                self._note_transactional(segment, position, header)
             if not self._epochs or self._epochs[-1][0] != header.leader_epoch:
                 if self._epochs and self._epochs[-1][0] > header.leader_epoch:
                     self._problem(
@@ -162,7 +176,20 @@ class Verifier:
         if not walk.fault or last:
             self._check_index(segment, places)
             self._check_time_index(segment, places)
+        self._check_aborts(segment, end)
         return end
+
+    def _note_transactional(self, segment: OfflineSegment, position: int, header: BatchHeader) -> None:
+        try:
+            self._aborts.note(header, self._log.marker(segment, position, header))
+        except CorruptMessageError as error:
+            self._problem(names.stem(segment.base) + names.LOG, position, str(error))
+
+    def _check_aborts(self, segment: OfflineSegment, end: int) -> None:
+        name = names.stem(segment.base) + names.TXN_INDEX
+        entries = txn_index.decode(self._log.store.read(name, 1 << 30) or b"")
+        for position, what in islice(self._aborts.problems(entries, end), 1):
+            self._problem(name, position, what)
 
     def _entries(self, segment: OfflineSegment, suffix: str) -> list[tuple[int, int]]:
         name = names.stem(segment.base) + suffix
