@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
+from logeion.wire.errors import UnsupportedVersionError
+
 from .metadata import METADATA_VERSION, MetadataImage
 
 # Levels of metadata.version: one node alone; several nodes that replicate.
@@ -63,6 +65,15 @@ def supports(features: Mapping[str, Sequence[int]], name: str, level: int) -> bo
         return True
     lowest, highest = features.get(name, (0, 0))
     return lowest <= level <= highest
+
+
+def check_security(image: MetadataImage) -> None:
+    """Raises ``UnsupportedVersionError`` while a registered node could not read users, ACLs or quotas."""
+    for node, broker in sorted(image.brokers.items()):
+        if not supports(broker.features, SECURITY, 1):
+            raise UnsupportedVersionError(
+                f"node {node} runs a release without users, ACLs and quotas: upgrade it first"
+            )
 
 
 def all_support(image: MetadataImage, name: str, level: int) -> bool:

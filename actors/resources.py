@@ -7,8 +7,10 @@ are unknown here, and so are keys for kinds of groups that are not served.
 
 from __future__ import annotations
 
+import ipaddress
 import re
 from collections.abc import Callable
+from functools import lru_cache
 
 import msgspec
 
@@ -65,9 +67,39 @@ THROTTLES: dict[str, TopicConfig] = _table(
     ),
 )
 
+
+def ip_of(text: str) -> str:
+    """The one spelling of an IP address; "" if the text is no IP address."""
+    try:
+        return str(ipaddress.ip_address(text.strip("[] ").removeprefix("::ffff:")))
+    except ValueError:
+        return ""
+
+
+@lru_cache(maxsize=4)
+def limits_by_address(text: str) -> dict[str, int]:
+    """The value of max.connections.per.ip.overrides as a table. Raises ValueError."""
+    found = {}
+    for item in filter(str.strip, text.split(",")):
+        address, _, count = item.strip().rpartition(":")
+        if not ip_of(address) or not re.fullmatch("[0-9]{1,10}", count):
+            raise ValueError(f"{item[:200]!r} is not ADDRESS:COUNT, for example 10.0.0.7:200")
+        found[ip_of(address)] = int(count)
+    return found
+
+
+def _overrides(value: Value) -> str:
+    try:
+        limits_by_address(str(value))
+    except ValueError as error:
+        return str(error)
+    return ""
+
+
 CONNECTIONS: dict[str, TopicConfig] = _table(
     ("max.connections", INT, str(INT_MAX), between(1, INT_MAX), "the most open connections of all clients together"),
     ("max.connections.per.ip", INT, str(INT_MAX), between(1, INT_MAX), "the most open connections from one IP address"),
+    ("max.connections.per.ip.overrides", STRING, "", _overrides, "the limits of single addresses, as ADDRESS:COUNT,…"),
 )
 
 # The broker keys that the first release knows.

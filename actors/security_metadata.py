@@ -15,9 +15,6 @@ from .metadata_entry import MetadataEntry
 K = TypeVar("K")
 V = TypeVar("V")
 
-# The SCRAM mechanisms by their numbers in Kafka's protocol.
-SCRAM_MECHANISMS: dict[int, str] = {1: "SCRAM-SHA-256", 2: "SCRAM-SHA-512"}
-
 Entity = tuple[tuple[str, str | None], ...]
 """What a quota is for: pairs of a type (``client-id``, ``ip``, ``user``) and a name, sorted by type. The name None is
 the default of its type."""
@@ -92,12 +89,15 @@ class SecurityImage:
         self.acls: dict[Pattern, dict[str, set[Acl]]] = {}
         self.acl_count: int = 0
         self.quotas: dict[Entity, dict[str, float]] = {}
+        # The bytes of this image in a snapshot.
+        self.size: int = 0
         # Grows with each record, so what is derived from this image can be cached by it.
         self.version: int = 0
 
     def apply(self, record: SecurityRecord) -> None:
         """Apply the next committed record."""
         self.version += 1
+        self.size += self.growth(record)
         match record:
             case CredentialChanged():
                 _put(self.credentials, record.user, record.mechanism, record.credential)
@@ -114,9 +114,19 @@ class SecurityImage:
         """The user's credential for ``SCRAM-SHA-256`` or ``SCRAM-SHA-512``."""
         return self.credentials.get(user, {}).get(mechanism)
 
-    def has(self, acl: Acl) -> bool:
-        """Whether this very ACL exists."""
-        return acl in self.acls.get(acl.pattern, {}).get(acl.principal, ())
+    def present(self, record: SecurityRecord) -> SecurityRecord:
+        """The record that states the present value of what ``record`` changes."""
+        match record:
+            case CredentialChanged():
+                return msgspec.structs.replace(record, credential=self.credential(record.user, record.mechanism))
+            case QuotaChanged():
+                return msgspec.structs.replace(record, value=self.quotas.get(record.entity, {}).get(record.key))
+            case AclChanged(acl=acl):
+                return AclChanged(acl=acl, removed=acl not in self.acls.get(acl.pattern, {}).get(acl.principal, ()))
+
+    def growth(self, record: SecurityRecord) -> int:
+        """By how many bytes the record would change ``size``."""
+        return _kept(record) - _kept(self.present(record))
 
     def all_acls(self) -> Iterator[Acl]:
         """All ACLs; those of one pattern follow each other."""
@@ -133,6 +143,18 @@ class SecurityImage:
         for entity, values in self.quotas.items():
             for key, value in values.items():
                 yield QuotaChanged(entity=entity, key=key, value=value)
+
+
+def size_of(value: object) -> int:
+    """The bytes of records or ACLs in a message."""
+    return len(msgspec.msgpack.encode(value))
+
+
+def _kept(record: SecurityRecord) -> int:
+    match record:
+        case CredentialChanged(credential=None) | QuotaChanged(value=None) | AclChanged(removed=True):
+            return 0
+    return size_of(record)
 
 
 def _put(tables: dict[K, dict[str, V]], outer: K, inner: str, value: V | None) -> None:

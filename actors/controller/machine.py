@@ -24,12 +24,15 @@ from logeion.wire.errors import (
 
 from ..features import SUPPORTED
 from ..messages import (
+    AclsDeleted,
     AllocateProducerIds,
     AlterConfigs,
     AlterPartition,
+    AlterSecurity,
     ConfigsAltered,
     CreatePartitions,
     CreateTopics,
+    DeleteAcls,
     DeleteTopics,
     ElectLeaders,
     EpochsGranted,
@@ -48,6 +51,7 @@ from ..messages import (
     Refused,
     RegisterNode,
     ReplicasDown,
+    SecurityAltered,
     TopicResult,
     TopicsChanged,
     UnregisterNode,
@@ -63,7 +67,8 @@ from ..metadata import (
     ProducerIdsReserved,
     TopicCreated,
 )
-from . import brokers, configs, elections, features, isr, reassignments, topics, voters
+from ..security_metadata import AclChanged
+from . import brokers, configs, elections, features, isr, reassignments, security, topics, voters
 from .sessions import Sessions
 
 Request = (
@@ -76,6 +81,8 @@ Request = (
     | DeleteTopics
     | CreatePartitions
     | AlterConfigs
+    | AlterSecurity
+    | DeleteAcls
     | AllocateProducerIds
     | ElectLeaders
     | ReassignPartitions
@@ -205,6 +212,10 @@ class ControllerMachine:
                     return self._grow(request)
                 case AlterConfigs():
                     return self._alter(request)
+                case AlterSecurity():
+                    return self._alter_security(request)
+                case DeleteAcls():
+                    return self._delete_acls(request)
                 case AllocateProducerIds():
                     return self._allocate(request)
                 case ElectLeaders():
@@ -457,6 +468,23 @@ class ControllerMachine:
             records = []
         self._apply(records)
         return Decision(records, ConfigsAltered(committed=self.next_offset))
+
+    def _alter_security(self, request: AlterSecurity) -> Decision:
+        records: list[MetadataRecord] = []
+        results = []
+        for change in request.changes:
+            try:
+                records += self._apply(security.alter(self.image, change))
+                results.append((0, ""))
+            except KafkaError as error:
+                results.append((error.code, str(error)))
+        return Decision(records, SecurityAltered(results=results, committed=self.next_offset))
+
+    def _delete_acls(self, request: DeleteAcls) -> Decision:
+        deleted = security.selected(self.image, request.filters)
+        once = dict.fromkeys(acl for acls in deleted for acl in acls)
+        records = self._apply(AclChanged(acl=acl, removed=True) for acl in once)
+        return Decision(records, AclsDeleted(deleted=deleted, committed=self.next_offset))
 
     def _allocate(self, request: AllocateProducerIds) -> Decision:
         first = self.image.next_producer_id

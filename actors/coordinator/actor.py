@@ -49,10 +49,11 @@ START_S = 15.0
 GOODBYE_S = 0.5
 
 
-def settings_of(config: Config) -> Settings:
+def settings_of(config: Config, topics: Topics | None = None) -> Settings:
     """The machine's settings from the node's."""
     groups = config.groups
     return Settings(
+        may_describe=partial(topics.may_describe, config.acls) if topics and config.acls.enabled else None,
         min_session_timeout_ms=groups.min_session_timeout_ms,
         max_session_timeout_ms=groups.max_session_timeout_ms,
         initial_rebalance_delay_ms=groups.initial_rebalance_delay_ms,
@@ -150,7 +151,7 @@ class CoordinatorShell(Shell):
     async def _load(self, partition: Lane, group: str, deadline: float) -> None:
         spec = self.spec
         assert spec.epoch is not None
-        machine = GroupMachine(group, settings_of(self.config))
+        machine = GroupMachine(group, settings_of(self.config, self.topics))
         opened = await self._ask(
             partition, OpenWriter(epoch=spec.epoch, writer=group, incarnation=spec.incarnation), deadline
         )

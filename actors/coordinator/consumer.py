@@ -101,8 +101,11 @@ class ConsumerGroup:
         member = answer
         before = self.image(member)
         joined = request.member_epoch == JOIN
+        new_principal, member.principal = member.principal != request.principal, request.principal
         if self._describe(member, request) or joined:
             self.refresh(known, now, step)
+        elif new_principal and member.subscribed_regex:
+            self.topics_changed(known, now, step)
         self._reconcile(member, request.owned, now)
         member.expires = now.mono + self.settings.consumer_session_timeout_ms / 1000
         self.wake_at(member.expires)
@@ -279,18 +282,33 @@ class ConsumerGroup:
         step.records.append(GroupRecord(GroupKey(self.group), self._value(now)))
 
     def topics_changed(self, known: Mapping[str, tuple[str, int]], now: Now, step: Step) -> None:
-        """Compute a new target if topics of this group were created, deleted or given more partitions."""
+        """Compute a new target if topics of this group were created, deleted, given more partitions or denied."""
         if not self.members:
             return
         wanted = self._wanted(known)
-        if {name: known[name] for names in wanted.values() for name in names} != self.topics:
+        topics = {name: known[name] for names in wanted.values() for name in names}
+        if topics != self.topics or (self.settings.may_describe is not None and self._misplaced(wanted)):
             self._aim(wanted, known, now, step)
+
+    def _misplaced(self, wanted: Mapping[str, set[str]]) -> bool:
+        """Whether a member's target has a topic that only other members may still describe."""
+        names = {topic_id: name for name, (topic_id, _) in self.topics.items()}
+        return any(names.get(one[0]) not in wanted[m] for m in wanted for one in self.targets.get(m, ()))
 
     def _subscription(self, member: Member, known: Mapping[str, tuple[str, int]]) -> set[str]:
         names = {name for name in member.subscribed_topics if name in known}
         if member.subscribed_regex:
-            names |= self._patterns.matching(member.subscribed_regex, known)
+            names |= self._visible(member, self._patterns.matching(member.subscribed_regex, known))
         return names
+
+    def _visible(self, member: Member, names: frozenset[str]) -> frozenset[str]:
+        """Those of a pattern's topics that the member may describe. A member of an unknown user gets no new topic."""
+        may_describe, host = self.settings.may_describe, member.client_host.removeprefix("/")
+        if may_describe is None:
+            return names
+        if not member.principal:
+            return names.intersection(self.topics)
+        return frozenset(name for name in names if may_describe(member.principal, host, name))
 
     def _elect_assignor(self) -> str:
         votes: dict[str, int] = {}

@@ -32,6 +32,8 @@ class Member(msgspec.Struct, kw_only=True):
     revoking: Partitions = msgspec.field(default_factory=set)
     since: dict[tuple[str, int], int] = msgspec.field(default_factory=dict)
     """The member epoch in which the member got each partition that it holds."""
+    principal: str = ""
+    """The member's user under an authorizer. It is not in the log, so it is empty until the next heartbeat."""
     told: Partitions | None = None
     """The assignment in the last answer; None if the next answer must contain the assignment in any case."""
     expires: float = math.inf

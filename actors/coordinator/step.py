@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 import msgspec
 
@@ -45,6 +45,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     consumer_session_timeout_ms: int = 45_000
     consumer_heartbeat_interval_ms: int = 5_000
     consumer_max_size: int = 2**31 - 1
+    may_describe: Callable[[str, str, str], bool] | None = None
+    """With an authorizer: whether a principal at a host may describe a topic."""
 
 
 # What can be set on a single group while it runs (KIP-848), by Kafka's names.

@@ -35,6 +35,10 @@ class GatewayShell(Shell):
         # Until the metadata is known, clients wait in the sockets' backlog.
         while not await self.gateway.wait_until(lambda: bool(self.gateway.image.cluster_id), 10.0):
             log.warning("waiting for the controller")
+        # A restarted Controller knows only its snapshot at first. Old ACLs and passwords must not decide anything.
+        if config.acls.enabled or any(listener.uses_sasl for listener in config.listeners.all()):
+            while not await self.gateway.confirmation.catch_up():
+                log.warning("waiting for the leader of the metadata quorum, which knows the newest users and ACLs")
         self.port: Port = self.serve_port(sockets)
         log.info("listening on %s", ", ".join(self.port.addresses))
         self.on_node_lane()

@@ -29,7 +29,7 @@ from logeion.wire.errors import (
 )
 
 from .. import messages as m
-from .authorized import CLUSTER_OPERATIONS, NOT_ASKED
+from .access.rights import CLUSTER, EVERYTHING, NOT_ASKED, Rights
 from .brokers import endpoints
 from .requests import Deadline, ask_partition, ask_replica, each, told
 
@@ -46,7 +46,11 @@ TIMEOUT_S = 10.0
 
 
 async def describe_cluster(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: DescribeClusterRequest
+    gateway: GatewayState,
+    connection: Connection,
+    header: RequestHeader,
+    request: DescribeClusterRequest,
+    rights: Rights = EVERYTHING,
 ) -> DescribeClusterResponse:
     """Handler of DescribeCluster; only brokers have a port that speaks Kafka (KIP-919)."""
     if request.endpoint_type != BROKERS:
@@ -72,7 +76,7 @@ async def describe_cluster(
         controller_id=gateway.controller_id,
         brokers=brokers,
         cluster_authorized_operations=(
-            CLUSTER_OPERATIONS if request.include_cluster_authorized_operations else NOT_ASKED
+            rights.operations(CLUSTER) if request.include_cluster_authorized_operations else NOT_ASKED
         ),
     )
 

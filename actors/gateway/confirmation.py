@@ -28,6 +28,7 @@ AGAIN_S = 0.05
 PROMPT_S = 0.05
 # The time-out of one question; then the controller is asked again.
 ASK_S = 2.0
+CATCH_UP_S = 10.0
 
 
 class Confirmation:
@@ -85,6 +86,15 @@ class Confirmation:
             await asyncio.wait([asking], timeout=left)
             if asking.done() and (asking.cancelled() or not asking.result()):
                 await asyncio.sleep(AGAIN_S)
+        return True
+
+    async def catch_up(self) -> bool:
+        """Wait until the image has all that is committed, also on a single node; False after ``CATCH_UP_S``."""
+        deadline = self._gateway.loop.time() + CATCH_UP_S
+        while not await self._ask_now(ASK_S):
+            if self._gateway.loop.time() > deadline:
+                return False
+            await asyncio.sleep(AGAIN_S)
         return True
 
     async def _ask(self, timeout_s: float) -> bool:

@@ -31,6 +31,8 @@ from logeion.wire.errors import EncodeError, KafkaError, UnknownApiError, Unknow
 
 from ..lanes.stream import Frame, FrameError
 from ..listeners import ANONYMOUS, Listener
+from .access.rules import guarded
+from .access.throttle import Throttle
 from .dispatch import HANDLERS, Direct
 from .strangers import recognise
 
@@ -44,6 +46,8 @@ PREFIX = 4
 
 # The shortest request header in bytes: API key, version and correlation id.
 SHORTEST = 8
+
+_GUARDED = guarded(HANDLERS)
 
 
 class Exchange:
@@ -92,7 +96,7 @@ class Exchange:
             return
         self._body, self._on_sent = body, on_sent
         self.done = True
-        self.connection.answered(self)
+        self.connection.answered(self, body)
 
     def drop(self) -> None:
         """Finish this request without a response (Produce with acks=0)."""
@@ -158,6 +162,9 @@ class Connection:
         self._requests_max = limits.in_flight_requests
         self._task: asyncio.Task[None] | None = None
         self._pumping = False
+        self._handlers = HANDLERS if gateway.access is None else _GUARDED
+        # Made at the first request after the cluster has got a quota.
+        self._throttle: Throttle | None = None
         self._stream = gateway.system.stream(
             gateway.loop,
             sock,
@@ -234,7 +241,8 @@ class Connection:
 
     def _regulate(self) -> None:
         """Stop reading while too much is under way; otherwise read on."""
-        if self._in_flight > self._bytes_max or len(self._exchanges) >= self._requests_max or self._stream.congested:
+        busy = self._in_flight > self._bytes_max or len(self._exchanges) >= self._requests_max
+        if busy or self._stream.congested or (self._throttle is not None and self._throttle.paused):
             self._stream.pause_reading()
         elif self.gateway.load.full:
             self._stream.pause_reading()
@@ -259,11 +267,17 @@ class Connection:
         if self._task is not None:
             return False
         exchange = self._unstarted[0]
-        handler = HANDLERS.get(exchange.header.api_key)
+        handler = self._handlers.get(exchange.header.api_key)
         if type(handler) is not Direct and exchange is not self._exchanges[0]:
             return False
-        self._unstarted.popleft()
-        self._start(exchange, handler)
+        if not self.gateway.image.security.quotas:
+            self._throttle = None
+            self._start(self._unstarted.popleft(), handler)
+            return True
+        throttle = self._throttle = self._throttle or Throttle(self, self._pump)
+        if not throttle.admits(exchange.header):
+            return False
+        throttle.timed(self._start, self._unstarted.popleft(), handler)
         return True
 
     def _start(self, exchange: Exchange, handler: Any) -> None:
@@ -280,6 +294,8 @@ class Connection:
         except WireError as error:
             self.close(f"bad request of API {header.api_key} version {header.api_version}: {error}")
             return
+        if self._throttle is not None:
+            self._throttle.started(header, exchange.request, exchange.size)
         if type(handler) is Direct:
             handler.call(self.gateway, exchange, exchange.request)
             return
@@ -287,7 +303,8 @@ class Connection:
 
     async def _run(self, exchange: Exchange, handler: Any) -> None:
         try:
-            body = await handler(self.gateway, self, exchange.header, exchange.request)
+            handling = handler(self.gateway, self, exchange.header, exchange.request)
+            body = await (handling if self._throttle is None else self._throttle.timing(handling))
         except KafkaError as error:
             self.close(f"API {exchange.header.api_key} failed: {error}")
             return
@@ -299,8 +316,10 @@ class Connection:
 
     # Out ------------------------------------------------------------------------------------------------------------
 
-    def answered(self, exchange: Exchange) -> None:
+    def answered(self, exchange: Exchange, body: Any) -> None:
         """This exchange has its answer: if it is the next in order, send it and the finished ones behind it."""
+        if self._throttle is not None:
+            self._throttle.answered(exchange.header, body)
         if self._exchanges and self._exchanges[0] is exchange:
             self._pump()
 
@@ -309,7 +328,7 @@ class Connection:
             return False
         exchange = self._exchanges[0]
         try:
-            buffers, on_sent = exchange.take()
+            buffers, on_sent = exchange.take() if self._throttle is None else self._throttle.timed(exchange.take)
         except EncodeError as error:
             # An answer that does not fit its version ends only this connection, not the gateway of all clients.
             log.error("no answer to API %d version %d: %s", exchange.header.api_key, exchange.header.api_version, error)

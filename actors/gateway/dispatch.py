@@ -11,6 +11,9 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from .access.acls import create_acls, delete_acls, describe_acls
+from .access.quotas_admin import alter_client_quotas, describe_client_quotas
+from .access.users import alter_user_scram_credentials, describe_user_scram_credentials
 from .active_producers import describe_producers
 from .cluster import alter_replica_log_dirs, describe_cluster, describe_log_dirs
 from .configs import alter_configs, describe_configs, incremental_alter_configs, list_config_resources
@@ -25,7 +28,7 @@ from .produce import produce
 from .producer_ids import init_producer_id
 from .quorum import add_raft_voter, describe_quorum, remove_raft_voter, unregister_broker, update_features
 from .records_admin import delete_records, offset_for_leader_epoch
-from .security import create_acls, delete_acls, describe_acls, sasl_authenticate, sasl_handshake
+from .security import sasl_authenticate, sasl_handshake
 from .telemetry import get_telemetry_subscriptions, push_telemetry
 from .topics_admin import create_partitions, create_topics, delete_topics
 from .topics_metadata import describe_topic_partitions, metadata
@@ -84,6 +87,10 @@ HANDLERS: dict[int, AsyncHandler | Direct] = {
     45: alter_partition_reassignments,
     46: list_partition_reassignments,
     47: offset_delete,
+    48: describe_client_quotas,
+    49: alter_client_quotas,
+    50: describe_user_scram_credentials,
+    51: alter_user_scram_credentials,
     55: describe_quorum,
     57: update_features,
     60: describe_cluster,

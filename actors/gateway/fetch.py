@@ -40,6 +40,7 @@ from logeion.wire.errors import (
 )
 
 from ..messages import Advanced
+from .access.rights import READ, TOPIC
 from .brokers import tell_leader
 from .confirmation import PROMPT_S
 from .fetch_sessions import Visit
@@ -219,7 +220,11 @@ class _Reading:
         self.response = FetchResponse(responses=[])
         room = min(max(call.request.max_bytes, 0), RESPONSE_MAX)
         by_id = call.exchange.header.api_version >= IDS_SINCE
+        access = call.gateway.access
         for name, topic, partitions in call._topics:
+            denial = None
+            if access is not None and (topic is not None or not by_id):
+                denial = access.denial(call.exchange.connection, READ, TOPIC, name if topic is None else topic.name)
             results: list[PartitionData] = []
             answer = FetchableTopicResponse(partitions=results)
             if by_id:
@@ -230,6 +235,9 @@ class _Reading:
             for asked in partitions:
                 result = PartitionData(partition_index=asked.partition, high_watermark=-1)
                 results.append(result)
+                if denial is not None:
+                    self._refuse(result, denial, topic)
+                    continue
                 try:
                     self._read(topic, asked, result, room - self.size)
                 except KafkaError as error:

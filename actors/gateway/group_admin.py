@@ -25,7 +25,7 @@ from logeion.wire.apis import (
 from logeion.wire.errors import GroupIdNotFoundError, InvalidGroupIdError, KafkaError
 
 from .. import messages as m
-from .authorized import GROUP_OPERATIONS, NOT_ASKED
+from .access.rights import EVERYTHING, GROUP, NOT_ASKED, Rights
 from .requests import Deadline, each
 
 if TYPE_CHECKING:
@@ -58,13 +58,17 @@ async def _describe(gateway: GatewayState, group: str, group_type: str, deadline
 
 
 async def describe_groups(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: DescribeGroupsRequest
+    gateway: GatewayState,
+    connection: Connection,
+    header: RequestHeader,
+    request: DescribeGroupsRequest,
+    rights: Rights = EVERYTHING,
 ) -> DescribeGroupsResponse:
     """Handler of DescribeGroups: only classic groups; for this API others do not exist."""
     deadline = Deadline(TIMEOUT_S)
-    operations = GROUP_OPERATIONS if request.include_authorized_operations else NOT_ASKED
 
     async def describe(group: str) -> DescribedGroup:
+        operations = rights.operations(GROUP, group) if request.include_authorized_operations else NOT_ASKED
         try:
             found = await _describe(gateway, group, CLASSIC, deadline)
         except KafkaError as error:
@@ -154,13 +158,17 @@ def _assignment(partitions: list[m.TopicPartitions]) -> ConsumerGroupAssignment:
 
 
 async def consumer_group_describe(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: ConsumerGroupDescribeRequest
+    gateway: GatewayState,
+    connection: Connection,
+    header: RequestHeader,
+    request: ConsumerGroupDescribeRequest,
+    rights: Rights = EVERYTHING,
 ) -> ConsumerGroupDescribeResponse:
     """Handler of ConsumerGroupDescribe (KIP-848): only consumer groups; for this API classic ones do not exist."""
     deadline = Deadline(TIMEOUT_S)
-    operations = GROUP_OPERATIONS if request.include_authorized_operations else NOT_ASKED
 
     async def describe(group: str) -> ConsumerGroupDescribedGroup:
+        operations = rights.operations(GROUP, group) if request.include_authorized_operations else NOT_ASKED
         try:
             found = await _describe(gateway, group, CONSUMER, deadline)
         except KafkaError as error:

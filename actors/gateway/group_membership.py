@@ -33,6 +33,7 @@ from logeion.wire.errors import (
 )
 
 from .. import messages as m
+from .access.rights import EVERYTHING, Rights
 
 if TYPE_CHECKING:
     from logeion.wire.codec import RequestHeader
@@ -193,7 +194,11 @@ async def leave_group(
 
 
 async def consumer_group_heartbeat(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: ConsumerGroupHeartbeatRequest
+    gateway: GatewayState,
+    connection: Connection,
+    header: RequestHeader,
+    request: ConsumerGroupHeartbeatRequest,
+    rights: Rights = EVERYTHING,
 ) -> ConsumerGroupHeartbeatResponse:
     """Handler of ConsumerGroupHeartbeat (KIP-848)."""
     owned = request.topic_partitions
@@ -205,6 +210,7 @@ async def consumer_group_heartbeat(
         client_host=host_of(connection),
         instance_id=request.instance_id,
         rack_id=request.rack_id,
+        principal=rights.principal,
         rebalance_timeout_ms=request.rebalance_timeout_ms,
         subscribed_topics=request.subscribed_topic_names,
         subscribed_regex=request.subscribed_topic_regex,

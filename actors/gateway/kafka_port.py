@@ -8,6 +8,7 @@ from collections import Counter
 from typing import TYPE_CHECKING
 
 from ..config import show_address
+from ..resources import ip_of, limits_by_address
 from .connection import Connection
 from .strangers import Said
 
@@ -62,6 +63,8 @@ class Port:
             host = str(peer[0])
             most = self._most("max.connections", self._limits.connections)
             most_each = self._most("max.connections.per.ip", self._limits.connections_per_address)
+            if overrides := self._gateway.image.broker_config("max.connections.per.ip.overrides"):
+                most_each = limits_by_address(overrides).get(ip_of(host), most_each)
             if len(self.connections) >= most or self._addresses[host] >= most_each:
                 log.warning(
                     "connection from %s refused: %d connections are open, %d of them from this address",
@@ -71,8 +74,20 @@ class Port:
                 )
                 sock.close()
                 continue
+            if self._too_fast(host):
+                sock.close()
+                continue
             self._addresses[host] += 1
             self.connections.add(Connection(self._gateway, sock, (host, int(peer[1])), self._ended))
+
+    def _too_fast(self, host: str) -> bool:
+        """Count a new connection, and say whether its address is above the quota connection_creation_rate."""
+        gateway = self._gateway
+        if gateway.buckets.admits(gateway.image.security.quotas, host, gateway.loop.time()):
+            return False
+        if self._said.due(host, "too fast"):
+            log.warning("connections from %s are refused: the address is above its connection_creation_rate", host)
+        return True
 
     def _most(self, key: str, setting: int) -> int:
         """The limit that was set while brokers ran, otherwise the one from the node's settings."""

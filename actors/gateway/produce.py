@@ -32,6 +32,7 @@ from logeion.wire.errors import (
 
 from ..lanes.lane import LaneError
 from ..messages import Appended, Message
+from .access.rights import TOPIC, TRANSACTIONAL_ID, WRITE
 from .brokers import tell_leader
 from .held_batches import Held
 from .lane_errors import PARTITION, as_kafka
@@ -187,8 +188,14 @@ def produce(gateway: GatewayState, exchange: Exchange, request: ProduceRequest) 
         call.verification = Verification(gateway, request.transactional_id, exchange.header.api_version)
     by_id = exchange.header.api_version >= IDS_SINCE
     image = gateway.image
+    access, id_denial = gateway.access, None
+    if access is not None and request.transactional_id is not None:
+        id_denial = access.denial(exchange.connection, WRITE, TRANSACTIONAL_ID, request.transactional_id)
     for asked in request.topic_data:
         topic = image.topic_by_id(asked.topic_id) if by_id else image.topic(asked.name)
+        denial = id_denial
+        if access is not None and denial is None and (topic is not None or not by_id):
+            denial = access.denial(exchange.connection, WRITE, TOPIC, asked.name if topic is None else topic.name)
         responses: list[PartitionProduceResponse] = []
         call.response.responses.append(
             TopicProduceResponse(name=asked.name, topic_id=asked.topic_id, partition_responses=responses)
@@ -197,7 +204,7 @@ def produce(gateway: GatewayState, exchange: Exchange, request: ProduceRequest) 
             response = PartitionProduceResponse(index=data.index)
             responses.append(response)
             records = data.records
-            error = _objection(gateway, topic, by_id, data.index, acks)
+            error = denial or _objection(gateway, topic, by_id, data.index, acks)
             if error is None and not records:
                 error = InvalidRecordError("no record batch: a Produce carries exactly one for each partition")
             sender = _sender(asked.topic_id if by_id else asked.name, data.index, records) if records else None

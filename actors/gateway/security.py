@@ -1,4 +1,4 @@
-"""SASL (17, 36) and access control lists (29, 30, 31): answered with the errors of a Kafka that has neither.
+"""SASL (17, 36): answered with the errors of a Kafka port without SASL.
 
 A client that is configured for a secured cluster learns the cause from the answer and stops at once. Without an answer
 it would try until its own time-out.
@@ -9,20 +9,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from logeion.wire.apis import (
-    AclCreationResult,
-    CreateAclsRequest,
-    CreateAclsResponse,
-    DeleteAclsFilterResult,
-    DeleteAclsRequest,
-    DeleteAclsResponse,
-    DescribeAclsRequest,
-    DescribeAclsResponse,
     SaslAuthenticateRequest,
     SaslAuthenticateResponse,
     SaslHandshakeRequest,
     SaslHandshakeResponse,
 )
-from logeion.wire.errors import IllegalSaslStateError, SecurityDisabledError
+from logeion.wire.errors import IllegalSaslStateError
 
 if TYPE_CHECKING:
     from logeion.wire.codec import RequestHeader
@@ -31,7 +23,6 @@ if TYPE_CHECKING:
     from .state import GatewayState
 
 NO_SASL = "this port takes clients without authentication: set security.protocol to PLAINTEXT"
-NO_ACLS = "this broker has no authorizer, so there are no access control lists"
 
 
 async def sasl_handshake(
@@ -46,26 +37,3 @@ async def sasl_authenticate(
 ) -> SaslAuthenticateResponse:
     """Handler of SaslAuthenticate."""
     return SaslAuthenticateResponse(error_code=IllegalSaslStateError.code, error_message=NO_SASL)
-
-
-async def describe_acls(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: DescribeAclsRequest
-) -> DescribeAclsResponse:
-    """Handler of DescribeAcls."""
-    return DescribeAclsResponse(error_code=SecurityDisabledError.code, error_message=NO_ACLS)
-
-
-async def create_acls(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: CreateAclsRequest
-) -> CreateAclsResponse:
-    """Handler of CreateAcls: one refusal for each list entry in the request."""
-    refusal = AclCreationResult(error_code=SecurityDisabledError.code, error_message=NO_ACLS)
-    return CreateAclsResponse(results=[refusal] * len(request.creations))
-
-
-async def delete_acls(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: DeleteAclsRequest
-) -> DeleteAclsResponse:
-    """Handler of DeleteAcls: one refusal for each filter."""
-    refusal = DeleteAclsFilterResult(error_code=SecurityDisabledError.code, error_message=NO_ACLS)
-    return DeleteAclsResponse(filter_results=[refusal] * len(request.filters))

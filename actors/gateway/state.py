@@ -27,6 +27,8 @@ from ..metadata import Key, MetadataImage, MetadataRecord, PartitionChanged, Top
 from ..refusals import AGE_S, Refusals
 from ..runtime.system import System
 from ..storage.cold import ColdReads
+from .access.quotas import Buckets
+from .access.rights import Access
 from .answers import Answers
 from .confirmation import Confirmation
 from .fetch_sessions import Sessions
@@ -93,6 +95,10 @@ class GatewayState:
         self.refusals: Refusals = Refusals()
         self.confirmation: Confirmation = Confirmation(self)
         self._aging: asyncio.TimerHandle | None = None
+        self.access: Access | None = (
+            Access(config.acls, self.image.security, loop.time) if config.acls.enabled else None
+        )
+        self.buckets: Buckets = Buckets()
         self.answers: Answers = Answers()
         self.suspicion: Suspicion = Suspicion(loop)
         self.groups: Groups = Groups(self, data_dir / "run")
@@ -322,6 +328,8 @@ class GatewayState:
                 touched[record.topic_id, record.partition] = None
             self.image.apply(record)
         self.applied = max(self.applied, next_offset)
+        if self.access is not None:
+            self.access.follow(self.image.security)
         for key in touched:
             link = self.links.get(key)
             if link is not None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import TYPE_CHECKING, NamedTuple
 
 from logeion.wire.apis import (
@@ -32,7 +31,7 @@ from logeion.wire.errors import (
 
 from .. import messages as m
 from ..topic_names import INTERNAL_TOPICS, check_name
-from .authorized import CLUSTER_OPERATIONS, NOT_ASKED, TOPIC_OPERATIONS
+from .access.rights import CLUSTER, DESCRIBE, EVERYTHING, NOT_ASKED, TOPIC, Rights
 from .brokers import alive, endpoints
 from .requests import Deadline, ask_through, check_count, until_applied, until_running
 
@@ -105,7 +104,7 @@ def leadership(gateway: GatewayState, topic: Topic, index: int) -> PartitionLead
     )
 
 
-def _described(gateway: GatewayState, topic: Topic, operations: int) -> MetadataResponseTopic:
+def _described(gateway: GatewayState, topic: Topic) -> MetadataResponseTopic:
     partitions = []
     for index in sorted(topic.partitions):
         now = leadership(gateway, topic, index)
@@ -125,7 +124,6 @@ def _described(gateway: GatewayState, topic: Topic, operations: int) -> Metadata
         topic_id=topic.topic_id,
         is_internal=topic.internal,
         partitions=partitions,
-        topic_authorized_operations=operations,
     )
 
 
@@ -162,7 +160,11 @@ async def _create(gateway: GatewayState, names: list[str]) -> dict[str, int]:
 
 
 async def metadata(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: MetadataRequest
+    gateway: GatewayState,
+    connection: Connection,
+    header: RequestHeader,
+    request: MetadataRequest,
+    rights: Rights = EVERYTHING,
 ) -> list[Buffer]:
     """Handler of Metadata: all topics (null; in version 0 an empty list), none, or those named by name or id."""
     everything = request.topics is None or (header.api_version == 0 and not request.topics)
@@ -174,11 +176,15 @@ async def metadata(
             for topic_id, name in asked
             if name is not None and topic_id == ZERO_UUID and gateway.image.topic(name) is None and _creatable(name)
         ]
-        if absent:
-            failed = await _create(gateway, absent)
+        for name in absent:
+            if error := rights.denial(DESCRIBE, TOPIC, name) or rights.creation_denial(name):
+                failed[name] = error.code
+        if len(absent) > len(failed):
+            failed |= await _create(gateway, [name for name in absent if name not in failed])
     question = (
         header.api_version,
         connection.local,
+        rights,
         everything,
         tuple(asked),
         request.include_cluster_authorized_operations,
@@ -188,11 +194,13 @@ async def metadata(
         known = gateway.answers.find(gateway.shown, question, header.correlation_id)
         if known is not None:
             return known
-    operations = TOPIC_OPERATIONS if request.include_topic_authorized_operations else NOT_ASKED
     if everything:
-        topics = [_described(gateway, topic, operations) for topic in _by_name(gateway.image.topics.values())]
+        topics = [_described(gateway, topic) for topic in _visible(gateway, rights)]
     else:
-        topics = [_answer(gateway, one, header.api_version, operations, failed) for one in asked.values()]
+        topics = [_answer(gateway, one, header.api_version, rights, failed) for one in asked.values()]
+    for entry in topics if request.include_topic_authorized_operations else ():
+        if entry.name and not entry.error_code:
+            entry.topic_authorized_operations = rights.operations(TOPIC, entry.name)
     response = MetadataResponse(
         brokers=[
             MetadataResponseBroker(node_id=one.node, host=one.host, port=one.port, rack=one.rack)
@@ -202,7 +210,7 @@ async def metadata(
         controller_id=gateway.controller_id,
         topics=topics,
         cluster_authorized_operations=(
-            CLUSTER_OPERATIONS if request.include_cluster_authorized_operations else NOT_ASKED
+            rights.operations(CLUSTER) if request.include_cluster_authorized_operations else NOT_ASKED
         ),
     )
     if failed:
@@ -211,11 +219,16 @@ async def metadata(
 
 
 def _answer(
-    gateway: GatewayState, asked: MetadataRequestTopic, version: int, operations: int, failed: dict[str, int]
+    gateway: GatewayState, asked: MetadataRequestTopic, version: int, rights: Rights, failed: dict[str, int]
 ) -> MetadataResponseTopic:
     topic = _find(gateway, asked, version)
+    by_id = asked.topic_id != ZERO_UUID
+    name = topic.name if topic is not None else None if by_id else asked.name
+    if name is not None and (error := rights.denial(DESCRIBE, TOPIC, name)):
+        # The client learns neither the name for an id, nor the id for a name, nor whether a name exists.
+        return MetadataResponseTopic(error_code=error.code, name=None if by_id else name, topic_id=asked.topic_id)
     if topic is not None:
-        return _described(gateway, topic, operations)
+        return _described(gateway, topic)
     entry = _missing(asked, version)
     if asked.name in failed:
         entry.error_code = failed[asked.name]
@@ -228,12 +241,18 @@ def _find(gateway: GatewayState, asked: MetadataRequestTopic, version: int) -> T
     return gateway.image.topic(asked.name) if asked.name is not None else None
 
 
-def _by_name(topics: Iterable[Topic]) -> list[Topic]:
+def _visible(gateway: GatewayState, rights: Rights) -> list[Topic]:
+    """The topics that the client may describe, sorted by name."""
+    topics = [topic for topic in gateway.image.topics.values() if rights.allows(DESCRIBE, TOPIC, topic.name)]
     return sorted(topics, key=lambda topic: topic.name)
 
 
 async def describe_topic_partitions(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: DescribeTopicPartitionsRequest
+    gateway: GatewayState,
+    connection: Connection,
+    header: RequestHeader,
+    request: DescribeTopicPartitionsRequest,
+    rights: Rights = EVERYTHING,
 ) -> DescribeTopicPartitionsResponse:
     """Handler of DescribeTopicPartitions (KIP-966): topics in the order of their names, in pages.
 
@@ -246,9 +265,7 @@ async def describe_topic_partitions(
             topics=[DescribeTopicPartitionsResponseTopic(error_code=InvalidRequestError.code, name=cursor.topic_name)]
         )
     every = not request.topics
-    names = (
-        [topic.name for topic in gateway.image.topics.values()] if every else {topic.name for topic in request.topics}
-    )
+    names = [topic.name for topic in _visible(gateway, rights)] if every else {topic.name for topic in request.topics}
     room = min(max(request.response_partition_limit, 1), MOST_PARTITIONS)
     response = DescribeTopicPartitionsResponse()
     for name in sorted(names):
@@ -258,6 +275,9 @@ async def describe_topic_partitions(
                 continue
             if name == cursor.topic_name:
                 first = cursor.partition_index
+        if error := rights.denial(DESCRIBE, TOPIC, name):
+            response.topics.append(DescribeTopicPartitionsResponseTopic(error_code=error.code, name=name))
+            continue
         topic = gateway.image.topic(name)
         if topic is None:
             response.topics.append(DescribeTopicPartitionsResponseTopic(error_code=_code_for(name), name=name))
@@ -272,7 +292,7 @@ async def describe_topic_partitions(
                 topic_id=topic.topic_id,
                 is_internal=topic.internal,
                 partitions=[_paged(gateway, topic, index) for index in left[:room]],
-                topic_authorized_operations=TOPIC_OPERATIONS,
+                topic_authorized_operations=rights.operations(TOPIC, name),
             )
         )
         if len(left) > room:

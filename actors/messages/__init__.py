@@ -19,4 +19,5 @@ from .processes import *
 from .quorum import Told as Told
 from .replication import *
 from .requests import *
+from .security import *
 from .transactions import *

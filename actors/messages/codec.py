@@ -15,6 +15,7 @@ from .processes import AnyProcessMessage
 from .quorum import Told
 from .replication import AnyReplicationMessage
 from .requests import AnyControllerRequest
+from .security import AnySecurityMessage
 from .transactions import AnyTransactionMessage
 
 AnyMessage = (
@@ -23,6 +24,7 @@ AnyMessage = (
     | AnyHostMessage
     | AnyControllerMessage
     | AnyControllerRequest
+    | AnySecurityMessage
     | AnyPartitionMessage
     | AnyReplicationMessage
     | AnyGroupMessage

@@ -239,6 +239,8 @@ class ConsumerHeartbeat(Message, frozen=True, kw_only=True):
     subscribed_regex: str | None = None
     assignor: str | None = None
     owned: list[TopicPartitions] | None = None
+    principal: str = ""
+    """The member's user, if the node has an authorizer."""
 
 
 class ConsumerHeartbeatAnswered(Message, frozen=True, kw_only=True):

@@ -12,6 +12,10 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
+from logeion.wire.acls import Operation, ResourceType
+
+from ..authorizer import Authorizer
+from ..config import AclsSection
 from ..lanes.lane import Lane, LaneError, socket_path
 from ..lanes.metadata_lane import MetadataLane
 from ..messages import AnyMessage, Committed, DescribeQuorum, QuorumDescribed
@@ -39,6 +43,7 @@ class Topics:
         self._path = socket_path(run_dir, "controller")
         self._on_change = on_change
         self._lane: MetadataLane | None = None
+        self._authorizer: Authorizer | None = None
 
     def start(self) -> None:
         """Begin to follow; the second time does nothing."""
@@ -61,6 +66,12 @@ class Topics:
             for topic in self.image.topics.values()
             if not topic.internal
         }
+
+    def may_describe(self, settings: AclsSection, principal: str, host: str, topic: str) -> bool:
+        """Whether the ACLs let this client describe the topic."""
+        if self._authorizer is None or not self._authorizer.fits(self.image.security):
+            self._authorizer = Authorizer(self.image.security, settings.super_users, settings.allow_if_no_acl)
+        return self._authorizer.allows(principal, host, Operation.DESCRIBE, ResourceType.TOPIC, topic)
 
     def _ask_committed(self, lane: Lane) -> None:
         def on_reply(reply: AnyMessage | LaneError) -> None:

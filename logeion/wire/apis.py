@@ -22,6 +22,7 @@ from .schema.security import *
 from .schema.telemetry import *
 from .schema.topics import *
 from .schema.transactions import *
+from .schema.users import *
 
 
 class Api(msgspec.Struct, frozen=True):
@@ -158,6 +159,28 @@ APIS: dict[int, Api] = {
             flexible_from=0,
         ),
         Api(47, "OffsetDelete", OffsetDeleteRequest, OffsetDeleteResponse, 0, 0, flexible_from=None),
+        Api(
+            48, "DescribeClientQuotas", DescribeClientQuotasRequest, DescribeClientQuotasResponse, 0, 1, flexible_from=1
+        ),
+        Api(49, "AlterClientQuotas", AlterClientQuotasRequest, AlterClientQuotasResponse, 0, 1, flexible_from=1),
+        Api(
+            50,
+            "DescribeUserScramCredentials",
+            DescribeUserScramCredentialsRequest,
+            DescribeUserScramCredentialsResponse,
+            0,
+            0,
+            flexible_from=0,
+        ),
+        Api(
+            51,
+            "AlterUserScramCredentials",
+            AlterUserScramCredentialsRequest,
+            AlterUserScramCredentialsResponse,
+            0,
+            0,
+            flexible_from=0,
+        ),
         Api(55, "DescribeQuorum", DescribeQuorumRequest, DescribeQuorumResponse, 0, 2, flexible_from=0),
         Api(57, "UpdateFeatures", UpdateFeaturesRequest, UpdateFeaturesResponse, 0, 2, flexible_from=0),
         Api(60, "DescribeCluster", DescribeClusterRequest, DescribeClusterResponse, 0, 2, flexible_from=0),

@@ -63,6 +63,7 @@ Int16 = Annotated[int, Wire("int16")]
 UInt16 = Annotated[int, Wire("uint16")]
 Int32 = Annotated[int, Wire("int32")]
 Int64 = Annotated[int, Wire("int64")]
+Float64 = Annotated[float, Wire("float64")]
 String = Annotated[str, Wire("string")]
 Bytes = Annotated[bytes, Wire("bytes")]
 

@@ -18,6 +18,7 @@ SHA_256, SHA_512 = "SCRAM-SHA-256", "SCRAM-SHA-512"
 HASHES: dict[str, str] = {SHA_256: "sha256", SHA_512: "sha512"}
 # The mechanisms' numbers in DescribeUserScramCredentials and AlterUserScramCredentials.
 NUMBERS: dict[str, int] = {SHA_256: 1, SHA_512: 2}
+MECHANISMS: dict[int, str] = {number: mechanism for mechanism, number in NUMBERS.items()}
 # Kafka's limits for a stored credential.
 ITERATIONS_MIN, ITERATIONS_MAX = 4096, 16_384
 # A client follows other brokers further, but a broker cannot keep it calculating for minutes.

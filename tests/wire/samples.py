@@ -86,6 +86,8 @@ def _random_value(field: Field, version: int, rng: Random, depth: int) -> Any:
     match field.kind:
         case "bool":
             return rng.random() < 0.5
+        case "float64":
+            return rng.choice((0.0, -1.5, 1e300, rng.random()))
         case "string":
             return rng.choice(_TEXTS)
         case "uuid":
@@ -102,7 +104,9 @@ def _full_value(field: Field, version: int) -> Any:
         return full_message(field.struct, version)
     if field.kind in _BOUNDS or field.kind == "uint16":
         return 3
-    return {"bool": True, "string": "name", "uuid": "0123456789abcdef" * 2}.get(field.kind, b"some bytes")
+    return {"bool": True, "float64": 3.0, "string": "name", "uuid": "0123456789abcdef" * 2}.get(
+        field.kind, b"some bytes"
+    )
 
 
 def _bare(field: Field, version: int) -> Any:

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from logeion.actors.gateway import security, telemetry
+from logeion.actors.gateway.access import acls
 from logeion.actors.gateway.cluster import alter_replica_log_dirs
 from logeion.actors.gateway.strangers import HTTP, PROXY, TLS, Said, recognise
 from logeion.wire.apis import (
@@ -46,10 +47,10 @@ def test_a_sasl_client_learns_that_nobody_authenticates_here() -> None:
 
 @pytest.mark.parametrize("version", [1, 2, 3])
 def test_access_control_lists_are_disabled(version: int) -> None:
-    assert ask(security.describe_acls, 29, version, DescribeAclsRequest()).error_code == 54
-    made = ask(security.create_acls, 30, version, CreateAclsRequest(creations=[AclCreation(), AclCreation()]))
+    assert ask(acls.describe_acls, 29, version, DescribeAclsRequest()).error_code == 54
+    made = ask(acls.create_acls, 30, version, CreateAclsRequest(creations=[AclCreation(), AclCreation()]))
     assert [one.error_code for one in made.results] == [54, 54]
-    gone = ask(security.delete_acls, 31, version, DeleteAclsRequest(filters=[DeleteAclsFilter()]))
+    gone = ask(acls.delete_acls, 31, version, DeleteAclsRequest(filters=[DeleteAclsFilter()]))
     assert [(one.error_code, one.matching_acls) for one in gone.filter_results] == [(54, [])]
 
 

@@ -1,0 +1,49 @@
+"""Changes of SCRAM credentials, ACLs and quotas. Pure.
+
+The Gateway has checked the form of each record. This module checks what depends on the cluster's state.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from logeion.wire.errors import PolicyViolationError, ResourceNotFoundError
+
+from ..authorizer import AclFilter
+from ..features import SECURITY, check_security
+from ..metadata import FeatureLevelSet, MetadataImage, MetadataRecord
+from ..security_metadata import Acl, CredentialChanged, SecurityRecord, size_of
+
+# The most bytes of all these records, about 100,000 ACLs. A snapshot must fit into one message of 16 MiB.
+BYTES_MAX = 8 * 1024 * 1024
+# The most bytes of ACLs that one request deletes, and the most ACLs that its filters scan. Heartbeats wait meanwhile.
+DELETED_BYTES_MAX = 1024 * 1024
+SCANNED_MAX = 500_000
+
+
+def alter(image: MetadataImage, change: Sequence[SecurityRecord]) -> list[MetadataRecord]:
+    """The records that really change something, after the feature level that they need. Raises ``KafkaError``."""
+    check_security(image)
+    security = image.security
+    news = [record for record in change if record != security.present(record)]
+    for record in change:
+        if isinstance(record, CredentialChanged) and record.credential is None and record not in news:
+            raise ResourceNotFoundError(f"user {record.user!r} has no credential for {record.mechanism}")
+    if security.size + sum(map(security.growth, news)) > BYTES_MAX:
+        raise PolicyViolationError(f"users, ACLs and quotas may take {BYTES_MAX} bytes together: delete some first")
+    if news and not image.features.get(SECURITY):
+        return [FeatureLevelSet(name=SECURITY, level=1), *news]
+    return [*news]
+
+
+def selected(image: MetadataImage, filters: Sequence[AclFilter]) -> list[list[Acl]]:
+    """The ACLs that each filter deletes. Raises ``PolicyViolationError`` if the request is too large."""
+    if sum(not one.names_pattern for one in filters) * image.security.acl_count > SCANNED_MAX:
+        raise PolicyViolationError("too many filters without a resource in one request: split it into several")
+    found, size = [], 0
+    for one in filters:
+        found.append(one.select(image.security))
+        size += size_of(found[-1])
+        if size > DELETED_BYTES_MAX:
+            raise PolicyViolationError("the filters select too many ACLs for one request: use narrower filters")
+    return found

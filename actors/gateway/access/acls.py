@@ -1,0 +1,107 @@
+"""DescribeAcls (29), CreateAcls (30) and DeleteAcls (31)."""
+
+from __future__ import annotations
+
+from itertools import groupby
+from typing import TYPE_CHECKING
+
+from logeion.wire import apis
+from logeion.wire.acls import CLUSTER_NAME, Operation, PatternType, Permission, ResourceType
+from logeion.wire.errors import InvalidRequestError, KafkaError, SecurityDisabledError
+
+from ... import messages as m
+from ...authorizer import AclFilter
+from ...security_metadata import Acl, AclChanged, SecurityRecord
+from . import cluster_refusals
+from .changes import alter_each, check_count, check_name, commit
+from .guards import failed
+
+if TYPE_CHECKING:
+    from logeion.wire.codec import RequestHeader
+
+    from ..connection import Connection
+    from ..state import GatewayState
+
+
+def _check_enabled(gateway: GatewayState) -> None:
+    """ACLs that no authorizer obeys would only seem to protect."""
+    if not gateway.config.acls.enabled:
+        raise SecurityDisabledError("this broker has no authorizer: set acls.enabled on every node")
+
+
+def _words(acl: Acl | AclFilter) -> set[str]:
+    """The names of the four numbers. Raises InvalidRequestError for an unknown number."""
+    try:
+        pattern = ResourceType(acl.resource_type), PatternType(acl.pattern_type)
+        return {word.name for word in (*pattern, Operation(acl.operation), Permission(acl.permission))}
+    except ValueError as error:
+        raise InvalidRequestError(str(error)) from None
+
+
+def _filter(asked: apis.DescribeAclsRequest | apis.DeleteAclsFilter) -> AclFilter:
+    pattern = asked.resource_type_filter, asked.pattern_type_filter, asked.resource_name_filter
+    found = AclFilter(*pattern, asked.principal_filter, asked.host_filter, asked.operation, asked.permission_type)
+    _words(found)
+    return found
+
+
+def _creation(asked: apis.AclCreation) -> list[SecurityRecord]:
+    pattern = asked.resource_type, asked.resource_pattern_type, asked.resource_name
+    acl = Acl(*pattern, asked.principal, asked.host, asked.operation, asked.permission_type)
+    if _words(acl) & {"ANY", "MATCH"}:
+        raise InvalidRequestError("ANY and MATCH are for filters; an ACL cannot have them")
+    check_name("the resource's name", acl.name)
+    check_name("the principal", acl.principal)
+    check_name("the host", acl.host)
+    if acl.resource_type == ResourceType.CLUSTER and acl.name != CLUSTER_NAME:
+        raise InvalidRequestError(f"the cluster's name in an ACL is {CLUSTER_NAME}, not {acl.name!r}")
+    if ":" not in acl.principal:
+        raise InvalidRequestError(f"the principal {acl.principal!r} has no type: write User:{acl.principal}")
+    return [AclChanged(acl=acl)]
+
+
+async def describe_acls(
+    gateway: GatewayState, connection: Connection, header: RequestHeader, request: apis.DescribeAclsRequest
+) -> apis.DescribeAclsResponse:
+    """Handler of DescribeAcls."""
+    try:
+        _check_enabled(gateway)
+        found = _filter(request).select(gateway.image.security)
+    except KafkaError as error:
+        return failed(apis.DescribeAclsResponse, error)
+    response = apis.DescribeAclsResponse(error_message=None)
+    for (kind, pattern_type, name), acls in groupby(found, key=lambda acl: acl.pattern):
+        rows = [apis.AclDescription(acl.principal, acl.host, acl.operation, acl.permission) for acl in acls]
+        response.resources.append(apis.DescribeAclsResource(kind, name, pattern_type, rows))
+    return response
+
+
+async def create_acls(
+    gateway: GatewayState, connection: Connection, header: RequestHeader, request: apis.CreateAclsRequest
+) -> apis.CreateAclsResponse:
+    """Handler of CreateAcls. An ACL that exists already is no error."""
+    try:
+        _check_enabled(gateway)
+    except KafkaError as error:
+        return cluster_refusals.create_acls(request, error)
+    results = await alter_each(gateway, request.creations, _creation)
+    return apis.CreateAclsResponse(results=[apis.AclCreationResult(*result) for result in results])
+
+
+def _deleted(acl: Acl) -> apis.DeleteAclsMatchingAcl:
+    pattern = acl.resource_type, acl.name, acl.pattern_type
+    return apis.DeleteAclsMatchingAcl(0, None, *pattern, acl.principal, acl.host, acl.operation, acl.permission)
+
+
+async def delete_acls(
+    gateway: GatewayState, connection: Connection, header: RequestHeader, request: apis.DeleteAclsRequest
+) -> apis.DeleteAclsResponse:
+    """Handler of DeleteAcls: all filters or none. The Controller selects the ACLs, because its image is the newest."""
+    try:
+        _check_enabled(gateway)
+        check_count(request.filters)
+        reply = await commit(gateway, m.DeleteAcls(filters=[*map(_filter, request.filters)]), m.AclsDeleted)
+    except KafkaError as error:
+        return cluster_refusals.delete_acls(request, error)
+    results = [apis.DeleteAclsFilterResult(0, None, [*map(_deleted, acls)]) for acls in reply.deleted]
+    return apis.DeleteAclsResponse(filter_results=results)

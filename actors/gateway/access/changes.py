@@ -1,0 +1,75 @@
+"""How the handlers of users, ACLs and quotas have their records committed."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, TypeVar
+
+from logeion.wire.errors import InvalidRequestError, KafkaError, PolicyViolationError
+
+from ... import messages as m
+from ...features import check_security
+from ...security_metadata import SecurityRecord
+from ..requests import Deadline, ask_through, told, until_applied
+
+if TYPE_CHECKING:
+    from ..state import GatewayState
+
+Item = TypeVar("Item")
+Reply = TypeVar("Reply", m.SecurityAltered, m.AclsDeleted)
+Result = tuple[int, str | None]
+
+# These requests carry no timeout; their clients wait 30 s or more.
+TIMEOUT_S = 15.0
+# The most items of one request, as in Kafka, and the most characters of a name.
+ITEMS_MAX = 10_000
+NAME_MAX = 4_096
+
+
+def check_name(what: str, name: str, error: type[KafkaError] = InvalidRequestError) -> None:
+    """Raise ``error`` for a name that is empty or too long."""
+    if not 0 < len(name) <= NAME_MAX:
+        raise error(f"{what} has {len(name)} characters; 1 to {NAME_MAX} are allowed")
+
+
+def check_count(items: Sequence[object]) -> None:
+    """Raise PolicyViolationError for too many items in one request."""
+    if len(items) > ITEMS_MAX:
+        raise PolicyViolationError(f"{len(items)} changes in one request, {ITEMS_MAX} are allowed: split the request")
+
+
+async def commit(gateway: GatewayState, message: m.Message, expected: type[Reply]) -> Reply:
+    """The Controller's answer, once this gateway obeys the change. Raises KafkaError."""
+    # The Controller of an older release could not even read the message.
+    check_security(gateway.image)
+    deadline = Deadline(TIMEOUT_S)
+    reply, _ = await ask_through(gateway, message, expected, deadline)
+    await until_applied(gateway, reply.committed, deadline)
+    return reply
+
+
+async def alter_each(
+    gateway: GatewayState,
+    items: Sequence[Item],
+    records: Callable[[Item], list[SecurityRecord]],
+    *,
+    validate_only: bool = False,
+) -> list[Result]:
+    """Commit the records of each item; an error code and a text for each. ``records`` raises KafkaError to refuse."""
+    results: list[Result] = [(0, None)] * len(items)
+    changes: dict[int, list[SecurityRecord]] = {}
+    try:
+        check_count(items)
+        for at, item in enumerate(items):
+            try:
+                changes[at] = records(item)
+            except KafkaError as error:
+                results[at] = error.code, told(error)
+        if changes and not validate_only:
+            reply = await commit(gateway, m.AlterSecurity(changes=[*changes.values()]), m.SecurityAltered)
+            for at, (code, reason) in zip(changes, reply.results, strict=True):
+                results[at] = code, told(reason)
+    except KafkaError as error:
+        failure = error.code, told(error)
+        return [result if result[0] else failure for result in results]
+    return results

@@ -1,0 +1,172 @@
+"""The rules of the APIs about consumer groups and their offsets."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from logeion.wire import apis
+from logeion.wire.errors import KafkaError, UnknownTopicIdError
+
+from .. import coordinators
+from ..group_offsets import GROUPS_SINCE, IDS_SINCE
+from .guards import Call, Rule, each, failed, group, in_handler, named, whole
+from .rights import CLUSTER, CLUSTER_ACTION, DELETE, DESCRIBE, GROUP, READ, TOPIC, TRANSACTIONAL_ID
+
+
+def _may_find(call: Call, key: str) -> KafkaError | None:
+    kind = {coordinators.GROUP: GROUP, coordinators.TRANSACTION: TRANSACTIONAL_ID}.get(call.request.key_type)
+    return call.rights.denial(CLUSTER_ACTION, CLUSTER) if kind is None else call.rights.denial(DESCRIBE, kind, key)
+
+
+_find_one = whole(
+    lambda call: _may_find(call, call.request.key),
+    refusal=lambda _, error: failed(apis.FindCoordinatorResponse, error, node_id=-1, port=-1),
+)
+_find_several = each(
+    "coordinator_keys",
+    _may_find,
+    "coordinators",
+    lambda key, error: failed(apis.Coordinator, error, key=key, node_id=-1, port=-1),
+)
+
+
+async def find_coordinator(call: Call) -> Any:
+    """DESCRIBE on each group or transactional id."""
+    return await (_find_several if call.header.api_version >= coordinators.SEVERAL_SINCE else _find_one)(call)
+
+
+def _may_subscribe(call: Call) -> KafkaError | None:
+    """The topics of a pattern are checked by the Coordinator, which alone knows them."""
+    names = call.request.subscribed_topic_names or ()
+    return next(filter(None, (call.rights.denial(DESCRIBE, TOPIC, name) for name in names)), None)
+
+
+consumer_group_heartbeat: Rule = whole(group(READ), _may_subscribe, then=in_handler)
+
+describe_groups: Rule = each(
+    "groups",
+    named(DESCRIBE, GROUP),
+    "groups",
+    lambda name, error: failed(apis.DescribedGroup, error, group_id=name),
+    then=in_handler,
+)
+
+
+def _not_described(name: str, error: KafkaError) -> apis.ConsumerGroupDescribedGroup:
+    return failed(apis.ConsumerGroupDescribedGroup, error, group_id=name)
+
+
+async def _hide_assignments(call: Call) -> Any:
+    """A group is described only to a client that may describe all topics of the group's assignments."""
+    response = await in_handler(call)
+    for at, described in enumerate(response.groups):
+        denials = (
+            call.rights.denial(DESCRIBE, TOPIC, one.topic_name)
+            for member in described.members
+            for one in (*member.assignment.topic_partitions, *member.target_assignment.topic_partitions)
+            if one.topic_name
+        )
+        if error := next(filter(None, denials), None):
+            response.groups[at] = _not_described(described.group_id, error)
+    return response
+
+
+consumer_group_describe: Rule = each("group_ids", named(DESCRIBE, GROUP), "groups", _not_described, _hide_assignments)
+
+delete_groups: Rule = each(
+    "groups_names",
+    named(DELETE, GROUP),
+    "results",
+    lambda name, error: failed(apis.DeletableGroupResult, error, group_id=name),
+)
+
+
+async def list_groups(call: Call) -> Any:
+    """All groups with DESCRIBE on the cluster; otherwise the groups that the client may describe."""
+    response = await call.handle()
+    if not call.rights.allows(DESCRIBE, CLUSTER):
+        response.groups = [one for one in response.groups if call.rights.allows(DESCRIBE, GROUP, one.group_id)]
+    return response
+
+
+# Offsets
+
+
+def _may_commit(call: Call, asked: apis.OffsetCommitRequestTopic) -> KafkaError | None:
+    if call.header.api_version < IDS_SINCE:
+        return call.rights.denial(READ, TOPIC, asked.name)
+    topic = call.gateway.image.topic_by_id(asked.topic_id)
+    return UnknownTopicIdError() if topic is None else call.rights.denial(READ, TOPIC, topic.name)
+
+
+def _not_committed(topic: apis.OffsetCommitRequestTopic, error: KafkaError) -> apis.OffsetCommitResponseTopic:
+    kind = apis.OffsetCommitResponsePartition
+    rows = [failed(kind, error, partition_index=one.partition_index) for one in topic.partitions]
+    return apis.OffsetCommitResponseTopic(name=topic.name, topic_id=topic.topic_id, partitions=rows)
+
+
+offset_commit: Rule = whole(
+    group(READ),
+    refusal=lambda asked, error: apis.OffsetCommitResponse(topics=[_not_committed(one, error) for one in asked.topics]),
+    then=each("topics", _may_commit, "topics", _not_committed),
+)
+
+
+def _not_deleted(topic: apis.OffsetDeleteRequestTopic, error: KafkaError) -> apis.OffsetDeleteResponseTopic:
+    kind = apis.OffsetDeleteResponsePartition
+    rows = [failed(kind, error, partition_index=one.partition_index) for one in topic.partitions]
+    return apis.OffsetDeleteResponseTopic(name=topic.name, partitions=rows)
+
+
+offset_delete: Rule = whole(group(DELETE), then=each("topics", named(READ, TOPIC), "topics", _not_deleted))
+
+
+def _hide_offsets(call: Call, asked: Any, answer: Any) -> None:
+    """Hide the offsets in topics that the client may not describe. A topic that the client named gets an error."""
+    if asked.topics is None:
+        answer.topics = [one for one in answer.topics if call.rights.allows(DESCRIBE, TOPIC, one.name)]
+        return
+    for topic in answer.topics:
+        # The result for an unknown topic id has no name and no offsets.
+        if topic.name and (error := call.rights.denial(DESCRIBE, TOPIC, topic.name)):
+            topic.partitions = [
+                failed(type(one), error, partition_index=one.partition_index, committed_offset=-1)
+                for one in topic.partitions
+            ]
+
+
+def _not_fetched(topic: apis.OffsetFetchRequestTopic, error: KafkaError) -> apis.OffsetFetchResponseTopic:
+    kind = apis.OffsetFetchResponsePartition
+    rows = [failed(kind, error, partition_index=index, committed_offset=-1) for index in topic.partition_indexes]
+    return apis.OffsetFetchResponseTopic(name=topic.name, partitions=rows)
+
+
+async def _fetch_one(call: Call) -> Any:
+    if error := call.rights.denial(DESCRIBE, GROUP, call.request.group_id):
+        # aiokafka looks for an error only in the partitions. Without one there, it would reset its positions.
+        topics = [_not_fetched(one, error) for one in call.request.topics or ()]
+        return failed(apis.OffsetFetchResponse, error, topics=topics)
+    response = await call.handle()
+    _hide_offsets(call, call.request, response)
+    return response
+
+
+async def _fetch_allowed(call: Call) -> Any:
+    response = await call.handle()
+    for asked, answer in zip(call.request.groups, response.groups, strict=True):
+        _hide_offsets(call, asked, answer)
+    return response
+
+
+_fetch_several = each(
+    "groups",
+    lambda call, one: call.rights.denial(DESCRIBE, GROUP, one.group_id),
+    "groups",
+    lambda one, error: failed(apis.OffsetFetchResponseGroup, error, group_id=one.group_id),
+    then=_fetch_allowed,
+)
+
+
+async def offset_fetch(call: Call) -> Any:
+    """DESCRIBE on each group and on each topic."""
+    return await (_fetch_several if call.header.api_version >= GROUPS_SINCE else _fetch_one)(call)

@@ -1,0 +1,108 @@
+"""The parts that rules are made of. A rule gets a ``Call`` in place of the handler, and returns the response."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+
+from logeion.wire.acls import Operation, ResourceType
+from logeion.wire.apis import APIS, Struct
+from logeion.wire.errors import KafkaError
+
+from ..requests import told
+from .rights import CLUSTER, GROUP, TRANSACTIONAL_ID, Rights
+
+if TYPE_CHECKING:
+    from logeion.wire.codec import RequestHeader
+
+    from ..state import GatewayState
+
+S = TypeVar("S", bound=Struct)
+
+
+class Call(NamedTuple):
+    """One request under an authorizer. ``handle()`` runs the handler with ``request`` as the rule has left it."""
+
+    gateway: GatewayState
+    header: RequestHeader
+    request: Any
+    rights: Rights
+    handle: Callable[..., Awaitable[Any]]
+
+
+Rule = Callable[[Call], Awaitable[Any]]
+Check = Callable[[Call], KafkaError | None]
+ItemCheck = Callable[[Call, Any], KafkaError | None]
+# Makes the response to a refused request, or the result for a refused item of a request.
+Refusal = Callable[[Any, KafkaError], Any]
+
+
+def failed(kind: type[S], error: KafkaError, **fields: Any) -> S:
+    """A response or a result with the error's code, and with its text where the class has room for a text."""
+    fields["error_code"] = error.code
+    if "error_message" in kind.__struct_fields__:
+        fields["error_message"] = told(error)
+    return kind(**fields)
+
+
+def cluster(operation: Operation) -> Check:
+    """The check of a right on the cluster."""
+    return lambda call: call.rights.denial(operation, CLUSTER)
+
+
+def group(operation: Operation) -> Check:
+    """The check of a right on the request's group."""
+    return lambda call: call.rights.denial(operation, GROUP, call.request.group_id)
+
+
+def transactional_id(operation: Operation) -> Check:
+    """The check of a right on the request's transactional id."""
+    return lambda call: call.rights.denial(operation, TRANSACTIONAL_ID, call.request.transactional_id)
+
+
+def named(operation: Operation, kind: ResourceType) -> ItemCheck:
+    """The check of a right on an item, which is a name or has one."""
+    return lambda call, item: call.rights.denial(operation, kind, item if isinstance(item, str) else item.name)
+
+
+async def open_to_all(call: Call) -> Any:
+    """The rule of an API that needs no right."""
+    return await call.handle()
+
+
+async def in_handler(call: Call) -> Any:
+    """The rule of an API whose handler takes the client's rights and checks them itself."""
+    return await call.handle(call.rights)
+
+
+def whole(*checks: Check, refusal: Refusal | None = None, then: Rule = open_to_all) -> Rule:
+    """A rule that refuses the whole request at the first check that fails; by default with only an error code."""
+
+    async def rule(call: Call) -> Any:
+        for check in checks:
+            if error := check(call):
+                return refusal(call.request, error) if refusal else failed(APIS[call.header.api_key].response, error)
+        return await then(call)
+
+    return rule
+
+
+def each(items: str, check: ItemCheck, results: str, refusal: Refusal, then: Rule = open_to_all) -> Rule:
+    """A rule that takes refused items out of the request's list ``items``, and adds them to the response's ``results``.
+
+    The handler does not run if all items are refused.
+    """
+
+    async def rule(call: Call) -> Any:
+        kept, refused = [], []
+        for item in getattr(call.request, items):
+            if error := check(call, item):
+                refused.append(refusal(item, error))
+            else:
+                kept.append(item)
+        setattr(call.request, items, kept)
+        response = APIS[call.header.api_key].response() if refused and not kept else await then(call)
+        getattr(response, results).extend(refused)
+        return response
+
+    return rule

@@ -1,0 +1,119 @@
+"""DescribeClientQuotas (48) and AlterClientQuotas (49), as in KIP-546."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from logeion.wire import apis
+from logeion.wire.errors import InvalidRequestError, KafkaError
+
+from ...resources import ip_of
+from ...security_metadata import Entity, QuotaChanged, SecurityRecord
+from .changes import alter_each, check_name
+from .guards import failed
+from .quotas import CLIENT_ID, CONNECTION_RATE, FETCH_RATE, IP, PRODUCE_RATE, REQUEST_TIME, USER
+
+if TYPE_CHECKING:
+    from logeion.wire.codec import RequestHeader
+
+    from ..connection import Connection
+    from ..state import GatewayState
+
+# How a component of a filter matches: one name, the default, or every entity of the type.
+EXACT, DEFAULT, ANY = 0, 1, 2
+
+
+def _check_types(types: Sequence[str]) -> None:
+    for kind in types:
+        if kind not in (USER, CLIENT_ID, IP):
+            raise InvalidRequestError(f"{kind!r} is no type of entity; the types are {USER}, {CLIENT_ID} and {IP}")
+    if len(set(types)) < len(types):
+        raise InvalidRequestError("a type of entity is listed more than once")
+    if IP in types and len(types) > 1:
+        raise InvalidRequestError(f"{IP} cannot be combined with {USER} or {CLIENT_ID}")
+
+
+def _name(kind: str, name: str | None) -> str | None:
+    """An entity's name as it is stored: an address has one spelling."""
+    return ip_of(name) or name if kind == IP and name else name
+
+
+def _entity(asked: apis.QuotaAlteration) -> Entity:
+    parts = sorted(asked.entity, key=lambda part: part.entity_type)
+    return tuple((part.entity_type, _name(part.entity_type, part.entity_name)) for part in parts)
+
+
+def _check_entity(entity: Entity) -> None:
+    if not entity:
+        raise InvalidRequestError("a quota needs a user, a client id or an address")
+    _check_types([kind for kind, _ in entity])
+    for kind, name in entity:
+        if name is not None:
+            check_name(f"the name of the {kind}", name)
+            if kind == IP and not ip_of(name):
+                raise InvalidRequestError(f"{name!r} is not an IP address")
+
+
+def _record(entity: Entity, change: apis.QuotaOperation) -> QuotaChanged:
+    key, value = change.key, change.value
+    if change.remove:
+        return QuotaChanged(entity=entity, key=key)
+    keys = (CONNECTION_RATE,) if entity[0][0] == IP else (PRODUCE_RATE, FETCH_RATE, REQUEST_TIME)
+    if key not in keys:
+        raise InvalidRequestError(f"{key!r} is no quota of this entity; its quotas are {', '.join(keys)}")
+    if not 0 < value <= 2**63:
+        raise InvalidRequestError(f"{key}={value:g}: a quota must be above 0 and at most 2^63")
+    if key != REQUEST_TIME and not value.is_integer():
+        raise InvalidRequestError(f"{key}={value}: this quota must be a whole number")
+    return QuotaChanged(entity=entity, key=key, value=value)
+
+
+async def alter_client_quotas(
+    gateway: GatewayState, connection: Connection, header: RequestHeader, request: apis.AlterClientQuotasRequest
+) -> apis.AlterClientQuotasResponse:
+    """Handler of AlterClientQuotas: all changes of an entity or none."""
+    listed = Counter(map(_entity, request.entries))
+
+    def records(asked: apis.QuotaAlteration) -> list[SecurityRecord]:
+        entity = _entity(asked)
+        _check_entity(entity)
+        if listed[entity] > 1 or len({one.key for one in asked.ops}) < len(asked.ops):
+            raise InvalidRequestError("the entity or one of its quotas is listed more than once")
+        return [_record(entity, change) for change in asked.ops]
+
+    results = await alter_each(gateway, request.entries, records, validate_only=request.validate_only)
+    entries = [apis.AlteredQuota(*result, one.entity) for one, result in zip(request.entries, results, strict=True)]
+    return apis.AlterClientQuotasResponse(entries=entries)
+
+
+def _selects(request: apis.DescribeClientQuotasRequest, entity: Entity) -> bool:
+    names = dict(entity)
+    return (not request.strict or len(names) == len(request.components)) and all(
+        one.entity_type in names
+        and (one.match_type == ANY or names[one.entity_type] == _name(one.entity_type, one.match))
+        for one in request.components
+    )
+
+
+async def describe_client_quotas(
+    gateway: GatewayState, connection: Connection, header: RequestHeader, request: apis.DescribeClientQuotasRequest
+) -> apis.DescribeClientQuotasResponse:
+    """Handler of DescribeClientQuotas. A strict filter leaves out entities with further types."""
+    try:
+        _check_types([one.entity_type for one in request.components])
+        for one in request.components:
+            if one.match_type not in ((DEFAULT, ANY) if one.match is None else (EXACT,)):
+                raise InvalidRequestError("a filter must have the match type 0 and a name, or 1 or 2 and no name")
+    except KafkaError as error:
+        return failed(apis.DescribeClientQuotasResponse, error)
+    entries = [
+        apis.DescribedQuota(
+            entity=[apis.QuotaEntity(*part) for part in entity],
+            values=[apis.QuotaValue(*value) for value in sorted(values.items())],
+        )
+        for entity, values in gateway.image.security.quotas.items()
+        if _selects(request, entity)
+    ]
+    return apis.DescribeClientQuotasResponse(entries=entries)

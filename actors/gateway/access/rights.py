@@ -1,0 +1,128 @@
+"""The rights of a gateway's clients: the authorizer's decisions, cached, and Kafka's errors for a missing right."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from typing import TYPE_CHECKING, NamedTuple
+
+from logeion.wire import errors
+from logeion.wire.acls import CLUSTER_NAME, Operation, ResourceType
+from logeion.wire.errors import KafkaError
+
+from ...authorizer import Authorizer
+from ..strangers import Said
+
+if TYPE_CHECKING:
+    from ...config import AclsSection
+    from ...security_metadata import SecurityImage
+    from ..connection import Connection
+
+log: logging.Logger = logging.getLogger(__name__)
+
+TOPIC, GROUP, CLUSTER = ResourceType.TOPIC, ResourceType.GROUP, ResourceType.CLUSTER
+TRANSACTIONAL_ID = ResourceType.TRANSACTIONAL_ID
+READ, WRITE, CREATE, DELETE = Operation.READ, Operation.WRITE, Operation.CREATE, Operation.DELETE
+ALTER, DESCRIBE, CLUSTER_ACTION = Operation.ALTER, Operation.DESCRIBE, Operation.CLUSTER_ACTION
+DESCRIBE_CONFIGS, ALTER_CONFIGS = Operation.DESCRIBE_CONFIGS, Operation.ALTER_CONFIGS
+IDEMPOTENT_WRITE = Operation.IDEMPOTENT_WRITE
+
+# Authorized operations (KIP-430) are bit fields. These operations exist for each type of resource.
+NOT_ASKED = -(2**31)
+_OPERATIONS = {
+    TOPIC: (READ, WRITE, CREATE, DELETE, ALTER, DESCRIBE, DESCRIBE_CONFIGS, ALTER_CONFIGS),
+    GROUP: (READ, DELETE, DESCRIBE, DESCRIBE_CONFIGS, ALTER_CONFIGS),
+    CLUSTER: (CREATE, ALTER, DESCRIBE, CLUSTER_ACTION, DESCRIBE_CONFIGS, ALTER_CONFIGS, IDEMPOTENT_WRITE),
+}
+
+_ERRORS: dict[ResourceType, type[KafkaError]] = {
+    TOPIC: errors.TopicAuthorizationFailedError,
+    GROUP: errors.GroupAuthorizationFailedError,
+    CLUSTER: errors.ClusterAuthorizationFailedError,
+    TRANSACTIONAL_ID: errors.TransactionalIdAuthorizationFailedError,
+}
+
+# The most decisions in the cache, and the longest name that is cached or logged.
+DECISIONS_MAX = 50_000
+NAME_MAX = 255
+
+
+class Access:
+    """The authorizer of one gateway. A gateway without ``acls.enabled`` has none."""
+
+    def __init__(self, settings: AclsSection, image: SecurityImage, clock: Callable[[], float]) -> None:
+        self._settings = settings
+        self._said = Said(clock)
+        self._begin(image)
+
+    def _begin(self, image: SecurityImage) -> None:
+        self._authorizer = Authorizer(image, self._settings.super_users, self._settings.allow_if_no_acl)
+        self._decisions: dict[tuple[str, str, int, int, str | None], bool] = {}
+
+    def follow(self, image: SecurityImage) -> None:
+        """Decide by this image from now on, also for connections that are open."""
+        if not self._authorizer.fits(image):
+            self._begin(image)
+
+    def allows(self, principal: str, host: str, operation: int, kind: int, name: str | None) -> bool:
+        """Whether the client has this right; without a name, whether it has the right for any resource of the type."""
+        key = (principal, host, operation, kind, name)
+        allowed = self._decisions.get(key)
+        if allowed is None:
+            if name is None:
+                allowed = self._authorizer.allows_some(principal, host, operation, kind)
+            else:
+                allowed = self._authorizer.allows(principal, host, operation, kind, name)
+            if len(self._decisions) >= DECISIONS_MAX:
+                self._decisions.clear()
+            if len(name or "") <= NAME_MAX:
+                self._decisions[key] = allowed
+        return allowed
+
+    def denial(self, connection: Connection, operation: Operation, kind: ResourceType, name: str) -> KafkaError | None:
+        """``Rights.denial`` for Produce and Fetch: a right that was used before costs one look-up."""
+        if self._decisions.get((connection.principal, connection.peer[0], operation, kind, name)):
+            return None
+        return self.rights(connection).denial(operation, kind, name)
+
+    def rights(self, connection: Connection) -> Rights:
+        """The rights of this connection's client."""
+        return Rights(self, connection.principal, connection.peer[0])
+
+    def refuse(self, principal: str, host: str, operation: Operation, kind: ResourceType, name: str) -> KafkaError:
+        """Log a denial, and return its error. The error has no name: a client may know only the id of a topic."""
+        right, what = operation.name, kind.name.lower().replace("_", " ")
+        if self._said.due(f"{principal} {host}", f"{right} {what}"):
+            log.warning("denied: %r at %s lacks the right %s on %s %r", principal, host, right, what, name[:NAME_MAX])
+        return _ERRORS[kind](f"{principal[:NAME_MAX]} lacks the right {right} on this {what}")
+
+
+class Rights(NamedTuple):
+    """What one client may do. Without ``access`` the client may do everything."""
+
+    access: Access | None = None
+    principal: str = ""
+    host: str = ""
+
+    def allows(self, operation: Operation, kind: ResourceType, name: str | None = CLUSTER_NAME) -> bool:
+        """Whether the client has this right. Nothing is logged, so lists are filtered with this method."""
+        return self.access is None or self.access.allows(self.principal, self.host, operation, kind, name)
+
+    def denial(self, operation: Operation, kind: ResourceType, name: str = CLUSTER_NAME) -> KafkaError | None:
+        """The error to answer if the client lacks this right; the denial is logged."""
+        if self.access is None or self.allows(operation, kind, name):
+            return None
+        return self.access.refuse(self.principal, self.host, operation, kind, name)
+
+    def creation_denial(self, topic: str) -> KafkaError | None:
+        """The error if the client may not create this topic. The right on the cluster counts for all topics."""
+        return None if self.allows(CREATE, CLUSTER) else self.denial(CREATE, TOPIC, topic)
+
+    def operations(self, kind: ResourceType, name: str = CLUSTER_NAME) -> int:
+        """The client's authorized operations on a resource; none if the client may not describe the resource."""
+        if not self.allows(DESCRIBE, kind, name):
+            return 0
+        return sum(1 << operation for operation in _OPERATIONS[kind] if self.allows(operation, kind, name))
+
+
+EVERYTHING: Rights = Rights()

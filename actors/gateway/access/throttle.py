@@ -1,0 +1,158 @@
+"""Holds back one connection whose client is above a quota (KIP-219).
+
+The request that exceeds a quota is answered at once, and its response tells the client how long to pause. The
+connection starts no request during that pause, so the quota also holds for a client that ignores the response. A
+connection's first request under a quota waits for the debt of earlier connections, so a new connection gains nothing.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import struct
+import time
+import types
+from collections.abc import Awaitable, Callable, Generator
+from typing import TYPE_CHECKING, Any
+
+from logeion.wire.apis import APIS
+
+from .quotas import BURST_S, FETCH_RATE, PRODUCE_RATE, REQUEST_TIME, Bucket
+
+if TYPE_CHECKING:
+    from logeion.wire.codec import RequestHeader
+
+    from ..connection import Connection
+
+PRODUCE, FETCH, METADATA = 0, 1, 3
+_BYTE_RATES = {PRODUCE: PRODUCE_RATE, FETCH: FETCH_RATE}
+# SaslHandshake, ApiVersions and SaslAuthenticate come before the user is known.
+_EXEMPT = frozenset((17, 18, 36))
+# Metadata responses are cached as frames. From this version on, their first field is the throttle time.
+_METADATA_TELLS_SINCE, _BODY_AT = 3, 8
+
+# The longest pause for request time, as in Kafka.
+REQUEST_PAUSE_S = 1.0
+# How often a paused connection looks whether its quotas have changed.
+LOOK_S = 1.0
+# A paused connection is not read, so the client's end would go unnoticed. After so long a pause it is closed.
+LONGEST_S = 300.0
+
+
+class Throttle:
+    """The quotas of one connection. ``resume`` is called when a pause ends."""
+
+    def __init__(self, connection: Connection, resume: Callable[[], None]) -> None:
+        self._connection = connection
+        self._gateway = connection.gateway
+        self._resume = resume
+        self._client_id = ""
+        # The buckets by quota, valid for one client and one version of the metadata.
+        self._buckets: dict[str, Bucket | None] = {}
+        self._valid_for: object = None
+        # For each quota: the bucket that this connection used last, and until when the connection pauses for it.
+        self._pauses: dict[str, tuple[Bucket, float]] = {}
+        self._timer: asyncio.TimerHandle | None = None
+        self._cpu_s = 0.0
+
+    @property
+    def paused(self) -> bool:
+        """Whether the connection must neither read nor start a request."""
+        return self._timer is not None
+
+    def admits(self, header: RequestHeader) -> bool:
+        """Whether this request may start now."""
+        if not self.paused and header.api_key not in _EXEMPT:
+            self._client_id = header.client_id or ""
+            for key in filter(None, (_BYTE_RATES.get(header.api_key), REQUEST_TIME)):
+                bucket = self._bucket(key)
+                if bucket is not None and (key not in self._pauses or self._pauses[key][0] is not bucket):
+                    self._pause(key, bucket)
+        return not self.paused
+
+    def started(self, header: RequestHeader, request: Any, size: int) -> None:
+        """Count the bytes of a Produce. Keep a Fetch so small that its pause is about a second."""
+        if header.api_key == PRODUCE:
+            self._take(PRODUCE_RATE, size)
+        elif header.api_key == FETCH and (bucket := self._bucket(FETCH_RATE)) is not None:
+            most = int(bucket.rate * BURST_S)
+            request.max_bytes, request.min_bytes = min(request.max_bytes, most), min(request.min_bytes, most)
+
+    def answered(self, header: RequestHeader, body: Any) -> None:
+        """Count the request time and the bytes of a Fetch, and write the pause into the response."""
+        cpu_s, self._cpu_s = self._cpu_s, 0.0
+        if header.api_key in _EXEMPT:
+            return
+        self._take(REQUEST_TIME, 100 * cpu_s, REQUEST_PAUSE_S)
+        if header.api_key == FETCH:
+            self._take(FETCH_RATE, sum(len(one.records or b"") for topic in body.responses for one in topic.partitions))
+        if not self.paused:
+            return
+        pause_ms = round(1000 * min(self._left_s(), LONGEST_S))
+        if hasattr(body, "throttle_time_ms"):
+            body.throttle_time_ms = pause_ms
+        elif header.api_key == METADATA and header.api_version >= _METADATA_TELLS_SINCE:
+            body[:] = [bytearray().join(body)]
+            struct.pack_into(">i", body[0], _BODY_AT + APIS[METADATA].flexible(header.api_version), pause_ms)
+
+    def timed(self, work: Callable[..., Any], *arguments: Any) -> Any:
+        """Call ``work``, and count its CPU time as request time."""
+        if self._buckets.get(REQUEST_TIME) is None:
+            return work(*arguments)
+        began = time.thread_time()
+        try:
+            return work(*arguments)
+        finally:
+            self._cpu_s += time.thread_time() - began
+
+    @types.coroutine
+    def timing(self, handling: Awaitable[Any]) -> Generator[Any, None, Any]:
+        """Await a handler, and count the CPU time between its waits as request time."""
+        steps = handling.__await__()
+        try:
+            waited_for = self.timed(steps.send, None)
+            while True:
+                try:
+                    yield waited_for
+                except BaseException as error:  # the handler gets it, and raises it again unless it expects it
+                    waited_for = self.timed(steps.throw, error)
+                else:
+                    waited_for = self.timed(steps.send, None)
+        except StopIteration as end:
+            return end.value
+
+    def _bucket(self, key: str) -> Bucket | None:
+        image, principal = self._gateway.image, self._connection.principal
+        if self._valid_for != (now := (image.version, principal, self._client_id)):
+            self._valid_for, self._buckets = now, {}
+        if key not in self._buckets:
+            user = principal.partition(":")[2]
+            self._buckets[key] = self._gateway.buckets.of_client(image.security.quotas, key, user, self._client_id)
+        return self._buckets[key]
+
+    def _take(self, key: str, amount: float, longest_s: float = float("inf")) -> None:
+        bucket = self._bucket(key)
+        if bucket is not None:
+            bucket.take(amount, self._gateway.loop.time(), longest_s)
+            self._pause(key, bucket)
+
+    def _pause(self, key: str, bucket: Bucket) -> None:
+        self._pauses[key] = bucket, bucket.free_at
+        now = self._gateway.loop.time()
+        if bucket.free_at > now and self._timer is None:
+            self._timer = self._gateway.loop.call_later(min(bucket.free_at - now, LOOK_S), self._look, now)
+
+    def _left_s(self) -> float:
+        """The rest of the pause. A quota that was changed or removed has no pause."""
+        now = self._gateway.loop.time()
+        return max([0.0, *(end - now for key, (bucket, end) in self._pauses.items() if bucket is self._bucket(key))])
+
+    def _look(self, began: float) -> None:
+        loop, left_s = self._gateway.loop, self._left_s()
+        # The loop's timers count whole milliseconds.
+        if left_s < 0.001 or self._connection.closed:
+            self._timer = None
+            self._resume()
+        elif loop.time() - began > LONGEST_S:
+            self._connection.close(f"above its quota for {LONGEST_S:.0f} s")
+        else:
+            self._timer = loop.call_later(min(left_s, LOOK_S), self._look, began)

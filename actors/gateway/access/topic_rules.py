@@ -1,0 +1,139 @@
+"""The rules of the APIs about topics, their records and configurations."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from logeion.wire import apis
+from logeion.wire.acls import Operation
+from logeion.wire.errors import (
+    KafkaError,
+    TopicAuthorizationFailedError,
+    UnknownTopicIdError,
+    UnknownTopicOrPartitionError,
+)
+
+from .. import configs
+from .guards import Call, Rule, each, failed, named
+from .rights import ALTER, ALTER_CONFIGS, CLUSTER, CLUSTER_ACTION, DELETE, DESCRIBE, DESCRIBE_CONFIGS, GROUP, TOPIC
+
+# The first version of DeleteTopics that can name topics by id.
+DELETE_IDS_SINCE = 6
+
+
+def _no_offsets(topic: apis.ListOffsetsTopic, error: KafkaError) -> apis.ListOffsetsTopicResponse:
+    kind = apis.ListOffsetsPartitionResponse
+    rows = [failed(kind, error, partition_index=one.partition_index) for one in topic.partitions]
+    return apis.ListOffsetsTopicResponse(name=topic.name, partitions=rows)
+
+
+list_offsets: Rule = each("topics", named(DESCRIBE, TOPIC), "topics", _no_offsets)
+
+
+def _not_trimmed(topic: apis.DeleteRecordsTopic, error: KafkaError) -> apis.DeleteRecordsTopicResult:
+    kind = apis.DeleteRecordsPartitionResult
+    rows = [failed(kind, error, partition_index=one.partition_index, low_watermark=-1) for one in topic.partitions]
+    return apis.DeleteRecordsTopicResult(name=topic.name, partitions=rows)
+
+
+delete_records: Rule = each("topics", named(DELETE, TOPIC), "topics", _not_trimmed)
+
+
+def _may_see_epochs(call: Call, topic: apis.OffsetForLeaderTopic) -> KafkaError | None:
+    return None if call.rights.allows(CLUSTER_ACTION, CLUSTER) else call.rights.denial(DESCRIBE, TOPIC, topic.topic)
+
+
+def _no_epochs(topic: apis.OffsetForLeaderTopic, error: KafkaError) -> apis.OffsetForLeaderTopicResult:
+    rows = [failed(apis.OffsetForLeaderPartitionResult, error, partition=one.partition) for one in topic.partitions]
+    return apis.OffsetForLeaderTopicResult(topic=topic.topic, partitions=rows)
+
+
+offset_for_leader_epoch: Rule = each("topics", _may_see_epochs, "topics", _no_epochs)
+
+
+async def _hide_configs(call: Call) -> Any:
+    """The right to create a topic does not include the right to see its configuration."""
+    response = await call.handle()
+    for topic in response.topics:
+        if not topic.error_code and not call.rights.allows(DESCRIBE_CONFIGS, TOPIC, topic.name):
+            topic.topic_config_error_code = TopicAuthorizationFailedError.code
+            topic.configs, topic.num_partitions, topic.replication_factor = [], -1, -1
+    return response
+
+
+create_topics: Rule = each(
+    "topics",
+    lambda call, topic: call.rights.creation_denial(topic.name),
+    "topics",
+    lambda topic, error: failed(apis.CreatableTopicResult, error, name=topic.name),
+    then=_hide_configs,
+)
+
+create_partitions: Rule = each(
+    "topics",
+    named(ALTER, TOPIC),
+    "results",
+    lambda topic, error: failed(apis.CreatePartitionsTopicResult, error, name=topic.name),
+)
+
+
+def _may_delete_name(call: Call, name: str) -> KafkaError | None:
+    """Only a client that may describe a topic learns whether the topic exists."""
+    if error := call.rights.denial(DESCRIBE, TOPIC, name):
+        return error
+    if call.gateway.image.topic(name) is None and not call.rights.allows(DELETE, TOPIC, name):
+        return UnknownTopicOrPartitionError(f"there is no topic {name!r}")
+    return call.rights.denial(DELETE, TOPIC, name)
+
+
+def _may_delete(call: Call, asked: apis.DeleteTopicState) -> KafkaError | None:
+    if asked.name:
+        return _may_delete_name(call, asked.name)
+    topic = call.gateway.image.topic_by_id(asked.topic_id)
+    if topic is None:
+        # The Controller may know the id already, and would delete the topic without a check.
+        return UnknownTopicIdError("no topic has this id")
+    error = call.rights.denial(DELETE, TOPIC, topic.name)
+    if error and call.rights.allows(DESCRIBE, TOPIC, topic.name):
+        asked.name = topic.name
+    return error
+
+
+_delete_names = each(
+    "topic_names",
+    _may_delete_name,
+    "responses",
+    lambda name, error: failed(apis.DeletableTopicResult, error, name=name),
+)
+_delete_states = each(
+    "topics",
+    _may_delete,
+    "responses",
+    lambda one, error: failed(apis.DeletableTopicResult, error, name=one.name, topic_id=one.topic_id),
+)
+
+
+async def delete_topics(call: Call) -> Any:
+    """DELETE on the cluster, or on each topic."""
+    if call.rights.allows(DELETE, CLUSTER):
+        return await call.handle()
+    return await (_delete_states if call.header.api_version >= DELETE_IDS_SINCE else _delete_names)(call)
+
+
+def _configs(operation: Operation, results: str, result: type[apis.Struct]) -> Rule:
+    """The operation on each topic or group, and on the cluster for every other kind of resource."""
+
+    def check(call: Call, resource: Any) -> KafkaError | None:
+        kind = {configs.TOPIC: TOPIC, configs.GROUP: GROUP}.get(resource.resource_type)
+        if kind is None:
+            return call.rights.denial(operation, CLUSTER)
+        return call.rights.denial(operation, kind, resource.resource_name)
+
+    def refusal(resource: Any, error: KafkaError) -> apis.Struct:
+        return failed(result, error, resource_type=resource.resource_type, resource_name=resource.resource_name)
+
+    return each("resources", check, results, refusal)
+
+
+describe_configs: Rule = _configs(DESCRIBE_CONFIGS, "results", apis.DescribeConfigsResult)
+alter_configs: Rule = _configs(ALTER_CONFIGS, "responses", apis.AlterConfigsResourceResponse)

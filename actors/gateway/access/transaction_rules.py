@@ -1,0 +1,118 @@
+"""The rules of the APIs about producers and transactions."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from logeion.wire import apis
+from logeion.wire.errors import KafkaError, OperationNotAttemptedError
+
+from .guards import Call, Rule, cluster, each, failed, group, named, transactional_id, whole
+from .rights import ALTER, CLUSTER, CLUSTER_ACTION, DESCRIBE, IDEMPOTENT_WRITE, READ, TOPIC, TRANSACTIONAL_ID, WRITE
+
+# From this version on, AddPartitionsToTxn is a request between brokers (KIP-890).
+BROKERS_SINCE = 4
+
+
+def _may_have_producer_id(call: Call) -> KafkaError | None:
+    if call.request.transactional_id is not None:
+        return call.rights.denial(WRITE, TRANSACTIONAL_ID, call.request.transactional_id)
+    return None if call.rights.allows(WRITE, TOPIC, None) else call.rights.denial(IDEMPOTENT_WRITE, CLUSTER)
+
+
+init_producer_id: Rule = whole(
+    _may_have_producer_id, refusal=lambda _, error: failed(apis.InitProducerIdResponse, error, producer_epoch=-1)
+)
+
+
+def _not_added(topic: apis.AddPartitionsToTxnTopic, error: KafkaError) -> apis.AddPartitionsToTxnTopicResult:
+    kind = apis.AddPartitionsToTxnPartitionResult
+    rows = [kind(partition_index=index, partition_error_code=error.code) for index in topic.partitions]
+    return apis.AddPartitionsToTxnTopicResult(name=topic.name, results_by_partition=rows)
+
+
+async def add_partitions_to_txn(call: Call) -> Any:
+    """WRITE on the transactional id and on every topic; otherwise no partition is added."""
+    if call.header.api_version >= BROKERS_SINCE:
+        return await whole(cluster(CLUSTER_ACTION))(call)
+    topics = call.request.v3_and_below_topics
+    of_id = call.rights.denial(WRITE, TRANSACTIONAL_ID, call.request.v3_and_below_transactional_id)
+    errors = [of_id or call.rights.denial(WRITE, TOPIC, topic.name) for topic in topics]
+    if of_id is None and not any(errors):
+        return await call.handle()
+    results = [
+        _not_added(one, error or OperationNotAttemptedError()) for one, error in zip(topics, errors, strict=True)
+    ]
+    return apis.AddPartitionsToTxnResponse(results_by_topic_v3_and_below=results)
+
+
+def _may_write_markers(call: Call) -> KafkaError | None:
+    return None if call.rights.allows(CLUSTER_ACTION, CLUSTER) else call.rights.denial(ALTER, CLUSTER)
+
+
+def _no_markers(request: apis.WriteTxnMarkersRequest, error: KafkaError) -> apis.WriteTxnMarkersResponse:
+    def refused(topic: apis.WritableTxnMarkerTopic) -> apis.WritableTxnMarkerTopicResult:
+        kind = apis.WritableTxnMarkerPartitionResult
+        rows = [failed(kind, error, partition_index=index) for index in topic.partition_indexes]
+        return apis.WritableTxnMarkerTopicResult(name=topic.name, partitions=rows)
+
+    return apis.WriteTxnMarkersResponse(
+        markers=[
+            apis.WritableTxnMarkerResult(producer_id=marker.producer_id, topics=[*map(refused, marker.topics)])
+            for marker in request.markers
+        ]
+    )
+
+
+write_txn_markers: Rule = whole(_may_write_markers, refusal=_no_markers)
+
+
+def _not_committed(topic: apis.TxnOffsetCommitRequestTopic, error: KafkaError) -> apis.TxnOffsetCommitResponseTopic:
+    kind = apis.TxnOffsetCommitResponsePartition
+    rows = [failed(kind, error, partition_index=one.partition_index) for one in topic.partitions]
+    return apis.TxnOffsetCommitResponseTopic(name=topic.name, partitions=rows)
+
+
+def _none_committed(request: apis.TxnOffsetCommitRequest, error: KafkaError) -> apis.TxnOffsetCommitResponse:
+    return apis.TxnOffsetCommitResponse(topics=[_not_committed(topic, error) for topic in request.topics])
+
+
+txn_offset_commit: Rule = whole(
+    transactional_id(WRITE),
+    group(READ),
+    refusal=_none_committed,
+    then=each("topics", named(READ, TOPIC), "topics", _not_committed),
+)
+
+
+def _no_producers(topic: apis.DescribeProducersTopic, error: KafkaError) -> apis.DescribeProducersTopicResult:
+    kind = apis.DescribeProducersPartitionResult
+    rows = [kind(partition_index=index, error_code=error.code) for index in topic.partition_indexes]
+    return apis.DescribeProducersTopicResult(name=topic.name, partitions=rows)
+
+
+describe_producers: Rule = each("topics", named(READ, TOPIC), "topics", _no_producers)
+
+
+async def _hide_topics(call: Call) -> Any:
+    response = await call.handle()
+    for state in response.transaction_states:
+        state.topics = [one for one in state.topics if call.rights.allows(DESCRIBE, TOPIC, one.topic)]
+    return response
+
+
+describe_transactions: Rule = each(
+    "transactional_ids",
+    named(DESCRIBE, TRANSACTIONAL_ID),
+    "transaction_states",
+    lambda name, error: failed(apis.DescribedTransaction, error, transactional_id=name),
+    then=_hide_topics,
+)
+
+
+async def list_transactions(call: Call) -> Any:
+    """The transactional ids that the client may describe."""
+    response, allows = await call.handle(), call.rights.allows
+    states = response.transaction_states
+    response.transaction_states = [one for one in states if allows(DESCRIBE, TRANSACTIONAL_ID, one.transactional_id)]
+    return response

@@ -1,0 +1,97 @@
+"""DescribeUserScramCredentials (50) and AlterUserScramCredentials (51), as in KIP-554.
+
+A client sends a salted password, with which it could log in. Only the two keys derived from it leave the gateway.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections import Counter
+from dataclasses import asdict
+from typing import TYPE_CHECKING
+
+from logeion.wire import apis
+from logeion.wire.errors import (
+    DuplicateResourceError,
+    ResourceNotFoundError,
+    UnacceptableCredentialError,
+    UnsupportedSaslMechanismError,
+)
+from logeion.wire.scram import HASHES, ITERATIONS_MAX, ITERATIONS_MIN, MECHANISMS, credential
+
+from ...security_metadata import CredentialChanged, ScramCredential, SecurityRecord
+from .changes import alter_each, check_name
+from .guards import failed
+
+if TYPE_CHECKING:
+    from logeion.wire.codec import RequestHeader
+
+    from ..connection import Connection
+    from ..state import GatewayState
+
+Alteration = apis.ScramCredentialDeletion | apis.ScramCredentialUpsertion
+
+SALT_MAX = 1_024
+
+
+def _credential(asked: apis.ScramCredentialUpsertion, mechanism: str) -> ScramCredential:
+    digest = HASHES[mechanism]
+    if not ITERATIONS_MIN <= asked.iterations <= ITERATIONS_MAX:
+        raise UnacceptableCredentialError(
+            f"{asked.iterations} iterations; {ITERATIONS_MIN} to {ITERATIONS_MAX} are allowed"
+        )
+    if not 0 < len(asked.salt) <= SALT_MAX:
+        raise UnacceptableCredentialError(f"a salt of {len(asked.salt)} bytes; 1 to {SALT_MAX} are allowed")
+    if len(asked.salted_password) != hashlib.new(digest).digest_size:
+        raise UnacceptableCredentialError(f"the salted password does not have the length of a {digest} hash")
+    return ScramCredential(**asdict(credential(mechanism, asked.salted_password, asked.salt, asked.iterations)))
+
+
+def _records(alterations: list[Alteration]) -> list[SecurityRecord]:
+    asked = alterations[0]
+    check_name("the user's name", asked.name, UnacceptableCredentialError)
+    if len(alterations) > 1:
+        raise DuplicateResourceError("a request may change only one credential of a user")
+    mechanism = MECHANISMS.get(asked.mechanism)
+    if mechanism is None:
+        raise UnsupportedSaslMechanismError(f"{asked.mechanism} is not the number of a SCRAM mechanism")
+    new = _credential(asked, mechanism) if isinstance(asked, apis.ScramCredentialUpsertion) else None
+    return [CredentialChanged(user=asked.name, mechanism=mechanism, credential=new)]
+
+
+async def alter_user_scram_credentials(
+    gateway: GatewayState, connection: Connection, header: RequestHeader, request: apis.AlterUserScramCredentialsRequest
+) -> apis.AlterUserScramCredentialsResponse:
+    """Handler of AlterUserScramCredentials: one result for each user."""
+    alterations: list[Alteration] = [*request.deletions, *request.upsertions]
+    by_user: dict[str, list[Alteration]] = {}
+    for asked in alterations:
+        by_user.setdefault(asked.name, []).append(asked)
+    results = zip(by_user, await alter_each(gateway, [*by_user.values()], _records), strict=True)
+    rows = [apis.AlterUserScramCredentialsResult(user, *result) for user, result in results]
+    return apis.AlterUserScramCredentialsResponse(results=rows)
+
+
+async def describe_user_scram_credentials(
+    gateway: GatewayState,
+    connection: Connection,
+    header: RequestHeader,
+    request: apis.DescribeUserScramCredentialsRequest,
+) -> apis.DescribeUserScramCredentialsResponse:
+    """Handler of DescribeUserScramCredentials: the named users, or all users (null or an empty list)."""
+    known, result = gateway.image.security.credentials, apis.DescribeUserScramCredentialsResult
+
+    def describe(user: str, count: int) -> apis.DescribeUserScramCredentialsResult:
+        if count > 1:
+            return failed(result, DuplicateResourceError("the user is listed more than once"), user=user)
+        if user not in known:
+            return failed(result, ResourceNotFoundError(f"there is no user {user!r}"), user=user)
+        infos = [
+            apis.CredentialInfo(mechanism=number, iterations=known[user][mechanism].iterations)
+            for number, mechanism in MECHANISMS.items()
+            if mechanism in known[user]
+        ]
+        return result(user=user, credential_infos=infos)
+
+    asked = Counter([one.name for one in request.users] if request.users else sorted(known))
+    return apis.DescribeUserScramCredentialsResponse(results=[describe(*one) for one in asked.items()])
