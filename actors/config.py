@@ -174,6 +174,18 @@ class GroupsSection(Section, frozen=True, kw_only=True):
     idle_exit_ms: Milliseconds = 60_000
 
 
+class TransactionsSection(Section, frozen=True, kw_only=True):
+    """Kafka's transaction settings. The first two apply only when ``__transaction_state`` is created."""
+
+    state_partitions: Annotated[int, Meta(ge=1, le=1000)] = 1
+    # 0: three, or the number of nodes if that is smaller.
+    state_replication_factor: Annotated[int, Meta(ge=0, le=32_767)] = 0
+    max_timeout_ms: Count = 900_000
+    id_expiration_ms: Count = 7 * 24 * 3600 * 1000
+    # Transactional ids in one partition of the topic.
+    ids_max: Count = 1_000_000
+
+
 class HttpSection(Section, frozen=True, kw_only=True):
     """The admin HTTP: addresses, and a port (0: any free one)."""
 
@@ -213,6 +225,7 @@ class Config(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     limits: LimitsSection = LimitsSection()
     acls: AclsSection = AclsSection()
     groups: GroupsSection = GroupsSection()
+    transactions: TransactionsSection = TransactionsSection()
     http: HttpSection = HttpSection()
     log: LogSection = LogSection()
 

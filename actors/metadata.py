@@ -33,6 +33,8 @@ class ClusterCreated(MetadataEntry, frozen=True, kw_only=True):
 
     cluster_id: str
     metadata_version: int = 1
+    # The levels of the other features with which the cluster begins.
+    features: dict[str, int] = {}
 
 
 class BrokerRegistered(MetadataEntry, frozen=True, kw_only=True):
@@ -212,6 +214,7 @@ class MetadataImage:
             case ClusterCreated():
                 self.cluster_id = record.cluster_id
                 self._set_level(METADATA_VERSION, record.metadata_version)
+                self.features.update(record.features)
             case BrokerRegistered():
                 known = self.brokers.get(record.node)
                 self.brokers[record.node] = record

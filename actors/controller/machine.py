@@ -22,7 +22,7 @@ from logeion.wire.errors import (
     StaleBrokerEpochError,
 )
 
-from ..features import SUPPORTED
+from ..features import SUPPORTED, TRANSACTION_VERSION
 from ..messages import (
     AclsDeleted,
     AllocateProducerIds,
@@ -148,7 +148,8 @@ class ControllerMachine:
         if self.image.cluster_id:
             return []
         _, level = SUPPORTED[METADATA_VERSION]
-        return self._apply([ClusterCreated(cluster_id=cluster_id, metadata_version=level)])
+        others = {TRANSACTION_VERSION: SUPPORTED[TRANSACTION_VERSION][1]}
+        return self._apply([ClusterCreated(cluster_id=cluster_id, metadata_version=level, features=others)])
 
     def lead(self, now: float) -> None:
         """Begin to lead. This leader has not heard from any node yet, so every node gets a whole session."""

@@ -5,18 +5,14 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
-from functools import partial
-from typing import Any, NoReturn
 
 from logeion.wire.errors import RequestTimedOutError, UnknownServerError
 
 from ..config import Config
-from ..exit_codes import EXIT_IDLE, EXIT_LOST
+from ..exit_codes import EXIT_IDLE
 from ..features import GROUP_VERSION, MIGRATING, all_support
-from ..lanes.kept_lane import reach
-from ..lanes.lane import Lane, LaneError, LaneListener, OnMessage, socket_path
+from ..lanes.lane import Lane, socket_path
 from ..lanes.stream import Frame
-from ..lanes.suspicion import Suspicion
 from ..messages import (
     AnyMessage,
     ConsumerHeartbeat,
@@ -29,7 +25,8 @@ from ..messages import (
 )
 from ..messages.groups import IDLE, UPKEEP
 from ..offsets_topic import coordinator_socket, index_socket
-from ..runtime.shell import ActorSpec, Shell
+from ..runtime.companion import START_S, CompanionShell
+from ..runtime.shell import ActorSpec
 from ..runtime.system import System
 from ..runtime.topics import Topics
 from .consumer import ConsumerGroup
@@ -41,10 +38,6 @@ from .step import Settings
 
 log: logging.Logger = logging.getLogger(__name__)
 
-# The longest pause between two attempts to dial.
-RETRY_S = 0.01
-# How long a start may wait for its partition and its index.
-START_S = 15.0
 # How long an idle Coordinator waits for its gateways to hang up.
 GOODBYE_S = 0.5
 
@@ -66,7 +59,7 @@ def settings_of(config: Config, topics: Topics | None = None) -> Settings:
     )
 
 
-class CoordinatorShell(Shell):
+class CoordinatorShell(CompanionShell):
     """Runs a ``GroupService``, or an ``IndexService`` if the spec names no group."""
 
     def __init__(
@@ -77,10 +70,8 @@ class CoordinatorShell(Shell):
         system: System | None = None,
     ) -> None:
         super().__init__(spec, loop, tell_supervisor, system)
-        self.listener: LaneListener | None = None
         self.index: IndexService | None = None
         self.service: GroupService | None = None
-        self.suspicion: Suspicion = Suspicion(loop, self._tell_node)
         self.topics: Topics = Topics(self.system, spec.run_dir, self._topics_changed)
         # Heartbeats of a consumer group that wait until the topics are known.
         self._early: list[tuple[Lane, int, ConsumerHeartbeat]] = []
@@ -102,51 +93,10 @@ class CoordinatorShell(Shell):
             path = socket_path(spec.run_dir, coordinator_socket(spec.group))
             self.listener = self.system.listen(path, self._on_lane)
 
-    async def stop(self) -> None:
-        """Stop listening. Everything that was answered is in the log already."""
-        if self.listener is not None:
-            self.listener.close()
-
     def on_node(self, request: int, message: AnyMessage) -> None:
         """Ignore Node's word that a Coordinator runs: the index learns that when the Coordinator reads its group."""
 
-    def _tell_node(self, message: Message) -> None:
-        if self.node_lane is not None:
-            self.node_lane.tell(message)
-
     # The partition and its index
-
-    async def _dial(self, name: str, deadline: float, on_message: OnMessage | None = None) -> Lane:
-        """A lane to the actor behind that socket, once that actor has this leader epoch.
-
-        The process ends when that lane closes.
-        """
-        path = socket_path(self.spec.run_dir, name)
-        dial = partial(self.system.dial, path, on_message=on_message, on_closed=self._lost)
-        try:
-            async with asyncio.timeout_at(deadline):
-                return await reach(dial, self._is_ours, longest_s=RETRY_S)
-        except TimeoutError:
-            self.lost(f"{name} of epoch {self.spec.epoch} does not answer")
-
-    def _is_ours(self, lane: Lane) -> bool:
-        """Whether the actor at the other end has the epoch of this start. A later one ends this process."""
-        peer = lane.peer
-        assert peer is not None
-        if peer.epoch == self.spec.epoch:
-            return True
-        if (peer.epoch or -1) > (self.spec.epoch or -1):
-            self.lost(f"epoch {self.spec.epoch} is over, {peer.actor} has {peer.epoch}")
-        lane.on_closed = None
-        return False
-
-    def _lost(self, lane: Lane, reason: str) -> None:
-        self.lost(f"the lane to {lane.peer.actor if lane.peer is not None else 'nobody yet'} closed: {reason}")
-
-    def lost(self, reason: str) -> NoReturn:
-        """End the process, because its partition or index is in doubt. Node starts the next incarnation."""
-        log.warning("%s ends: %s", self.spec.actor, reason)
-        self.system.exit(EXIT_LOST)
 
     async def _load(self, partition: Lane, group: str, deadline: float) -> None:
         spec = self.spec
@@ -188,12 +138,6 @@ class CoordinatorShell(Shell):
             service.follow(machine.topics_gone(gone))
         if self.topics.known.is_set():
             self._topics_changed()
-
-    async def _ask(self, lane: Lane, message: Message, deadline: float) -> Any:
-        try:
-            return await lane.request(message, timeout_s=max(0.1, deadline - self.loop.time()))
-        except LaneError as error:
-            self.lost(f"{type(message).__name__} was not answered: {error}")
 
     async def _know_topics(self, machine: GroupMachine, deadline: float) -> None:
         self.topics.start()

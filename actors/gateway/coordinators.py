@@ -1,4 +1,4 @@
-"""FindCoordinator (10): the node that coordinates a consumer group.
+"""FindCoordinator (10): the node that coordinates a consumer group or a transactional id.
 
 Every version of librdkafka compresses with lz4 only for a broker that serves FindCoordinator; it takes that as the sign
 of a broker that knows lz4 frames.
@@ -57,18 +57,17 @@ async def _find(
     gateway: GatewayState, connection: Connection, key_type: int, key: str, deadline: Deadline
 ) -> Coordinator:
     try:
-        if key_type == TRANSACTION:
-            # Logged here, because Java's client shows only the name of the error.
-            at = show_address(*connection.peer)
-            log.warning(
-                "client %r at %s asks for transactions, which this broker does not support", connection.client_id, at
-            )
-            # Every client stops at this error; librdkafka takes any other for a temporary one and asks for ever.
-            raise TransactionalIdAuthorizationFailedError("this broker does not support transactions")
-        if key_type != GROUP:
+        if key_type == GROUP:
+            node = await gateway.groups.find(key, deadline)
+        elif key_type == TRANSACTION:
+            gateway.transactions.check_enabled()
+            node = await gateway.transactions.find(key, deadline)
+        else:
             raise InvalidRequestError(f"{key_type} is not a type of coordinator key")
-        node = await gateway.groups.find(key, deadline)
     except KafkaError as error:
+        if isinstance(error, TransactionalIdAuthorizationFailedError):
+            # Logged here, because Java's client shows only the name of the error.
+            log.warning("client %r at %s: %s", connection.client_id, show_address(*connection.peer), error)
         return Coordinator(key=key, node_id=-1, port=-1, error_code=error.code, error_message=told(error))
     one = next(end for end in endpoints(gateway, connection.local) if end.node == node)
     return Coordinator(key=key, node_id=node, host=one.host, port=one.port, error_message=None)

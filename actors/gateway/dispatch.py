@@ -32,6 +32,8 @@ from .security import sasl_authenticate, sasl_handshake
 from .telemetry import get_telemetry_subscriptions, push_telemetry
 from .topics_admin import create_partitions, create_topics, delete_topics
 from .topics_metadata import describe_topic_partitions, metadata
+from .transaction_admin import describe_transactions, list_transactions, write_txn_markers
+from .transaction_steps import add_offsets_to_txn, add_partitions_to_txn, end_txn
 from .versions import api_versions
 
 if TYPE_CHECKING:
@@ -72,6 +74,10 @@ HANDLERS: dict[int, AsyncHandler | Direct] = {
     21: delete_records,
     22: init_producer_id,
     23: offset_for_leader_epoch,
+    24: add_partitions_to_txn,
+    25: add_offsets_to_txn,
+    26: end_txn,
+    27: write_txn_markers,
     29: describe_acls,
     30: create_acls,
     31: delete_acls,
@@ -96,6 +102,8 @@ HANDLERS: dict[int, AsyncHandler | Direct] = {
     60: describe_cluster,
     61: describe_producers,
     64: unregister_broker,
+    65: describe_transactions,
+    66: list_transactions,
     68: consumer_group_heartbeat,
     69: consumer_group_describe,
     71: get_telemetry_subscriptions,

@@ -16,23 +16,18 @@ from typing import TYPE_CHECKING, TypeVar
 from logeion.wire.errors import (
     CoordinatorLoadInProgressError,
     CoordinatorNotAvailableError,
-    KafkaError,
-    NotControllerError,
     NotCoordinatorError,
-    NotLeaderOrFollowerError,
-    TopicAlreadyExistsError,
-    for_code,
 )
 
 from .. import messages as m
 from ..lanes.lane import Lane, LaneClosed, LaneError, RefusedError, socket_path
-from ..offsets_topic import OFFSETS_TOPIC, coordinator_socket, index_socket, partition_of
-from .brokers import alive
+from ..offsets_topic import OFFSETS_TOPIC, coordinator_socket, index_socket
+from .coordinator_topic import CoordinatorTopic
 from .lane_errors import COORDINATOR, as_kafka, checked
-from .requests import Deadline, ask_controller, until_applied, until_running
+from .requests import Deadline
 
 if TYPE_CHECKING:
-    from ..metadata import Key, Topic
+    from ..metadata import Key
     from .state import GatewayState
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -44,9 +39,6 @@ START_S = 5.0
 # After this time Node is asked again for the Coordinator, in case Node has restarted meanwhile.
 REMIND_S = 0.5
 RETRY_S = 0.005
-# How long FindCoordinator waits while the group's partition has no leader, which is the case during a failover.
-LEADER_S = 5.0
-CREATION_S, CREATE_AGAIN_S = 10.0, 0.1
 # The most unanswered requests on one lane. Joins wait at the Coordinator until all members have joined, so the limit
 # must be larger than a group: otherwise the last member's join would be refused while all others wait for it.
 PARKED_MAX = 50_000
@@ -83,17 +75,19 @@ class Site:
             self.lane.close("this coordinator has ended")
 
 
-class Groups:
+class Groups(CoordinatorTopic):
     """The Coordinators and group indexes that this gateway knows. ``tell_node`` is set by the shell."""
 
     def __init__(self, gateway: GatewayState, run_dir: Path) -> None:
+        settings = gateway.config.groups
+        super().__init__(
+            gateway, OFFSETS_TOPIC, settings.offsets_partitions, settings.offsets_replication_factor, OFFSETS_CONFIGS
+        )
         self.tell_node: Callable[[m.Message], None] = lambda message: None
-        self._gateway = gateway
         self._run_dir = run_dir
         self._coordinators: dict[str, Site] = {}
         self._indexes: dict[Key, Site] = {}
         self._failed: dict[str, str] = {}
-        self._creating: asyncio.Task[None] | None = None
 
     @property
     def running(self) -> list[str]:
@@ -170,106 +164,6 @@ class Groups:
         """Close all lanes."""
         for site in [*self._coordinators.values(), *self._indexes.values()]:
             site.close()
-
-    # The offsets topic
-
-    async def topic(self, deadline: Deadline) -> Topic:
-        """The topic ``__consumer_offsets``, created when it is first needed. Raises ``KafkaError``."""
-        topic = self._gateway.image.topic(OFFSETS_TOPIC)
-        if topic is None:
-            await asyncio.wait([self._begin_creating()], timeout=deadline.left)
-            topic = self._gateway.image.topic(OFFSETS_TOPIC)
-        if topic is None:
-            raise CoordinatorNotAvailableError(f"{OFFSETS_TOPIC} does not exist yet")
-        return topic
-
-    def _begin_creating(self) -> asyncio.Task[None]:
-        if self._creating is None:
-            self._creating = self._gateway.loop.create_task(self._create())
-        return self._creating
-
-    async def _create(self) -> None:
-        gateway, deadline = self._gateway, Deadline(CREATION_S)
-        wanted = m.TopicToCreate(
-            name=OFFSETS_TOPIC,
-            partitions=gateway.config.groups.offsets_partitions,
-            replication_factor=gateway.config.groups.offsets_replication_factor,
-            configs=OFFSETS_CONFIGS,
-        )
-        message = m.CreateTopics(topics=[wanted], internal=True)
-        try:
-            while True:
-                try:
-                    reply = await ask_controller(gateway, message, m.TopicsChanged, deadline)
-                    break
-                except (CoordinatorNotAvailableError, NotControllerError) as early:
-                    # The cluster or its controller is starting. An error would only make the client ask again.
-                    if deadline.left < CREATE_AGAIN_S:
-                        raise
-                    log.info("creating %s: %s", OFFSETS_TOPIC, early)
-                await asyncio.sleep(CREATE_AGAIN_S)
-            code, reason = reply.results[0].code, reply.results[0].reason
-            if code not in (0, TopicAlreadyExistsError.code):
-                raise for_code(code)(reason)
-            await until_applied(gateway, reply.committed, deadline)
-            await until_running(gateway, [reply.results[0].topic_id], deadline)
-        except KafkaError as error:
-            log.warning("creating %s: %s", OFFSETS_TOPIC, error)
-        finally:
-            self._creating = None
-
-    async def home(self, group: str, deadline: Deadline) -> Key:
-        """The offsets partition that holds this group; raises ``KafkaError`` unless this node leads it."""
-        topic = await self.topic(deadline)
-        return self._led(topic, partition_of(group, len(topic.partitions)))
-
-    async def find(self, group: str, deadline: Deadline) -> int:
-        """The node that coordinates this group; waits until there is one. Raises ``KafkaError``.
-
-        It waits because a refused client asks again only after a second or so, and a leader is mostly there sooner. But
-        librdkafka may lose a question that waits: it drops its first connection as soon as it knows the brokers, and
-        may take a second to ask again. So in a cluster of one node, which coordinates every group, the answer comes at
-        once, and the next request for the group waits until its partition runs.
-        """
-        gateway = self._gateway
-        topic = gateway.image.topic(OFFSETS_TOPIC)
-        if not gateway.config.cluster.voters and (topic is None or self._leader(topic, group) == gateway.node):
-            if topic is None:
-                self._begin_creating()
-            return gateway.node
-        await self.topic(deadline)
-
-        def found() -> bool:
-            topic = gateway.image.topic(OFFSETS_TOPIC)
-            return topic is not None and alive(gateway, self._leader(topic, group))
-
-        await gateway.wait_until(found, min(deadline.left, LEADER_S))
-        topic = await self.topic(deadline)
-        # Wait until the leader runs, because the client's next request follows at once. If the leader is not there in
-        # time, that request says so.
-        await until_running(gateway, [topic.topic_id], deadline)
-        return self.node_of(topic, group)
-
-    @staticmethod
-    def _leader(topic: Topic, group: str) -> int:
-        return topic.partitions[partition_of(group, len(topic.partitions))].leader
-
-    def node_of(self, topic: Topic, group: str) -> int:
-        """The node that coordinates this group: the leader of its offsets partition."""
-        node = self._leader(topic, group)
-        if not alive(self._gateway, node):
-            number = partition_of(group, len(topic.partitions))
-            raise CoordinatorNotAvailableError(f"{OFFSETS_TOPIC}-{number} has no leader")
-        return node
-
-    def _led(self, topic: Topic, partition: int) -> Key:
-        gateway = self._gateway
-        code = gateway.leader_code(topic.topic_id, partition)
-        if code == NotLeaderOrFollowerError.code:
-            raise NotCoordinatorError(f"{OFFSETS_TOPIC}-{partition} is not led by node {gateway.node}")
-        if code or gateway.offline(topic.topic_id, partition):
-            raise CoordinatorNotAvailableError(f"{OFFSETS_TOPIC}-{partition} has no leader")
-        return topic.topic_id, partition
 
     # Asking
 

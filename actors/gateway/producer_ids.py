@@ -1,7 +1,6 @@
 """InitProducerId (22): ids for idempotent producers, from blocks that the controller gives only to this gateway.
 
-Transactions are not served yet. A request with a transactional id is answered TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
-the only error at which every client stops: librdkafka takes any other for a temporary one and asks for ever.
+A producer with a transactional id gets its id and epoch from its TransactionCoordinator.
 """
 
 from __future__ import annotations
@@ -13,11 +12,12 @@ from typing import TYPE_CHECKING
 from logeion.wire.apis import InitProducerIdRequest, InitProducerIdResponse
 from logeion.wire.errors import (
     CoordinatorLoadInProgressError,
+    InvalidProducerEpochError,
     InvalidRequestError,
     KafkaError,
     NotControllerError,
+    ProducerFencedError,
     RequestTimedOutError,
-    TransactionalIdAuthorizationFailedError,
 )
 
 from .. import messages as m
@@ -31,6 +31,9 @@ if TYPE_CHECKING:
 
 # A client waits for this answer with its default request timeout (30 s or more); the request carries no timeout.
 TIMEOUT_S = 10.0
+
+# The first version that knows PRODUCER_FENCED.
+FENCED_SINCE = 4
 
 
 class ProducerIds:
@@ -55,24 +58,38 @@ class ProducerIds:
 async def init_producer_id(
     gateway: GatewayState, connection: Connection, header: RequestHeader, request: InitProducerIdRequest
 ) -> InitProducerIdResponse:
-    """Handler of InitProducerId: a new id with epoch 0, even if the producer sends its old id.
-
-    Only a producer with a transactional id would keep its id (KIP-360).
-    """
+    """Handler of InitProducerId. Without a transactional id, even an old producer gets a new id with epoch 0."""
     try:
-        producer_id, epoch = await _assign(gateway, request)
+        granted = await _assign(gateway, request)
     except KafkaError as error:
-        return InitProducerIdResponse(error_code=error.code, producer_id=-1, producer_epoch=-1)
-    return InitProducerIdResponse(producer_id=producer_id, producer_epoch=epoch)
+        code = code_for(error, knows_fenced=header.api_version >= FENCED_SINCE)
+        return InitProducerIdResponse(error_code=code, producer_id=-1, producer_epoch=-1)
+    return InitProducerIdResponse(producer_id=granted.producer_id, producer_epoch=granted.producer_epoch)
 
 
-async def _assign(gateway: GatewayState, request: InitProducerIdRequest) -> tuple[int, int]:
-    if request.transactional_id is not None:
-        if not request.transactional_id:
-            raise InvalidRequestError("the transactional id is empty")
-        raise TransactionalIdAuthorizationFailedError("this broker does not support transactions")
+def code_for(error: KafkaError, *, knows_fenced: bool) -> int:
+    """The error's code. An old client gets INVALID_PRODUCER_EPOCH in place of PRODUCER_FENCED."""
+    return InvalidProducerEpochError.code if isinstance(error, ProducerFencedError) and not knows_fenced else error.code
+
+
+async def _assign(gateway: GatewayState, request: InitProducerIdRequest) -> m.ProducerGranted:
     if (request.producer_id < 0) != (request.producer_epoch < 0):
         raise InvalidRequestError("the request must have both a producer id and its epoch, or neither")
+    if request.transactional_id is None:
+        return m.ProducerGranted(producer_id=await new_producer_id(gateway), producer_epoch=0)
+    gateway.transactions.check(request.transactional_id)
+    message = m.InitProducer(
+        transactional_id=request.transactional_id,
+        timeout_ms=request.transaction_timeout_ms,
+        spare_id=await new_producer_id(gateway),
+        producer_id=request.producer_id,
+        producer_epoch=request.producer_epoch,
+    )
+    return await gateway.transactions.ask(request.transactional_id, message, m.ProducerGranted)
+
+
+async def new_producer_id(gateway: GatewayState) -> int:
+    """An id that no producer has had. Raises ``KafkaError``."""
     deadline = Deadline(TIMEOUT_S)
 
     async def allocate() -> tuple[int, int]:
@@ -83,7 +100,7 @@ async def _assign(gateway: GatewayState, request: InitProducerIdRequest) -> tupl
 
     try:
         async with asyncio.timeout(TIMEOUT_S):
-            return await gateway.producer_ids.take(allocate), 0
+            return await gateway.producer_ids.take(allocate)
     except (TimeoutError, RequestTimedOutError, NotControllerError) as late:
         # Kafka's answer while it waits for a block, and the only code after which every client asks again.
         raise CoordinatorLoadInProgressError("the controller did not assign producer ids in time") from late

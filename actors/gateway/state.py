@@ -38,6 +38,7 @@ from .load import Load
 from .parked_fetches import ParkedFetches
 from .producer_ids import ProducerIds
 from .timers import Timers
+from .transactions import Transactions
 from .waiters import ANYTHING, Waiters
 
 if TYPE_CHECKING:
@@ -102,6 +103,7 @@ class GatewayState:
         self.answers: Answers = Answers()
         self.suspicion: Suspicion = Suspicion(loop)
         self.groups: Groups = Groups(self, data_dir / "run")
+        self.transactions: Transactions = Transactions(self, data_dir / "run")
         self._controller: Lane | None = None
         self._waiters = Waiters(loop)
         # The offsets of the metadata log that tasks wait for.
@@ -334,6 +336,7 @@ class GatewayState:
             link = self.links.get(key)
             if link is not None:
                 self._settle(link)
+        self.transactions.lanes.follow(self.image)
         self.changed(touched)
 
     def close(self) -> None:
@@ -346,5 +349,6 @@ class GatewayState:
         for link in self.links.values():
             link.close()
         self.groups.close()
+        self.transactions.lanes.close()
         self.cold.close()
         self.descriptors.close()

@@ -38,7 +38,8 @@ class Enlist(Message, frozen=True, kw_only=True):
     """Gateway of any host to TransactionCoordinator: add these partitions to the producer's transaction.
 
     Without ``add`` the coordinator only verifies that the transaction has the partitions. ``transaction_version`` is 2
-    for a producer that takes a new epoch for each transaction (KIP-890).
+    for a producer that takes a new epoch for each transaction (KIP-890). ``applied`` says how far the gateway has read
+    the metadata log.
     """
 
     transactional_id: str
@@ -47,6 +48,7 @@ class Enlist(Message, frozen=True, kw_only=True):
     partitions: list[NamedPartition]
     add: bool = True
     transaction_version: int = 0
+    applied: int = 0
 
 
 class Enlisted(Message, frozen=True, kw_only=True):

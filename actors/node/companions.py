@@ -1,7 +1,9 @@
-"""Companions: the group indexes and Coordinators beside the leaders of ``__consumer_offsets``. Pure.
+"""Companions: the actors beside the leaders of internal topics. Pure.
 
-Each such leader has one group index, and a Coordinator for every group in use. A companion lives for one leader epoch
-of its partition. A Coordinator that ends without having said that it is idle is started again at once. An idle
+A leader of ``__transaction_state`` has one TransactionCoordinator. A leader of ``__consumer_offsets`` has one group
+index, and a Coordinator for every group in use. A companion lives for one leader epoch of its partition.
+
+A Coordinator that ends without having said that it is idle is started again at once. An idle
 Coordinator ends, and starts again on demand. Nothing of this is in the metadata log: a fresh Node adopts the companions
 that run, and the first request for a missing Coordinator starts it.
 """
@@ -15,21 +17,24 @@ from .. import messages as m
 from ..messages.groups import IDLE, UPKEEP
 from ..metadata import Key, MetadataImage
 from ..offsets_topic import OFFSETS_TOPIC
+from ..transactions_topic import TRANSACTIONS_TOPIC
 from .adoption import Processes
 from .events import AnyEffect, Start, ToGateways
 from .local import Backoff, Process
 
 KIND = "coordinator"
-INDEX, COORDINATOR = "index/", "coordinator/"
+INDEX, COORDINATOR, TRANSACTIONS = "index/", "coordinator/", "transactions/"
+# The companion that each leader of these topics always has.
+STANDING = {OFFSETS_TOPIC: INDEX, TRANSACTIONS_TOPIC: TRANSACTIONS}
 
 
 def is_companion(actor: str) -> bool:
-    """Whether an actor's id is that of a Coordinator or group index."""
-    return actor.startswith((COORDINATOR, INDEX))
+    """Whether an actor's id is that of a Coordinator, a group index or a TransactionCoordinator."""
+    return actor.startswith((COORDINATOR, INDEX, TRANSACTIONS))
 
 
 class Companion(Backoff, kw_only=True):
-    """One group's Coordinator, or (``group`` None) the group index of a partition."""
+    """One group's Coordinator, or (``group`` None) the group index or TransactionCoordinator of a partition."""
 
     actor: str
     group: str | None
@@ -120,13 +125,15 @@ class Companions:
     def follow(self, key: Key, now: float) -> None:
         """The leader of this partition has come, gone or changed its epoch."""
         topic = self.machine.image.topic_by_id(key[0])
-        if topic is not None and topic.name != OFFSETS_TOPIC:
+        if topic is not None and topic.name not in STANDING:
             return
         state, epoch = self.machine.image.partition(*key), self.machine.serving_epoch(key)
         here = state is not None and state.leader == self.machine.node
         if here and topic is not None:
-            actor = f"{INDEX}{topic.name}-{key[1]}"
-            self.all.setdefault(actor, Companion(actor=actor, group=None, key=key)).key = key
+            actor = f"{STANDING[topic.name]}{topic.name}-{key[1]}"
+            standing = self.all.setdefault(actor, Companion(actor=actor, group=None, key=key))
+            # The leadership may have come back before the earlier companion has ended.
+            standing.key, standing.wanted = key, True
         for one in [one for one in self.all.values() if one.key == key]:
             if not here:
                 one.wanted = False
@@ -193,7 +200,7 @@ class Companions:
             Start(
                 actor=one.actor,
                 incarnation=incarnation,
-                topic=OFFSETS_TOPIC,
+                topic=TRANSACTIONS_TOPIC if one.actor.startswith(TRANSACTIONS) else OFFSETS_TOPIC,
                 topic_id=topic_id,
                 partition=partition,
                 epoch=epoch,
@@ -274,6 +281,8 @@ class Companions:
         """Tell this gateway, or all gateways, that the companion runs."""
         if process.topic_id is None or process.partition is None or process.epoch is None:
             return
+        if one.actor.startswith(TRANSACTIONS):
+            return  # gateways of all hosts find this companion by the metadata
         message: m.CoordinatorRunning | m.IndexRunning
         if one.group is not None:
             message = m.CoordinatorRunning(

@@ -13,9 +13,9 @@ from ..exit_codes import EXIT_MOVED
 from ..lanes.kept_lane import raise_errors
 from ..lanes.lane import Lane, LaneError, RefusedError, socket_path
 from ..messages import AlterPartition, AnyMessage, DescribeLog, PartitionAltered
-from ..offsets_topic import OFFSETS_TOPIC
 from ..storage.openings import Openings
 from ..storage.shell import LogShell
+from ..topic_names import INTERNAL_TOPICS
 from .early import EarlyMessages
 from .leader import LeaderService, OnAltered
 from .moving import settle
@@ -49,10 +49,10 @@ class PartitionShell(LogShell[LeaderService]):
         self.openings.later(self)
 
     def _can_wait(self) -> bool:
-        """Whether the log may stay closed for now: no follower, no group, no recovery to report."""
+        """Whether the log may stay closed for now: no follower, no coordinator, no recovery to report."""
         slice = self.spec.slice
         alone = slice is None or (len(slice.replicas) == 1 and not slice.recovering)
-        return alone and self.spec.topic != OFFSETS_TOPIC
+        return alone and self.spec.topic not in INTERNAL_TOPICS
 
     def _needed(self) -> None:
         if self.openings is not None and self._opening is None:

@@ -59,6 +59,11 @@ class Topics:
             )
 
     @property
+    def applied(self) -> int:
+        """The offset of the metadata log below which the image has all records."""
+        return self._applied
+
+    @property
     def partitions(self) -> dict[str, tuple[str, int]]:
         """Name to (id, number of partitions) of every topic that is not internal."""
         return {

@@ -8,8 +8,8 @@ import time
 from collections.abc import Callable, Mapping
 
 from ..messages import WorkerBusy
-from ..offsets_topic import OFFSETS_TOPIC
 from ..runtime.resident import Resident
+from ..topic_names import INTERNAL_TOPICS
 
 PERIOD_S = 2.0
 # A smaller share of a core is not reported.
@@ -41,8 +41,8 @@ class LoadMeter:
         for one in worked:
             one.loop.worked_s = 0.0
         if was_busy:
-            # The move of a partition of __consumer_offsets would start the Coordinators of its groups again.
-            leaders = (one for one in worked if one.spec.kind == "partition" and one.spec.topic != OFFSETS_TOPIC)
+            # The move of an internal topic's partition would start its coordinators again.
+            leaders = (one for one in worked if one.spec.kind == "partition" and one.spec.topic not in INTERNAL_TOPICS)
             busiest = heapq.nlargest(BUSIEST, leaders, key=worked.__getitem__)
             total = sum(worked.values())
             self._tell(WorkerBusy(load=load, leaders={one.spec.actor: load * worked[one] / total for one in busiest}))

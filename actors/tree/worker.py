@@ -41,6 +41,8 @@ from ..storage.openings import Openings
 from ..storage.rounds import Rounds
 from ..storage.shared_syncs import SharedSyncs
 from ..storage.shell import LogShell
+from ..transactions.actor import TransactionShell
+from ..transactions_topic import TRANSACTIONS_TOPIC
 from .load_meter import LoadMeter
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -56,6 +58,11 @@ THREADS = 16
 OPEN_LOGS = 500
 # A worker with more actors leaves the last sync of small logs to Node, when the node stops.
 MANY = 100
+
+
+def shell_of(spec: ActorSpec) -> type[Shell]:
+    """The class of this actor's shell."""
+    return TransactionShell if (spec.kind, spec.topic) == ("coordinator", TRANSACTIONS_TOPIC) else SHELLS[spec.kind]
 
 
 class WorkerShell(Shell):
@@ -159,7 +166,7 @@ class WorkerShell(Shell):
         )
 
     def _make(self, spec: ActorSpec, *surroundings: Any) -> Shell:
-        shell = SHELLS[spec.kind](spec, *surroundings)
+        shell = shell_of(spec)(spec, *surroundings)
         if isinstance(shell, LogShell):
             shell.syncs, shell.open_logs = self._syncs, self._open_logs
             shell.rounds = self._rounds

@@ -10,7 +10,7 @@ import click
 from .common import check_system
 
 # Defaults for a cluster that differ from those of a single node.
-DEFAULTS = {"groups.offsets_partitions": 8}
+DEFAULTS = {"groups.offsets_partitions": 8, "transactions.state_partitions": 8}
 
 
 @click.command()

@@ -12,7 +12,7 @@ from logeion.client import clock
 
 How = Literal["kill", "pause", "resume", "move"]
 # What the ids of actors begin with of which many share a process.
-SHARED = ("partition", "replica", "coordinator", "index")
+SHARED = ("partition", "replica", "coordinator", "index", "transactions")
 
 
 def disturb(data: Path, actor: str, how: How, timeout_s: float) -> str:

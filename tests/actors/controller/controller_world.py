@@ -65,6 +65,12 @@ class World:
         self.record(decision.records, granting=isinstance(request, m.GrantEpochs))
         return decision.reply
 
+    def without_transactions(self) -> World:
+        """As a cluster that an earlier release has founded."""
+        change = m.FeatureChange(name="transaction.version", level=0, upgrade=3)
+        assert isinstance(self.ask(m.UpdateFeatures(changes=[change])), m.Recorded)
+        return self
+
     # Nodes
 
     def register(

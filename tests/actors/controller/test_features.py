@@ -15,7 +15,7 @@ NAME = "metadata.version"
 @pytest.fixture
 def upgraded() -> World:
     """A cluster of an earlier release whose nodes have all been upgraded."""
-    world = World(0)
+    world = World(0).without_transactions()
     world.record(world.machine._apply([FeatureLevelSet(name=NAME, level=1)]))
     world.up(1)
     world.up(2)
@@ -29,10 +29,15 @@ def update(world: World, *changes: tuple[str, int] | tuple[str, int, int], valid
 
 
 def test_a_new_cluster_begins_at_the_newest_level_and_an_old_one_where_it_was() -> None:
-    assert World(0).image.features == {NAME: SUPPORTED[NAME][1]}
+    assert World(0).image.features == {NAME: SUPPORTED[NAME][1], "transaction.version": 2}
     image = MetadataImage()
     image.apply(ClusterCreated(cluster_id="old"))
     assert image.features == {NAME: 1} and image.metadata_version == 1
+
+
+def test_only_an_unsafe_downgrade_turns_transactions_off() -> None:
+    world = World(1)
+    assert [update(world, ("transaction.version", *step)) for step in ((1, 2), (0, 2), (0, 3))] == [0, 95, 0]
 
 
 def test_a_level_is_finalised_once_every_node_supports_it(upgraded: World) -> None:
@@ -49,7 +54,7 @@ def test_a_level_is_finalised_once_every_node_supports_it(upgraded: World) -> No
 
 @pytest.mark.parametrize("features", [{NAME: [1, 1]}, {NAME: [3, 4]}, {}, {"other": [2, 2]}])
 def test_a_node_that_cannot_live_with_what_is_finalised_is_not_registered(features: dict[str, list[int]]) -> None:
-    world = World(1)
+    world = World(1).without_transactions()
     assert refused(world.register(2, features=features)) == 35
     assert 2 not in world.image.brokers
 

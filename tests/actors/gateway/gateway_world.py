@@ -14,6 +14,7 @@ from logeion.actors.config import Config, NodeSection
 from logeion.actors.gateway.answers import Answers
 from logeion.actors.gateway.groups import Groups
 from logeion.actors.gateway.producer_ids import ProducerIds
+from logeion.actors.gateway.transactions import Transactions
 from logeion.actors.lanes.lane import RefusedError
 from logeion.actors.metadata import (
     BrokerChanged,
@@ -101,6 +102,8 @@ class World:
         self.producer_ids = ProducerIds()
         self.answers = Answers()
         self.confirmation = Certain()
+        self.system = self.suspicion = None
+        self.transactions = Transactions(self, data_dir)  # type: ignore[arg-type]
         self.groups = Groups(self, data_dir)  # type: ignore[arg-type]
         self.given_up: set[tuple[str, int]] = set()
         self.controller: Callable[[m.Message], m.Message] = self.unexpected

@@ -145,7 +145,9 @@ def test_each_producer_gets_an_id_of_its_own_from_blocks(version: int) -> None:
 
 @pytest.mark.parametrize(("transactional_id", "code"), [("tx", 53), ("", 42)])
 @pytest.mark.parametrize("version", [0, 5])
-def test_transactions_are_refused(version: int, transactional_id: str, code: int) -> None:
+def test_transactions_are_refused_until_their_feature_is_finalised(
+    version: int, transactional_id: str, code: int
+) -> None:
     ours = ask(World(), init_producer_id, 22, version, InitProducerIdRequest(transactional_id=transactional_id))
     assert (ours.error_code, ours.producer_id, ours.producer_epoch) == (code, -1, -1)
 
@@ -200,7 +202,7 @@ def test_a_group_of_another_nodes_partition_is_coordinated_there_unless_that_is_
 
 
 @pytest.mark.parametrize(("key_type", "code"), [(1, 53), (7, 42)])
-def test_nobody_coordinates_transactions(key_type: int, code: int) -> None:
+def test_no_coordinator_is_found_without_the_feature_or_for_an_unknown_type(key_type: int, code: int) -> None:
     request = FindCoordinatorRequest(key="tx", key_type=key_type, coordinator_keys=["tx"])
     assert ask(World(), find_coordinator, 10, 3, request).error_code == code
     assert ask(World(), find_coordinator, 10, 4, request).coordinators[0].error_code == code

@@ -11,7 +11,7 @@ import pytest
 
 from logeion.actors import messages as m
 from logeion.actors.config import ClusterSection, Config
-from logeion.actors.gateway import groups
+from logeion.actors.gateway import coordinator_topic
 from logeion.actors.gateway.requests import Deadline
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.lanes.lane import LaneClosed, RefusedError
@@ -52,7 +52,7 @@ def test_a_client_waits_while_its_groups_partition_has_no_leader(tmp_path: Path)
 
 
 def test_a_client_is_not_held_for_ever(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(groups, "LEADER_S", 0.01)
+    monkeypatch.setattr(coordinator_topic, "LEADER_S", 0.01)
 
     async def scene(gateway: GatewayState) -> None:
         hear(gateway, partition(INTERNAL, 0, leader=-1, epoch=4))
@@ -65,7 +65,7 @@ def test_a_client_is_not_held_for_ever(tmp_path: Path, monkeypatch: pytest.Monke
 def test_the_first_client_of_all_waits_while_the_cluster_starts(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(groups, "CREATE_AGAIN_S", 0.001)
+    monkeypatch.setattr(coordinator_topic, "CREATE_AGAIN_S", 0.001)
     before = next(at for at, one in enumerate(RECORDS) if getattr(one, "topic_id", "") == INTERNAL)
     refusals: list[Exception] = [RefusedError(15, "1 of 3 voters have registered yet"), LaneClosed("it restarts")]
 

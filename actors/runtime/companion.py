@@ -1,0 +1,78 @@
+"""The shell of a companion: an actor that lives beside a partition's leader, for one leader epoch."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from functools import partial
+from typing import Any, NoReturn
+
+from ..exit_codes import EXIT_LOST
+from ..lanes.kept_lane import reach
+from ..lanes.lane import Lane, LaneError, LaneListener, OnMessage, socket_path
+from ..lanes.suspicion import Suspicion
+from ..messages import Message
+from .shell import Shell
+
+log: logging.Logger = logging.getLogger(__name__)
+
+# The longest pause between two attempts to dial.
+RETRY_S = 0.01
+# How long a start may wait for its partition and its index.
+START_S = 15.0
+
+
+class CompanionShell(Shell):
+    """Reaches the actors of its leader epoch, and ends when one of them is lost."""
+
+    def __init__(self, *surroundings: Any) -> None:
+        super().__init__(*surroundings)
+        self.listener: LaneListener | None = None
+        self.suspicion: Suspicion = Suspicion(self.loop, self._tell_node)
+
+    async def stop(self) -> None:
+        """Stop listening. Everything that was answered is in the log already."""
+        if self.listener is not None:
+            self.listener.close()
+
+    def _tell_node(self, message: Message) -> None:
+        if self.node_lane is not None:
+            self.node_lane.tell(message)
+
+    async def _dial(self, name: str, deadline: float, on_message: OnMessage | None = None) -> Lane:
+        """A lane to the actor behind that socket, once that actor has this leader epoch.
+
+        The process ends when that lane closes.
+        """
+        path = socket_path(self.spec.run_dir, name)
+        dial = partial(self.system.dial, path, on_message=on_message, on_closed=self._lost)
+        try:
+            async with asyncio.timeout_at(deadline):
+                return await reach(dial, self._is_ours, longest_s=RETRY_S)
+        except TimeoutError:
+            self.lost(f"{name} of epoch {self.spec.epoch} does not answer")
+
+    def _is_ours(self, lane: Lane) -> bool:
+        """Whether the actor at the other end has the epoch of this start. A later one ends this process."""
+        peer = lane.peer
+        assert peer is not None
+        if peer.epoch == self.spec.epoch:
+            return True
+        if (peer.epoch or -1) > (self.spec.epoch or -1):
+            self.lost(f"epoch {self.spec.epoch} is over, {peer.actor} has {peer.epoch}")
+        lane.on_closed = None
+        return False
+
+    def _lost(self, lane: Lane, reason: str) -> None:
+        self.lost(f"the lane to {lane.peer.actor if lane.peer is not None else 'nobody yet'} closed: {reason}")
+
+    def lost(self, reason: str) -> NoReturn:
+        """End the process, because its partition or index is in doubt. Node starts the next incarnation."""
+        log.warning("%s ends: %s", self.spec.actor, reason)
+        self.system.exit(EXIT_LOST)
+
+    async def _ask(self, lane: Lane, message: Message, deadline: float) -> Any:
+        try:
+            return await lane.request(message, timeout_s=max(0.1, deadline - self.loop.time()))
+        except LaneError as error:
+            self.lost(f"{type(message).__name__} was not answered: {error}")

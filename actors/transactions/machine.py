@@ -1,0 +1,245 @@
+"""The decisions of a TransactionCoordinator, for all transactional ids of one partition. Pure.
+
+A change takes effect in memory at once, and makes a record. Each answer and each marker waits until the newest record
+of its id is committed. So nothing leaves the coordinator that the next coordinator would not know.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict, deque
+from collections.abc import Hashable, Mapping
+from itertools import islice, takewhile
+from typing import NamedTuple
+
+from sortedcontainers import SortedList
+
+from logeion.wire.errors import (
+    ConcurrentTransactionsError,
+    CoordinatorNotAvailableError,
+    InvalidTransactionTimeoutError,
+    KafkaError,
+)
+
+from .. import messages as m
+from ..config import TransactionsSection
+from ..transactions_topic import STATE_NAMES
+from . import states
+from .states import ONGOING, PREPARED, Request, Transaction
+
+# How long a request waits for the markers of the previous transaction, and how many requests of one id may wait.
+PARKED_MS, PARKED_MAX = 1_000, 1_000
+# Ids in one page of a list. An id has up to 32 KiB, and a message up to 16 MiB.
+PAGE = 400
+# Ids that expire in one step.
+EXPIRING = 1_000
+
+
+class Answer(NamedTuple):
+    """Answer the request that came with this token."""
+
+    token: Hashable
+    message: m.Message
+
+
+class Mark(NamedTuple):
+    """Write the marker of this prepared transaction to all its partitions, then call ``marked``."""
+
+    transactional_id: str
+    transaction: Transaction
+    serial: int
+
+
+Effect = Answer | Mark
+
+
+class _Parked(NamedTuple):
+    token: Hashable
+    request: Request
+    until_ms: int
+
+
+class TransactionMachine:
+    """After each call the shell takes the ``records`` and the ``effects``.
+
+    A record's number is the end of the log behind that record. ``made`` is the number of the newest record, and
+    ``awaited`` is the highest number for which an effect has waited.
+    """
+
+    def __init__(self, settings: TransactionsSection, stored: Mapping[str, Transaction], end: int) -> None:
+        """``stored`` is the content of the log, which is committed up to its ``end``."""
+        self.settings: TransactionsSection = settings
+        self.transactions: dict[str, Transaction] = {}
+        self.records: deque[tuple[str, Transaction | None]] = deque()
+        self.effects: deque[Effect] = deque()
+        self.made: int = end
+        self.awaited: int = end
+        self._sorted: SortedList[str] = SortedList(stored)
+        # The time-outs of ongoing transactions, and the expiry of ids without a transaction, the earliest first.
+        self._timeouts: dict[str, int] = {}
+        self._expiries: OrderedDict[str, int] = OrderedDict()
+        self._parked: dict[str, list[_Parked]] = {}
+        # The records that are not committed, each with its id and the effects that wait for it; the newest of each id.
+        self._uncommitted: dict[int, tuple[str, list[Effect]]] = {}
+        self._newest: dict[str, int] = {}
+        self._committed = end
+        for name, transaction in sorted(stored.items(), key=lambda item: item[1].updated_ms):
+            self._enter(name, transaction)
+
+    # Events
+
+    def handle(self, token: Hashable, request: Request, now_ms: int) -> None:
+        """Decide a producer's request. Exactly one ``Answer`` with this token follows."""
+        answer: m.Message | None
+        try:
+            if isinstance(request, m.Enlist):
+                answer = self._enlist(request, now_ms)
+            elif isinstance(request, m.EndTransaction):
+                answer = self._end(request, now_ms)
+            else:
+                answer = self._init(request, now_ms)
+        except KafkaError as error:
+            answer = m.Refused(code=error.code, reason=str(error))
+        if answer is None:
+            self._park(_Parked(token, request, now_ms + PARKED_MS))
+        else:
+            self._when_durable(request.transactional_id, Answer(token, answer))
+
+    def describe(self, token: Hashable, request: m.ListTransactions) -> None:
+        """Answer with one id, or with a page of all ids."""
+        if request.only is None:
+            names = list(islice(self._sorted.irange(request.after, inclusive=(False, True)), PAGE))
+        else:
+            names = [request.only] if request.only in self.transactions else []
+        entries = [_entry(name, self.transactions[name], whole=request.only is not None) for name in names]
+        last_changed = max(names, key=lambda name: self._newest.get(name, 0), default="")
+        self._when_durable(last_changed, Answer(token, m.TransactionsListed(entries=entries, more=len(names) == PAGE)))
+
+    def committed(self, end: int) -> None:
+        """The records up to this number are committed."""
+        while self._committed < end:
+            self._committed += 1
+            name, effects = self._uncommitted.pop(self._committed)
+            if self._newest[name] == self._committed:
+                del self._newest[name]
+            self.effects += effects
+
+    def marked(self, name: str, now_ms: int) -> None:
+        """All markers of this id's prepared transaction are committed."""
+        self._change(name, states.completed(self.transactions[name], now_ms))
+        for parked in self._parked.pop(name, ()):
+            self.handle(parked.token, parked.request, now_ms)
+
+    def elapsed(self, now_ms: int) -> list[str]:
+        """Abort late transactions, refuse requests that have waited too long, and forget unused ids.
+
+        Returns the ids of the aborted transactions.
+        """
+        late = [name for name, due_ms in self._timeouts.items() if due_ms <= now_ms]
+        for name in late:
+            self._change(name, states.fenced(self.transactions[name], now_ms, may_return=True))
+        for name in [name for name, waiting in self._parked.items() if waiting[0].until_ms <= now_ms]:
+            for parked in self._parked.pop(name):
+                self._turn_away(parked)
+        for name, _ in list(takewhile(lambda item: item[1] <= now_ms, islice(self._expiries.items(), EXPIRING))):
+            self._record(name, None)
+            self._sorted.remove(name)
+            del self.transactions[name], self._expiries[name]
+        return late
+
+    def has_deadlines(self, until_ms: int) -> bool:
+        """Whether ``elapsed`` may have work before this time."""
+        return bool(self._timeouts or self._parked) or next(iter(self._expiries.values()), until_ms) < until_ms
+
+    # Requests. None means that the request waits for the markers of the previous transaction.
+
+    def _init(self, request: m.InitProducer, now_ms: int) -> m.Message | None:
+        name, longest = request.transactional_id, self.settings.max_timeout_ms
+        if not 0 < request.timeout_ms <= longest:
+            raise InvalidTransactionTimeoutError(f"the time-out is {request.timeout_ms} ms; choose 1 to {longest} ms")
+        known = self.transactions.get(name)
+        if known is None:
+            if len(self.transactions) >= self.settings.ids_max:
+                raise CoordinatorNotAvailableError(f"there are {len(self.transactions)} ids (transactions.ids_max)")
+            self._sorted.add(name)
+        else:
+            states.check_init(known, request)
+            if known.state == ONGOING:
+                self._change(name, states.fenced(known, now_ms, may_return=request.producer_id >= 0))
+            if self.transactions[name].state in PREPARED:
+                return None
+        return self._grant(name, states.initialised(known, request, now_ms))
+
+    def _enlist(self, request: m.Enlist, now_ms: int) -> m.Message | None:
+        known = states.check_producer(self.transactions.get(request.transactional_id), request)
+        if not request.add:
+            present = known.partitions if known.state == ONGOING else ()
+            return m.Enlisted(missing=[one for one in request.partitions if one not in present])
+        if known.state in PREPARED:
+            return None
+        self._change(request.transactional_id, states.enlisted(known, request, now_ms))
+        return m.Enlisted()
+
+    def _end(self, request: m.EndTransaction, now_ms: int) -> m.Message:
+        name = request.transactional_id
+        return self._grant(name, states.ended(self.transactions.get(name), request, now_ms))
+
+    def _grant(self, name: str, transaction: Transaction) -> m.ProducerGranted:
+        self._change(name, transaction)
+        producer_id, epoch = transaction.granted
+        return m.ProducerGranted(producer_id=producer_id, producer_epoch=epoch)
+
+    def _park(self, parked: _Parked) -> None:
+        waiting = self._parked.setdefault(parked.request.transactional_id, [])
+        if len(waiting) < PARKED_MAX:
+            waiting.append(parked)
+        else:
+            self._turn_away(parked)
+
+    def _turn_away(self, parked: _Parked) -> None:
+        reason = "the markers of the previous transaction are not written yet"
+        self.effects.append(Answer(parked.token, m.Refused(code=ConcurrentTransactionsError.code, reason=reason)))
+
+    # Changes
+
+    def _change(self, name: str, transaction: Transaction) -> None:
+        if transaction is not self.transactions.get(name):
+            self._record(name, transaction)
+            self._enter(name, transaction)
+
+    def _record(self, name: str, transaction: Transaction | None) -> None:
+        self.made += 1
+        self.records.append((name, transaction))
+        self._uncommitted[self.made] = (name, [])
+        self._newest[name] = self.made
+
+    def _enter(self, name: str, transaction: Transaction) -> None:
+        """Take this state, from a decision or from the log, and begin what the state calls for."""
+        self.transactions[name] = transaction
+        self._timeouts.pop(name, None)
+        self._expiries.pop(name, None)
+        if transaction.state == ONGOING:
+            self._timeouts[name] = transaction.started_ms + transaction.timeout_ms
+        elif transaction.state in PREPARED:
+            self._when_durable(name, Mark(name, transaction, self.made))
+        else:
+            self._expiries[name] = transaction.updated_ms + self.settings.id_expiration_ms
+
+    def _when_durable(self, name: str, effect: Effect) -> None:
+        number = self._newest.get(name)
+        if number is None:
+            self.effects.append(effect)
+        else:
+            self._uncommitted[number][1].append(effect)
+            self.awaited = max(self.awaited, number)
+
+
+def _entry(name: str, transaction: Transaction, *, whole: bool) -> m.TransactionEntry:
+    return m.TransactionEntry(
+        transactional_id=name,
+        producer_id=transaction.producer_id,
+        producer_epoch=transaction.epoch,
+        state=STATE_NAMES[transaction.state],
+        timeout_ms=transaction.timeout_ms,
+        started_ms=transaction.started_ms,
+        partitions=sorted(transaction.partitions) if whole else [],
+    )

@@ -1,0 +1,101 @@
+"""Brings the markers of prepared transactions to the leaders of their partitions, however long that takes."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from functools import partial
+
+from logeion.wire.errors import InvalidProducerEpochError
+
+from ..lanes.lane import LaneError, RefusedError
+from ..messages import AnyMessage, Appended, NamedPartition, WriteMarker
+from ..runtime.leader_lanes import LeaderLanes
+from ..runtime.topics import Topics
+from .machine import Mark
+from .states import PREPARE_COMMIT
+
+log: logging.Logger = logging.getLogger(__name__)
+
+WRITE_MS = 5_000
+# The pause before the next attempt grows by ``PAUSE_S`` with each failure.
+PAUSE_S, PAUSE_MAX_S = 0.01, 0.5
+# The failed attempts between two warnings about one marker.
+WARN_EVERY = 50
+
+
+class Markers:
+    """Calls ``done(transactional_id)`` when each partition of a transaction has committed its marker or is deleted."""
+
+    def __init__(
+        self,
+        loop: asyncio.AbstractEventLoop,
+        topics: Topics,
+        lanes: LeaderLanes,
+        coordinator_epoch: int,
+        done: Callable[[str], None],
+    ) -> None:
+        # How far the gateways had read the metadata log when they added partitions. An older image may lack a new
+        # topic, which would count as deleted.
+        self.metadata_needed: int = 0
+        self._loop = loop
+        self._topics = topics
+        self._lanes = lanes
+        self._coordinator_epoch = coordinator_epoch
+        self._done = done
+        self._missing: dict[str, int] = {}
+
+    def write(self, mark: Mark) -> None:
+        """Begin to write this transaction's markers."""
+        # One more than the partitions, so that a transaction without partitions ends too.
+        self._missing[mark.transactional_id] = len(mark.transaction.partitions) + 1
+        for partition in sorted(mark.transaction.partitions):
+            self._send(mark, partition, 0)
+        self._count(mark)
+
+    def _send(self, mark: Mark, partition: NamedPartition, failures: int) -> None:
+        topics, transaction = self._topics, mark.transaction
+        if not topics.known.is_set() or topics.applied < self.metadata_needed:
+            self._again(mark, partition, failures, "this node's metadata is behind")
+            return
+        topic = topics.image.topic(partition[0])
+        state = topic.partitions.get(partition[1]) if topic is not None else None
+        if state is None:
+            self._count(mark)
+            return
+        message = WriteMarker(
+            epoch=state.leader_epoch,
+            producer_id=transaction.producer_id,
+            producer_epoch=transaction.epoch,
+            commit=transaction.state == PREPARE_COMMIT,
+            coordinator_epoch=self._coordinator_epoch,
+            timeout_ms=WRITE_MS,
+            transaction_version=transaction.version,
+            serial=mark.serial,
+        )
+        on_reply = partial(self._replied, mark, partition, failures)
+        self._lanes.call(topics.image, state, message, on_reply, WRITE_MS / 1000 + 1.0)
+
+    def _replied(self, mark: Mark, partition: NamedPartition, failures: int, reply: AnyMessage | LaneError) -> None:
+        if isinstance(reply, Appended):
+            self._count(mark)
+        elif isinstance(reply, RefusedError) and reply.code == InvalidProducerEpochError.code:
+            # The partition knows a later epoch of the producer, so another marker has ended the transaction there.
+            log.warning("%s-%d needs no marker of %r: %s", *partition, mark.transactional_id, reply)
+            self._count(mark)
+        else:
+            self._again(mark, partition, failures, reply)
+
+    def _again(self, mark: Mark, partition: NamedPartition, failures: int, cause: object) -> None:
+        failures += 1
+        if not failures % WARN_EVERY:
+            log.warning("%s-%d still lacks the marker of %r: %s", *partition, mark.transactional_id, cause)
+        self._loop.call_later(min(failures * PAUSE_S, PAUSE_MAX_S), self._send, mark, partition, failures)
+
+    def _count(self, mark: Mark) -> None:
+        name = mark.transactional_id
+        self._missing[name] -= 1
+        if not self._missing[name]:
+            del self._missing[name]
+            self._loop.call_soon(self._done, name)
