@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
+from functools import partial
 
 from logeion.wire.errors import RequestTimedOutError, UnknownServerError
 
