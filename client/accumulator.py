@@ -77,6 +77,10 @@ class _Queue:
         flying = [batch for batch in self.flying if not batch.done]
         return [*flying, *self.again, *self.waiting, *([self.open] if self.open is not None else [])]
 
+    def has_before(self, batch: Batch) -> bool:
+        """Whether a batch with an earlier sequence is in flight, or will be sent again."""
+        return any(_before(other, batch) for other in (*self.flying, *self.again))
+
     def remove(self, batch: Batch) -> None:
         """Removes a batch that is not in flight."""
         if batch is self.open:
@@ -328,11 +332,11 @@ class Accumulator:
         True: the batch is sent again, with a new sequence if necessary. False: it fails.
         """
         if isinstance(error, OutOfOrderSequenceNumberError):
-            if batch.torn and not any(_before(other, batch) for other in (*queue.flying, *queue.again)):
+            if batch.torn and not queue.has_before(batch):
                 return False  # the batch that it was cut out of may have been written
             if queue.gap:
                 self._unnumber(queue, batch)
-            elif not any(_before(other, batch) for other in (*queue.flying, *queue.again)):
+            elif not queue.has_before(batch):
                 # All earlier batches were acknowledged, so the broker has lost some. It has not written this one.
                 self._leave_gap(queue, refused=batch.sequence == 0)
                 self._unnumber(queue, batch)

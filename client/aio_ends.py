@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Any, Protocol, TypeVar, Unpack, overload
 
 from .cluster import Cluster, lone_cluster
@@ -13,6 +13,7 @@ from .producer import Producer as CoreProducer
 from .settings import StandaloneConsumerSettings, StandaloneProducerSettings, checked
 from .subscriber import Subscriber, typed
 from .topics import Topic
+from .transaction_offsets import GroupIdentity, Offsets, Source
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -77,6 +78,16 @@ class Producer(CoreProducer):
         return self
 
     async def __aenter__(self) -> Producer:
+        await self._start()
+        if self.transaction_state is not None:
+            try:
+                await self.init_transactions()
+            except BaseException:
+                await self.close(flush=False)
+                raise
+        return self
+
+    async def _start(self) -> None:
         if self._closed:
             raise ClosedError("the producer was closed", "create another producer")
         if self._own_cluster is not None:
@@ -87,18 +98,64 @@ class Producer(CoreProducer):
                 raise
         if not self._sender.started:
             await super().__aenter__()
-        return self
+
+    async def _start_by_use(self) -> None:
+        if not self._sender.started:
+            await self._start()
+            if self._left is not None:
+                self._left.add(self)
 
     async def prepare(self, topic: str, *, auto_create: bool = True) -> int:
         """Fetches the topic's metadata, which ``send_nowait`` needs, and returns the number of partitions.
 
         Raises KafkaError.
         """
-        if not self._sender.started:  # no record can be placed before ``prepare``, so the sender is started in time
-            await self.__aenter__()
-            if self._left is not None:
-                self._left.add(self)
+        await self._start_by_use()  # no record can be placed before ``prepare``, so the sender is started in time
         return await super().prepare(topic, auto_create=auto_create)
+
+    @contextlib.asynccontextmanager
+    async def transaction(self, *consumers: Subscriber[Any, Any]) -> AsyncIterator[None]:
+        """A block whose records are committed together at its end. An exception aborts them all.
+
+        The transaction also commits the offsets of all records that ``consumers`` have handed out. After an abort the
+        consumers hand out these records again. Raises TransactionFailedError (aborted: repeat the work),
+        TransactionPendingError (call ``commit_transaction``) and TransactionFatalError (close the producer).
+        """
+        await self.begin_transaction(*consumers)
+        try:
+            yield
+            await self.commit_transaction()
+        except BaseException as error:
+            await self.transactions.abort_after(error)
+            raise
+
+    async def init_transactions(self) -> None:
+        """Fences earlier producers with this ``transactional_id``, and ends their open transaction.
+
+        The producer's own ``with`` and its first transaction do this, too. Raises TransactionError.
+        """
+        await self._start_by_use()
+        await self.transactions.init()
+
+    async def begin_transaction(self, *consumers: Subscriber[Any, Any]) -> None:
+        """Opens a transaction; see ``transaction`` for ``consumers``. Raises TransactionError, ConfigError."""
+        await self._start_by_use()
+        await self.transactions.begin([Source(one) for one in consumers])
+
+    async def send_offsets_to_transaction(self, offsets: Offsets, group: str | GroupIdentity) -> None:
+        """Commits these offsets of ``group`` with the open transaction. Raises TransactionError.
+
+        For programs that assign partitions themselves. Pass a member of a group to ``transaction`` instead.
+        """
+        await self.transactions.send_offsets(offsets, group)
+
+    async def commit_transaction(self) -> None:
+        """Sends the remaining records and commits the transaction. Raises TransactionError."""
+        await self.transactions.commit()
+
+    async def abort_transaction(self) -> None:
+        """Aborts the transaction, if one is open. Raises TransactionError."""
+        await self.transactions.abort()
 
     async def close(self, *, flush: bool = True, told: bool = False) -> None:
         """Closes the producer. Records that are not flushed fail with ClosedError.

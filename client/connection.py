@@ -162,9 +162,13 @@ class Connection(asyncio.BufferedProtocol):
         """
         return await self.send(api_key, body, timeout_s=timeout_s)
 
-    def send(self, api_key: int, body: Struct, *, timeout_s: float) -> asyncio.Future[Struct]:
-        """Like ``request``, but returns a future once the request is written, or queued until a throttle ends."""
-        return self._send(api_key, self.version_of(api_key), body, timeout_s)
+    def send(self, api_key: int, body: Struct, *, timeout_s: float, newest: int | None = None) -> asyncio.Future[Struct]:
+        """Like ``request``, but returns a future once the request is written, or queued until a throttle ends.
+
+        ``newest`` limits the version of the request.
+        """
+        version = self.version_of(api_key)
+        return self._send(api_key, version if newest is None else min(version, newest), body, timeout_s)
 
     def send_unanswered(self, api_key: int, body: Struct) -> None:
         """Sends a request that gets no answer: a Produce with acks=0."""

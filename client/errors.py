@@ -6,7 +6,12 @@ LogeionError
    ├─ ConnectionLostError   the connection ended with requests unanswered
    ├─ DeadlineError         no answer in time
    ├─ BufferFullError       a producer's buffer has no room
-   └─ ClosedError           used after close
+   ├─ ClosedError           used after close
+   └─ TransactionError
+      ├─ TransactionFailedError    abort, and repeat the work in a new transaction
+      ├─ TransactionPendingError   retry the same call
+      ├─ TransactionFatalError     give up: close the producer
+      └─ TransactionStateError     the call is not allowed now
 """
 
 from __future__ import annotations
@@ -50,6 +55,26 @@ class BufferFullError(ClientError):
 
 class ClosedError(ClientError):
     """The client, producer or consumer was already closed."""
+
+
+class TransactionError(ClientError):
+    """The base class of the errors of transactions. The subclass says what to do, ``__cause__`` what has happened."""
+
+
+class TransactionFailedError(TransactionError):
+    """Abort: the transaction cannot be committed. The producer can repeat the work in a new transaction."""
+
+
+class TransactionPendingError(TransactionError):
+    """Retry the same call: the call had no result within ``max_block_ms``, and may still take effect."""
+
+
+class TransactionFatalError(TransactionError):
+    """Give up: close the producer and its consumers. A commit that raises this error may have taken effect."""
+
+
+class TransactionStateError(TransactionError):
+    """The call is not allowed now, such as a ``send`` outside a transaction. Nothing has changed."""
 
 
 def said(error: BaseException) -> str:

@@ -43,12 +43,12 @@ from logeion.wire.fields import Struct
 
 from .addresses import Address
 from .cluster import Cluster
+from .coordinators import GROUP, find
 from .errors import ClientError
-from .positions import TopicPartition
+from .positions import TopicPartition, by_topic
 
-OFFSET_COMMIT, OFFSET_FETCH, FIND_COORDINATOR = 8, 9, 10
+OFFSET_COMMIT, OFFSET_FETCH = 8, 9
 DESCRIBE_GROUPS, LIST_GROUPS, DELETE_GROUPS, CONSUMER_GROUP_DESCRIBE = 15, 16, 42, 69
-GROUP = 0
 # The most offsets that one request commits.
 TOGETHER = 1000
 
@@ -198,13 +198,10 @@ class Groups:
         UnstableOffsetCommitError after ``deadline_s``. Kafka reports a partition whose first commit is in such a
         transaction only if ``partitions`` names it.
         """
-        named: dict[str, list[int]] = {}
-        for tp in partitions or ():
-            named.setdefault(tp.topic, []).append(tp.partition)
         request = OffsetFetchRequest(group_id=group, topics=None, require_stable=stable)
         one_group = OffsetFetchRequestGroup(group_id=group, topics=None)
         if partitions is not None:
-            rows = named.items()
+            rows = by_topic(partitions).items()
             request.topics = [OffsetFetchRequestTopic(name=name, partition_indexes=some) for name, some in rows]
             one_group.topics = [OffsetFetchRequestTopics(name=name, partition_indexes=some) for name, some in rows]
         request.groups = [one_group]
@@ -299,13 +296,7 @@ class Groups:
         return await self._cluster.retrying(lambda: self._find(group), what=f"the coordinator of group {group!r}")
 
     async def _find(self, group: str) -> int:
-        request = FindCoordinatorRequest(key=group, key_type=GROUP, coordinator_keys=[group])
-        answer = cast(FindCoordinatorResponse, await self._cluster.call(FIND_COORDINATOR, request))
-        found = answer.coordinators[0] if answer.coordinators else answer
-        if found.error_code:
-            raise for_code(found.error_code)(found.error_message or f"the coordinator of group {group!r}")
-        self._cluster.metadata.brokers.setdefault(found.node_id, Address(found.host, found.port))
-        return found.node_id
+        return await find(self._cluster, GROUP, group)
 
 
 def _first_code(answer: Struct) -> int:

@@ -40,7 +40,7 @@ from .consumer_membership import ConsumerMembership
 from .errors import ClientError
 from .groups import CommittedOffset, Groups
 from .metadata import TopicInfo
-from .positions import TopicPartition
+from .positions import Position, TopicPartition
 from .retries import advise, backoff_s
 
 OFFSET_COMMIT = 8
@@ -89,6 +89,8 @@ class GroupMember(abc.ABC):
         self._looked = False
         self._unwanted = asyncio.Event()
         self._unwanted.set()
+        # Positions in partitions that were revoked or lost. A transaction with their uncommitted records must fail.
+        self.given_up: dict[TopicPartition, Position] = {}
         self.wanted_back: bool = False
         self.back: asyncio.Event = asyncio.Event()
         self.last_back: float = clock.now()
@@ -109,6 +111,16 @@ class GroupMember(abc.ABC):
         self._auto_commit = False
 
     @property
+    def auto_commit(self) -> bool:
+        """Whether the member commits finished records by itself."""
+        return self._auto_commit
+
+    @property
+    def group(self) -> str:
+        """The name of the group."""
+        return self._membership.group
+
+    @property
     def identity(self) -> tuple[int, str, str | None, str]:
         """(generation or member epoch, member id, instance id, "<stable>" or "<rebalancing>")."""
         member = self._membership
@@ -126,17 +138,20 @@ class GroupMember(abc.ABC):
         partitions are dropped after it. A record that is finished after its partition was lost is not committed: that
         would overwrite the new owner's offset. Nor is a record of a topic that was deleted and created again.
         """
+        if news := self.uncommitted():
+            epochs = {one.tp: one.epoch_before(offset) for one, offset in news.items()}
+            await self.commit_offsets({one.tp: offset for one, offset in news.items()}, {}, deadline_s, epochs)
+            for one, offset in news.items():
+                one.settled = one.committed = offset
+
+    def uncommitted(self) -> dict[Position, int]:
+        """The offsets that ``commit`` would commit now."""
         known = self._cluster.metadata
-        news = {
+        return {
             one: one.done
             for one in self._consumer.positions
             if one.done >= 0 and one.done != one.committed and known.is_still(one.tp.topic, one.topic_id)
         }
-        if news:
-            epochs = {one.tp: one.epoch_before(offset) for one, offset in news.items()}
-            await self.commit_offsets({one.tp: offset for one, offset in news.items()}, {}, deadline_s, epochs)
-            for one, offset in news.items():
-                one.committed = offset
 
     async def commit_offsets(
         self,
@@ -341,7 +356,11 @@ class GroupMember(abc.ABC):
     def _forget(self, partitions: list[TopicPartition]) -> None:
         self._membership.released(partitions)
         for tp in partitions:
+            position, earlier = self._consumer.at(tp), self.given_up.get(tp)
             self._consumer.drop(tp)
+            if position is not None and position.next_record > position.settled and not (earlier and earlier.ahead):
+                position.batches.clear()
+                self.given_up[tp] = position
 
     def _missing(self) -> list[TopicPartition]:
         """Partitions that this member owns and does not read yet: new ones, and those that failed to start before."""

@@ -35,6 +35,14 @@ class TopicPartition(NamedTuple):
     partition: int
 
 
+def by_topic(partitions: Iterable[tuple[str, int]]) -> dict[str, list[int]]:
+    """The numbers of these partitions by topic, as requests list them."""
+    found: dict[str, list[int]] = {}
+    for topic, partition in partitions:
+        found.setdefault(topic, []).append(partition)
+    return found
+
+
 class Position:
     """A consumer's state in one partition: the next offset to fetch, the fetched batches, and what is finished.
 
@@ -60,6 +68,7 @@ class Position:
         "paused",
         "quiet_until",
         "remade",
+        "settled",
         "stop_at",
         "topic_id",
         "tp",
@@ -78,6 +87,7 @@ class Position:
         self.buffered: int = 0
         self.done: int = -1  # the program has finished all records before this offset; -1: none
         self.committed: int = -1
+        self.settled: int = offset  # the start or the last commit: after an aborted transaction, reading returns here
         self.error: LogeionError | None = None  # raised once the records before it are handed out
         self.out_of_range: bool = False  # the broker's answer; fetched records are handed out first
         self.quiet_until: float = 0.0  # until then it is not fetched, and raises no error again
@@ -95,6 +105,11 @@ class Position:
         return self.stop_at is not None and self.next_record >= self.stop_at
 
     @property
+    def ahead(self) -> bool:
+        """Whether the program has finished records that are not committed."""
+        return self.done > self.settled
+
+    @property
     def fetchable(self) -> bool:
         """Whether there is something to fetch now."""
         if self.paused or self.moving or self.error is not None or (self.out_of_range and self.batches):
@@ -103,7 +118,7 @@ class Position:
 
     def follow(self, before: Position) -> None:
         """Takes over the state of ``before``, whose records this position reads again."""
-        self.done, self.committed = before.done, before.committed
+        self.done, self.committed, self.settled = before.done, before.committed, before.settled
         self.epochs, self.topic_id = list(before.epochs), before.topic_id
 
     def epoch_before(self, offset: int) -> int:

@@ -18,7 +18,7 @@ from .cluster import Cluster
 from .deliveries import Delivery as Delivery
 from .deliveries import RecordMetadata as RecordMetadata
 from .deliveries import as_bytes
-from .errors import BufferFullError, ClosedError
+from .errors import BufferFullError, ClosedError, TransactionStateError
 from .partitioner import Partitioner
 from .placement import Placement
 from .record_bytes import Headers as Headers
@@ -26,6 +26,10 @@ from .record_bytes import checked_headers, checked_timestamp, size_bound
 from .sender import REQUESTS_IN_FLIGHT, Sender
 from .sender import unsent as unsent
 from .topics import Topic
+from .transaction_accumulator import TransactionAccumulator
+from .transaction_requests import TransactionRequests
+from .transaction_sender import TransactionSender
+from .transaction_state import TransactionState, check_settings
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -58,6 +62,9 @@ class Producer:
         partitioner: str | Partitioner = "murmur2",
         key_serializer: Callable[[Any], bytes | None] | None = None,
         value_serializer: Callable[[Any], bytes | None] | None = None,
+        transactional_id: str | None = None,
+        transaction_timeout_ms: int = 60_000,
+        max_transaction_version: int = 2,
     ) -> None:
         """Sizes are in bytes, times in milliseconds. Raises ConfigError."""
         if acks not in ACKS:
@@ -78,22 +85,38 @@ class Producer:
         self._partitions = self._placement.counts
         self._sticky = self._placement.sticky
         self._current = self._sticky.current
-        self._accumulator = Accumulator(
-            batch_bytes=batch_size,
-            linger_s=linger_ms / 1000,
-            buffer_bytes=buffer_memory,
-            delivery_timeout_s=delivery_timeout_ms / 1000,
-            codec=codec,
-            idempotent=enable_idempotence if enable_idempotence is not None else self._acks == -1,
-            in_flight_max=REQUESTS_IN_FLIGHT,
-            request_bytes_max=max_request_size,
-        )
+        buffer: dict[str, Any] = {
+            "batch_bytes": batch_size,
+            "linger_s": linger_ms / 1000,
+            "buffer_bytes": buffer_memory,
+            "delivery_timeout_s": delivery_timeout_ms / 1000,
+            "codec": codec,
+            "idempotent": enable_idempotence if enable_idempotence is not None else self._acks == -1,
+            "in_flight_max": REQUESTS_IN_FLIGHT,
+            "request_bytes_max": max_request_size,
+        }
+        timeout_s = request_timeout_ms / 1000
+        self.transaction_state: TransactionState | None = None
+        if transactional_id is None:
+            self._accumulator = Accumulator(**buffer)
+            self._sender = Sender(
+                cluster, self._accumulator, self._placement, acks=self._acks, request_timeout_s=timeout_s
+            )
+        else:
+            check_settings(transactional_id, transaction_timeout_ms, max_transaction_version, buffer["idempotent"])
+            self.transaction_state = TransactionState(transactional_id)
+            self._accumulator = batches = TransactionAccumulator(self.transaction_state, **buffer)
+            requests = TransactionRequests(
+                cluster,
+                batches,
+                timeout_ms=int(transaction_timeout_ms),
+                max_version=max_transaction_version,
+                deadline_s=self.max_block_s,
+            )
+            self._sender = TransactionSender(cluster, batches, self._placement, requests, request_timeout_s=timeout_s)
         self._loop = asyncio.get_running_loop()
         self._clock = clock.now
         self._append = self._accumulator.append
-        self._sender = Sender(
-            cluster, self._accumulator, self._placement, acks=self._acks, request_timeout_s=request_timeout_ms / 1000
-        )
         self._closed = False
 
     async def __aenter__(self) -> Producer:
@@ -184,10 +207,14 @@ class Producer:
         if headers:
             headers = checked_headers(headers)
         stamp = time.time_ns() // 1_000_000 if timestamp_ms is None else checked_timestamp(timestamp_ms)
+        state = self.transaction_state
+        number = 0 if state is None else state.number
         if self.lacks(topic, partition):
             await self.look_up(topic, partition)
         until = clock.now() + self.max_block_s
         while True:
+            if state is not None:
+                state.check_sending(number)  # a record that has waited must not join a later transaction
             try:
                 batch, index = self.place(topic, value, key, headers, partition, stamp)
                 break
@@ -303,6 +330,13 @@ class Producer:
         if not 0 <= partition < count:
             self._sender.refresh_soon(topic)
             raise UnknownTopicOrPartitionError(f"topic {topic!r} has {count} partitions, but no partition {partition}")
+
+    @property
+    def transactions(self) -> TransactionSender:
+        """The sender of a transactional producer. Raises TransactionStateError for any other producer."""
+        if not isinstance(self._sender, TransactionSender):
+            raise TransactionStateError("this producer has no transactions", "create it with transactional_id=…")
+        return self._sender
 
     @property
     def unacknowledged(self) -> int:

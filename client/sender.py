@@ -17,6 +17,7 @@ from logeion.wire.apis import (
     TopicProduceData,
 )
 from logeion.wire.errors import KafkaError, LogeionError, MessageTooLargeError, for_code
+from logeion.wire.fields import Struct
 
 from . import clock
 from .accumulator import Accumulator, Batch, Slot
@@ -202,9 +203,7 @@ class Sender:
                 self._placement.batch_closed(slot)
             if accumulator.expire(now, self._why):
                 self._release()
-            if accumulator.needs_producer_id and not self._asking_id and not accumulator.empty:
-                self._asking_id = True
-                self._beside(self._new_producer_id())
+            self._see_to_producer()
             self._placement.recount()
             await self._see_to_metadata(now)
             await self._send_ready()
@@ -215,6 +214,12 @@ class Sender:
             except TimeoutError:
                 pass
             self.wake.clear()
+
+    def _see_to_producer(self) -> None:
+        """Asks for what the brokers must know of this producer before they accept its batches."""
+        if self._accumulator.needs_producer_id and not self._asking_id and not self._accumulator.empty:
+            self._asking_id = True
+            self._beside(self._new_producer_id())
 
     async def _new_producer_id(self) -> None:
         async def ask() -> InitProducerIdResponse:
@@ -359,7 +364,6 @@ class Sender:
                 break
         if not batches:
             return False
-        timeout_s = self._request_timeout_s
         try:
             request = self._request(batches)
             if self._acks == 0:
@@ -369,7 +373,7 @@ class Sender:
                     self._accumulator.succeeded(batch, -1)
                 self._release()
                 return True
-            answer = connection.send(PRODUCE, request, timeout_s=timeout_s)
+            answer = self._produce(connection, request)
         except Exception as cause:
             error = cause if isinstance(cause, LogeionError) else _unexpected(f"a Produce to broker {node}", cause)
             for batch in batches:
@@ -379,6 +383,9 @@ class Sender:
         self._busy[node] = self._busy.get(node, 0) + 1
         self._beside(self._answered(node, batches, cast("asyncio.Future[Any]", answer)))
         return True
+
+    def _produce(self, connection: Connection, request: ProduceRequest) -> asyncio.Future[Struct]:
+        return connection.send(PRODUCE, request, timeout_s=self._request_timeout_s)
 
     def _request(self, batches: list[Batch]) -> ProduceRequest:
         topics: dict[str, list[PartitionProduceData]] = {}

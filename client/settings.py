@@ -33,7 +33,9 @@ class ClientSettings(SecuritySettings, total=False):
 class ProducerSettings(TypedDict, total=False):
     """Settings of a producer; ``logeion.client.Producer`` has their defaults.
 
-    The serializers apply only to topics that are given as a str, not to a ``Topic``.
+    The serializers apply only to topics that are given as a str, not to a ``Topic``. A producer with a
+    ``transactional_id`` sends only inside transactions. ``max_transaction_version=1`` keeps the producer to the
+    protocol before KIP-890, even if the cluster has the newer one.
     """
 
     acks: Literal["all", 0, 1, -1]
@@ -49,6 +51,9 @@ class ProducerSettings(TypedDict, total=False):
     partitioner: Literal["murmur2", "crc32"] | Partitioner
     key_serializer: Callable[[Any], bytes | None]
     value_serializer: Callable[[Any], bytes | None]
+    transactional_id: str | None
+    transaction_timeout_ms: int
+    max_transaction_version: int
 
 
 class FetchSettings(TypedDict, total=False):
@@ -106,7 +111,6 @@ class StandaloneConsumerSettings(ConsumerSettings, SecuritySettings, total=False
 
 # Settings of other Kafka clients that this client does not have, and what its error says about each.
 ABSENT = {
-    "transactional_id": "this client has no transactions",
     "retries": "use delivery_timeout_ms, which limits the retries by time",
     "max_in_flight_requests_per_connection": "leave it out: it is always 5, and an idempotent producer keeps the order",
     "key_deserializer": "give the topic a type instead: Topic(name, key=…, value=…)",

@@ -186,6 +186,11 @@ class Consumer(Generic[K, V]):
             await self._core.fill()
 
     @property
+    def subscriber(self) -> Subscriber[K, V]:
+        """The asyncio consumer behind this one. It runs on the client's own thread."""
+        return self._core
+
+    @property
     def assignment(self) -> list[TopicPartition]:
         """The partitions that the consumer reads now."""
         return self._core.assignment

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import operator
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import CancelledError
 from typing import Any, TypeVar, Unpack, overload
 
@@ -17,13 +18,16 @@ from .background import Background, closed, leaving_s, log, opened, own_cluster
 from .batches import Batch
 from .cluster import Cluster
 from .deliveries import Delivery, RecordMetadata
-from .errors import BufferFullError, ClosedError
+from .errors import BufferFullError, ClientError, ClosedError, TransactionStateError
 from .forks import closed_here, of_the_parent, watch
 from .producer import Headers, unsent
 from .producer import Producer as Core
 from .record_bytes import checked_headers, checked_timestamp, size_bound
 from .settings import StandaloneProducerSettings, checked
+from .sync_consumer import Consumer
 from .topics import Topic
+from .transaction_offsets import GroupIdentity, Offsets, Source
+from .transaction_sender import ABORTED
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -196,6 +200,8 @@ class Producer:
         taken["buffer_memory"] = max(buffer - self._stage_limit, 1)
         self._core = background.run(_start(cluster, taken))
         self._plain = self._core.plain
+        self._transaction = self._core.transaction_state
+        self._ending = 0  # the number of the last transaction whose commit or abort has begun
         self._stage: deque[_Staged] = deque()
         self._staged_bytes = 0
         self._staged = self._given = 0  # records put on and taken off the stage: ``flush`` waits for those before it
@@ -221,6 +227,12 @@ class Producer:
         self._stage = deque()
 
     def __enter__(self) -> Producer:
+        if self._transaction is not None:
+            try:
+                self.init_transactions()
+            except BaseException:
+                self.close()
+                raise
         return self
 
     def __exit__(self, kind: object, error: object, traceback: object) -> None:
@@ -277,6 +289,8 @@ class Producer:
         if headers:
             headers = checked_headers(headers)
         stamp = time.time_ns() // 1_000_000 if timestamp_ms is None else checked_timestamp(timestamp_ms)
+        transaction = self._transaction
+        number = 0 if transaction is None else transaction.number
         if name not in self._topics:
             if self._closed:
                 raise ClosedError("the producer was closed")
@@ -296,6 +310,10 @@ class Producer:
                 raise ClosedError("the producer was closed")
             if self._staged_bytes and self._staged_bytes + size > self._stage_limit:
                 self._wait_for_room(size)
+            if transaction is not None:
+                transaction.check_sending(number)
+                if number == self._ending:
+                    raise TransactionStateError("the transaction is ending", "finish each send before the commit")
             self._stage.append((future, name, data, key_data, headers, partition, stamp, size))
             self._staged_bytes += size
             self._staged += 1
@@ -334,6 +352,51 @@ class Producer:
         except TimeoutError:
             left = f"{self._count()} records are not acknowledged"
             raise TimeoutError(f"not flushed within {timeout or 0:g} s: {left}") from None
+
+    @contextlib.contextmanager
+    def transaction(self, *consumers: Consumer[Any, Any]) -> Iterator[None]:
+        """A block whose records are committed together at its end. An exception aborts them all.
+
+        The transaction also commits the offsets of all records that ``consumers`` have handed out. After an abort the
+        consumers hand out these records again. Raises TransactionFailedError (aborted: repeat the work),
+        TransactionPendingError (call ``commit_transaction``) and TransactionFatalError (close the producer).
+        """
+        self.begin_transaction(*consumers)
+        try:
+            yield
+            self.commit_transaction()
+        except BaseException as error:
+            self.background.run(self._abort(error))
+            raise
+
+    def init_transactions(self) -> None:
+        """Fences earlier producers with this ``transactional_id``, and ends their open transaction.
+
+        The producer's own ``with`` and its first transaction do this, too. Raises TransactionError.
+        """
+        self.background.run(self._core.transactions.init())
+
+    def begin_transaction(self, *consumers: Consumer[Any, Any]) -> None:
+        """Opens a transaction; see ``transaction`` for ``consumers``. Raises TransactionError, ConfigError."""
+        for one in consumers:
+            if not isinstance(one, Consumer):
+                raise TypeError(f"a transaction takes consumers from client.consume(…), not {type(one).__name__}")
+        self.background.run(self._core.transactions.begin([Source(one.subscriber) for one in consumers]))
+
+    def send_offsets_to_transaction(self, offsets: Offsets, group: str | GroupIdentity) -> None:
+        """Commits these offsets of ``group`` with the open transaction. Raises TransactionError.
+
+        For programs that assign partitions themselves. Pass a member of a group to ``transaction`` instead.
+        """
+        self.background.run(self._core.transactions.send_offsets(offsets, group))
+
+    def commit_transaction(self) -> None:
+        """Sends the remaining records and commits the transaction. Raises TransactionError."""
+        self.background.run(self._commit())
+
+    def abort_transaction(self) -> None:
+        """Aborts the transaction, if one is open. Raises TransactionError."""
+        self.background.run(self._abort(None))
 
     def close(self, timeout: float | None = None) -> None:
         """Flushes for at most ``timeout`` seconds (None: no limit), then closes the producer.
@@ -413,6 +476,8 @@ class Producer:
                 KeyboardInterrupt,
             ) as error:  # from the program's own partitioner: it fails this record only
                 future.refused(error)
+                if self._transaction is not None:
+                    self._core.transactions.fail(error)
             stage.popleft()
             self._given += 1
             freed += size
@@ -439,6 +504,26 @@ class Producer:
             if given >= mark:
                 return
             await asyncio.sleep(0)
+
+    def _seal(self) -> None:
+        """Lets no more records join the transaction."""
+        with self._lock:
+            self._ending = self._core.transactions.state.number
+
+    async def _commit(self) -> None:
+        self._seal()
+        self._drain()
+        if self._stage:
+            await self._flush(self._staged)
+        await self._core.transactions.commit()
+
+    async def _abort(self, error: BaseException | None) -> None:
+        transactions = self._core.transactions
+        self._seal()
+        if self._stage:
+            transactions.fail(ClientError(ABORTED))
+            self._give()  # refuses all staged records
+        await (transactions.abort() if error is None else transactions.abort_after(error))
 
     async def _end(self) -> None:
         if self._drainer is not None:

@@ -21,6 +21,11 @@ if TYPE_CHECKING:
     from .client.errors import ConnectError as ConnectError
     from .client.errors import ConnectionLostError as ConnectionLostError
     from .client.errors import DeadlineError as DeadlineError
+    from .client.errors import TransactionError as TransactionError
+    from .client.errors import TransactionFailedError as TransactionFailedError
+    from .client.errors import TransactionFatalError as TransactionFatalError
+    from .client.errors import TransactionPendingError as TransactionPendingError
+    from .client.errors import TransactionStateError as TransactionStateError
     from .client.sync import Admin as Admin
     from .client.sync import Client as Client
     from .client.sync import Consumer as Consumer
@@ -53,6 +58,11 @@ _HOMES = {
     "ConnectError": "logeion.client.errors",
     "ConnectionLostError": "logeion.client.errors",
     "DeadlineError": "logeion.client.errors",
+    "TransactionError": "logeion.client.errors",
+    "TransactionFailedError": "logeion.client.errors",
+    "TransactionFatalError": "logeion.client.errors",
+    "TransactionPendingError": "logeion.client.errors",
+    "TransactionStateError": "logeion.client.errors",
     "Record": "logeion.client.topics",
     "Topic": "logeion.client.topics",
     "ConfigError": "logeion.errors",
@@ -84,6 +94,11 @@ __all__ = [
     "StorageError",
     "Topic",
     "TopicPartition",
+    "TransactionError",
+    "TransactionFailedError",
+    "TransactionFatalError",
+    "TransactionPendingError",
+    "TransactionStateError",
     "WireError",
     "aio",
     "connect",

@@ -22,3 +22,8 @@ from logeion.client.subscriber import Subscriber as Subscriber
 from logeion.client.topics import DecodeError as DecodeError
 from logeion.client.topics import Record as Record
 from logeion.client.topics import Topic as Topic
+from logeion.client.errors import TransactionError as TransactionError
+from logeion.client.errors import TransactionFailedError as TransactionFailedError
+from logeion.client.errors import TransactionFatalError as TransactionFatalError
+from logeion.client.errors import TransactionPendingError as TransactionPendingError
+from logeion.client.errors import TransactionStateError as TransactionStateError

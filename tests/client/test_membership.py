@@ -57,7 +57,7 @@ def test_settings_are_taken_by_their_dotted_names_and_as_text() -> None:
     [
         ({"liger_ms": 5}, None, "did you mean linger_ms"),
         ({"zzz": 5}, None, "the settings are acks"),
-        ({"transactional_id": "x"}, None, "transactions"),
+        ({"retries": 3}, None, "delivery_timeout_ms"),
         ({"linger_ms": 5}, {"linger.ms": "6"}, "given twice"),
         ({}, {"linger.ms": "soon"}, "not a number"),
         ({}, {"enable.idempotence": "maybe"}, "neither true nor false"),

@@ -1,0 +1,79 @@
+"""The buffer of a transactional producer. Pure.
+
+The rules of ``accumulator`` hold, with these changes:
+
+- Records are accepted only while a transaction is open.
+- Only the coordinator gives out epochs. So a batch never gets a second sequence, and a gap fails the transaction.
+- The first batch that fails also fails the transaction, and with it all batches that are not in flight.
+- In transaction version 1 a partition sends nothing until the coordinator has added the partition.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from logeion.wire.batch import TRANSACTIONAL
+from logeion.wire.errors import LogeionError, OutOfOrderSequenceNumberError
+
+from .accumulator import Accumulator, Batch, Slot, _Queue
+from .transaction_state import TransactionState
+
+
+class TransactionAccumulator(Accumulator):
+    """An accumulator whose batches belong to the transaction in ``state``."""
+
+    def __init__(self, state: TransactionState, **options: Any) -> None:
+        super().__init__(**options)
+        self.state: TransactionState = state
+
+    def append(self, *record: Any, **options: Any) -> tuple[Batch, int, bool]:
+        """Adds a record to the open transaction. Raises TransactionError, BufferFullError."""
+        self.state.check_sending()
+        return super().append(*record, **options)
+
+    def to_add(self) -> list[Slot]:
+        """The partitions whose batches wait for AddPartitionsToTxn."""
+        if self.state.version > 1:
+            return []
+        added = self.state.added
+        return [slot for slot, queue in self._queues.items() if (queue.open or queue.waiting) and slot not in added]
+
+    def take(self, slot: Slot, now: float, node: int = -1) -> Batch | None:
+        """The partition's next batch, marked as transactional."""
+        batch = super().take(slot, now, node)
+        if batch is not None and batch.encoded is not None:
+            batch.encoded.attributes |= TRANSACTIONAL
+            self.state.started = True
+        return batch
+
+    def expire(self, now: float, why: Callable[[Slot], LogeionError | None] = lambda _: None) -> list[Batch]:
+        """Fails the batches that are too old, and the waiting batches of a failed transaction. Returns both."""
+        expired = super().expire(now, why)
+        if self.state.failure is not None:
+            expired += self._doomed()
+            self.fail_all(self.state.failure)
+        return expired
+
+    def next_wake(self, now: float) -> float | None:
+        """When a batch next becomes ready or expires; None: never."""
+        return now if self._doomed() else super().next_wake(now)
+
+    def _doomed(self) -> list[Batch]:
+        return [] if self.state.failure is None else [batch for batch in self.unsettled() if not batch.in_flight]
+
+    def _may_number(self, queue: _Queue, batch: Batch) -> bool:
+        state = self.state
+        if state.failure is not None:
+            return False
+        if queue.numbered and queue.identity != self._identity:
+            return False  # an expired batch of an aborted transaction is still in flight
+        return state.version > 1 or (batch.topic, batch.partition) in state.added
+
+    def _renumbered(self, queue: _Queue, batch: Batch, error: LogeionError) -> bool | None:
+        return queue.has_before(batch) if isinstance(error, OutOfOrderSequenceNumberError) else None
+
+    def _tell(self, batch: Batch) -> None:
+        if batch.error is not None:
+            batch.error = self.state.fail(batch.error)
+        super()._tell(batch)

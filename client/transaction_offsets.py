@@ -1,0 +1,83 @@
+"""A consumer's part in a transaction: the offsets to commit, and where to read again after an abort."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from logeion.wire.errors import ConfigError, IllegalGenerationError
+
+from .groups import CommittedOffset
+from .positions import Position, TopicPartition
+
+if TYPE_CHECKING:
+    from .subscriber import Subscriber
+
+
+class GroupIdentity(NamedTuple):
+    """The member that commits offsets. The coordinator refuses an outdated member (KIP-447)."""
+
+    group: str
+    generation: int = -1
+    member_id: str = ""
+    instance_id: str | None = None
+
+
+# By partition, the offset of the next record to read.
+Offsets = Mapping[TopicPartition, int | CommittedOffset]
+
+
+class Source:
+    """A consumer whose records one transaction processes."""
+
+    def __init__(self, consumer: Subscriber[Any, Any]) -> None:
+        """Raises TypeError, and ConfigError for a consumer whose offsets a transaction cannot commit."""
+        if not hasattr(consumer, "member"):
+            raise TypeError(f"a transaction takes consumers from client.consume(…), not {type(consumer).__name__}")
+        if consumer.member is None:
+            raise ConfigError("a transaction commits offsets for a group: create the consumer with group=…")
+        if consumer.member.auto_commit:
+            raise ConfigError(
+                "this consumer would also commit the offsets of aborted transactions: "
+                "create it with enable_auto_commit=False"
+            )
+        self._consumer = consumer
+        self._member = consumer.member
+        self._sent: dict[Position, int] = {}
+
+    @property
+    def identity(self) -> GroupIdentity:
+        """The consumer's current identity in its group."""
+        return GroupIdentity(self._member.group, *self._member.identity[:3])
+
+    def offsets(self) -> Offsets:
+        """The offsets after all records that were handed out.
+
+        Raises IllegalGenerationError if another member may process some of these records, too. The coordinator cannot
+        see that once this member has joined again.
+        """
+        self._consumer.finish()
+        self._sent = self._member.uncommitted()
+        lost = [one for one in self._member.given_up.values() if one.ahead]
+        if self.identity.generation < 0:
+            lost += self._sent
+        if lost:
+            names = ", ".join(f"{one.tp.topic}[{one.tp.partition}]" for one in lost)
+            raise IllegalGenerationError(f"a rebalance of group {self._member.group!r} took {names} from the consumer")
+        return {one.tp: CommittedOffset(offset, "", one.epoch_before(offset)) for one, offset in self._sent.items()}
+
+    def committed(self) -> None:
+        """Notes that the last ``offsets`` are committed."""
+        for position, offset in self._sent.items():
+            before = position.settled
+            for one in (position, self._consumer.reader.at(position.tp)):  # a pause replaces the Position
+                if one is not None and one.settled == before:
+                    one.settled = one.committed = offset
+
+    async def rewind(self) -> None:
+        """Makes the consumer hand out its uncommitted records again."""
+        self._consumer.finish()
+        self._member.given_up.clear()
+        for position in self._consumer.reader.positions:
+            if position.ahead and not position.gone:
+                await self._consumer.seek(position.tp, position.settled)
