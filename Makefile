@@ -97,7 +97,8 @@ kafka-peer: tools ## run the interop tests against a real Apache Kafka instead o
 .PHONY: client-peer
 client-peer: tools ## run the client's integration tests against a real Apache Kafka instead of Logeion
 	$(PY) -m tests.interop.peers run kafka -- $(PY) -m pytest tests/client/test_broker.py tests/client/test_sync.py \
-		tests/client/test_subscriber.py tests/client/test_compat.py tests/client/test_guide.py
+		tests/client/test_subscriber.py tests/client/test_compat.py tests/client/test_guide.py \
+		tests/client/test_transactions.py
 
 .PHONY: bench
 bench: tools ## every figure of docs/performance.md (an hour; `python -m bench.compare --help` for parts)

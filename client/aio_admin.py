@@ -10,9 +10,10 @@ from .cluster import Cluster, lone_cluster
 from .groups import GroupInfo, GroupListing, Groups
 from .positions import TopicPartition
 from .settings import ClientSettings, checked
+from .transaction_admin import TransactionAdmin
 
 
-class Admin(Core):
+class Admin(Core, TransactionAdmin):
     """Administrative calls. Each raises the broker's error as a KafkaError, or a ClientError."""
 
     _own_cluster: Cluster | None

@@ -162,7 +162,9 @@ class Connection(asyncio.BufferedProtocol):
         """
         return await self.send(api_key, body, timeout_s=timeout_s)
 
-    def send(self, api_key: int, body: Struct, *, timeout_s: float, newest: int | None = None) -> asyncio.Future[Struct]:
+    def send(
+        self, api_key: int, body: Struct, *, timeout_s: float, newest: int | None = None
+    ) -> asyncio.Future[Struct]:
         """Like ``request``, but returns a future once the request is written, or queued until a throttle ends.
 
         ``newest`` limits the version of the request.

@@ -18,8 +18,6 @@ from logeion.wire.apis import (
     DeleteGroupsResponse,
     DescribeGroupsRequest,
     DescribeGroupsResponse,
-    FindCoordinatorRequest,
-    FindCoordinatorResponse,
     ListGroupsRequest,
     ListGroupsResponse,
     OffsetCommitRequest,
@@ -41,7 +39,6 @@ from logeion.wire.errors import (
 )
 from logeion.wire.fields import Struct
 
-from .addresses import Address
 from .cluster import Cluster
 from .coordinators import GROUP, find
 from .errors import ClientError

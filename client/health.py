@@ -7,13 +7,15 @@ from collections.abc import Collection, Mapping, Sequence
 import msgspec
 
 from .operations import ClusterState, NodeState, PartitionState
+from .transaction_info import HangingTransaction
 
 
 class Health(msgspec.Struct, frozen=True):
     """The state of a cluster's health.
 
     A cluster is healthy if its metadata quorum has a leader, no node is fenced or silent, and every partition has a
-    leader and all of its replicas in sync. Replicas that a reassignment still adds do not count.
+    leader and all of its replicas in sync. Replicas that a reassignment still adds do not count. No transaction
+    may hang.
     """
 
     cluster_id: str | None
@@ -26,10 +28,12 @@ class Health(msgspec.Struct, frozen=True):
     offline: tuple[PartitionState, ...]
     under_min_isr: tuple[PartitionState, ...]
     under_replicated: tuple[PartitionState, ...]
+    hanging: tuple[HangingTransaction, ...] = ()
 
     @property
     def healthy(self) -> bool:
-        return self.controller is not None and not (self.fenced or self.silent or self.offline or self.under_replicated)
+        troubles = (self.fenced, self.silent, self.offline, self.under_replicated, self.hanging)
+        return self.controller is not None and not any(troubles)
 
     @property
     def problems(self) -> list[str]:
@@ -53,7 +57,7 @@ class Health(msgspec.Struct, frozen=True):
             for one in self.under_replicated
             if one.leader >= 0 and (one.topic, one.partition) not in refusing
         ]
-        return found
+        return found + [str(one) for one in self.hanging]
 
 
 def judge(

@@ -13,9 +13,11 @@ from .groups import GroupInfo, GroupListing, Groups
 from .metadata import TopicInfo
 from .positions import TopicPartition
 from .settings import ClientSettings, checked
+from .sync_transaction_admin import TransactionCalls
+from .transaction_admin import TransactionAdmin
 
 
-class Admin:
+class Admin(TransactionCalls):
     """Administrative calls. Each raises the broker's error as a KafkaError, or a ClientError."""
 
     _own_cluster: Cluster | None
@@ -40,6 +42,7 @@ class Admin:
         self._core = Core(cluster)
         self._groups = Groups(cluster)
         self._run = background.run
+        self._background, self._transactions = background, TransactionAdmin(cluster)
         self._end = background.end
         self._own_cluster = None
 

@@ -24,6 +24,7 @@ from .common import (
 from .hints import again
 from .reassign import reassign, tell
 from .terminal import note, person_at_stderr, say
+from .transaction import hanging_object
 
 if TYPE_CHECKING:
     from logeion.client.cluster import Cluster
@@ -67,7 +68,23 @@ async def examine(cluster: Cluster) -> Health:
             controller = None
     least = await operations.min_in_sync(one.topic for one in partitions)
     silent = await operations.silent(node for node in state.nodes if not node.fenced)
-    return judge(state, controller, partitions, least, adding, silent)
+    return await _with_hanging(cluster, judge(state, controller, partitions, least, adding, silent))
+
+
+async def _with_hanging(cluster: Cluster, found: Health) -> Health:
+    """Adds the hanging transactions, if all leaders and coordinators can be asked."""
+    from msgspec.structs import replace
+
+    from logeion.client.transaction_admin import TransactionAdmin
+    from logeion.errors import TopicAuthorizationFailedError, UnsupportedVersionError
+
+    if found.controller is None or found.silent or found.offline:
+        return found
+    try:
+        return replace(found, hanging=tuple(await TransactionAdmin(cluster).hanging_transactions()))
+    except (TopicAuthorizationFailedError, UnsupportedVersionError) as error:
+        note(f"warning: hanging transactions are not checked: {error}")
+        return found
 
 
 @cluster.command()
@@ -85,8 +102,8 @@ def health(wait_s: float | None, output: str, bootstrap: str, timeout_s: float) 
 
     The exit code is 0 for a healthy cluster. Otherwise it is 10, and the command lists the problems.
 
-    The cluster is healthy if the metadata quorum has a leader, every node answers, and every partition has a leader
-    and all of its replicas in sync.
+    The cluster is healthy if the metadata quorum has a leader, every node answers, every partition has a leader
+    and all of its replicas in sync, and no transaction hangs.
     """
     found = _healthy_within(wait_s, bootstrap, timeout_s)
     if output == "json":
@@ -99,6 +116,8 @@ def health(wait_s: float | None, output: str, bootstrap: str, timeout_s: float) 
             say(f"  {problem}")
         if len(found.problems) > SHOWN:
             say(f"  and {len(found.problems) - SHOWN} more; -o json lists all")
+        if found.hanging:
+            note(f"try: `{again('transaction abort --hanging')}` lets the blocked readers go on")
     return 0 if found.healthy else UNHEALTHY
 
 
@@ -140,6 +159,7 @@ def _health_object(found: Health) -> dict[str, Any]:
         "offline": [_partition_object(one) for one in found.offline],
         "under_min_isr": [_partition_object(one) for one in found.under_min_isr],
         "under_replicated": [_partition_object(one) for one in found.under_replicated],
+        "hanging_transactions": [hanging_object(one) for one in found.hanging],
         "problems": found.problems,
     }
 

@@ -228,7 +228,13 @@ def as_cli_error(error: Exception) -> CliError:
     return CliError(said(error), hint, code)
 
 
-_NOT_FOUND = {"UNKNOWN_TOPIC_OR_PARTITION", "UNKNOWN_TOPIC_ID", "GROUP_ID_NOT_FOUND", "RESOURCE_NOT_FOUND"}
+_NOT_FOUND = {
+    "UNKNOWN_TOPIC_OR_PARTITION",
+    "UNKNOWN_TOPIC_ID",
+    "GROUP_ID_NOT_FOUND",
+    "TRANSACTIONAL_ID_NOT_FOUND",
+    "RESOURCE_NOT_FOUND",
+}
 
 
 def print_json(value: object) -> None:

@@ -30,6 +30,7 @@ HINTS: dict[str, str | tuple[str, str]] = {
     "POLICY_VIOLATION": ("cluster nodes", "lists the nodes"),
     "REQUEST_TIMED_OUT": "check whether the change was made; if not, try again with a longer --timeout",
     "TOPIC_ALREADY_EXISTS": ("topic ls", "lists the topics"),
+    "TRANSACTIONAL_ID_NOT_FOUND": ("transaction ls", "lists the transactional ids"),
     "UNKNOWN_TOPIC_OR_PARTITION": ("topic ls", "lists the topics and how many partitions each has"),
     "UNSUPPORTED_VERSION": "this broker does not support the command; `logeion up` runs a broker that does",
 }

@@ -20,6 +20,7 @@ COMMANDS = {
     "consume": ("logeion.cli.consume", "Read the records of topics."),
     "cluster": ("logeion.cli.cluster", "Show health and nodes; move replicas, leaders and voters."),
     "group": ("logeion.cli.group", "List, describe, watch, reset and delete consumer groups."),
+    "transaction": ("logeion.cli.transaction", "List, describe and abort transactions."),
     "actors": ("logeion.cli.actors", "Show the actors of every node."),
     "profile": ("logeion.cli.profile", "Keep the addresses and credentials of clusters."),
     "config": ("logeion.cli.config", "Show the settings of a node and where each comes from."),

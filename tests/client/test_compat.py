@@ -302,3 +302,44 @@ def test_where_the_shim_says_at_once_what_the_other_waits_for(bootstrap: str) ->
         shim.KafkaProducer(bootstrap_servers="127.0.0.1:9")
     with pytest.raises(shim.errors.KafkaConfigurationError, match="SCRAM-SHA-256"):
         shim.KafkaProducer(bootstrap_servers=bootstrap, security_protocol="SASL_SSL", sasl_mechanism="GSSAPI")
+
+
+@pytest.mark.not_on_tansu("transactions are not tried there")
+def test_transactions_are_aborted_committed_described_and_fenced(
+    kafka: ModuleType, bootstrap: str, admin: Any, topic: str
+) -> None:
+    tp = kafka.TopicPartition(topic, 0)
+    reading = {"isolation_level": "read_committed", "auto_offset_reset": "earliest", "enable_auto_commit": False}
+    with (
+        kafka.KafkaProducer(bootstrap_servers=bootstrap, transactional_id=topic) as producer,
+        kafka.KafkaConsumer(topic, bootstrap_servers=bootstrap, group_id=topic, **reading) as consumer,
+    ):
+        producer.init_transactions()
+        for value, end in ((b"aborted", producer.abort_transaction), (b"kept", producer.commit_transaction)):
+            producer.begin_transaction()
+            producer.send(topic, value, partition=0).get(30)
+            end()
+        assert [(one.offset, one.value) for one in polled(consumer, 1)] == [(2, b"kept")]
+        producer.begin_transaction()
+        producer.send_offsets_to_transaction({tp: kafka.OffsetAndMetadata(3, "", -1)}, consumer.group_metadata())
+        producer.commit_transaction()
+        producer.begin_transaction()
+        producer.send(topic, b"open", partition=0).get(30)
+        assert consumer.committed(tp) == 3
+        assert consumer.end_offsets([tp]) == {tp: 4}, "the last stable offset"
+
+        info = admin.describe_transactions([topic])[topic]
+        assert (info.state, info.topic_partitions) == ("Ongoing", {tp})
+        listed = admin.list_transactions(producer_id_filters=[info.producer_id])
+        assert listed == {info.coordinator_id: [(topic, info.producer_id, "Ongoing")]}
+        assert admin.find_hanging_transactions() == []
+        assert topic in [one["transactional_id"] for one in admin.find_hanging_transactions(None, -300_000)]
+        (state,) = admin.describe_producers([tp])[tp].active_producers
+        assert state.current_transaction_start_offset == 4
+        admin.abort_transaction(kafka.admin.AbortTransactionSpec(tp, *state[:2], state.coordinator_epoch))
+        assert consumer.end_offsets([tp]) == {tp: 6}
+
+        with kafka.KafkaProducer(bootstrap_servers=bootstrap, transactional_id=topic) as newer:
+            newer.init_transactions()
+        with pytest.raises(errors_of(kafka).ProducerFencedError):
+            producer.commit_transaction()

@@ -58,6 +58,12 @@ def test_votes_are_counted_exactly_through_a_crash() -> None:
     assert int(likes) + int(dislikes) == 5000
 
 
+def test_each_order_is_billed_once_through_a_kill(kafka_bootstrap: str) -> None:
+    said = run("exactly_once.py", "--bootstrap", kafka_bootstrap)
+    assert "ended with -9 at order 1000" in said and "2000 invoices count for 2000 orders" in said
+    assert int(re.findall(r"(\d+) of them aborted", said)[0]) > 0
+
+
 def test_each_runs_again_with_the_same_broker(logeion_broker: Broker) -> None:
     bootstrap = logeion_broker.bootstrap
     for _ in range(2):

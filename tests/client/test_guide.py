@@ -1,4 +1,4 @@
-"""The examples of docs/client.md and docs/migrating.md, as they stand there."""
+"""The examples of docs/client.md, docs/migrating.md and docs/transactions.md, as they stand there."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ DOCS = Path(__file__).parents[2] / "docs"
 
 
 @pytest.mark.not_on_tansu("groups wait for half of the default session, and ListOffsets by time finds another record")
-@pytest.mark.parametrize(("page", "least"), [("client.md", 6), ("migrating.md", 1)])
+@pytest.mark.parametrize(("page", "least"), [("client.md", 6), ("migrating.md", 1), ("transactions.md", 2)])
 def test_every_example_of_the_page_runs(tmp_path_factory: pytest.TempPathFactory, page: str, least: int) -> None:
     text = (DOCS / page).read_text(encoding="utf-8")
     examples = re.findall(r"^```python\n(.*?)^```", text, re.DOTALL | re.MULTILINE)

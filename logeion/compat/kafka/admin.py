@@ -47,6 +47,13 @@ from logeion.wire.fields import Struct
 from .configs import taken
 from .errors import KafkaTimeoutError, translated
 from .structs import OffsetAndMetadata, TopicPartition
+from .transactions import AbortTransactionSpec as AbortTransactionSpec
+from .transactions import PartitionProducerState as PartitionProducerState
+from .transactions import ProducerState as ProducerState
+from .transactions import TransactionCalls
+from .transactions import TransactionDescription as TransactionDescription
+from .transactions import TransactionListing as TransactionListing
+from .transactions import TransactionState as TransactionState
 
 T = TypeVar("T")
 SET, DELETE = 0, 1
@@ -102,7 +109,7 @@ class NewPartitions:
         self.new_assignments = new_assignments
 
 
-class KafkaAdminClient:
+class KafkaAdminClient(TransactionCalls):
     """The most used calls of kafka-python's admin client. docs/migrating.md lists the missing ones."""
 
     def __init__(self, **configs: Any) -> None:

@@ -42,13 +42,11 @@ IGNORED = frozenset(
         "client_rack",
         "exclude_internal_topics",
         "default_offset_commit_callback",
-        "transaction_timeout_ms",
     )
 )
 
 # Setting -> the only values that are supported.
 ONLY: dict[str, tuple[Any, ...]] = {
-    "transactional_id": (None,),
     "proxy_url": (None,),
     "socks5_proxy": (None,),
 }

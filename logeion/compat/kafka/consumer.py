@@ -109,7 +109,8 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         self._commit_s = settings.get("auto_commit_interval_ms", 5000) / 1000
         self._commit_at = clock.now() + self._commit_s
         self._core: Subscriber[Any, Any] | None = None
-        self._asker = self._run(_make(lambda: Consumer(self._cluster)))
+        level = settings.get("isolation_level", "read_uncommitted")
+        self._asker = self._run(_make(lambda: Consumer(self._cluster, isolation_level=level)))
         self._topics: frozenset[str] | None = None
         self._pattern: re.Pattern[str] | None = None
         self._look_at = 0.0

@@ -8,7 +8,17 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator
 
-from logeion.client.errors import BufferFullError, ClientError, ClosedError, ConnectError, DeadlineError, said
+from logeion.client.errors import (
+    BufferFullError,
+    ClientError,
+    ClosedError,
+    ConnectError,
+    DeadlineError,
+    TransactionError,
+    TransactionPendingError,
+    TransactionStateError,
+    said,
+)
 from logeion.wire import errors as _wire
 from logeion.wire.errors import ConfigError, LogeionError
 from logeion.wire.errors import for_code as for_code
@@ -54,7 +64,12 @@ def translated() -> Iterator[None]:
     """Turns this client's errors into those that kafka-python raises."""
     try:
         yield
-    except (DeadlineError, BufferFullError, TimeoutError) as error:
+    except (DeadlineError, BufferFullError, TimeoutError, TransactionPendingError) as error:
         raise KafkaTimeoutError(said(error), getattr(error, "hint", "")) from error
-    except ClosedError as error:
+    except (ClosedError, TransactionStateError) as error:
         raise IllegalStateError(said(error), error.hint) from error
+    except TransactionError as error:
+        # Programs catch the broker's own error, such as ProducerFencedError.
+        if isinstance(error.__cause__, BrokerResponseError):
+            raise error.__cause__ from None
+        raise

@@ -1,17 +1,19 @@
-"""KafkaProducer: send records, flush."""
+"""KafkaProducer: send records, flush, write transactions."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 from logeion.client.background import leaving_s, own_cluster
+from logeion.client.groups import CommittedOffset
 from logeion.client.settings import StandaloneProducerSettings, checked
 from logeion.client.sync_producer import Producer, SendFuture
+from logeion.client.transaction_offsets import GroupIdentity
 
 from .configs import serializer, taken
 from .errors import IllegalStateError, translated
-from .structs import RecordMetadata, TopicPartition, headers_size, size
+from .structs import ConsumerGroupMetadata, OffsetAndMetadata, RecordMetadata, TopicPartition, headers_size, size
 
 KNOWN = {
     "acks",
@@ -26,6 +28,8 @@ KNOWN = {
     "key_serializer",
     "value_serializer",
     "buffer_memory",
+    "transactional_id",
+    "transaction_timeout_ms",
 }
 
 
@@ -150,6 +154,37 @@ class KafkaProducer:
         """Waits until all records are acknowledged or failed. Raises KafkaTimeoutError after ``timeout`` seconds."""
         with translated():
             self._producer.flush(timeout)
+
+    def init_transactions(self) -> None:
+        """Fences earlier producers with this ``transactional_id``, and ends their open transaction."""
+        with translated():
+            self._producer.init_transactions()
+
+    def begin_transaction(self) -> None:
+        """Opens a transaction."""
+        with translated():
+            self._producer.begin_transaction()
+
+    def send_offsets_to_transaction(
+        self, offsets: Mapping[TopicPartition, OffsetAndMetadata], group_metadata: ConsumerGroupMetadata | str
+    ) -> None:
+        """Commits these offsets with the transaction. Pass ``consumer.group_metadata()``, or the group's name."""
+        member = ConsumerGroupMetadata(group_metadata) if isinstance(group_metadata, str) else group_metadata
+        if member.group_id is None:
+            raise ValueError("a transaction commits offsets for a group: create the consumer with group_id")
+        wanted = {tp: CommittedOffset(one.offset, one.metadata or "", one.leader_epoch) for tp, one in offsets.items()}
+        with translated():
+            self._producer.send_offsets_to_transaction(wanted, GroupIdentity(member.group_id, *member[1:4]))
+
+    def commit_transaction(self) -> None:
+        """Commits the transaction. After KafkaTimeoutError, call it again; after ProducerFencedError, close."""
+        with translated():
+            self._producer.commit_transaction()
+
+    def abort_transaction(self) -> None:
+        """Aborts the transaction."""
+        with translated():
+            self._producer.abort_transaction()
 
     def partitions_for(self, topic: str) -> set[int]:
         """The partitions of this topic. Raises UnknownTopicOrPartitionError."""

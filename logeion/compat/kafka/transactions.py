@@ -1,0 +1,171 @@
+"""The calls of kafka-python's admin client about transactions, and the types of their results."""
+
+from __future__ import annotations
+
+import enum
+import time
+from collections.abc import Callable, Collection, Iterable
+from typing import Any, NamedTuple
+
+from logeion.client.cluster import Cluster
+from logeion.client.transaction_admin import LIST_TRANSACTIONS, TransactionAdmin, listed, producers_at, write_abort
+from logeion.client.transaction_info import OPEN_STATES
+from logeion.wire.apis import ListTransactionsRequest
+from logeion.wire.errors import UnsupportedVersionError
+
+from .structs import TopicPartition
+
+# kafka-python adds this to the longest timeout before it calls a transaction hanging.
+SLACK_MS = 300_000
+
+
+class TransactionState(enum.StrEnum):
+    """The state of a transactional id at its coordinator."""
+
+    EMPTY = "Empty"
+    ONGOING = "Ongoing"
+    PREPARE_COMMIT = "PrepareCommit"
+    PREPARE_ABORT = "PrepareAbort"
+    PREPARE_EPOCH_FENCE = "PrepareEpochFence"
+    COMPLETE_COMMIT = "CompleteCommit"
+    COMPLETE_ABORT = "CompleteAbort"
+    DEAD = "Dead"
+    UNKNOWN = "Unknown"
+
+
+class TransactionListing(NamedTuple):
+    """One transactional id."""
+
+    transactional_id: str
+    producer_id: int
+    state: TransactionState
+
+
+class TransactionDescription(NamedTuple):
+    """A transaction as its coordinator knows it."""
+
+    coordinator_id: int
+    state: TransactionState
+    producer_id: int
+    producer_epoch: int
+    transaction_timeout_ms: int
+    transaction_start_time_ms: int
+    topic_partitions: set[TopicPartition]
+
+
+class ProducerState(NamedTuple):
+    """A producer as one partition knows it. The start offset is -1 without an open transaction."""
+
+    producer_id: int
+    producer_epoch: int
+    last_sequence: int
+    last_timestamp: int
+    coordinator_epoch: int
+    current_transaction_start_offset: int
+
+
+class PartitionProducerState(NamedTuple):
+    """The producers of one partition."""
+
+    active_producers: list[ProducerState]
+
+
+class AbortTransactionSpec(NamedTuple):
+    """The transaction that ``abort_transaction`` aborts in one partition."""
+
+    topic_partition: TopicPartition
+    producer_id: int
+    producer_epoch: int
+    coordinator_epoch: int = -1
+
+
+class TransactionCalls:
+    """The part of ``KafkaAdminClient`` that is about transactions."""
+
+    _cluster: Cluster
+    _run: Callable[..., Any]
+
+    def list_transactions(
+        self,
+        broker_ids: Collection[int] | None = None,
+        producer_id_filters: Iterable[int] | None = None,
+        state_filters: Iterable[str] | None = None,
+        duration_filter_ms: int | None = None,
+        transactional_id_pattern: str | None = None,
+    ) -> dict[int, list[TransactionListing]]:
+        """The transactional ids that pass all filters, by their coordinator's node id."""
+        needed = 2 if transactional_id_pattern is not None else int(duration_filter_ms is not None)
+        if self._run(self._cluster.any_connection()).version_of(LIST_TRANSACTIONS) < needed:
+            raise UnsupportedVersionError(f"these filters need a broker with version {needed} of ListTransactions")
+        request = ListTransactionsRequest(
+            state_filters=[str(state) for state in state_filters or ()],
+            producer_id_filters=list(producer_id_filters or ()),
+            duration_filter=-1 if duration_filter_ms is None else duration_filter_ms,
+            transactional_id_pattern=transactional_id_pattern,
+        )
+        found = self._run(listed(self._cluster, request))
+        return {
+            node: [
+                TransactionListing(one.transactional_id, one.producer_id, TransactionState(one.state))
+                for one in found
+                if one.coordinator == node
+            ]
+            for node in (self._cluster.metadata.brokers if broker_ids is None else broker_ids)
+        }
+
+    def describe_transactions(self, transactional_ids: Iterable[str]) -> dict[str, TransactionDescription]:
+        """The transaction of each id. Raises TransactionalIdNotFoundError."""
+        found = [self._run(TransactionAdmin(self._cluster).transaction(name)) for name in transactional_ids]
+        return {
+            one.transactional_id: TransactionDescription(
+                one.coordinator,
+                TransactionState(one.state),
+                one.producer_id,
+                one.producer_epoch,
+                one.timeout_ms,
+                -1 if one.started_ms is None else one.started_ms,
+                set(one.partitions),
+            )
+            for one in found
+        }
+
+    def describe_producers(
+        self, partitions: Iterable[TopicPartition], broker_id: int | None = None
+    ) -> dict[TopicPartition, PartitionProducerState]:
+        """The producers of each partition, as its leader or broker ``broker_id`` knows them."""
+        found = {TopicPartition(*tp): PartitionProducerState([]) for tp in partitions}
+        if broker_id is None:
+            known = self._run(TransactionAdmin(self._cluster).producers(found))
+        else:
+            known = self._run(producers_at(self._cluster, broker_id, found))
+        for one in known:
+            last, start = (one.last_sequence, one.last_timestamp_ms), -1 if one.open_from is None else one.open_from
+            state = ProducerState(one.producer_id, one.producer_epoch, *last, one.coordinator_epoch, start)
+            found[one.tp].active_producers.append(state)
+        return found
+
+    def abort_transaction(self, spec: AbortTransactionSpec) -> None:
+        """Writes an abort marker into one partition, without the coordinator."""
+        self._run(write_abort(self._cluster, *spec))
+
+    def find_hanging_transactions(
+        self, broker_ids: Collection[int] | None = None, max_transaction_timeout_ms: int = 900_000
+    ) -> list[dict[str, Any]]:
+        """The transactions that coordinators have had open for five minutes more than the longest timeout."""
+        lists = self.list_transactions(broker_ids, state_filters=OPEN_STATES).values()
+        found = self.describe_transactions(sorted(one.transactional_id for some in lists for one in some))
+        now_ms = time.time_ns() // 1_000_000
+        return [
+            {
+                "transactional_id": name,
+                "producer_id": one.producer_id,
+                "producer_epoch": one.producer_epoch,
+                "state": one.state.value,
+                "age_ms": now_ms - one.transaction_start_time_ms,
+                "coordinator_id": one.coordinator_id,
+                "topic_partitions": sorted(one.topic_partitions),
+            }
+            for name, one in found.items()
+            if one.state in OPEN_STATES
+            and 0 <= one.transaction_start_time_ms <= now_ms - max_transaction_timeout_ms - SLACK_MS
+        ]
