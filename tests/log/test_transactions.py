@@ -225,9 +225,21 @@ class Life:
         self.disk = MemoryDisk()
         self.log = leader(self.disk, **self.changes)
         self.given: list[tuple[int, bytes | bool]] = []
+        self.decisions: dict[int, bool] = {}
         self.now_ms = NOW
         # A leader never cuts what it had committed, also if a power cut has lowered its watermark.
-        self.floor = 0
+        self.floor = self.compacted_to = 0
+
+    def end(self, producer: int) -> None:
+        """Write a marker. One that was lost is written again with the same decision."""
+        first = len(self.given)
+        for offset, (who, what) in reversed(list(enumerate(self.given))):
+            if who == producer and isinstance(what, bool):
+                break
+            first = offset if who == producer else first
+        commit = self.decisions.setdefault(first, self.chance.random() < 0.4)
+        self.given.append((producer, commit))
+        end(self.log, producer, commit)
 
     def act(self) -> None:
         chance, log = self.chance, self.log
@@ -236,8 +248,7 @@ class Life:
             self.given.append((producer := chance.randint(-1, 2), key := b"%d" % chance.randrange(4)))
             write(log, producer, key)
         elif roll < 0.74:
-            self.given.append((producer := chance.randint(0, 2), commit := chance.random() < 0.4))
-            end(log, producer, commit)
+            self.end(chance.randint(0, 2))
         elif roll < 0.84:
             watermark = chance.randint(log.high_watermark, log.sync())
             self.floor = max(self.floor, watermark)
@@ -249,6 +260,7 @@ class Life:
             self.log = leader(self.disk, **self.changes)
         elif self.changes:
             self.now_ms += 20
+            self.compacted_to = max(self.compacted_to, log.last_stable_offset)
             log.compact(self.now_ms)
         else:
             log.delete_before(chance.randint(0, log.high_watermark))
@@ -259,7 +271,7 @@ class Life:
             disk.crash_at = disk.steps + chance.choice([chance.randrange(4), chance.randrange(30)])
         elif chance.random() < 0.15:
             disk.fail(*chance.choice([("write", ".log"), ("write", ".txnindex"), ("sync", ".txnindex")]), errno.ENOSPC)
-        crashed = False
+        crashed, given = False, len(self.given)
         try:
             self.act()
         except StorageError:
@@ -272,6 +284,9 @@ class Life:
             disk.crash_process() if chance.random() < 0.3 else disk.crash_host(*chance.choice(HOST_CRASHES))
             self.log = leader(disk, **self.changes)
             self.log.advance_high_watermark(self.floor)
+            if self.log.end_offset < given:
+                # Otherwise a power cut could undo an interrupted truncation, which the list does not allow for.
+                disk.sync_all(str(DIRECTORY))
         del self.given[self.log.end_offset :]
 
     def check(self, log: Log) -> None:
@@ -285,6 +300,8 @@ class Life:
                 if decision:
                     good[offset] = key
         needed = {key: offset for offset, key in good.items()}.values() if self.changes else good
+        if log.last_stable_offset < self.compacted_to:
+            needed = {}  # a truncation has taken a commit marker, so the newest records are hidden again
         assert set(needed) <= set(committed(log, self.chance.choice([1, 300, 5000]))) <= set(good)
 
 
@@ -295,8 +312,7 @@ def live(seed: int) -> None:
         if number % 10 == 0:
             life.check(life.log)
     for producer in range(3):
-        life.given.append((producer, False))
-        end(life.log, producer, False)
+        life.end(producer)
     follower = leader()
     follower.reset(life.log.start_offset)
     follower.append_fetched(b"".join(data for _header, data in batches_of(life.log)), now_ms=NOW)
