@@ -108,6 +108,8 @@ bench: tools ## every figure of docs/performance.md (an hour; `python -m bench.c
 	$(PY) -m bench.many_replicas
 	$(PY) -m bench.small
 	$(PY) -m bench.small --flush ack
+	$(PY) -m bench.transactions
+	$(PY) -m bench.transactions --flush ack
 	$(PY) -m bench.neighbours
 	for fault in actor move worker; do $(PY) -m bench.pauses --fault $$fault || exit; done
 	$(PY) -m bench.overload
