@@ -175,11 +175,13 @@ class GroupsSection(Section, frozen=True, kw_only=True):
 
 
 class TransactionsSection(Section, frozen=True, kw_only=True):
-    """Kafka's transaction settings. The first two apply only when ``__transaction_state`` is created."""
+    """Kafka's transaction settings. The first three apply only when ``__transaction_state`` is created."""
 
     state_partitions: Annotated[int, Meta(ge=1, le=1000)] = 1
     # 0: three, or the number of nodes if that is smaller.
     state_replication_factor: Annotated[int, Meta(ge=0, le=32_767)] = 0
+    # A topic with fewer replicas needs only as many as it has.
+    state_min_isr: Count = 2
     max_timeout_ms: Count = 900_000
     id_expiration_ms: Count = 7 * 24 * 3600 * 1000
     # Transactional ids in one partition of the topic.

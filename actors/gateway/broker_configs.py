@@ -229,6 +229,13 @@ def _kafkas(gateway: GatewayState, local: tuple[str, int]) -> list[Row]:
             "partitions of __transaction_state",
         ),
         (
+            "transaction.state.log.min.isr",
+            "int",
+            config.transactions.state_min_isr,
+            2,
+            "min.insync.replicas of __transaction_state, if the topic is created now",
+        ),
+        (
             "transaction.max.timeout.ms",
             "int",
             config.transactions.max_timeout_ms,

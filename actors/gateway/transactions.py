@@ -60,8 +60,9 @@ class Transactions(CoordinatorTopic):
 
     def __init__(self, gateway: GatewayState, run_dir: Path) -> None:
         settings = gateway.config.transactions
+        configs = CONFIGS | {"min.insync.replicas": str(settings.state_min_isr)}
         super().__init__(
-            gateway, TRANSACTIONS_TOPIC, settings.state_partitions, settings.state_replication_factor, CONFIGS
+            gateway, TRANSACTIONS_TOPIC, settings.state_partitions, settings.state_replication_factor, configs
         )
         self.lanes: LeaderLanes = LeaderLanes(
             gateway.system, gateway.node, run_dir, transactions_socket, gateway.suspicion

@@ -6,6 +6,7 @@ import asyncio
 import os
 import subprocess
 import time
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -16,8 +17,16 @@ from confluent_kafka.admin import AdminClient
 from kafka import KafkaProducer
 from kafka.errors import KafkaError as PythonError
 
-from logeion.wire.apis import ZERO_UUID, ApiVersionsRequest, GetTelemetrySubscriptionsRequest, PushTelemetryRequest
+from logeion.wire.apis import (
+    ZERO_UUID,
+    ApiVersionsRequest,
+    FeatureUpdate,
+    GetTelemetrySubscriptionsRequest,
+    PushTelemetryRequest,
+    UpdateFeaturesRequest,
+)
 from logeion.wire.errors import UnknownSubscriptionIdError
+from tests.cluster.broker import running_broker
 from tests.interop.asking import ask
 from tests.interop.conftest import need_java
 from tests.interop.peers import java
@@ -82,14 +91,23 @@ def test_no_client_is_asked_for_its_metrics(bootstrap: str) -> None:
     assert ask(bootstrap, 72, 0, push).error_code == UnknownSubscriptionIdError.code
 
 
-@pytest.mark.skipif("KAFKA_BOOTSTRAP" in os.environ, reason="other brokers serve transactions")
-def test_transactions_are_refused_so_that_every_client_stops(bootstrap: str) -> None:
+@pytest.fixture
+def without_transactions(tmp_path: Path) -> Iterator[str]:
+    """A broker as after an upgrade, before transaction.version is finalised."""
+    off = FeatureUpdate(feature="transaction.version", max_version_level=0, upgrade_type=3)
+    with running_broker(tmp_path) as broker:
+        assert ask(broker.bootstrap, 57, 2, UpdateFeaturesRequest(feature_updates=[off])).error_code == 0
+        yield broker.bootstrap
+
+
+def test_transactions_that_are_off_are_refused_so_that_every_client_stops(without_transactions: str) -> None:
+    bootstrap = without_transactions
     refused = Producer({"bootstrap.servers": bootstrap, "transactional.id": "x"})
     with pytest.raises(KafkaException) as first:
         refused.init_transactions(20)
     error = first.value.args[0]
     assert error.fatal() and error.code() == KafkaError.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
-    assert "this broker does not support transactions" in error.str()
+    assert "finalise transaction.version=2" in error.str()
 
     other = KafkaProducer(bootstrap_servers=bootstrap, transactional_id="x")
     with pytest.raises(PythonError, match="53"):
