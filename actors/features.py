@@ -76,6 +76,11 @@ def check_security(image: MetadataImage) -> None:
             )
 
 
+def writes_kafka_format(image: MetadataImage) -> bool:
+    """Whether ``__consumer_offsets`` gets Kafka's records. Every node that supports transactions can read them."""
+    return image.features.get(TRANSACTION_VERSION, 0) > 0
+
+
 def all_support(image: MetadataImage, name: str, level: int) -> bool:
     """Whether every registered node supports this level, finalised or not."""
     return all(supports(broker.features, name, level) for broker in image.brokers.values())

@@ -22,9 +22,10 @@ from ..messages import (
     OpenWriter,
     ReadGroup,
     TopicsGone,
+    UseKafkaFormat,
     WriterOpened,
 )
-from ..messages.groups import IDLE, UPKEEP
+from ..messages.groups import IDLE, KAFKA_FORMAT, UPKEEP
 from ..offsets_topic import coordinator_socket, index_socket
 from ..runtime.companion import START_S, CompanionShell
 from ..runtime.shell import ActorSpec
@@ -34,8 +35,8 @@ from .consumer import ConsumerGroup
 from .group_service import GroupService
 from .index_service import IndexService
 from .machine import GroupMachine
-from .records import unpack
 from .step import Settings
+from .stored import GroupStore, Stored, assemble, unpack
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -76,6 +77,7 @@ class CoordinatorShell(CompanionShell):
         self.topics: Topics = Topics(self.system, spec.run_dir, self._topics_changed)
         # Heartbeats of a consumer group that wait until the topics are known.
         self._early: list[tuple[Lane, int, ConsumerHeartbeat]] = []
+        self._kafka_format = KAFKA_FORMAT in self.spec.configs
 
     async def start(self) -> None:
         """Open the session, load, listen."""
@@ -110,21 +112,15 @@ class CoordinatorShell(CompanionShell):
             raise UnknownServerError(f"{type(opened).__name__} came where WriterOpened was due")
         assert spec.topic_id is not None and spec.partition is not None
         index = await self._dial(index_socket(spec.topic_id, spec.partition), deadline, self._on_index_message)
-        at = 0
-        gone: list[str] = []
-        while at >= 0:
-            read = await self._ask(index, ReadGroup(group=group, end=opened.end, at=at), deadline)
-            if not isinstance(read, GroupRead):
-                raise UnknownServerError(f"{type(read).__name__} came where GroupRead was due")
-            for record in unpack(read.records):
-                machine.replay(record)
-            at, gone = read.next, read.gone
+        store, gone = await self._read(index, machine, opened.end, deadline)
         if isinstance(machine.membership, ConsumerGroup):
             await self._know_topics(machine, deadline)
         service = GroupService(
             self.system,
             partition,
             machine,
+            store=store,
+            index=index,
             epoch=spec.epoch,
             writer=group,
             incarnation=spec.incarnation,
@@ -135,10 +131,29 @@ class CoordinatorShell(CompanionShell):
         )
         service.start(upkeep=UPKEEP in spec.configs)
         self.service = service
+        if self._kafka_format or store.began_to_migrate:
+            service.migrate()
         if gone:
             service.follow(machine.topics_gone(gone))
         if self.topics.known.is_set():
             self._topics_changed()
+
+    async def _read(
+        self, index: Lane, machine: GroupMachine, end: int, deadline: float
+    ) -> tuple[GroupStore, list[str]]:
+        """Restore the machine from the index. Returns the group's store, and the deleted topics with positions."""
+        settled: list[Stored] = []
+        pending: list[Stored] = []
+        at, gone = 0, list[str]()
+        while at >= 0:
+            read = await self._ask(index, ReadGroup(group=machine.group, end=end, at=at), deadline)
+            if not isinstance(read, GroupRead):
+                raise UnknownServerError(f"{type(read).__name__} came where GroupRead was due")
+            for record, is_pending in unpack(read.records):
+                (pending if is_pending else settled).append(record)
+            at, gone = read.next, read.gone
+        machine.restore(assemble(settled), assemble(pending))
+        return GroupStore(pending + settled), gone
 
     async def _know_topics(self, machine: GroupMachine, deadline: float) -> None:
         self.topics.start()
@@ -171,6 +186,10 @@ class CoordinatorShell(CompanionShell):
     def _on_index_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
         if isinstance(message, TopicsGone) and self.service is not None:
             self.service.follow(self.service.machine.topics_gone(message.topic_ids))
+        elif isinstance(message, UseKafkaFormat):
+            self._kafka_format = True
+            if self.service is not None:
+                self.service.migrate()
 
     def _topics_changed(self) -> None:
         if self.index is not None:

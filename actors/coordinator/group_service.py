@@ -2,6 +2,8 @@
 
 Records made in one turn of the loop are one batch and one append. The next append need not wait for it, because the
 partition keeps their order. An answer waits for every record made before it (``Step``).
+
+The positions of a transaction are a batch of their own. The group index answers fetches of such positions.
 """
 
 from __future__ import annotations
@@ -12,10 +14,17 @@ import math
 from collections import deque
 from collections.abc import Callable
 
-from logeion.wire.errors import InvalidRequestError, NotCoordinatorError
-from logeion.wire.records import Record, build_batch
+from logeion.wire.errors import (
+    CoordinatorLoadInProgressError,
+    InvalidProducerEpochError,
+    InvalidRequestError,
+    InvalidTxnStateError,
+    NotCoordinatorError,
+    NotEnoughReplicasError,
+)
+from logeion.wire.records import build_batch
 
-from ..lanes.lane import Lane, LaneError
+from ..lanes.lane import Lane, LaneError, RefusedError
 from ..lanes.stream import Frame
 from ..lanes.suspicion import Suspicion
 from ..messages import (
@@ -34,14 +43,17 @@ from ..messages import (
     LeaveGroup,
     ListGroups,
     Message,
+    OffsetsCommitted,
+    OffsetsFetched,
     Refused,
     SyncGroup,
     Watch,
 )
 from ..runtime.system import System
 from .machine import GroupMachine, Request
-from .records import encode
-from .step import Now, Step, Token
+from .records import GroupRecord, OffsetValue
+from .step import Now, PendingRecords, Step, Token
+from .stored import GroupStore, Stored
 
 REQUESTS = (
     HeartbeatGroup,
@@ -58,18 +70,35 @@ REQUESTS = (
 
 # Limit for the appends under way; what is decided meanwhile is the next batch.
 APPENDS = 4
+# Transactions cannot share a batch, so more of their appends may be under way.
+PENDING_APPENDS = 64
 APPEND_S = 10.0
 # A waiting batch takes in further decisions up to this size; one decision is never split.
 BATCH_BYTES = 4 * 1024 * 1024
+# With these codes the partition refuses a transactional batch, and writes nothing of it.
+NOT_WRITTEN: tuple[int, ...] = (InvalidProducerEpochError.code, InvalidTxnStateError.code, NotEnoughReplicasError.code)
+INDEX_S = 10.0
+# How often the index is asked about positions in doubt, so that they can expire.
+SETTLE_S = 60.0
 
 
 class _Batch:
     """Stored records of one or more whole decisions."""
 
-    def __init__(self, number: int) -> None:
+    def __init__(self, number: int, pending: PendingRecords | None) -> None:
         self.number = number
-        self.records: list[tuple[bytes, bytes | None]] = []
+        self.pending = pending
+        self.records: list[Stored] = []
         self.size = 0
+
+    def build(self, timestamp: int) -> bytes:
+        records = [one.record(offset, timestamp) for offset, one in enumerate(self.records)]
+        if self.pending is None:
+            return build_batch(records)
+        of = self.pending.transaction
+        return build_batch(
+            records, producer_id=of.producer_id, producer_epoch=of.producer_epoch, base_sequence=0, transactional=True
+        )
 
 
 class GroupService:
@@ -86,6 +115,8 @@ class GroupService:
         partition: Lane,
         machine: GroupMachine,
         *,
+        store: GroupStore,
+        index: Lane,
         epoch: int,
         writer: str,
         incarnation: int,
@@ -98,14 +129,19 @@ class GroupService:
         self.leaving: bool = False
         self._system = system
         self._loop: asyncio.AbstractEventLoop = system.loop
-        self._partition = partition
+        self._partition, self._index, self._store = partition, index, store
         self._epoch, self._writer, self._incarnation = epoch, writer, incarnation
         self._fatal, self._went_idle = fatal, went_idle
         self._suspicion = suspicion
         self._probe = Watch(epoch=epoch, offset=-1)
         self._tokens = itertools.count(1)
         self._waiting: dict[Token, tuple[Lane, int]] = {}
-        # Batches are numbered; ``_made`` is the newest, ``_done`` the last that is committed.
+        # Fetches that the index must answer, and commits that the partition has refused.
+        self._referred: dict[Token, FetchOffsets] = {}
+        self._refused: set[Token] = set()
+        # Batches are numbered; ``_made`` is the newest. All up to ``_done`` are committed or refused. A refusal may
+        # overtake the answers for earlier batches, and waits in ``_finished``.
+        self._finished: set[int] = set()
         self._unsent: deque[_Batch] = deque()
         self._made = self._done = 0
         self._flushing = False
@@ -113,6 +149,7 @@ class GroupService:
         self._replies: deque[tuple[int, Token, Message]] = deque()
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = math.inf
+        self._settling = False
         self._idle_s = idle_s
         self._touched = self._loop.time()
 
@@ -124,6 +161,7 @@ class GroupService:
         """Start the clocks of the loaded group; requests may come now. With ``upkeep`` it ends once it is idle."""
         self.machine.loaded(self.now())
         self._arm()
+        self._settle_later()
         if upkeep:
             self._touched = -math.inf
         self._loop.call_later(0.0 if upkeep else self._idle_s, self._look_idle)
@@ -149,6 +187,8 @@ class GroupService:
         self._waiting[token] = (lane, request)
         now = self.now()
         self._touched = now.mono
+        if isinstance(message, FetchOffsets) and self.machine.offsets.doubts(message.partitions):
+            self._referred[token] = message
         self.follow(self.machine.handle(token, message, now, self._fresh_id(message)))
         if isinstance(message, DeleteGroup) and not self.machine.exists:
             # Deleting many groups must not leave as many processes waiting to be idle.
@@ -164,17 +204,12 @@ class GroupService:
     def follow(self, step: Step) -> None:
         """Append the records of this step, and send its answers once they are committed."""
         if step.records:
-            stored = [encode(record) for record in step.records]
-            size = sum(len(key) + len(value or b"") for key, value in stored)
-            if not self._unsent or self._unsent[-1].size + size > BATCH_BYTES:
-                self._made += 1
-                self._unsent.append(_Batch(self._made))
-            batch = self._unsent[-1]
-            batch.records += stored
-            batch.size += size
-            if not self._flushing:
-                self._flushing = True
-                self._loop.call_soon(self._flush)
+            self._queue(self._stored(step.records))
+        if step.pending is not None:
+            # A transaction shows that the feature is finalised. No tombstone of the migration may abort with it.
+            self.migrate()
+            self._queue(self._stored(step.pending.records), step.pending)
+            self._settle_later()
         for token, reply in step.replies:
             if self._made == self._done:
                 self._answer(token, reply)
@@ -183,25 +218,79 @@ class GroupService:
         self._arm()
 
     def _answer(self, token: Token, reply: Message) -> None:
+        fetch = self._referred.pop(token, None)
+        if fetch is not None and isinstance(reply, OffsetsFetched) and not reply.code:
+            self._ask_index(fetch, lambda found: self._answer(token, found))
+            return
+        if token in self._refused:
+            self._refused.remove(token)
+            reply = OffsetsCommitted(code=InvalidTxnStateError.code)
         lane, request = self._waiting.pop(token)
         lane.reply(request, reply)
 
+    # Positions in doubt
+
+    def _ask_index(self, fetch: FetchOffsets, then: Callable[[OffsetsFetched], None]) -> None:
+        def on_reply(reply: AnyMessage | LaneError) -> None:
+            again = OffsetsFetched(code=CoordinatorLoadInProgressError.code)
+            then(reply if isinstance(reply, OffsetsFetched) else again)
+
+        self._index.call(fetch, on_reply=on_reply, timeout_s=INDEX_S)
+
+    def _settle_later(self) -> None:
+        if self.machine.offsets.in_doubt and not self._settling:
+            self._settling = True
+            self._loop.call_later(SETTLE_S, self._settle, dict(self.machine.offsets.in_doubt), self._made)
+
+    def _settle(self, asked: dict[tuple[str, int], OffsetValue], made: int) -> None:
+        """Ask the index about these writes, which are in the batches up to ``made``."""
+        if self._done >= made:
+            fetch = FetchOffsets(group=self.machine.group, partitions=list(asked), require_stable=True)
+            self._ask_index(fetch, lambda found: self.machine.offsets.settle(asked, found.offsets))
+        self._settling = False
+        self._settle_later()
+
     # The log
+
+    def migrate(self) -> None:
+        """Rewrite the group's msgpack records, and write Kafka's format from now on. A second call does nothing."""
+        for stored in self._store.migrate():
+            self._queue(stored)
+
+    def _stored(self, records: list[GroupRecord]) -> list[Stored]:
+        return [one for record in records for one in self._store.write(record)]
+
+    def _queue(self, stored: list[Stored], pending: PendingRecords | None = None) -> None:
+        if not stored:
+            return
+        size = sum(one.size for one in stored)
+        batch = self._unsent[-1] if self._unsent else None
+        if batch is None or pending or batch.pending or batch.size + size > BATCH_BYTES:
+            self._made += 1
+            batch = _Batch(self._made, pending)
+            self._unsent.append(batch)
+        batch.records += stored
+        batch.size += size
+        if not self._flushing:
+            self._flushing = True
+            self._loop.call_soon(self._flush)
 
     def _flush(self) -> None:
         self._flushing = False
-        while self._unsent and self._unsent[0].number - self._done <= APPENDS:
+        while self._unsent:
+            if self._unsent[0].number - self._done > (PENDING_APPENDS if self._unsent[0].pending else APPENDS):
+                return
             self._send(self._unsent.popleft())
 
     def _send(self, batch: _Batch) -> None:
-        timestamp = self._system.now_ms()
-        data = build_batch([Record(offset, timestamp, key, value) for offset, (key, value) in enumerate(batch.records)])
+        data, pending = batch.build(self._system.now_ms()), batch.pending
         message = Append(
             epoch=self._epoch,
             acks=-1,
             timeout_ms=int(APPEND_S * 1000),
             writer=self._writer,
             incarnation=self._incarnation,
+            enlisted_at=pending.transaction.enlisted_at if pending else -1,
         )
 
         number = self._suspicion.begin(self._partition, self._probe)
@@ -209,15 +298,21 @@ class GroupService:
         def on_reply(reply: AnyMessage | LaneError) -> None:
             self._suspicion.end(number)
             if isinstance(reply, Appended):
-                self._committed(batch.number)
+                self._finish(batch.number)
+            elif pending and isinstance(reply, RefusedError) and reply.code in NOT_WRITTEN:
+                self._refused.add(pending.token)
+                self._finish(batch.number)
             else:
                 self._fatal(f"an append to the offsets partition failed: {reply}")
 
         self._partition.call(message, (data,), on_reply=on_reply, timeout_s=APPEND_S + 1.0)
 
-    def _committed(self, number: int) -> None:
-        self._done = number
-        while self._replies and self._replies[0][0] <= number:
+    def _finish(self, number: int) -> None:
+        self._finished.add(number)
+        while self._done + 1 in self._finished:
+            self._done += 1
+            self._finished.remove(self._done)
+        while self._replies and self._replies[0][0] <= self._done:
             _, token, reply = self._replies.popleft()
             self._answer(token, reply)
         self._flush()

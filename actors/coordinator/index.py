@@ -7,69 +7,119 @@ group (decision 0004).
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
 from sortedcontainers import SortedDict
 
-from ..messages import GroupEntry, GroupPositions, PositionsListed
+from logeion.wire.batch import BatchHeader
+from logeion.wire.markers import read_marker
+from logeion.wire.records import batch_records
+
+from ..messages import FetchOffsets, GroupEntry, GroupPositions, OffsetsFetched, PositionsListed
+from ..storage.tail import BATCH_BYTES_MAX
 from .machine import GroupMachine
-from .records import (
-    ClassicValue,
-    GroupKey,
-    GroupRecord,
-    MemberKey,
-    OffsetKey,
-    OffsetValue,
-    decode_key,
-    decode_value,
-)
+from .pending import Pending
+from .records import ClassicValue, GroupKey, MemberKey, OffsetKey, OffsetValue
 from .step import Now, Settings
+from .stored import UNREADABLE, GroupStore, Stored, assemble, checked_key, is_msgpack, keys_of
 
 # Records read for one page of positions: that takes a few milliseconds, in which no other request is answered.
-PAGE_RECORDS = 5_000
+PAGE_RECORDS = 2_000
 
 
 class GroupIndex:
-    """The groups of one partition. ``apply`` takes its records in order; the other methods only read."""
+    """The groups of one partition. ``take`` gets its batches in order; the other methods only read."""
 
     def __init__(self, settings: Settings) -> None:
         self.settings = settings
         # Sorted by name, for requests that read all groups page by page.
-        self.groups: dict[str, dict[bytes, bytes]] = SortedDict()
-        self._heads: dict[str, bytes] = {}
+        self.groups: dict[str, dict[bytes, Stored]] = SortedDict()
+        self.kafka_format: bool = False
+        """Whether the cluster writes Kafka's format. Then a group with msgpack records needs upkeep."""
+        # The groups that have, or once had, a record about the whole group.
+        self._heads: set[str] = set()
+        self._pending = Pending()
 
-    def apply(self, key: bytes, value: bytes | None) -> None:
-        """Take over one record. Raises ``msgspec.DecodeError`` if no Coordinator of this version wrote it."""
-        decoded = decode_key(key)
-        if value is not None:
-            decode_value(value)
-        group = decoded.group
-        if type(decoded) is GroupKey:
-            if value is None:
-                self._heads.pop(group, None)
-            else:
-                self._heads[group] = value
-        records = self.groups.get(group)
-        if value is None:
-            if records is not None:
-                records.pop(key, None)
-                if not records:
-                    del self.groups[group]
-        elif records is None:
-            self.groups[group] = {key: value}
+    def take(self, batch: memoryview, header: BatchHeader) -> list[str]:
+        """Take over one batch. Returns a message for each record that was skipped.
+
+        A later version may have written such a record. Skipping the record keeps the other groups readable.
+        """
+        if header.is_control:
+            marker = read_marker(batch, header)
+            if marker is not None:
+                self.end(header.producer_id, marker.commit)
+            return []
+        producer_id = header.producer_id if header.is_transactional else None
+        skipped = []
+        for record in batch_records(batch, header, max_bytes=BATCH_BYTES_MAX):
+            try:
+                self.apply(Stored.of(record), producer_id)
+            except UNREADABLE as error:
+                skipped.append(f"the record at offset {record.offset} is skipped: {error}")
+        return skipped
+
+    def apply(self, record: Stored, producer_id: int | None = None) -> None:
+        """Take over one record. With ``producer_id`` the record is pending until ``end``.
+
+        Raises one of ``stored.UNREADABLE`` if no Coordinator of this version wrote the record.
+        """
+        key = checked_key(record)
+        group = key.group
+        records = self.groups.setdefault(group, {})
+        if producer_id is not None:
+            self._pending.add(producer_id, group, record)
+            return
+        if group in self._pending:
+            self._pending.overtake(group, record)
+        if record.value is None:
+            records.pop(record.key, None)
+            self._drop_if_empty(group)
         else:
-            records[key] = value
+            records[record.key] = record
+            if type(key) is GroupKey:
+                self._heads.add(group)
 
-    def read(self, group: str) -> list[tuple[bytes, bytes]]:
-        """The group's records, as stored; none if it does not exist."""
-        return list(self.groups.get(group, {}).items())
+    def end(self, producer_id: int, commit: bool) -> None:
+        """Take over the marker that ends this producer's transaction."""
+        ended = self._pending.end(producer_id, commit)
+        for group, record in ended:
+            if record is not None:
+                self.groups[group][record.key] = record
+        for group in dict(ended):
+            self._drop_if_empty(group)
+
+    def _drop_if_empty(self, group: str) -> None:
+        if not self.groups[group] and group not in self._pending:
+            del self.groups[group]
+            self._heads.discard(group)
+
+    def read(self, group: str) -> list[tuple[Stored, bool]]:
+        """The group's records as stored, each with whether it is pending; none if the group does not exist."""
+        settled = [(one, False) for one in self._settled(group)]
+        return settled + [(one, True) for one in self._pending.of(group).values()]
+
+    def _settled(self, group: str) -> Collection[Stored]:
+        return self.groups.get(group, {}).values()
 
     def machine(self, group: str) -> GroupMachine:
         """The group's machine as the log has it. It may only be read, not changed."""
+        return self._machine(group, self._settled(group), self._pending.of(group).values())
+
+    def _machine(self, group: str, settled: Iterable[Stored], pending: Iterable[Stored]) -> GroupMachine:
         machine = GroupMachine(group, self.settings)
-        for key, value in self.groups.get(group, {}).items():
-            machine.replay(GroupRecord(decode_key(key), decode_value(value)))
+        machine.restore(assemble(settled), assemble(pending))
         return machine
+
+    def fetch(self, request: FetchOffsets) -> OffsetsFetched:
+        """The committed positions. Only a Coordinator checks the member. Only the wanted records are decoded."""
+        group = request.group
+        found = [self.groups.get(group, {}), self._pending.of(group)]
+        if request.partitions is not None and len(request.partitions) < len(found[0]):
+            keys = [key for one in request.partitions for key in keys_of(OffsetKey(group, *one))]
+            found = [{key: records[key] for key in keys if key in records} for records in found]
+        offsets = self._machine(group, found[0].values(), found[1].values()).offsets
+        return OffsetsFetched(offsets=offsets.fetch(request.partitions, stable=request.require_stable))
 
     def entries(self) -> list[GroupEntry]:
         """A list entry for every group. Only groups that have a record of their own must be decoded for that."""
@@ -91,28 +141,19 @@ class GroupIndex:
 
     def _positions(self, group: str) -> GroupPositions:
         members, topics = 0, dict[str, list[tuple[int, int]]]()
-        for key, value in self.groups[group].items():
-            match decode_key(key):
-                case OffsetKey(partition=partition):
-                    position = decode_value(value)
-                    assert isinstance(position, OffsetValue)
+        for record in assemble(self._settled(group)):
+            match record.key, record.value:
+                case OffsetKey(partition=partition), OffsetValue() as position:
                     topics.setdefault(position.topic_id, []).append((partition, position.offset))
-                case MemberKey():
+                case MemberKey(), _:
                     members += 1
-                case GroupKey():
-                    head = decode_value(value)
-                    members += len(head.members) if isinstance(head, ClassicValue) else 0
+                case _, ClassicValue() as head:
+                    members += len(head.members)
         return GroupPositions(group, members, topics)
 
     def topic_ids(self, group: str) -> set[str]:
         """The topics in which the group has positions."""
-        found = set()
-        for key, value in self.groups.get(group, {}).items():
-            if type(decode_key(key)) is OffsetKey:
-                position = decode_value(value)
-                assert isinstance(position, OffsetValue)
-                found.add(position.topic_id)
-        return found
+        return self.machine(group).offsets.topic_ids
 
     def gone(self, group: str, existing: Collection[str] | Mapping[str, object]) -> list[str]:
         """The topics in which the group has positions, but which are not among the ``existing``."""
@@ -121,7 +162,11 @@ class GroupIndex:
     def due(self, group: str, existing: Collection[str] | Mapping[str, object], now: Now) -> bool:
         """Whether the group's Coordinator has something to do that no client will ask it for.
 
-        That is retention, positions in deleted topics, and members that may be dead: only a Coordinator can tell.
+        That is retention, positions in deleted topics, msgpack records to rewrite, and members that may be dead.
         """
+        records = self._settled(group)
+        if self.kafka_format and any(is_msgpack(one.key) for one in records) and GroupStore(records).migrate():
+            return True
         machine = self.machine(group)
-        return not machine.idle or bool(self.gone(group, existing)) or bool(machine.expire(now).records)
+        gone = any(topic_id not in existing for topic_id in machine.offsets.topic_ids)
+        return not machine.idle or gone or bool(machine.expire(now).records)

@@ -13,11 +13,11 @@ from collections.abc import Coroutine
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-import msgspec
-
 from logeion.log.view import Descriptors, LogView
+from logeion.wire.batch import BatchHeader
 from logeion.wire.errors import InvalidRequestError, KafkaError
 
+from ..features import writes_kafka_format
 from ..lanes.lane import Lane, LaneError
 from ..lanes.stream import Frame
 from ..messages import (
@@ -33,13 +33,15 @@ from ..messages import (
     ReadGroup,
     Refused,
     TopicsGone,
+    UseKafkaFormat,
 )
+from ..messages.groups import KAFKA_FORMAT
 from ..runtime.topics import Topics
 from ..storage.tail import Tail
 from .index import GroupIndex
 from .machine import OFFSETS_CHECK_MS
-from .records import pack
 from .step import Now, Settings
+from .stored import Stored, pack
 
 if TYPE_CHECKING:
     from .actor import CoordinatorShell
@@ -64,6 +66,7 @@ class IndexService:
         spec = shell.spec
         assert spec.topic is not None and spec.partition is not None and spec.epoch is not None
         self.index: GroupIndex = GroupIndex(settings)
+        self.index.kafka_format = KAFKA_FORMAT in spec.configs
         self._shell = shell
         self._loop: asyncio.AbstractEventLoop = shell.loop
         self._topics = topics
@@ -72,12 +75,14 @@ class IndexService:
             partition,
             epoch=spec.epoch,
             view=LogView(directory, descriptors=Descriptors(shell.system.files)),
-            on_record=self._take,
+            on_batch=self._take,
             suspicion=shell.suspicion,
         )
         self._tasks: set[asyncio.Task[None]] = set()
         # The groups whose Coordinator has read its group here and still runs, with that Coordinator's lane.
         self._coordinators: dict[str, Lane] = {}
+        # The records of each Coordinator that is between two parts of its load.
+        self._loading: dict[Lane, list[tuple[Stored, bool]]] = {}
         self._asked: dict[str, float] = {}
         self._existing: set[str] = set()
         self._look_again = asyncio.Event()
@@ -91,12 +96,9 @@ class IndexService:
         self._spawn(self._tail.follow())
         self._spawn(self._look_after())
 
-    def _take(self, key: bytes, value: bytes | None) -> None:
-        try:
-            self.index.apply(key, value)
-        except msgspec.DecodeError as error:
-            # Perhaps a later version wrote this record. Skipping it keeps the other groups readable.
-            log.warning("a record with key %r is skipped: %s", key[:80], error)
+    def _take(self, batch: memoryview, header: BatchHeader) -> None:
+        for skipped in self.index.take(batch, header):
+            log.warning("%s", skipped)
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
         async def run() -> None:
@@ -123,6 +125,7 @@ class IndexService:
         lane.on_closed = self._on_closed
 
     def _on_closed(self, lane: Lane, reason: str) -> None:
+        self._loading.pop(lane, None)
         for group in [group for group, one in self._coordinators.items() if one is lane]:
             del self._coordinators[group]
 
@@ -149,21 +152,24 @@ class IndexService:
                 return self.index.positions(None)
             case DescribeGroup(group=group):
                 return self.index.machine(group).describe()
-            case FetchOffsets(group=group):
-                return self.index.machine(group).fetch(message)
+            case FetchOffsets():
+                return self.index.fetch(message)
             case _:
                 raise InvalidRequestError(f"a group index does not answer {type(message).__name__}")
 
     def _read(self, lane: Lane, message: ReadGroup) -> GroupRead:
-        """A part of the group's records. They do not change between two parts: their only writer is this Coordinator,
-        which does not write yet."""
-        records = self.index.read(message.group)
+        """A part of the group's records. All parts show the same moment, although markers may come between them."""
+        records = self._loading.pop(lane, None) or self.index.read(message.group)
         at, size = message.at, 0
         while at < len(records) and size < CHUNK_BYTES:
-            size += len(records[at][0]) + len(records[at][1])
+            size += records[at][0].size
             at += 1
         more = at < len(records)
-        if not more:
+        if more:
+            self._loading[lane] = records
+        else:
+            if self.index.kafka_format:
+                lane.tell(UseKafkaFormat())
             self._coordinators[message.group] = lane
             self._asked.pop(message.group, None)
         gone = [] if more or not self._topics.known.is_set() else self.index.gone(message.group, self._existing)
@@ -172,7 +178,8 @@ class IndexService:
     # Upkeep
 
     def topics_changed(self) -> None:
-        """Have the positions in topics removed that are no longer in the metadata."""
+        """Have the positions in topics removed that are no longer in the metadata, and follow the feature level."""
+        self._follow_format()
         before, self._existing = self._existing, set(self._topics.image.topics)
         gone = sorted(before - self._existing)
         if not gone:
@@ -181,6 +188,13 @@ class IndexService:
         for lane in self._coordinators.values():
             lane.tell(TopicsGone(topic_ids=gone))
         self._look_again.set()
+
+    def _follow_format(self) -> None:
+        before, self.index.kafka_format = self.index.kafka_format, writes_kafka_format(self._topics.image)
+        if self.index.kafka_format and not before:
+            for lane in self._coordinators.values():
+                lane.tell(UseKafkaFormat())
+            self._look_again.set()
 
     async def _look_after(self) -> None:
         await self._topics.known.wait()

@@ -8,7 +8,7 @@ after every record made before them is committed.
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import assert_never
 
 from logeion.wire import errors
@@ -42,7 +42,7 @@ from .classic import State as ClassicState
 from .consumer import JOIN, ConsumerGroup, refusal
 from .offsets import Offsets
 from .records import ClassicValue, ConsumerValue, GroupKey, GroupRecord, MemberKey, MemberValue, OffsetKey
-from .step import Now, Settings, Step, Token, settings_for
+from .step import Now, PendingRecords, Settings, Step, Token, settings_for
 
 Request = (
     JoinGroup
@@ -85,7 +85,7 @@ class GroupMachine:
     @property
     def exists(self) -> bool:
         """Whether the group has any members, offsets or records."""
-        return self.membership is not None or bool(self.offsets.committed)
+        return self.membership is not None or bool(self.offsets)
 
     @property
     def idle(self) -> bool:
@@ -170,6 +170,13 @@ class GroupMachine:
         if isinstance(self.membership, ConsumerGroup):
             self.membership.topics_changed(topics, now, step)
         return step
+
+    def restore(self, settled: Iterable[GroupRecord], pending: Iterable[GroupRecord]) -> None:
+        """Take over the group's records, and the positions of open transactions."""
+        for record in settled:
+            self.replay(record)
+        for record in pending:
+            self.offsets.apply(record, pending=True)
 
     def replay(self, record: GroupRecord) -> None:
         """Take over one record of the log."""
@@ -300,21 +307,44 @@ class GroupMachine:
         step.reply(token, GroupLeft(members=members))
 
     def _commit(self, token: Token, request: CommitOffsets, now: Now, step: Step) -> None:
-        match self.membership:
-            case None if request.generation < 0:
-                code = 0
-            case None:
-                code = (errors.UnknownMemberIdError if self.exists else errors.GroupIdNotFoundError).code
-            case ClassicGroup() as classic:
-                code = classic.check_commit(request.member_id, request.instance_id, request.generation, now)
-            case ConsumerGroup() as consumer:
-                code = consumer.check_commit(request.member_id, request.generation, request.offsets)
+        transaction = request.transaction
+        code = self._check_commit(request, now) if transaction is None else self._check_transactional(request)
         if code:
             step.reply(token, OffsetsCommitted(code=code))
             return
-        records, codes = self.offsets.commit(request.offsets, now)
-        step.records += records
+        records, codes = self.offsets.commit(request.offsets, now, pending=transaction is not None)
+        if transaction is None:
+            step.records += records
+        elif records:
+            step.pending = PendingRecords(token, transaction, records)
         step.reply(token, OffsetsCommitted(codes=codes))
+
+    def _check_commit(self, request: CommitOffsets, now: Now) -> int:
+        match self.membership:
+            case ClassicGroup() as classic:
+                return classic.check_commit(request.member_id, request.instance_id, request.generation, now)
+            case ConsumerGroup() as consumer:
+                return consumer.check_commit(request.member_id, request.generation, request.offsets)
+        if request.generation < 0:
+            return 0
+        return (errors.UnknownMemberIdError if self.exists else errors.GroupIdNotFoundError).code
+
+    def _check_transactional(self, request: CommitOffsets) -> int:
+        """Fence a producer whose consumer is no longer a member of this generation (KIP-447).
+
+        A producer that names no member is not checked. A rebalance refuses nothing: the next owner of the partition
+        waits for the marker.
+        """
+        group, illegal = self.membership, errors.IllegalGenerationError.code
+        anonymous = not request.member_id and request.instance_id is None
+        if request.generation < 0 and (anonymous or group is None or not group.members):
+            return 0
+        if group is None:
+            return errors.UnknownMemberIdError.code if self.exists else illegal
+        if isinstance(group, ClassicGroup):
+            return group.check(request.member_id, request.instance_id, request.generation)
+        code = group.check_commit(request.member_id, request.generation, request.offsets)
+        return illegal if code == errors.StaleMemberEpochError.code else code
 
     def fetch(self, request: FetchOffsets) -> OffsetsFetched:
         """The committed positions. A member of a consumer group (KIP-848) gets an error if its id or epoch is
@@ -334,7 +364,7 @@ class GroupMachine:
             step.reply(token, GroupAnswered())
 
     def _bury(self, step: Step) -> None:
-        step.records += self.offsets.drop(list(self.offsets.committed))
+        step.records += self.offsets.drop(self.offsets.newest)
         if isinstance(self.membership, ConsumerGroup):
             step.records += self.membership.tombstones()
         elif self.membership is not None:
@@ -364,7 +394,7 @@ class GroupMachine:
         """The group's description, with Kafka's states; an unknown group is Dead."""
         if self.membership is not None:
             return self.membership.describe()
-        if self.offsets.committed:
+        if self.offsets:
             return GroupDescribed(group=self.group, state=ClassicState.EMPTY.value)
         return GroupDescribed(group=self.group, code=errors.GroupIdNotFoundError.code)
 
@@ -388,5 +418,5 @@ class GroupMachine:
         else:
             subscribed = group.subscribed()
         step.records += self.offsets.drop(self.offsets.expired(now, idle_since_ms=idle_since, subscribed=subscribed))
-        if group is not None and self.idle and not self.offsets.committed:
+        if group is not None and self.idle and not self.offsets:
             self._bury(step)

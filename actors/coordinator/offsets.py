@@ -1,8 +1,12 @@
-"""The committed positions of one group, and all records that change them: pure bookkeeping."""
+"""The committed positions of one group, and all records that change them: pure bookkeeping.
+
+A position that a transaction wrote is *in doubt*. The marker goes straight to the partition, so only the group index
+sees how the transaction ends. A Coordinator asks the index about such positions.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 
 from logeion.wire import errors
 
@@ -12,14 +16,31 @@ from .step import Now, Settings
 
 
 class Offsets:
-    """Positions by (topic, partition). ``apply`` is the only way they change: live and in replay alike."""
+    """Positions by (topic, partition). Records change them through ``apply``, live and in replay alike."""
 
     def __init__(self, group: str, settings: Settings) -> None:
         self.group = group
         self.settings = settings
         self.committed: dict[tuple[str, int], OffsetValue] = {}
+        self.in_doubt: dict[tuple[str, int], OffsetValue] = {}
+        """The newest write of each position that is in doubt."""
 
-    def commit(self, offsets: list[OffsetToCommit], now: Now) -> tuple[list[GroupRecord], list[int]]:
+    def __bool__(self) -> bool:
+        return bool(self.committed or self.in_doubt)
+
+    @property
+    def newest(self) -> dict[tuple[str, int], OffsetValue]:
+        """The newest write of each position, in doubt or not."""
+        return self.committed | self.in_doubt
+
+    @property
+    def topic_ids(self) -> set[str]:
+        """The topics in which the group has positions."""
+        return {value.topic_id for value in self.newest.values()}
+
+    def commit(
+        self, offsets: list[OffsetToCommit], now: Now, *, pending: bool = False
+    ) -> tuple[list[GroupRecord], list[int]]:
         """The records of all acceptable positions, as one atomic batch, and one error code for each position."""
         records = []
         codes = []
@@ -28,35 +49,53 @@ class Offsets:
                 codes.append(errors.OffsetMetadataTooLargeError.code)
                 continue
             codes.append(0)
-            value = OffsetValue(
-                offset=wanted.offset,
-                commit_time_ms=now.wall_ms,
-                leader_epoch=wanted.leader_epoch,
-                metadata=wanted.metadata,
-                topic_id=wanted.topic_id,
-            )
+            value = _value(wanted, now.wall_ms)
             records.append(GroupRecord(OffsetKey(self.group, wanted.topic, wanted.partition), value))
         for record in records:
-            self.apply(record)
+            self.apply(record, pending=pending)
         return records, codes
 
-    def apply(self, record: GroupRecord) -> None:
-        """Take over one record of the log."""
+    def apply(self, record: GroupRecord, *, pending: bool = False) -> None:
+        """Take over one record of the log. A ``pending`` record belongs to an open transaction."""
         key = record.key
         assert isinstance(key, OffsetKey)
+        place = key.topic, key.partition
         if record.value is None:
-            self.committed.pop((key.topic, key.partition), None)
+            self.committed.pop(place, None)
+            self.in_doubt.pop(place, None)
         else:
             assert isinstance(record.value, OffsetValue)
-            self.committed[key.topic, key.partition] = record.value
+            (self.in_doubt if pending or place in self.in_doubt else self.committed)[place] = record.value
 
-    def fetch(self, partitions: list[tuple[str, int]] | None) -> list[OffsetToCommit]:
-        """The committed positions, with offset -1 where there is none; all of them if ``partitions`` is None."""
+    def doubts(self, partitions: list[tuple[str, int]] | None) -> bool:
+        """Whether the position of one of these partitions is in doubt. None means all partitions."""
+        return bool(self.in_doubt) and (partitions is None or any(one in self.in_doubt for one in partitions))
+
+    def settle(self, asked: Mapping[tuple[str, int], OffsetValue], found: list[OffsetToCommit]) -> None:
+        """Take over the stable positions that the index has ``found`` after it had read the writes in ``asked``."""
+        for one in found:
+            place = one.topic, one.partition
+            if one.code or self.in_doubt.get(place) is not asked[place]:
+                continue
+            written = self.in_doubt.pop(place)
+            if one == OffsetToCommit(topic=one.topic, partition=one.partition, offset=-1):
+                self.committed.pop(place, None)
+            else:
+                self.committed[place] = _value(one, written.commit_time_ms)
+
+    def fetch(self, partitions: list[tuple[str, int]] | None, *, stable: bool = False) -> list[OffsetToCommit]:
+        """The committed positions, with offset -1 where there is none; all of them if ``partitions`` is None.
+
+        With ``stable`` a position in doubt gets UNSTABLE_OFFSET_COMMIT, and the client asks again (KIP-447).
+        """
         wanted = sorted(self.committed) if partitions is None else partitions
         found = []
         for topic, partition in wanted:
             value = self.committed.get((topic, partition))
-            if value is None:
+            if stable and (topic, partition) in self.in_doubt:
+                code = errors.UnstableOffsetCommitError.code
+                found.append(OffsetToCommit(topic=topic, partition=partition, offset=-1, code=code))
+            elif value is None:
                 found.append(OffsetToCommit(topic=topic, partition=partition, offset=-1))
             else:
                 found.append(
@@ -76,7 +115,7 @@ class Offsets:
         records = [
             GroupRecord(OffsetKey(self.group, topic, partition), None)
             for topic, partition in sorted(partitions)
-            if (topic, partition) in self.committed
+            if (topic, partition) in self.committed or (topic, partition) in self.in_doubt
         ]
         for record in records:
             self.apply(record)
@@ -84,7 +123,7 @@ class Offsets:
 
     def of_topics(self, topic_ids: Collection[str]) -> list[tuple[str, int]]:
         """The partitions whose positions were committed for topics of these ids."""
-        return [key for key, value in self.committed.items() if value.topic_id in topic_ids]
+        return [key for key, value in self.newest.items() if value.topic_id in topic_ids]
 
     def expired(
         self, now: Now, *, idle_since_ms: int | None, subscribed: frozenset[str] | None
@@ -93,13 +132,23 @@ class Offsets:
 
         With ``idle_since_ms`` the group has had no members since then, and retention begins at the later of that time
         and the commit. Otherwise only positions in topics without a subscribed member can expire. If ``subscribed`` is
-        None, the subscriptions are unknown and no position expires.
+        None, the subscriptions are unknown and no position expires. A position in doubt does not expire.
         """
         horizon = now.wall_ms - self.settings.offsets_retention_ms
         gone = []
         for (topic, partition), value in self.committed.items():
             if idle_since_ms is None and (subscribed is None or topic in subscribed):
                 continue
-            if max(value.commit_time_ms, idle_since_ms or 0) <= horizon:
+            if max(value.commit_time_ms, idle_since_ms or 0) <= horizon and (topic, partition) not in self.in_doubt:
                 gone.append((topic, partition))
         return gone
+
+
+def _value(position: OffsetToCommit, commit_time_ms: int) -> OffsetValue:
+    return OffsetValue(
+        offset=position.offset,
+        commit_time_ms=commit_time_ms,
+        leader_epoch=position.leader_epoch,
+        metadata=position.metadata,
+        topic_id=position.topic_id,
+    )

@@ -1,12 +1,10 @@
-"""What a coordinator writes to ``__consumer_offsets``: keys and values, as msgpack.
+"""The records of a group's machine, and their encoding as msgpack.
 
-A key is compacted to its newest value; no value is a tombstone. The format is not Kafka's: only coordinators read these
-records, and tagged structs may grow fields (decision 0005).
+A key is compacted to its newest value; no value is a tombstone. The log holds msgpack only until transactions are
+finalised, and Kafka's format afterwards (``stored.py``). Old logs keep opening, so msgpack stays readable.
 """
 
 from __future__ import annotations
-
-from collections.abc import Iterable
 
 import msgspec
 
@@ -137,24 +135,6 @@ def decode_key(key: bytes | memoryview) -> Key:
     return _keys.decode(key)
 
 
-def decode_value(value: bytes | memoryview) -> Value:
-    """A stored value, decoded. Raises ``msgspec.DecodeError`` on bytes that no coordinator wrote."""
-    return _values.decode(value)
-
-
 def decode(key: bytes | memoryview, value: bytes | memoryview | None) -> GroupRecord:
     """A stored record, decoded. Raises ``msgspec.DecodeError`` on bytes that no coordinator wrote."""
     return GroupRecord(_keys.decode(key), None if value is None else _values.decode(value))
-
-
-_packed: msgspec.msgpack.Decoder[list[tuple[bytes, bytes]]] = msgspec.msgpack.Decoder(list[tuple[bytes, bytes]])
-
-
-def pack(records: Iterable[tuple[bytes, bytes]]) -> bytes:
-    """Stored keys and values on their way from a group index to a Coordinator."""
-    return _encoder.encode(list(records))
-
-
-def unpack(data: bytes | memoryview) -> list[GroupRecord]:
-    """What ``pack`` packed, decoded; raises ``msgspec.DecodeError`` on anything else."""
-    return [decode(key, value) for key, value in _packed.decode(data)]

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 
 import msgspec
 
-from ..messages import Message
+from ..messages import InTransaction, Message
 from .records import GroupRecord
 
 Token = int
@@ -20,6 +20,14 @@ class Now(msgspec.Struct, frozen=True, gc=False):
     wall_ms: int
 
 
+class PendingRecords(msgspec.Struct, frozen=True):
+    """Records for a transactional batch. If the partition refuses the batch, the request ``token`` gets the error."""
+
+    token: Token
+    transaction: InTransaction
+    records: list[GroupRecord]
+
+
 class Step(msgspec.Struct):
     """The outcome of one event: records to append atomically, then, once they are committed, the answers.
 
@@ -28,6 +36,7 @@ class Step(msgspec.Struct):
 
     records: list[GroupRecord] = []
     replies: list[tuple[Token, Message]] = []
+    pending: PendingRecords | None = None
 
     def reply(self, token: Token, message: Message) -> None:
         self.replies.append((token, message))

@@ -22,6 +22,7 @@ from .fetch import fetch
 from .group_admin import consumer_group_describe, delete_groups, describe_groups, list_groups
 from .group_membership import consumer_group_heartbeat, heartbeat, join_group, leave_group, sync_group
 from .group_offsets import offset_commit, offset_delete, offset_fetch
+from .group_transactions import txn_offset_commit
 from .leaders_admin import alter_partition_reassignments, elect_leaders, list_partition_reassignments
 from .offsets import list_offsets
 from .produce import produce
@@ -78,6 +79,7 @@ HANDLERS: dict[int, AsyncHandler | Direct] = {
     25: add_offsets_to_txn,
     26: end_txn,
     27: write_txn_markers,
+    28: txn_offset_commit,
     29: describe_acls,
     30: create_acls,
     31: delete_acls,

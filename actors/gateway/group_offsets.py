@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 from logeion.wire.apis import (
     ZERO_UUID,
     OffsetCommitRequest,
+    OffsetCommitRequestPartition,
     OffsetCommitResponse,
     OffsetCommitResponsePartition,
     OffsetCommitResponseTopic,
@@ -22,6 +24,8 @@ from logeion.wire.apis import (
     OffsetFetchResponsePartitions,
     OffsetFetchResponseTopic,
     OffsetFetchResponseTopics,
+    TxnOffsetCommitRequestPartition,
+    TxnOffsetCommitResponsePartition,
 )
 from logeion.wire.errors import (
     GroupIdNotFoundError,
@@ -70,35 +74,42 @@ def _topic(gateway: GatewayState, name: str, topic_id: str, version: int) -> Top
     return topic
 
 
-async def offset_commit(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: OffsetCommitRequest
-) -> OffsetCommitResponse:
-    """Handler of OffsetCommit: the valid offsets are committed atomically, each invalid one gets its error code."""
-    version = header.api_version
-    limit = gateway.config.groups.offset_metadata_max_bytes
-    response = OffsetCommitResponse(topics=[])
-    wanted: list[m.OffsetToCommit] = []
-    places: list[OffsetCommitResponsePartition] = []
-    size = 0
-    for asked in request.topics:
-        rows = [OffsetCommitResponsePartition(partition_index=one.partition_index) for one in asked.partitions]
-        response.topics.append(OffsetCommitResponseTopic(name=asked.name, topic_id=asked.topic_id, partitions=rows))
+Row = OffsetCommitResponsePartition | TxnOffsetCommitResponsePartition
+
+
+class Commit:
+    """Collects the valid offsets of one request, and puts the error codes into the rows of its response."""
+
+    def __init__(self, gateway: GatewayState, version: int) -> None:
+        self._gateway, self._version = gateway, version
+        self._offsets: list[m.OffsetToCommit] = []
+        self._rows: list[Row] = []
+        self._size = 0
+
+    def add(
+        self,
+        name: str,
+        topic_id: str,
+        partitions: Sequence[OffsetCommitRequestPartition | TxnOffsetCommitRequestPartition],
+        rows: Sequence[Row],
+    ) -> None:
+        """Take the offsets of one topic. An invalid offset gets its error code at once."""
         try:
-            topic = _topic(gateway, asked.name, asked.topic_id, version)
+            topic = _topic(self._gateway, name, topic_id, self._version)
         except KafkaError as error:
             for row in rows:
                 row.error_code = error.code
-            continue
-        for row, one in zip(rows, asked.partitions, strict=True):
+            return
+        for row, one in zip(rows, partitions, strict=True):
             metadata = one.committed_metadata or ""
             if one.partition_index not in topic.partitions:
                 row.error_code = UnknownTopicOrPartitionError.code
-            elif len(metadata) > limit:
+            elif len(metadata) > self._gateway.config.groups.offset_metadata_max_bytes:
                 row.error_code = OffsetMetadataTooLargeError.code
             else:
-                places.append(row)
-                size += len(metadata) + len(topic.name)
-                wanted.append(
+                self._rows.append(row)
+                self._size += len(metadata) + len(topic.name)
+                self._offsets.append(
                     m.OffsetToCommit(
                         topic=topic.name,
                         partition=one.partition_index,
@@ -108,26 +119,45 @@ async def offset_commit(
                         topic_id=topic.topic_id,
                     )
                 )
+
+    def checked(self) -> list[m.OffsetToCommit]:
+        """The valid offsets. Raises ``InvalidCommitOffsetSizeError`` if they do not fit into one batch."""
+        if len(self._offsets) > MOST_OFFSETS or self._size > MOST_BYTES:
+            raise InvalidCommitOffsetSizeError(f"{len(self._offsets)} offsets are too many for one commit")
+        return self._offsets
+
+    def answer(self, code: int, codes: Sequence[int] = ()) -> None:
+        """Give all valid offsets this error code. If ``code`` is 0, each offset gets its own from ``codes``."""
+        for row, one in zip(self._rows, [code] * len(self._rows) if code else codes, strict=True):
+            row.error_code = one
+
+
+async def offset_commit(
+    gateway: GatewayState, connection: Connection, header: RequestHeader, request: OffsetCommitRequest
+) -> OffsetCommitResponse:
+    """Handler of OffsetCommit: the valid offsets are committed atomically, each invalid one gets its error code."""
+    version = header.api_version
+    response, commit = OffsetCommitResponse(topics=[]), Commit(gateway, version)
+    for asked in request.topics:
+        rows = [OffsetCommitResponsePartition(partition_index=one.partition_index) for one in asked.partitions]
+        response.topics.append(OffsetCommitResponseTopic(name=asked.name, topic_id=asked.topic_id, partitions=rows))
+        commit.add(asked.name, asked.topic_id, asked.partitions, rows)
     try:
-        if len(wanted) > MOST_OFFSETS or size > MOST_BYTES:
-            raise InvalidCommitOffsetSizeError(f"{len(wanted)} offsets are too many for one commit")
         message = m.CommitOffsets(
             group=request.group_id,
             generation=request.generation_id_or_member_epoch,
             member_id=request.member_id,
             instance_id=request.group_instance_id,
-            offsets=wanted,
+            offsets=commit.checked(),
         )
         # Sent even without a valid offset: a commit counts as the member's heartbeat, and the group may refuse it.
         answer = await gateway.groups.ask(request.group_id, message, m.OffsetsCommitted, COMMIT_S)
         code = answer.code
         if code == GroupIdNotFoundError.code and version < GROUP_MISSING_SINCE:
             code = IllegalGenerationError.code
-        codes = [code] * len(places) if code else answer.codes
+        commit.answer(code, answer.codes)
     except KafkaError as error:
-        codes = [error.code] * len(places)
-    for row, code in zip(places, codes, strict=True):
-        row.error_code = code
+        commit.answer(error.code)
     return response
 
 
@@ -148,14 +178,16 @@ async def offset_fetch(
     if version >= GROUPS_SINCE:
 
         async def fetch(asked: OffsetFetchRequestGroup) -> OffsetFetchResponseGroup:
-            return await _fetch(gateway, asked, version, deadline)
+            return await _fetch(gateway, asked, version, deadline, request.require_stable)
 
         return OffsetFetchResponse(groups=await each(request.groups, fetch))
     topics = None
     if request.topics is not None:
         topics = [_Wanted(one.name, ZERO_UUID, list(one.partition_indexes)) for one in request.topics]
     try:
-        message = m.FetchOffsets(group=request.group_id, partitions=_flat(topics))
+        message = m.FetchOffsets(
+            group=request.group_id, partitions=_flat(topics), require_stable=request.require_stable
+        )
         found = await _ask(gateway, message, deadline)
     except KafkaError as error:
         return OffsetFetchResponse(
@@ -182,6 +214,7 @@ async def offset_fetch(
                         committed_offset=one.offset,
                         committed_leader_epoch=one.leader_epoch,
                         metadata=one.metadata,
+                        error_code=one.code,
                     )
                     for one in offsets
                 ],
@@ -213,7 +246,7 @@ async def _ask(gateway: GatewayState, message: m.FetchOffsets, deadline: Deadlin
 
 
 async def _fetch(
-    gateway: GatewayState, asked: OffsetFetchRequestGroup, version: int, deadline: Deadline
+    gateway: GatewayState, asked: OffsetFetchRequestGroup, version: int, deadline: Deadline, require_stable: bool
 ) -> OffsetFetchResponseGroup:
     """The committed offsets of one group. Unknown topic ids get an error code.
 
@@ -245,6 +278,7 @@ async def _fetch(
         partitions=_flat(topics),
         member_id=asked.member_id,
         member_epoch=asked.member_epoch,
+        require_stable=require_stable,
     )
     try:
         found = _grouped(await _ask(gateway, message, deadline))
@@ -263,6 +297,7 @@ async def _fetch(
                         committed_offset=one.offset,
                         committed_leader_epoch=one.leader_epoch,
                         metadata=one.metadata,
+                        error_code=one.code,
                     )
                     for one in offsets
                 ],

@@ -16,6 +16,9 @@ IDLE = "idle"
 # The setting in a Coordinator's spec that makes it remove expired offsets and then stop.
 UPKEEP = "upkeep"
 
+# The setting in the spec of a Coordinator or group index that says: the cluster writes Kafka's record format.
+KAFKA_FORMAT = "kafka-format"
+
 # Gateway and Coordinator
 
 
@@ -133,6 +136,16 @@ class OffsetToCommit(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     leader_epoch: int = -1
     metadata: str = ""
     topic_id: str = ""
+    code: int = 0
+    """Only in the answer to a fetch: why this partition has no offset."""
+
+
+class InTransaction(msgspec.Struct, frozen=True, kw_only=True, gc=False):
+    """The transaction that a commit belongs to. The Coordinator passes ``enlisted_at`` on in its ``Append``."""
+
+    producer_id: int
+    producer_epoch: int
+    enlisted_at: int
 
 
 class CommitOffsets(Message, frozen=True, kw_only=True):
@@ -147,6 +160,7 @@ class CommitOffsets(Message, frozen=True, kw_only=True):
     member_id: str
     offsets: list[OffsetToCommit]
     instance_id: str | None = None
+    transaction: InTransaction | None = None
 
 
 class OffsetsCommitted(Message, frozen=True, kw_only=True):
@@ -166,6 +180,7 @@ class FetchOffsets(Message, frozen=True, kw_only=True):
     partitions: list[tuple[str, int]] | None = None
     member_id: str | None = None
     member_epoch: int = -1
+    require_stable: bool = False
 
 
 class OffsetsFetched(Message, frozen=True, kw_only=True):
@@ -323,7 +338,7 @@ class ReadGroup(Message, frozen=True, kw_only=True):
 
 
 class GroupRead(Message, frozen=True, kw_only=True):
-    """Group index to Coordinator: the newest record of each of the group's keys (``coordinator.records.pack``).
+    """Group index to Coordinator: the newest record of each of the group's keys (``coordinator.stored.pack``).
 
     ``next`` is the ``at`` of the next request, -1 if there are no more records. ``gone`` are the ids of deleted topics
     for which the group still has committed offsets.
@@ -332,6 +347,10 @@ class GroupRead(Message, frozen=True, kw_only=True):
     records: bytes
     next: int = -1
     gone: list[str] = []
+
+
+class UseKafkaFormat(Message, frozen=True, kw_only=True):
+    """Group index to its Coordinators: the cluster writes Kafka's record format now."""
 
 
 class TopicsGone(Message, frozen=True, kw_only=True):
@@ -417,6 +436,7 @@ AnyGroupMessage = (
     | WriterOpened
     | ReadGroup
     | GroupRead
+    | UseKafkaFormat
     | TopicsGone
     | EnsureCoordinator
     | CoordinatorRunning

@@ -14,7 +14,8 @@ from collections.abc import Iterable
 from typing import Protocol
 
 from .. import messages as m
-from ..messages.groups import IDLE, UPKEEP
+from ..features import writes_kafka_format
+from ..messages.groups import IDLE, KAFKA_FORMAT, UPKEEP
 from ..metadata import Key, MetadataImage
 from ..offsets_topic import OFFSETS_TOPIC
 from ..transactions_topic import TRANSACTIONS_TOPIC
@@ -196,6 +197,7 @@ class Companions:
             restarts=one.restarts,
         )
         self.processes.asked(process, now)
+        flags = {UPKEEP: one.upkeep, KAFKA_FORMAT: writes_kafka_format(self.machine.image)}
         self.machine.emit(
             Start(
                 actor=one.actor,
@@ -204,7 +206,7 @@ class Companions:
                 topic_id=topic_id,
                 partition=partition,
                 epoch=epoch,
-                configs={UPKEEP: "true"} if one.upkeep else {},
+                configs={name: "true" for name, holds in flags.items() if holds},
                 kind=KIND,
                 group=one.group,
                 restarts=one.restarts,

@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Callable
 
 from logeion.log.view import LogView
-from logeion.wire.batch import iter_headers
+from logeion.wire.batch import BatchHeader, iter_headers
 from logeion.wire.errors import RequestTimedOutError, UnknownServerError
 from logeion.wire.records import batch_records
 
@@ -28,7 +28,10 @@ STATE_S = 10.0
 
 
 class Tail:
-    """Calls ``on_record(key, value)`` for every record, in order. Raises ``LaneError`` when the leader is gone."""
+    """Calls ``on_record(key, value)`` for every record, in order. Raises ``LaneError`` when the leader is gone.
+
+    A reader that needs markers or record headers gives ``on_batch(batch, header)`` instead.
+    """
 
     def __init__(
         self,
@@ -36,7 +39,8 @@ class Tail:
         *,
         epoch: int,
         view: LogView,
-        on_record: Callable[[bytes, bytes | None], None],
+        on_record: Callable[[bytes, bytes | None], None] | None = None,
+        on_batch: Callable[[memoryview, BatchHeader], None] | None = None,
         suspicion: Suspicion,
     ) -> None:
         self.read_to: int = 0
@@ -44,6 +48,7 @@ class Tail:
         self._epoch = epoch
         self._view = view
         self._on_record = on_record
+        self._on_batch = on_batch or self._each_record
         self._suspicion = suspicion
         # One reader at a time. A reader that had to wait finds most of its records read already.
         self._reading = asyncio.Lock()
@@ -130,11 +135,15 @@ class Tail:
 
     def _take(self, data: memoryview) -> None:
         for at, header in iter_headers(data):
-            if header.last_offset >= self.read_to and not header.is_control:
-                for record in batch_records(data[at : at + header.size], header, max_bytes=BATCH_BYTES_MAX):
-                    if record.offset >= self.read_to and record.key is not None:
-                        self._on_record(record.key, record.value)
+            if header.last_offset >= self.read_to:
+                self._on_batch(data[at : at + header.size], header)
             self.read_to = max(self.read_to, header.next_offset)
+
+    def _each_record(self, batch: memoryview, header: BatchHeader) -> None:
+        if self._on_record is not None and not header.is_control:
+            for record in batch_records(batch, header, max_bytes=BATCH_BYTES_MAX):
+                if record.offset >= self.read_to and record.key is not None:
+                    self._on_record(record.key, record.value)
 
     def close(self) -> None:
         """Close the log's files."""

@@ -14,12 +14,13 @@ import kafka
 import pytest
 from kafka.admin import KafkaAdminClient, NewTopic
 
-from logeion.actors.coordinator.records import GroupRecord, OffsetKey, OffsetValue, encode
+from logeion.actors.coordinator.records import GroupRecord, OffsetKey, OffsetValue
+from logeion.actors.coordinator.stored import GroupStore
 from logeion.log.config import LogConfig
 from logeion.log.files import Files
 from logeion.log.log import Log
 from logeion.wire.batch import read_header
-from logeion.wire.records import Record, build_batch
+from logeion.wire.records import build_batch
 from tests.cluster.broker import Broker, running_broker, until
 from tests.interop.members.driver import MemberProcess, until_owned, until_told
 
@@ -169,18 +170,20 @@ def fill(directory: Path, groups: int, topic_id: str = "") -> None:
     log = Log.open(directory, LogConfig.from_topic({"cleanup.policy": "compact"}), files=Files(), now_ms=0)
     log.become_leader(1)
     now = time.time_ns() // 1_000_000
+    store = GroupStore()
+    store.migrate()
     for begin in range(0, groups, 500):
         stored = [
-            encode(
+            store.write(
                 GroupRecord(
                     OffsetKey(f"g{number}", "t", partition),
                     OffsetValue(offset=number, commit_time_ms=now, topic_id=topic_id),
                 )
-            )
+            )[0]
             for number in range(begin, begin + 500)
             for partition in range(3)
         ]
-        batch = memoryview(build_batch([Record(at, now, key, value) for at, (key, value) in enumerate(stored)]))
+        batch = memoryview(build_batch([one.record(at, now) for at, one in enumerate(stored)]))
         log.append(batch, read_header(batch), epoch=1, now_ms=now)
     log.sync()
     log.advance_high_watermark(log.end_offset)

@@ -20,8 +20,8 @@ from logeion.actors.coordinator.records import (
     MemberValue,
     OffsetKey,
     OffsetValue,
-    decode,
 )
+from logeion.actors.coordinator.stored import Stored, assemble, key_of
 from logeion.actors.offsets_topic import OFFSETS_TOPIC
 from logeion.wire.batch import read_header
 from logeion.wire.records import batch_records
@@ -61,6 +61,7 @@ class GroupJudge:
         self.world = world
         self.groups: dict[str, Group] = {}
         self.acks = self.fetches = 0
+        self._parts: dict[object, dict[bytes, Stored]] = {}
         self._read: dict[Key, int] = {}
         # By a batch's bytes: in which epochs, by which writers and incarnations it was sent.
         self._senders: dict[bytes, list[tuple[int, str, int]]] = {}
@@ -110,10 +111,16 @@ class GroupJudge:
             self._check_writer(truth, batch)
             data = memoryview(struct.pack(">qii", batch.base, len(batch.body) + 4, batch.epoch) + batch.body)
             for record in batch_records(data, read_header(data), max_bytes=1_048_576):
-                assert record.key is not None
-                self._apply(decode(record.key, record.value))
+                self._apply(self._whole(Stored.of(record)))
             at = batch.next
         self._read[truth.key] = at
+
+    def _whole(self, stored: Stored) -> GroupRecord:
+        """The machine's record of which this is the newest part."""
+        key = key_of(stored.key)
+        parts = self._parts.setdefault(key, {})
+        parts[stored.key] = stored
+        return next(iter(assemble(parts.values())), GroupRecord(key, None))
 
     def _apply(self, record: GroupRecord) -> None:
         group, value = self.group(record.key.group), record.value

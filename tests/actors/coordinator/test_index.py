@@ -7,8 +7,9 @@ from typing import Any
 
 from logeion.actors.coordinator.index import PAGE_RECORDS, GroupIndex
 from logeion.actors.coordinator.machine import GroupMachine
-from logeion.actors.coordinator.records import GroupKey, GroupRecord, OffsetKey, OffsetValue, encode, pack, unpack
+from logeion.actors.coordinator.records import GroupKey, GroupRecord, OffsetKey, OffsetValue, encode
 from logeion.actors.coordinator.step import Now, Settings
+from logeion.actors.coordinator.stored import Stored, assemble, pack, unpack
 from logeion.actors.messages import GroupPositions
 from tests.actors.coordinator.test_machine import TOPIC_ID, Driver
 
@@ -19,7 +20,7 @@ def indexed(*logs: list[GroupRecord]) -> GroupIndex:
     index = GroupIndex(Settings())
     for log in logs:
         for record in log:
-            index.apply(*encode(record))
+            index.apply(Stored(*encode(record)))
     return index
 
 
@@ -45,7 +46,7 @@ def test_a_coordinator_that_is_handed_its_group_stands_where_the_last_one_stood(
     members = group.stable("a", "b")
     index = indexed(group.log)
     heir = GroupMachine("g", Settings())
-    for record in unpack(pack(index.read("g"))):
+    for record in assemble(one for one, _ in unpack(pack(index.read("g")))):
         heir.replay(record)
     assert heir.describe() == group.machine.describe()
     assert sorted(heir.membership.members) == sorted(members)  # type: ignore[union-attr]
@@ -54,7 +55,7 @@ def test_a_coordinator_that_is_handed_its_group_stands_where_the_last_one_stood(
 def test_a_group_without_records_is_gone_from_the_index() -> None:
     index = indexed([position("g", 1), GroupRecord(OffsetKey("g", "t", 0), None)])
     assert index.read("g") == [] and index.entries() == [] and index.groups == {}
-    index.apply(*encode(GroupRecord(GroupKey("never there"), None)))
+    index.apply(Stored(*encode(GroupRecord(GroupKey("never there"), None))))
     assert index.groups == {}
 
 
@@ -91,7 +92,7 @@ def test_ten_thousand_groups_are_indexed_and_listed_in_good_time() -> None:
     index = GroupIndex(Settings())
     began = time.perf_counter()
     for key, value in records:
-        index.apply(key, value)
+        index.apply(Stored(key, value))
     assert len(index.entries()) == 10_000
     assert not any(index.due(group, {TOPIC_ID}, NOW) for group in index.groups)
     assert time.perf_counter() - began < 2.0

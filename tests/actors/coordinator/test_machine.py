@@ -13,6 +13,7 @@ from logeion.actors.coordinator.classic import subscribed_topics
 from logeion.actors.coordinator.machine import GroupMachine
 from logeion.actors.coordinator.records import GroupRecord, decode, encode
 from logeion.actors.coordinator.step import Now, Settings, Step
+from logeion.actors.coordinator.stored import GroupStore, assemble
 from logeion.actors.messages import (
     CommitOffsets,
     ConsumerHeartbeat,
@@ -57,6 +58,10 @@ class Driver:
 
     def take(self, step: Step) -> None:
         self.log += [decode(*encode(r)) for r in step.records]
+        for record in step.records:
+            store = GroupStore()
+            store.migrate()
+            assert assemble(store.write(record)) == ([record] if record.value else []), "Kafka's format loses nothing"
         for token, reply in step.replies:
             assert token not in self.answers, "answered twice"
             self.answers[token] = reply

@@ -1,0 +1,254 @@
+"""Translates between the records of a group's machine and Kafka's records. Pure.
+
+One record of the machine becomes one or more *parts*. What Kafka's schema has no field for is the part's ``extra``,
+which is stored in a record header (decision 0029).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+
+import msgspec
+
+from ..messages import GroupProtocol, TopicPartitions
+from . import kafka_schemas as kafka
+from .consumer import LEAVE_STATIC
+from .members import as_set
+from .records import (
+    ClassicValue,
+    ConsumerValue,
+    GroupKey,
+    GroupRecord,
+    Key,
+    MemberKey,
+    MemberValue,
+    OffsetKey,
+    OffsetValue,
+    SavedMember,
+    Value,
+)
+
+# Kafka's states of a member.
+STABLE, UNREVOKED = 0, 1
+
+
+class Part(NamedTuple):
+    """One of Kafka's records. ``value`` is a struct of ``kafka_schemas``."""
+
+    key: kafka.AnyKey
+    value: Any
+    extra: bytes = b""
+
+
+class _MemberExtra(msgspec.Struct, array_like=True):
+    # The metadata is None where it equals the subscription in Kafka's value.
+    protocols: list[tuple[str, bytes | None]]
+    behind: int
+
+
+class _ClassicExtra(msgspec.Struct, array_like=True):
+    assigned: bool
+    members: list[_MemberExtra]
+
+
+class _ConsumerExtra(msgspec.Struct, array_like=True):
+    assignor: str
+    topics: dict[str, tuple[str, int]]
+
+
+def owner(kind: kafka.Kind, key: kafka.AnyKey) -> Key:
+    """The key of the machine's record that this part belongs to."""
+    if type(key) is kafka.OfPartition:
+        return OffsetKey(key.group, key.topic, key.partition)
+    if type(key) is kafka.OfMember and kind.value is not kafka.TargetMember:
+        return MemberKey(key.group, key.member_id)
+    return GroupKey(key.group)
+
+
+def split(record: GroupRecord) -> list[Part]:
+    """The parts of a record. A tombstone has none."""
+    match record.key, record.value:
+        case OffsetKey() as key, OffsetValue() as one:
+            value = kafka.OffsetCommit(one.offset, one.leader_epoch, one.metadata, one.commit_time_ms)
+            return [Part(kafka.OfPartition(key.group, key.topic, key.partition), value, bytes.fromhex(one.topic_id))]
+        case GroupKey(group), ClassicValue() as classic:
+            return [_split_classic(group, classic)]
+        case GroupKey(group), ConsumerValue() as consumer:
+            return _split_consumer(group, consumer)
+        case MemberKey(group, member_id), MemberValue() as member:
+            return _split_member(kafka.OfMember(group, member_id), member)
+    return []
+
+
+def join(parts: Sequence[Part]) -> Value | None:
+    """The value that ``split`` made these parts of, or None if a part is missing."""
+    first = parts[0].value
+    if type(first) is kafka.OffsetCommit:
+        return OffsetValue(
+            offset=first.offset,
+            commit_time_ms=first.commit_timestamp,
+            leader_epoch=first.leader_epoch,
+            metadata=first.metadata,
+            topic_id=parts[0].extra.hex(),
+        )
+    of = {type(part.value): part for part in parts}
+    if kafka.GroupMetadata in of:
+        return _join_classic(of[kafka.GroupMetadata])
+    if kafka.ConsumerGroupMetadata in of and kafka.TargetMetadata in of:
+        return _join_consumer(of[kafka.ConsumerGroupMetadata], of[kafka.TargetMetadata].value, parts)
+    if kafka.MemberMetadata in of and kafka.CurrentAssignment in of:
+        return _join_member(of[kafka.MemberMetadata].value, of[kafka.CurrentAssignment])
+    return None
+
+
+def check(part: Part) -> None:
+    """Raises ``ValueError`` or ``msgspec.DecodeError`` if ``join`` could not read this part's ``extra``."""
+    if type(part.value) is kafka.GroupMetadata:
+        _join_classic(part)
+    elif type(part.value) is kafka.ConsumerGroupMetadata:
+        msgspec.msgpack.decode(part.extra, type=_ConsumerExtra)
+
+
+# Classic groups
+
+
+def _split_classic(group: str, value: ClassicValue) -> Part:
+    members, extras = [], []
+    for one in value.members:
+        chosen = next((offered.metadata for offered in one.protocols if offered.name == value.protocol), b"")
+        members.append(
+            kafka.ClassicMember(
+                member_id=one.member_id,
+                instance_id=one.instance_id,
+                client_id=one.client_id,
+                client_host=one.client_host,
+                rebalance_timeout=one.rebalance_timeout_ms,
+                session_timeout=one.session_timeout_ms,
+                subscription=chosen,
+                assignment=one.assignment,
+            )
+        )
+        protocols = [(each.name, None if each.metadata == chosen else each.metadata) for each in one.protocols]
+        extras.append(_MemberExtra(protocols, one.behind))
+    metadata = kafka.GroupMetadata(
+        value.protocol_type, value.generation, value.protocol, value.leader or None, value.time_ms, members
+    )
+    return Part(kafka.OfGroup(group), metadata, msgspec.msgpack.encode(_ClassicExtra(value.assigned, extras)))
+
+
+def _join_classic(part: Part) -> ClassicValue:
+    value: kafka.GroupMetadata = part.value
+    extra = msgspec.msgpack.decode(part.extra, type=_ClassicExtra)
+    return ClassicValue(
+        generation=value.generation,
+        protocol_type=value.protocol_type,
+        time_ms=value.current_state_timestamp,
+        protocol=value.protocol,
+        leader=value.leader or "",
+        assigned=extra.assigned,
+        members=[_saved_member(*pair) for pair in zip(value.members, extra.members, strict=True)],
+    )
+
+
+def _saved_member(one: kafka.ClassicMember, extra: _MemberExtra) -> SavedMember:
+    return SavedMember(
+        member_id=one.member_id,
+        client_id=one.client_id,
+        client_host=one.client_host,
+        session_timeout_ms=one.session_timeout,
+        rebalance_timeout_ms=one.rebalance_timeout,
+        protocols=[
+            GroupProtocol(name=name, metadata=one.subscription if metadata is None else metadata)
+            for name, metadata in extra.protocols
+        ],
+        instance_id=one.instance_id,
+        assignment=one.assignment,
+        behind=extra.behind,
+    )
+
+
+# Consumer groups (KIP-848)
+
+
+def _split_consumer(group: str, value: ConsumerValue) -> list[Part]:
+    key, extra = kafka.OfGroup(group), msgspec.msgpack.encode(_ConsumerExtra(value.assignor, value.topics))
+    parts = [Part(key, kafka.ConsumerGroupMetadata(value.group_epoch), extra)]
+    for member_id, topics in value.targets.items():
+        target = kafka.TargetMember([kafka.Partitions(one.topic_id, one.partitions) for one in topics])
+        parts.append(Part(kafka.OfMember(group, member_id), target))
+    return [*parts, Part(key, kafka.TargetMetadata(value.assignment_epoch, value.time_ms))]
+
+
+def _join_consumer(head: Part, target: kafka.TargetMetadata, parts: Sequence[Part]) -> ConsumerValue:
+    extra = msgspec.msgpack.decode(head.extra, type=_ConsumerExtra)
+    return ConsumerValue(
+        group_epoch=head.value.epoch,
+        assignment_epoch=target.assignment_epoch,
+        time_ms=target.timestamp,
+        assignor=extra.assignor,
+        targets={one.key.member_id: _topics(one.value.topics) for one in parts if type(one.key) is kafka.OfMember},
+        topics=extra.topics,
+    )
+
+
+def _topics(topics: list[kafka.Partitions]) -> list[TopicPartitions]:
+    return [TopicPartitions(topic_id=one.topic_id, partitions=list(one.partitions)) for one in topics]
+
+
+def _split_member(key: kafka.OfMember, value: MemberValue) -> list[Part]:
+    protocols = [kafka.ClassicProtocol(one.name, one.metadata) for one in value.protocols]
+    metadata = kafka.MemberMetadata(
+        instance_id=value.instance_id,
+        rack_id=value.rack_id,
+        client_id=value.client_id,
+        client_host=value.client_host,
+        subscribed_topics=value.subscribed_topics,
+        subscribed_regex=value.subscribed_regex,
+        rebalance_timeout_ms=value.rebalance_timeout_ms,
+        assignor=value.assignor,
+        classic=kafka.ClassicMemberMetadata(1, value.session_timeout_ms, protocols) if protocols else None,
+    )
+    # The first release did not write ``since``.
+    since = dict(zip(sorted(as_set(value.owned + value.revoking)), value.since, strict=False))
+
+    def held(one: TopicPartitions) -> kafka.Partitions:
+        epochs = [since.get((one.topic_id, number), value.member_epoch) for number in one.partitions]
+        return kafka.Partitions(one.topic_id, one.partitions, epochs)
+
+    current = kafka.CurrentAssignment(
+        member_epoch=LEAVE_STATIC if value.left else value.member_epoch,
+        previous_epoch=value.previous_epoch,
+        state=UNREVOKED if value.revoking else STABLE,
+        assigned=[held(one) for one in value.owned],
+        revoking=[held(one) for one in value.revoking],
+    )
+    return [Part(key, metadata), Part(key, current, value.member_epoch.to_bytes(4, signed=True) if value.left else b"")]
+
+
+def _join_member(metadata: kafka.MemberMetadata, part: Part) -> MemberValue:
+    current: kafka.CurrentAssignment = part.value
+    left, classic = current.member_epoch == LEAVE_STATIC, metadata.classic
+    since = {
+        (one.topic_id, number): epoch
+        for one in current.assigned + current.revoking
+        for number, epoch in zip(one.partitions, one.epochs or (), strict=False)
+    }
+    return MemberValue(
+        member_epoch=int.from_bytes(part.extra, signed=True) if left else current.member_epoch,
+        previous_epoch=current.previous_epoch,
+        client_id=metadata.client_id,
+        client_host=metadata.client_host,
+        instance_id=metadata.instance_id,
+        rack_id=metadata.rack_id,
+        rebalance_timeout_ms=metadata.rebalance_timeout_ms,
+        subscribed_topics=metadata.subscribed_topics,
+        subscribed_regex=metadata.subscribed_regex,
+        assignor=metadata.assignor,
+        owned=_topics(current.assigned),
+        revoking=_topics(current.revoking),
+        since=[since[one] for one in sorted(since)],
+        protocols=[GroupProtocol(name=one.name, metadata=one.metadata) for one in classic.protocols] if classic else [],
+        session_timeout_ms=classic.session_timeout_ms if classic else 0,
+        left=left,
+    )

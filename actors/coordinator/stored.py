@@ -1,0 +1,153 @@
+"""A group's records as the log holds them: in Kafka's format, or in msgpack. Pure.
+
+Compaction sees the two formats as different keys. So the batch that writes a record in Kafka's format also has the
+tombstone of the msgpack key, and a tombstone deletes only the key of its own format (decision 0029).
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterable
+
+import msgspec
+
+from logeion.wire.errors import EncodeError, WireError
+from logeion.wire.records import Record
+
+from . import kafka_schemas as kafka
+from .kafka_records import Part, check, join, owner, split
+from .records import GroupRecord, Key, OffsetKey, decode, decode_key, encode
+
+# The record header for what Kafka's schemas have no field for.
+HEADER = "logeion"
+
+# What reading raises for bytes that no Coordinator of this release wrote.
+UNREADABLE: tuple[type[Exception], ...] = (msgspec.DecodeError, WireError, ValueError)
+
+
+class Stored(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """One record of the log. ``value`` None is a tombstone. ``extra`` is the value of the header ``HEADER``."""
+
+    key: bytes
+    value: bytes | None
+    extra: bytes = b""
+
+    @classmethod
+    def of(cls, record: Record) -> Stored:
+        """A record that was read from a batch."""
+        return cls(record.key or b"", record.value, dict(record.headers).get(HEADER) or b"")
+
+    def record(self, offset: int, timestamp: int) -> Record:
+        """The record for a batch."""
+        return Record(offset, timestamp, self.key, self.value, [(HEADER, self.extra)] if self.extra else [])
+
+    @property
+    def size(self) -> int:
+        """The bytes of key, value and header."""
+        return len(self.key) + len(self.value or b"") + len(self.extra)
+
+
+def is_msgpack(key: bytes) -> bool:
+    """Whether this key is msgpack. Such a key begins with an array's mark, and Kafka's key with a small number."""
+    return key >= b"\x80"
+
+
+def key_of(key: bytes) -> Key:
+    """The key of the machine's record that a stored key belongs to. Raises one of ``UNREADABLE``."""
+    return decode_key(key) if is_msgpack(key) else owner(*kafka.read_key(key))
+
+
+def checked_key(stored: Stored) -> Key:
+    """As ``key_of``, but the value must be readable too."""
+    if is_msgpack(stored.key):
+        return decode(stored.key, stored.value).key
+    kind, key = kafka.read_key(stored.key)
+    if stored.value is not None:
+        check(Part(key, kafka.read_value(kind, stored.value), stored.extra))
+    return owner(kind, key)
+
+
+def keys_of(key: OffsetKey) -> list[bytes]:
+    """The keys under which the log may hold this position."""
+    keys = [encode(GroupRecord(key, None))[0]]
+    with contextlib.suppress(EncodeError):
+        keys.append(kafka.write_key(kafka.OFFSET_COMMIT, kafka.OfPartition(key.group, key.topic, key.partition)))
+    return keys
+
+
+def assemble(records: Iterable[Stored]) -> list[GroupRecord]:
+    """The machine's records, from the newest stored record of each key. Raises one of ``UNREADABLE``.
+
+    If both formats have a record, an older release wrote the msgpack one after an unsafe downgrade. That one counts.
+    """
+    whole: dict[Key, GroupRecord] = {}
+    parts: dict[Key, list[Part]] = {}
+    for one in records:
+        if one.value is None:
+            continue
+        if is_msgpack(one.key):
+            record = decode(one.key, one.value)
+            whole[record.key] = record
+        else:
+            kind, key = kafka.read_key(one.key)
+            parts.setdefault(owner(kind, key), []).append(Part(key, kafka.read_value(kind, one.value), one.extra))
+    joined = [GroupRecord(key, join(some)) for key, some in parts.items() if key not in whole]
+    return [*(record for record in joined if record.value is not None), *whole.values()]
+
+
+class GroupStore:
+    """Turns one group's records into stored records. ``held`` is what the log has of the group, pending or not."""
+
+    def __init__(self, held: Iterable[Stored] = ()) -> None:
+        self.kafka_format: bool = False
+        self._held: dict[Key, dict[bytes, Stored]] = {}
+        for one in held:
+            self._held.setdefault(key_of(one.key), {})[one.key] = one
+
+    @property
+    def began_to_migrate(self) -> bool:
+        """Whether any record of the group is in Kafka's format."""
+        return any(not is_msgpack(key) for parts in self._held.values() for key in parts)
+
+    def write(self, record: GroupRecord) -> list[Stored]:
+        """What to append in one batch: tombstones for the keys that are no longer used, then the changed parts."""
+        before = self._held.pop(record.key, {})
+        after = {one.key: one for one in self._encode(record)}
+        if after:
+            self._held[record.key] = after
+        tombstones = [Stored(key, None) for key in reversed(before) if key not in after]
+        if type(record.key) is OffsetKey:
+            # An equal position is written again, because the earlier one may belong to a transaction that aborts.
+            return [*tombstones, *after.values()]
+        return tombstones + [one for key, one in after.items() if before.get(key) != one]
+
+    def _encode(self, record: GroupRecord) -> list[Stored]:
+        if record.value is None:
+            return []
+        if self.kafka_format:
+            try:
+                return [Stored(*kafka.write(part.key, part.value), part.extra) for part in split(record)]
+            except EncodeError:
+                pass  # Kafka's format cannot hold an id of 32 KiB or more, so this record stays msgpack.
+        return [Stored(*encode(record))]
+
+    def migrate(self) -> list[list[Stored]]:
+        """Write Kafka's format from now on. Returns the msgpack records, rewritten; no inner list may be split."""
+        if self.kafka_format:
+            return []
+        self.kafka_format = True
+        old = assemble(one for parts in self._held.values() for one in parts.values() if is_msgpack(one.key))
+        return [self.write(record) for record in old if not is_msgpack(self._encode(record)[0].key)]
+
+
+_packed: msgspec.msgpack.Decoder[list[tuple[Stored, bool]]] = msgspec.msgpack.Decoder(list[tuple[Stored, bool]])
+
+
+def pack(records: list[tuple[Stored, bool]]) -> bytes:
+    """Records on their way from a group index to a Coordinator, each with whether it is pending."""
+    return msgspec.msgpack.encode(records)
+
+
+def unpack(data: bytes) -> list[tuple[Stored, bool]]:
+    """What ``pack`` packed."""
+    return _packed.decode(data)

@@ -1,0 +1,86 @@
+"""Offsets inside transactions: who may commit them (KIP-447), and what a Coordinator does while they are in doubt."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from logeion.actors.messages import (
+    CommitOffsets,
+    ConsumerHeartbeat,
+    DeleteGroup,
+    InTransaction,
+    OffsetToCommit,
+)
+from logeion.wire import errors
+from tests.actors.coordinator.test_machine import TOPIC_ID, Driver
+
+UNKNOWN, ILLEGAL = errors.UnknownMemberIdError.code, errors.IllegalGenerationError.code
+TRANSACTION = InTransaction(producer_id=1, producer_epoch=0, enlisted_at=0)
+
+
+def at(offset: int, **more: Any) -> list[OffsetToCommit]:
+    return [OffsetToCommit(topic="t", partition=0, offset=offset, **{"topic_id": TOPIC_ID} | more)]
+
+
+def commit(group: Driver, member_id: str = "", generation: int = -1, **more: Any) -> int:
+    request = {"offsets": at(5), "transaction": TRANSACTION} | more
+    return group.ask(CommitOffsets(group="g", generation=generation, member_id=member_id, **request)).code
+
+
+def test_a_classic_group_fences_old_members_but_not_a_producer_that_names_no_member() -> None:
+    group = Driver()
+    assert commit(group, "a", 1) == ILLEGAL
+    (member,) = group.stable("a", instance_id="i")
+    assert commit(group, "gone", 1) == UNKNOWN
+    assert commit(group, member, 0) == ILLEGAL
+    assert commit(group, "gone", 1, instance_id="i") == errors.FencedInstanceIdError.code
+    assert not group.machine.offsets
+    assert commit(group, member, 1) == commit(group) == 0
+
+
+def test_a_rebalance_does_not_refuse_the_offsets_of_a_transaction() -> None:
+    group = Driver()
+    member = group.answers[group.join()].member_id
+    assert commit(group, member, 1, transaction=None) == errors.RebalanceInProgressError.code
+    assert commit(group, member, 1) == 0
+
+
+def test_a_consumer_group_fences_with_the_codes_that_producers_know() -> None:
+    group = Driver()
+    joining = {"rebalance_timeout_ms": 1, "subscribed_topics": ["t"], "owned": [], "client_id": "", "client_host": ""}
+    epoch = group.ask(ConsumerHeartbeat(group="g", member_id="a", member_epoch=0, **joining)).member_epoch
+    assert [commit(group, "a", epoch - 1), commit(group, "b", epoch)] == [ILLEGAL, UNKNOWN]
+    assert commit(group, "a", epoch) == commit(group) == 0
+
+
+def test_a_position_in_doubt_expires_only_after_the_index_has_found_it_stable() -> None:
+    group = Driver(offsets_retention_ms=1000)
+    offsets = group.machine.offsets
+    assert commit(group, transaction=None) == commit(group) == 0
+    group.wait(5)
+    offsets.settle(dict(offsets.in_doubt), at(-1, code=errors.UnstableOffsetCommitError.code))
+    assert not group.machine.expire(group.now()).records
+    offsets.settle(dict(offsets.in_doubt), at(5))
+    assert offsets.fetch(None, stable=True) == at(5)
+    assert group.machine.expire(group.now()).records
+
+
+def test_an_answer_of_the_index_does_not_settle_a_later_write() -> None:
+    group = Driver()
+    offsets = group.machine.offsets
+    commit(group)
+    asked = dict(offsets.in_doubt)
+    commit(group)
+    offsets.settle(asked, at(5))
+    assert offsets.doubts([("t", 0)]) and not offsets.doubts([("t", 1)])
+    offsets.settle(dict(offsets.in_doubt), at(-1, topic_id=""))
+    assert not group.machine.exists, "both transactions were aborted"
+
+
+def test_a_position_in_doubt_is_deleted_with_its_group_or_topic() -> None:
+    group = Driver()
+    commit(group)
+    assert [one.value for one in group.machine.topics_gone([TOPIC_ID]).records] == [None]
+    commit(group)
+    assert group.ask(DeleteGroup(group="g")).code == 0
+    assert [one.value for one in group.log] == [None] and not group.machine.exists

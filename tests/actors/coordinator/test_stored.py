@@ -1,0 +1,223 @@
+"""The two formats of ``__consumer_offsets``: migration, tombstones and transactions, with and without compaction."""
+
+from __future__ import annotations
+
+import random
+from pathlib import Path
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from logeion.actors.coordinator.index import GroupIndex
+from logeion.actors.coordinator.records import (
+    ClassicValue,
+    ConsumerValue,
+    GroupKey,
+    GroupRecord,
+    Key,
+    MemberKey,
+    MemberValue,
+    OffsetKey,
+    OffsetValue,
+    SavedMember,
+    Value,
+)
+from logeion.actors.coordinator.step import Now, Settings
+from logeion.actors.coordinator.stored import UNREADABLE, GroupStore, Stored, assemble, is_msgpack
+from logeion.actors.messages import FetchOffsets, GroupProtocol, TopicPartitions
+from logeion.log.config import LogConfig
+from logeion.log.log import Log
+from logeion.wire.batch import iter_headers, read_header
+from logeion.wire.markers import build_marker
+from logeion.wire.records import build_batch
+
+TOPIC_ID = "ab" * 16
+PROTOCOLS = [GroupProtocol(name="sticky", metadata=b"one"), GroupProtocol(name="range", metadata=b"other")]
+
+
+def position(offset: int, partition: int = 0, group: str = "g", metadata: str = "") -> GroupRecord:
+    value = OffsetValue(offset=offset, commit_time_ms=5, leader_epoch=2, metadata=metadata, topic_id=TOPIC_ID)
+    return GroupRecord(OffsetKey(group, "t", partition), value)
+
+
+def classic(number: int, member_id: str = "a") -> GroupRecord:
+    times = {"session_timeout_ms": 1, "rebalance_timeout_ms": 2}
+    one = SavedMember(member_id=member_id, client_id="c", client_host="h", protocols=PROTOCOLS, behind=3, **times)
+    value = ClassicValue(generation=number, protocol_type="any", time_ms=9, protocol="range", members=[one])
+    return GroupRecord(GroupKey("g"), value)
+
+
+def consumer(number: int, members: list[str]) -> GroupRecord:
+    targets = {one: [TopicPartitions(topic_id=TOPIC_ID, partitions=[number % 2])] for one in members}
+    value = ConsumerValue(group_epoch=number, assignment_epoch=number, time_ms=9, assignor="range", targets=targets)
+    return GroupRecord(GroupKey("g"), value)
+
+
+def member(number: int, member_id: str) -> GroupRecord:
+    value = MemberValue(
+        member_epoch=number,
+        previous_epoch=1,
+        client_id="c",
+        client_host="h",
+        owned=[TopicPartitions(topic_id=TOPIC_ID, partitions=[0, 2])],
+        revoking=[TopicPartitions(topic_id=TOPIC_ID, partitions=[1])],
+        since=[4, 5, 6],
+        protocols=PROTOCOLS,
+        session_timeout_ms=7,
+        left=number % 2 == 0,
+    )
+    return GroupRecord(MemberKey("g", member_id), value)
+
+
+def in_kafkas_format(*records: GroupRecord) -> list[Stored]:
+    store = GroupStore()
+    store.migrate()
+    return [one for record in records for one in store.write(record)]
+
+
+class History:
+    """Random writes of one group into a real log. ``counted`` is the model: the writes that count, with their time."""
+
+    def __init__(self, folder: Path, seed: int) -> None:
+        self.chance, self.folder, self.now = random.Random(seed), folder, 0
+        config = LogConfig.from_topic({"cleanup.policy": "compact", "delete.retention.ms": "10", "segment.ms": "8"})
+        self.log = Log.open(folder, config, now_ms=0)
+        self.log.become_leader(1)
+        self.store, self.live = GroupStore(), GroupIndex(Settings())
+        self.counted: list[tuple[int, GroupRecord]] = []
+        self.open: dict[int, list[tuple[int, GroupRecord]]] = {}
+        self.epochs = dict.fromkeys(range(3), 0)
+        self.written = 0
+
+    def append(self, batch: bytes) -> None:
+        header = read_header(batch)
+        self.log.append(batch, header, epoch=1, now_ms=self.now)
+        assert not self.live.take(memoryview(batch), header)
+        self.written += header.count
+
+    def write(self, stored: list[Stored], producer: int | None = None) -> None:
+        records = [one.record(at, self.now) for at, one in enumerate(stored)]
+        if producer is not None:
+            of = {"producer_epoch": self.epochs[producer], "base_sequence": len(self.open.get(producer, ()))}
+            self.append(build_batch(records, producer_id=producer, transactional=True, **of))
+        elif records:
+            self.append(build_batch(records))
+
+    def plain(self) -> None:
+        chance, now = self.chance, self.now
+        others = [classic(now), consumer(now, chance.sample("abc", 2)), member(now, chance.choice("abc"))]
+        record = chance.choice(others + [position(now, number) for number in range(4)])
+        if chance.random() < 0.3:
+            record = GroupRecord(record.key, None)
+        self.write(self.store.write(record))
+        self.counted.append((now, record))
+
+    def transactional(self) -> None:
+        producer = self.chance.randrange(3)
+        if self.chance.random() < 0.5:
+            record = position(self.now, self.chance.randrange(4))
+            self.write(self.store.write(record), producer)
+            self.open.setdefault(producer, []).append((self.now, record))
+            return
+        commit, writes = self.chance.random() < 0.6, self.open.pop(producer, [])
+        self.epochs[producer] += 1
+        self.append(
+            build_marker(producer, self.epochs[producer], commit=commit, coordinator_epoch=1, timestamp=self.now)
+        )
+        self.counted += writes if commit else []
+
+    def restart(self) -> int:
+        """Compact the log, and let a new index and a new Coordinator read it. Returns how many records are left."""
+        self.log.sync()
+        self.log.advance_high_watermark(self.log.end_offset)
+        self.log.compact(self.now)
+        data = memoryview(b"".join(path.read_bytes() for path in sorted(self.folder.glob("*.log"))))
+        self.live = GroupIndex(Settings())
+        for at, header in iter_headers(data):
+            assert not self.live.take(data[at : at + header.size], header)
+        self.store = GroupStore(one for one, _ in self.live.read("g"))
+        return sum(header.count for _, header in iter_headers(data))
+
+    def check(self) -> None:
+        newest: dict[Key, Value | None] = {one.key: one.value for _, one in sorted(self.counted)}
+        found = assemble(one for one, pending in self.live.read("g") if not pending)
+        assert {one.key: one.value for one in found} == {key: value for key, value in newest.items() if value}
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_a_group_stays_the_same_through_migration_transactions_and_compaction(tmp_path: Path, seed: int) -> None:
+    history = History(tmp_path / "offsets-0", seed)
+    for history.now in range(1, 160):
+        finalised = history.now > 40
+        if history.now == 40:
+            # The first Coordinator dies half way through the migration.
+            for stored in history.store.migrate()[::2]:
+                history.write(stored)
+        if history.now % 20 == 0:
+            history.restart()
+        elif finalised:
+            for stored in history.store.migrate():
+                history.write(stored)
+            history.chance.choice([history.plain, history.transactional])()
+        else:
+            history.plain()
+            assert all(is_msgpack(one.key) for one, _ in history.live.read("g"))
+        history.check()
+    assert history.restart() < history.written * 0.7, "compaction has removed records"
+    assert not any(is_msgpack(one.key) for one, _ in history.live.read("g"))
+    history.log.close()
+
+
+def test_a_committed_offset_has_kafkas_bytes() -> None:
+    (stored,) = in_kafkas_format(position(7, 1, metadata="m"))
+    assert stored.key == bytes.fromhex("0001 000167 000174 00000001")
+    assert stored.value == bytes.fromhex("0003 0000000000000007 00000002 00016d 0000000000000005")
+
+
+def test_only_the_changed_parts_of_a_target_are_written_again() -> None:
+    first = in_kafkas_format(consumer(2, ["a", "b"]))
+    later = in_kafkas_format(consumer(2, ["a", "b"]), consumer(4, ["a"]))[len(first) :]
+    assert [(one.key[1], one.value is None) for one in later] == [(7, True), (3, False), (6, False)]
+
+
+@pytest.mark.parametrize(
+    "record", [position(1, group="g" * 40_000), position(1, metadata="m" * 40_000), classic(1, "a" * 40_000)]
+)
+def test_strings_that_are_too_long_for_kafkas_usual_records_are_kept(record: GroupRecord) -> None:
+    stored = in_kafkas_format(record)
+    assert assemble(stored) == [record]
+    assert GroupStore(stored).migrate() == []
+
+
+def test_an_idle_group_with_msgpack_records_needs_upkeep_once_the_feature_is_finalised() -> None:
+    index = GroupIndex(Settings())
+    for stored in GroupStore().write(position(1, group="old")) + in_kafkas_format(position(1, group="new")):
+        index.apply(stored)
+    assert not index.due("old", {TOPIC_ID}, Now(0, 5))
+    index.kafka_format = True
+    assert [group for group in index.groups if index.due(group, {TOPIC_ID}, Now(0, 5))] == ["old"]
+
+
+def test_what_an_older_release_wrote_after_an_unsafe_downgrade_counts() -> None:
+    both = in_kafkas_format(position(1)) + GroupStore().write(position(2))
+    assert assemble(both) == [position(2)]
+    (rewritten,) = GroupStore(both).migrate()
+    assert rewritten == [Stored(both[1].key, None), *in_kafkas_format(position(2))]
+
+
+SAMPLES = in_kafkas_format(position(1), consumer(1, ["a"]), member(1, "a")) + in_kafkas_format(classic(1))
+
+
+@given(st.sampled_from(SAMPLES), st.integers(0, 2), st.integers(0, 40), st.binary(max_size=6))
+def test_a_damaged_record_is_refused_or_leaves_the_index_readable(one: Stored, part: int, at: int, junk: bytes) -> None:
+    parts = [one.key, one.value or b"", one.extra]
+    parts[part] = parts[part][:at] + junk + parts[part][at + 3 :]
+    index = GroupIndex(Settings())
+    for whole in SAMPLES[:-1]:
+        index.apply(whole)
+    try:
+        index.apply(Stored(*parts))
+    except UNREADABLE:
+        assert index.fetch(FetchOffsets(group="g")).offsets[0].offset == 1
+    assert "g" in [entry.group for entry in index.entries()]
