@@ -94,6 +94,12 @@ tools: install ## fetch the foreign clients and brokers that the interop tests a
 kafka-peer: tools ## run the interop tests against a real Apache Kafka instead of Logeion
 	$(PY) -m tests.interop.peers run kafka -- $(PY) -m pytest tests/interop
 
+.PHONY: exactly-once
+exactly-once: install ## kill Kafka Streams, Connect and Flink inside transactions: on Apache Kafka, then on Logeion
+	$(PY) -m tests.interop.peers fetch kafka streams flink
+	$(PY) -m tests.interop.peers run kafka -- $(PY) -m pytest -rP tests/interop/exactly_once.py
+	$(PY) -m pytest -rP tests/interop/exactly_once.py
+
 .PHONY: client-peer
 client-peer: tools ## run the client's integration tests against a real Apache Kafka instead of Logeion
 	$(PY) -m tests.interop.peers run kafka -- $(PY) -m pytest tests/client/test_broker.py tests/client/test_sync.py \

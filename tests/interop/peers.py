@@ -21,7 +21,7 @@ import sys
 import tempfile
 import time
 import zlib
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -35,6 +35,7 @@ KAFKA_LIBS = TOOLS / "kafka/libs"
 KAFKA_CLASSES = KAFKA_LIBS / "clients.jsa"
 MIRROR_POM = ROOT / "tests/interop/java/mirror.xml"
 MIRROR_LIBS = TOOLS / "mirror/libs"
+STREAMS_LIBS, FLINK_LIBS = TOOLS / "streams/libs", TOOLS / "flink/libs"
 NODE_PACKAGE = ROOT / "tests/interop/kafkajs/package.json"
 NODE_MODULES = TOOLS / "node/node_modules"
 TANSU_VENV = TOOLS / "tansu"
@@ -167,6 +168,11 @@ FETCHERS: dict[str, Callable[[], None]] = {
     "tansu": fetch_tansu,
     **{name: partial(fetch_environment, name) for name in ENVIRONMENTS},
 }
+# Fetched only by name: they are large, and only `make exactly-once` needs them.
+FRAMEWORKS: dict[str, Callable[[], None]] = {
+    "streams": partial(fetch_jars, KAFKA_POM.with_name("streams.xml"), STREAMS_LIBS),
+    "flink": partial(fetch_jars, KAFKA_POM.with_name("flink.xml"), FLINK_LIBS),
+}
 
 
 def answers(port: int) -> bool:
@@ -201,15 +207,27 @@ def stop(process: subprocess.Popen[bytes]) -> None:
         process.wait()
 
 
-def java(main: str, *arguments: str, jvm: list[str] | None = None, classes: Path | None = None) -> list[str]:
-    """The command line of a Java main class with Apache Kafka's jars, and then ``classes``, on its class path."""
+def class_path(libs: Sequence[Path]) -> str:
+    return ":".join(f"{folder}/*" for folder in libs)
+
+
+def java(
+    main: str,
+    *arguments: str,
+    jvm: list[str] | None = None,
+    classes: Path | None = None,
+    libs: Sequence[Path] = (KAFKA_LIBS,),
+) -> list[str]:
+    """The command line of a Java main class with the jars in ``libs``, and then ``classes``, on its class path."""
     quiet = "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"
     jvm = jvm or [*QUICK_JVM, *(ARCHIVE_JVM if KAFKA_CLASSES.exists() else ())]
-    path = f"{KAFKA_LIBS}/*" + (f":{classes}" if classes else "")
+    path = class_path(libs) + (f":{classes}" if classes else "")
     return ["java", *jvm, quiet, "-cp", path, main, *arguments]
 
 
-def java_program(name: str, *arguments: str) -> list[str]:
+def java_program(
+    name: str, *arguments: str, jvm: list[str] | None = None, libs: Sequence[Path] = (KAFKA_LIBS,)
+) -> list[str]:
     """The command line of a program in tests/interop/java. Each version of its source is compiled once."""
     source = KAFKA_POM.with_name(f"{name}.java")
     classes = KAFKA_LIBS / f"{name}-{zlib.crc32(source.read_bytes()):08x}"
@@ -217,10 +235,10 @@ def java_program(name: str, *arguments: str) -> list[str]:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not classes.exists():
             made = classes.with_suffix(".new")
-            javac = ["javac", *(f"-J{flag}" for flag in QUICK_JVM), "-proc:none", "-cp", f"{KAFKA_LIBS}/*"]
+            javac = ["javac", *(f"-J{flag}" for flag in QUICK_JVM), "-proc:none", "-cp", class_path(libs)]
             subprocess.run([*javac, "-d", str(made), str(source)], check=True, timeout=120)
             made.rename(classes)
-    return java(name, *arguments, classes=classes)
+    return java(name, *arguments, jvm=jvm, classes=classes, libs=libs)
 
 
 def kafka_properties(data: Path, port: int, controller_port: int, overrides: Mapping[str, str]) -> str:
@@ -293,14 +311,14 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     commands = parser.add_subparsers(dest="command", required=True)
     fetch = commands.add_parser("fetch", help="fetch peers into .tools/")
-    fetch.add_argument("what", nargs="*", choices=[[], *FETCHERS], help="default: all")
+    fetch.add_argument("what", nargs="*", choices=[[], *FETCHERS, *FRAMEWORKS], help="default: all but frameworks")
     run = commands.add_parser("run", help="run a command with KAFKA_BOOTSTRAP naming a fresh broker")
     run.add_argument("peer", choices=["kafka", "tansu"])
     run.add_argument("arguments", nargs=argparse.REMAINDER, metavar="-- COMMAND…")
     options = parser.parse_args()
     if options.command == "fetch":
         for name in options.what or FETCHERS:
-            FETCHERS[name]()
+            (FETCHERS | FRAMEWORKS)[name]()
         return 0
     command = options.arguments[1:] if options.arguments[:1] == ["--"] else options.arguments
     with tempfile.TemporaryDirectory() as folder:
