@@ -83,6 +83,11 @@ class ClusterSection(Section, frozen=True, kw_only=True):
     # While a running cluster changes to TLS: nodes without certificates still take part, with the secret.
     tls_optional: bool = False
 
+    @property
+    def tls_only(self) -> bool:
+        """Whether only certificates let a host in."""
+        return bool(self.cert_file) and not self.tls_optional
+
 
 class ControllerSection(Section, frozen=True, kw_only=True):
     """The intervals and timeouts of the Controller.
@@ -137,7 +142,7 @@ class LimitsSection(Section, frozen=True, kw_only=True):
     connections_per_address: Count = 2_000
     idle_ms: Milliseconds = 600_000
     # How many connections of a Gateway may be in their TLS and SASL handshakes, and for how long.
-    handshakes: Count = 2_000
+    handshakes: Count = 1_500
     handshake_ms: Count = 10_000
     # Partitions of the whole cluster.
     partitions: Count = 20_000
@@ -559,6 +564,11 @@ def parse_address(text: str, default_port: int) -> tuple[str, int]:
 def show_address(host: str, port: int) -> str:
     """``host:port``, an IPv6 host in brackets."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+def advertised(listener: Listener) -> str:
+    """The address that other nodes tell their clients for this listener, whose port is settled."""
+    return show_address(*parse_address(listener.advertise or listener.bind[0] or "0.0.0.0", listener.port))
 
 
 def is_any(host: str) -> bool:

@@ -63,6 +63,11 @@ class ListenersSection(Listener, frozen=True, kw_only=True):
         """The first listener and the others."""
         return [self, *self.more]
 
+    @property
+    def secured(self) -> bool:
+        """Whether any listener has TLS or SASL."""
+        return any(listener.protocol != "PLAINTEXT" for listener in self.all())
+
     def at(self, port: int) -> Listener:
         """The listener that has accepted a connection at this port."""
         return next((listener for listener in self.more if listener.port == port), self)

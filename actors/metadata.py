@@ -57,6 +57,13 @@ class BrokerRegistered(MetadataEntry, frozen=True, kw_only=True):
     cluster_port: int = 0
     boot_id: str = ""
     features: dict[str, list[int]] = {}
+    # The name of the listener at ``host`` and ``port``, and the addresses of the other listeners by their names.
+    listener: str = "PLAINTEXT"
+    more_listeners: dict[str, tuple[str, int]] = {}
+
+    def address(self, listener: str) -> tuple[str, int] | None:
+        """Where clients reach the listener of this name; None if the node has no such listener."""
+        return (self.host, self.port) if listener == self.listener else self.more_listeners.get(listener)
 
 
 class BrokerChanged(MetadataEntry, frozen=True, kw_only=True):

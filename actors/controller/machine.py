@@ -285,6 +285,8 @@ class ControllerMachine:
             cluster_port=request.cluster_port,
             boot_id=request.boot_id,
             features=request.features,
+            listener=request.listener,
+            more_listeners=request.more_listeners,
         )
         if record != known:
             records += self._apply([record])

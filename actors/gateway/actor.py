@@ -44,13 +44,16 @@ class GatewayShell(Shell):
         self.on_node_lane()
 
     async def bind_port(self) -> list[socket.socket]:
-        """The sockets of the Kafka port, the same port again after a restart."""
+        """The sockets of all listeners, the same ports again after a restart."""
         listeners = self.config.listeners
         file = PortFile(self.spec.run_dir / "kafka-port", shared=self.config.node.gateways > 1)
         first = "." not in self.spec.actor.partition("/")[2]
         port = await file.settle(listeners.bind, listeners.port, first=first)
         sockets = bind(listeners.bind, port, shared=file.shared)
         file.keep(sockets[0].getsockname()[1])
+        for listener in listeners.more:
+            # The command has chosen these ports, and has proved them free.
+            sockets += bind(listener.bind, listener.port, shared=file.shared, setting="port in listeners.more")
         return sockets
 
     def serve_port(self, sockets: list[socket.socket]) -> Port:

@@ -13,7 +13,7 @@ import msgspec
 
 from logeion.log.config import BROKER_NAMES, TOPIC_CONFIGS
 
-from ..config import Config, show_address
+from ..config import Config, advertised, show_address
 from ..resources import BROKER_CONFIGS
 from ..topic_names import REPLICAS
 from .brokers import own_endpoint
@@ -89,6 +89,7 @@ def _kafkas(gateway: GatewayState, local: tuple[str, int]) -> list[Row]:
     config = gateway.config
     groups, controller, replica, limits = config.groups, config.controller, config.replica, config.limits
     own = own_endpoint(gateway, local)
+    listeners, used = config.listeners.all(), config.listeners.at(local[1])
     # The factor that a setting of 0 stands for at present: programs may read it here and create topics with it.
     automatic = min(REPLICAS, max(1, len(gateway.image.brokers)))
     least_beat, least_session = (
@@ -104,7 +105,10 @@ def _kafkas(gateway: GatewayState, local: tuple[str, int]) -> list[Row]:
         (
             "advertised.listeners",
             "list",
-            f"PLAINTEXT://{show_address(own.host, own.port)}",
+            [
+                f"{one.label}://{show_address(own.host, own.port) if one is used else advertised(one)}"
+                for one in listeners
+            ],
             None,
             "the address at which clients reach this broker",
         ),
@@ -312,6 +316,8 @@ def _text(value: object) -> str | None:
         return value
     if isinstance(value, bool):
         return "true" if value else "false"
+    if isinstance(value, list) and value and isinstance(value[0], dict):
+        return msgspec.json.encode(value).decode()
     if isinstance(value, list):
         return ",".join(map(str, value))
     if isinstance(value, dict):

@@ -30,18 +30,23 @@ def own_endpoint(gateway: GatewayState, local: tuple[str, int]) -> Endpoint:
 
 
 def endpoints(gateway: GatewayState, local: tuple[str, int], *, fenced: bool = False) -> list[Endpoint]:
-    """The brokers that clients may use, by number: all registered ones, without the fenced ones unless ``fenced``.
+    """The brokers that clients may use, by number: all that have the listener at ``local``; fenced ones if ``fenced``.
 
     This node is listed even before its registration is committed: it answers, so clients can reach it.
     """
-    image = gateway.image
+    image, listener = gateway.image, gateway.config.listeners.at(local[1]).label
     found = {
-        broker.node: Endpoint(broker.node, broker.host, broker.port, broker.rack)
+        broker.node: Endpoint(broker.node, *address, broker.rack)
         for broker in image.brokers.values()
-        if fenced or broker.node not in image.fenced
+        if (fenced or broker.node not in image.fenced) and (address := broker.address(listener)) is not None
     }
     found[gateway.node] = own_endpoint(gateway, local)
     return [found[node] for node in sorted(found)]
+
+
+def controller_among(gateway: GatewayState, brokers: list[Endpoint]) -> int:
+    """The node for administrative requests; this node if the quorum's leader lacks the client's listener."""
+    return gateway.controller_id if any(one.node == gateway.controller_id for one in brokers) else gateway.node
 
 
 def alive(gateway: GatewayState, node: int) -> bool:

@@ -30,7 +30,7 @@ from logeion.wire.errors import (
 
 from .. import messages as m
 from .access.rights import CLUSTER, EVERYTHING, NOT_ASKED, Rights
-from .brokers import endpoints
+from .brokers import controller_among, endpoints
 from .requests import Deadline, ask_partition, ask_replica, each, told
 
 if TYPE_CHECKING:
@@ -73,7 +73,7 @@ async def describe_cluster(
     ]
     return DescribeClusterResponse(
         cluster_id=gateway.image.cluster_id,
-        controller_id=gateway.controller_id,
+        controller_id=controller_among(gateway, endpoints(gateway, connection.local)),
         brokers=brokers,
         cluster_authorized_operations=(
             rights.operations(CLUSTER) if request.include_cluster_authorized_operations else NOT_ASKED

@@ -37,6 +37,7 @@ from .dispatch import HANDLERS, Direct
 from .strangers import recognise
 
 if TYPE_CHECKING:
+    from .sasl_session import SaslSession
     from .state import GatewayState
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -138,6 +139,7 @@ class Connection:
         peer: tuple[str, int],
         on_closed: Callable[[Connection], None],
         principal: str = ANONYMOUS,
+        sasl: SaslSession | None = None,
     ) -> None:
         limits = gateway.config.limits
         self.gateway = gateway
@@ -147,6 +149,8 @@ class Connection:
         self.listener: Listener = gateway.config.listeners.at(self.local[1])
         # The authenticated user, as ACLs name it. It is the same for the connection's whole life.
         self.principal: str = principal
+        # The SASL session, if the client must renew it.
+        self.sasl: SaslSession | None = sasl
         self.client_id: str | None = None
         self.closed: bool = False
         # Why the client was sent away, if its operator can mend that: another protocol, or too old a client.
@@ -191,6 +195,11 @@ class Connection:
         """End the connection now; ``reason`` is logged."""
         if not self.closed:
             self._stream.close(reason)
+
+    def refuse(self, complaint: str) -> None:
+        """End the connection now, for a reason that the operator should see."""
+        self.complaint = complaint
+        self.close(complaint)
 
     def _lost(self, reason: str) -> None:
         self.closed = True
@@ -282,6 +291,9 @@ class Connection:
 
     def _start(self, exchange: Exchange, handler: Any) -> None:
         header = exchange.header
+        if self.sasl is not None and (objection := self.sasl.objection(header.api_key)):
+            self.refuse(objection)
+            return
         if handler is None:
             self.close(f"API {header.api_key} is not served")
             return

@@ -10,7 +10,12 @@ import logging
 from typing import TYPE_CHECKING
 
 from logeion.wire.apis import Coordinator, FindCoordinatorRequest, FindCoordinatorResponse
-from logeion.wire.errors import InvalidRequestError, KafkaError, TransactionalIdAuthorizationFailedError
+from logeion.wire.errors import (
+    CoordinatorNotAvailableError,
+    InvalidRequestError,
+    KafkaError,
+    TransactionalIdAuthorizationFailedError,
+)
 
 from ..config import show_address
 from .brokers import endpoints
@@ -64,10 +69,12 @@ async def _find(
             node = await gateway.transactions.find(key, deadline)
         else:
             raise InvalidRequestError(f"{key_type} is not a type of coordinator key")
+        one = next((end for end in endpoints(gateway, connection.local) if end.node == node), None)
+        if one is None:
+            raise CoordinatorNotAvailableError(f"node {node} has no listener {connection.listener.label}")
     except KafkaError as error:
         if isinstance(error, TransactionalIdAuthorizationFailedError):
             # Logged here, because Java's client shows only the name of the error.
             log.warning("client %r at %s: %s", connection.client_id, show_address(*connection.peer), error)
         return Coordinator(key=key, node_id=-1, port=-1, error_code=error.code, error_message=told(error))
-    one = next(end for end in endpoints(gateway, connection.local) if end.node == node)
     return Coordinator(key=key, node_id=node, host=one.host, port=one.port, error_message=None)

@@ -29,7 +29,7 @@ from .produce import produce
 from .producer_ids import init_producer_id
 from .quorum import add_raft_voter, describe_quorum, remove_raft_voter, unregister_broker, update_features
 from .records_admin import delete_records, offset_for_leader_epoch
-from .security import sasl_authenticate, sasl_handshake
+from .sasl_again import sasl_authenticate, sasl_handshake
 from .telemetry import get_telemetry_subscriptions, push_telemetry
 from .topics_admin import create_partitions, create_topics, delete_topics
 from .topics_metadata import describe_topic_partitions, metadata

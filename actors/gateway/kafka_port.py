@@ -1,4 +1,4 @@
-"""The Kafka port: sockets on every configured address, and the limits on the number of connections."""
+"""The Kafka ports: sockets on every address of every listener, and the limits on the number of connections."""
 
 from __future__ import annotations
 
@@ -8,11 +8,13 @@ from collections import Counter
 from typing import TYPE_CHECKING
 
 from ..config import show_address
+from ..listeners import Listener
 from ..resources import ip_of, limits_by_address
 from .connection import Connection
 from .strangers import Said
 
 if TYPE_CHECKING:
+    from .entrance import Applicant, Entrance
     from .state import GatewayState
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -34,6 +36,11 @@ class Port:
         self._addresses: Counter[str] = Counter()
         self.connections: set[Connection] = set()
         self._said = Said(gateway.loop.time)
+        self._entrance: Entrance | None = None
+        if gateway.config.listeners.secured:
+            from . import entrance
+
+            self._entrance = entrance.Entrance(gateway, self._admitted, self._left)
         for sock in sockets:
             self._listen(sock)
         self._idle_s = self._limits.idle_ms / 1000
@@ -42,14 +49,16 @@ class Port:
 
     @property
     def addresses(self) -> list[str]:
-        """Where clients can connect, as ``host:port``."""
-        return [show_address(*sock.getsockname()[:2]) for sock in self._sockets]
+        """Where clients can connect to the first listener, as ``host:port``."""
+        listeners, bound = self._gateway.config.listeners, [sock.getsockname()[:2] for sock in self._sockets]
+        return [show_address(host, port) for host, port in bound if listeners.at(port) is listeners]
 
     def _listen(self, sock: socket.socket) -> None:
         if sock.fileno() >= 0:
             self._gateway.loop.add_reader(sock.fileno(), self._accept, sock)
 
     def _accept(self, listener: socket.socket) -> None:
+        settings = self._gateway.config.listeners.at(listener.getsockname()[1])
         for _ in range(ACCEPTS):
             try:
                 sock, peer = listener.accept()
@@ -78,7 +87,25 @@ class Port:
                 sock.close()
                 continue
             self._addresses[host] += 1
-            self.connections.add(Connection(self._gateway, sock, (host, int(peer[1])), self._ended))
+            self._open(settings, sock, (host, int(peer[1])))
+
+    def _open(self, listener: Listener, sock: socket.socket, peer: tuple[str, int]) -> None:
+        if listener.protocol == "PLAINTEXT":
+            self.connections.add(Connection(self._gateway, sock, peer, self._ended))
+        else:
+            assert self._entrance is not None
+            self._entrance.take(listener, sock, peer)
+
+    def _admitted(self, client: Applicant) -> None:
+        if len(self.connections) >= self._most("max.connections", self._limits.connections):
+            client.complaint = "max.connections was reached during its handshake"
+            client.connection.close()
+            self._left(client)
+            return
+        sock = client.connection.sock
+        self.connections.add(
+            Connection(self._gateway, sock, client.peer, self._ended, client.principal, client.session)
+        )
 
     def _too_fast(self, host: str) -> bool:
         """Count a new connection, and say whether its address is above the quota connection_creation_rate."""
@@ -95,6 +122,9 @@ class Port:
 
     def _ended(self, connection: Connection) -> None:
         self.connections.discard(connection)
+        self._left(connection)
+
+    def _left(self, connection: Connection | Applicant) -> None:
         host = connection.peer[0]
         if connection.complaint and self._said.due(host, connection.complaint):
             log.warning("a client at %s was refused: %s", show_address(*connection.peer), connection.complaint)
@@ -113,6 +143,8 @@ class Port:
         for sock in self._sockets:
             self._gateway.loop.remove_reader(sock.fileno())
             sock.close()
+        if self._entrance is not None:
+            self._entrance.close()
         for connection in list(self.connections):
             connection.close("the gateway stops")
         if self._idle_s:

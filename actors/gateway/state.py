@@ -251,7 +251,7 @@ class GatewayState:
 
     def advertised(self, local: tuple[str, int]) -> tuple[str, int]:
         """Host and port to tell a client that connected to ``local``: the configured ones, otherwise ``local``."""
-        advertise = self.config.listeners.advertise
+        advertise = self.config.listeners.at(local[1]).advertise
         return parse_address(advertise, local[1]) if advertise else local
 
     # Partitions -----------------------------------------------------------------------------------------------------

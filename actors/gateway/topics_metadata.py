@@ -24,6 +24,7 @@ from logeion.wire.errors import (
     InvalidTopicError,
     KafkaError,
     LeaderNotAvailableError,
+    ListenerNotFoundError,
     TopicAlreadyExistsError,
     UnknownTopicIdError,
     UnknownTopicOrPartitionError,
@@ -32,7 +33,7 @@ from logeion.wire.errors import (
 from .. import messages as m
 from ..topic_names import INTERNAL_TOPICS, check_name
 from .access.rights import CLUSTER, DESCRIBE, EVERYTHING, NOT_ASKED, TOPIC, Rights
-from .brokers import alive, endpoints
+from .brokers import alive, controller_among, endpoints
 from .requests import Deadline, ask_through, check_count, until_applied, until_running
 
 if TYPE_CHECKING:
@@ -48,6 +49,9 @@ CREATION_S = 10.0
 
 # The first version in which a request may name topics by id: versions 10 and 11 have the field, but it does not work.
 IDS_SINCE = 12
+
+# The first version whose clients know LISTENER_NOT_FOUND.
+LISTENER_ERROR_SINCE = 6
 
 # Kafka's limit on the partitions of one DescribeTopicPartitions answer (max.request.partition.size.limit).
 MOST_PARTITIONS = 2000
@@ -201,13 +205,15 @@ async def metadata(
     for entry in topics if request.include_topic_authorized_operations else ():
         if entry.name and not entry.error_code:
             entry.topic_authorized_operations = rights.operations(TOPIC, entry.name)
+    brokers = endpoints(gateway, connection.local)
+    if len(brokers) < len(gateway.image.brokers):
+        _hide_unreachable(topics, {one.node for one in brokers}, header.api_version)
     response = MetadataResponse(
         brokers=[
-            MetadataResponseBroker(node_id=one.node, host=one.host, port=one.port, rack=one.rack)
-            for one in endpoints(gateway, connection.local)
+            MetadataResponseBroker(node_id=one.node, host=one.host, port=one.port, rack=one.rack) for one in brokers
         ],
         cluster_id=gateway.image.cluster_id,
-        controller_id=gateway.controller_id,
+        controller_id=controller_among(gateway, brokers),
         topics=topics,
         cluster_authorized_operations=(
             rights.operations(CLUSTER) if request.include_cluster_authorized_operations else NOT_ASKED
@@ -216,6 +222,15 @@ async def metadata(
     if failed:
         return encode_response(header, response)
     return gateway.answers.keep(gateway.shown, question, header, response)
+
+
+def _hide_unreachable(topics: list[MetadataResponseTopic], reachable: set[int], version: int) -> None:
+    """A leader that lacks the client's listener is no leader for that client."""
+    error = ListenerNotFoundError if version >= LISTENER_ERROR_SINCE else LeaderNotAvailableError
+    for topic in topics:
+        for partition in topic.partitions:
+            if partition.leader_id >= 0 and partition.leader_id not in reachable:
+                partition.leader_id, partition.error_code = -1, error.code
 
 
 def _answer(

@@ -96,6 +96,11 @@ async def api_versions(
     gateway: GatewayState, connection: Connection, header: RequestHeader, request: ApiVersionsRequest
 ) -> ApiVersionsResponse:
     """Handler of ApiVersions."""
+    return versions_of(gateway, header, request)
+
+
+def versions_of(gateway: GatewayState, header: RequestHeader, request: ApiVersionsRequest) -> ApiVersionsResponse:
+    """This gateway's answer, which is the same before and after authentication."""
     from .dispatch import HANDLERS  # not at the top: ``dispatch`` imports this module
 
     own = gateway.image.brokers.get(gateway.node)

@@ -22,7 +22,8 @@ from ..messages import AnyMessage, FetchPart, Hello, LaneEnded, Message, Refused
 from .errors import LaneClosed, LaneError
 from .frames import ANSWER, LANE_MAX, LANE_SHIFT, REQUEST_MAX, measure, pack, unpack
 from .shared_fetch import NextFetch, is_whole
-from .stream import SOCKET_BUFFER, Frame, FrameStream
+from .stream import SOCKET_BUFFER, Frame
+from .tls_stream import stream_over
 from .turns import Turns, Waiting
 
 HELLO_S = 5.0
@@ -97,7 +98,7 @@ class Carrier:
         # Lanes whose first frame is awaited, and until when, in this order.
         self._awaited: dict[int, tuple[float, Dialled | None]] = {}
         self._timer: asyncio.TimerHandle | None = None
-        self._stream = FrameStream(
+        self._stream = stream_over(
             loop,
             sock,
             header_size=8,

@@ -3,7 +3,7 @@
 Node owns the port. The dialler names the actor it wants. Once both sides have proved themselves (``handshake``), Node
 hands the connection to that actor (``handover``) and is out of the path. Until then a connection is limited to a few
 hundred bytes and five seconds. If there are too many such connections, the oldest is dropped: an honest dialler needs
-only a moment.
+only a moment. With certificates, all this happens inside TLS (``cluster_tls``).
 """
 
 from __future__ import annotations
@@ -15,9 +15,12 @@ import ipaddress
 import logging
 import os
 import socket
+import ssl
 import stat
 import time
 from collections.abc import AsyncIterator
+from concurrent.futures import Executor, ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
 from logeion.host import notice_lost_peer
@@ -25,9 +28,12 @@ from logeion.wire.errors import ConfigError
 
 from ..config import Config, show_address
 from . import handshake
+from .cluster_tls import MARK, NO_SECRET, ClusterTls
 from .handover import connect_inbox, send_socket
 from .handshake import HandshakeError
 from .lane import Lane, LaneError, LaneTimeout, OnClosed, OnMessage, lane_over
+from .new_connection import NewConnection
+from .tls import cause_of
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -98,12 +104,20 @@ class HostPort:
     """The listening side, in Node: accepts, verifies, hands over."""
 
     def __init__(
-        self, loop: asyncio.AbstractEventLoop, sockets: list[socket.socket], run_dir: Path, secret: bytes
+        self,
+        loop: asyncio.AbstractEventLoop,
+        sockets: list[socket.socket],
+        run_dir: Path,
+        secret: bytes,
+        tls: ClusterTls | None = None,
     ) -> None:
         """``sockets`` listen already; they are closed by ``close``."""
         self.loop = loop
         self.run_dir = run_dir
         self.secret = secret
+        self.tls: ClusterTls | None = tls
+        # The TLS handshakes of strangers must not delay Node's heartbeats.
+        self.thread: Executor = ThreadPoolExecutor(1, thread_name_prefix="handshakes")
         self._sockets = sockets
         # The connections that have not proved themselves, oldest first.
         self._strangers: dict[_Arrival, None] = {}
@@ -134,6 +148,7 @@ class HostPort:
             arrival.drop("")
         if self._looking is not None:
             self._looking.cancel()
+        self.thread.shutdown(wait=False)
 
     def _listen(self, sock: socket.socket) -> None:
         if sock.fileno() >= 0:
@@ -159,7 +174,7 @@ class HostPort:
             arrival = _Arrival(self, sock, host, int(peer[1]))
             self._strangers[arrival] = None
             self._of_address.setdefault(host, {})[arrival] = None
-            arrival.greet()
+            arrival.begin()
 
     def proved(self, arrival: _Arrival) -> bool:
         """Note that this connection has proved itself. False if too many connections wait for their actors already."""
@@ -233,9 +248,33 @@ class _Arrival:
         self._need = handshake.CLAIM_HEAD
         self._inbox: socket.socket | None = None
         self._closed = False
+        self._secret = port.secret
+        # The TLS handshake while it runs; the socket is then the task's.
+        self._securing: asyncio.Task[bool] | None = None
         self._timer = port.loop.call_later(HANDSHAKE_S, self._late)
 
-    def greet(self) -> None:
+    def begin(self) -> None:
+        owner = self._owner
+        if owner.tls is None:
+            self._greet()
+            return
+        connection = NewConnection(owner.loop, self._sock)
+        self._securing = owner.loop.create_task(owner.tls.meet(connection, owner.thread))
+        self._securing.add_done_callback(partial(self._secured, connection))
+
+    def _secured(self, connection: NewConnection, task: asyncio.Task[bool]) -> None:
+        error = None if task.cancelled() else task.exception()
+        if error is not None:
+            self.drop(f"TLS failed: {cause_of(error) if isinstance(error, OSError) else error}")
+        if self._closed or task.cancelled():
+            connection.close()
+            return
+        self._sock, self._securing = connection.sock, None
+        if task.result():
+            self._secret = NO_SECRET
+        self._greet()
+
+    def _greet(self) -> None:
         try:
             self._sock.setblocking(False)
             tune(self._sock)
@@ -249,7 +288,7 @@ class _Arrival:
     def _on_readable(self) -> None:
         try:
             data = self._sock.recv(self._need - len(self._data))
-        except (BlockingIOError, InterruptedError):
+        except (BlockingIOError, InterruptedError, ssl.SSLWantReadError):
             return
         except OSError as error:
             self.drop(error.strerror or str(error), logging.INFO)
@@ -264,8 +303,10 @@ class _Arrival:
         try:
             if self._need == handshake.CLAIM_HEAD:
                 self._need = handshake.claim_size(self._data)
+                # Under TLS the rest may have left the socket already.
+                self._on_readable()
                 return
-            self._theirs, self._target = handshake.read_claim(self._owner.secret, self._nonce, self._data)
+            self._theirs, self._target = handshake.read_claim(self._secret, self._nonce, self._data)
         except HandshakeError as error:
             self.drop(str(error))
             return
@@ -311,9 +352,12 @@ class _Arrival:
         """Send the connection to the actor's inbox, and try again while the inbox is full."""
         assert self._inbox is not None
         loop = self._owner.loop
-        welcome = handshake.answer(self._owner.secret, self._nonce, self._theirs, self._target)
+        welcome = handshake.answer(self._secret, self._nonce, self._theirs, self._target)
+        mark = MARK if isinstance(self._sock, ssl.SSLSocket) else ""
         try:
-            send_socket(self._inbox, self._sock, self._target.decode(), welcome)
+            send_socket(self._inbox, self._sock, mark + self._target.decode(), welcome)
+            if mark:
+                self._sock.send(welcome)
         except (BlockingIOError, InterruptedError):
             loop.add_writer(self._inbox.fileno(), self._pass_on)
         except OSError as error:
@@ -323,15 +367,15 @@ class _Arrival:
 
     def _refuse(self, status: int, reason: str, level: int = logging.INFO) -> None:
         with contextlib.suppress(OSError):
-            self._sock.send(
-                handshake.answer(self._owner.secret, self._nonce, self._theirs, self._target, status, reason)
-            )
+            self._sock.send(handshake.answer(self._secret, self._nonce, self._theirs, self._target, status, reason))
         log.log(level, "lane refused peer=%s: %s", show_address(self.host, self.port), reason)
         self._close()
 
     def _late(self) -> None:
         if self._inbox is not None:
             self._refuse(handshake.BUSY, f"{self._target.decode()} did not take the connection")
+        elif self._securing is not None:
+            self.drop(f"the peer finished no TLS handshake within {HANDSHAKE_S:.0f} s: has it a cluster.cert_file?")
         else:
             self.drop(f"the peer sent no proof within {HANDSHAKE_S:.0f} s")
 
@@ -347,6 +391,9 @@ class _Arrival:
         self._closed = True
         self._timer.cancel()
         self._owner.forget(self)
+        if self._securing is not None:
+            self._securing.cancel()
+            return
         self._owner.loop.remove_reader(self._sock.fileno())
         self._sock.close()
         if self._inbox is not None:
@@ -376,7 +423,7 @@ async def dial_host(
 
 
 async def connect_host(
-    loop: asyncio.AbstractEventLoop, host: str, port: int, target: str, *, secret: bytes
+    loop: asyncio.AbstractEventLoop, host: str, port: int, target: str, *, secret: bytes, tls: ClusterTls | None = None
 ) -> socket.socket:
     """A connection to that actor, on which both sides have proved themselves.
 
@@ -384,25 +431,29 @@ async def connect_host(
     has no such actor, or does not finish within ``HANDSHAKE_S``.
     """
     async with _in_time(target, host, port):
-        sock = await _connect(loop, host, port)
+        connection = await _open(loop, host, port, tls)
         try:
-            status, reason = await _prove(loop, sock, target, secret)
+            answer, status, reason = await _prove(connection, target, secret)
             if status != handshake.OK:
                 raise HandshakeError(reason)
+            if tls is not None and isinstance(connection.sock, ssl.SSLSocket):
+                await tls.dial_again(connection, host, answer)
         except BaseException:
-            sock.close()
+            connection.close()
             raise
-    return sock
+    return connection.sock
 
 
-async def has_ended(loop: asyncio.AbstractEventLoop, host: str, port: int, actor: str, *, secret: bytes) -> bool:
+async def has_ended(
+    loop: asyncio.AbstractEventLoop, host: str, port: int, actor: str, *, secret: bytes, tls: ClusterTls | None = None
+) -> bool:
     """Whether the process of this actor (its lane socket's name) has ended, as its own host sees it; no lane is opened.
 
     False: the process runs, or that host cannot tell. Raises as ``dial_host`` does.
     """
     async with _in_time(actor, host, port):
-        with await _connect(loop, host, port) as sock:
-            status, _ = await _prove(loop, sock, handshake.PROBE + actor, secret)
+        with contextlib.closing(await _open(loop, host, port, tls)) as connection:
+            _, status, _ = await _prove(connection, handshake.PROBE + actor, secret)
     return status == handshake.ENDED
 
 
@@ -417,34 +468,44 @@ async def _in_time(target: str, host: str, port: int) -> AsyncIterator[None]:
         raise LaneTimeout(f"{where}: no handshake in time") from error
     except HandshakeError as error:
         raise LaneError(f"{where}: {error}") from error
+    except ssl.SSLError as error:
+        raise LaneError(f"{where}: TLS failed: {cause_of(error)}") from error
 
 
-async def _prove(loop: asyncio.AbstractEventLoop, sock: socket.socket, target: str, secret: bytes) -> tuple[int, str]:
-    """Do the dialler's side of the handshake. Returns the status and the reason of the port's answer."""
+async def _open(loop: asyncio.AbstractEventLoop, host: str, port: int, tls: ClusterTls | None) -> NewConnection:
+    """A connection to the port, with TLS if this node has it. If TLS is optional and fails, one without it."""
+    connection = NewConnection(loop, await _connect(loop, host, port))
+    if tls is not None:
+        try:
+            await tls.dial(connection, host)
+        except BaseException as error:
+            connection.close()
+            if tls.optional and isinstance(error, OSError) and not isinstance(error, ssl.SSLCertVerificationError):
+                return await _open(loop, host, port, None)
+            raise
+    return connection
+
+
+async def _prove(connection: NewConnection, target: str, secret: bytes) -> tuple[bytes, int, str]:
+    """Do the dialler's side of the handshake. Returns the port's answer, with its status and its reason."""
+    if isinstance(connection.sock, ssl.SSLSocket):
+        secret = NO_SECRET
     theirs = handshake.read_greeting(
-        await _read(loop, sock, handshake.GREETING_SIZE, "the peer closed before its greeting")
+        await _read(connection, handshake.GREETING_SIZE, "the peer closed before its greeting")
     )
     nonce = os.urandom(handshake.NONCE_SIZE)
-    await loop.sock_sendall(sock, handshake.claim(secret, theirs, nonce, target))
-    head = await _read(loop, sock, handshake.ANSWER_HEAD, "the peer did not accept our proof: is the secret the same?")
-    size = handshake.answer_size(head)
-    if size > len(head):
-        head += await _read(loop, sock, size - len(head), "the peer closed in the middle of its answer")
-    return handshake.read_answer(secret, theirs, nonce, target, head)
+    await connection.write(handshake.claim(secret, theirs, nonce, target))
+    head = await _read(connection, handshake.ANSWER_HEAD, "the peer did not accept our proof: is the secret the same?")
+    rest = handshake.answer_size(head) - len(head)
+    answer = head + await _read(connection, rest, "the peer closed in the middle of its answer")
+    return answer, *handshake.read_answer(secret, theirs, nonce, target, answer)
 
 
-async def _read(loop: asyncio.AbstractEventLoop, sock: socket.socket, size: int, otherwise: str) -> bytes:
-    """Read exactly ``size`` bytes: later bytes belong to the lane."""
-    data = b""
-    while len(data) < size:
-        try:
-            more = await loop.sock_recv(sock, size - len(data))
-        except ConnectionResetError:
-            more = b""
-        if not more:
-            raise HandshakeError(otherwise)
-        data += more
-    return data
+async def _read(connection: NewConnection, size: int, otherwise: str) -> bytes:
+    try:
+        return await connection.read(size)
+    except ConnectionResetError:
+        raise HandshakeError(otherwise) from None
 
 
 async def _connect(loop: asyncio.AbstractEventLoop, host: str, port: int) -> socket.socket:

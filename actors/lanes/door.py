@@ -6,11 +6,14 @@ import asyncio
 import logging
 import socket
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 from logeion.host import same_user
 
+from .cluster_tls import MARK, ClusterTls
 from .handover import Inbox, bind_path, unbind_path
+from .new_connection import NewConnection
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -24,6 +27,7 @@ class Door:
         path: Path,
         on_connection: Callable[[socket.socket, str], None],
         expects: Callable[[str], bool] = lambda target: True,
+        tls: ClusterTls | None = None,
     ) -> None:
         """``on_connection`` gets each connection, and for one that was handed over the name of the actor that it is
         for; ``expects`` says whether that actor is here."""
@@ -31,6 +35,8 @@ class Door:
         self._path = path
         self._on_connection = on_connection
         self._expects = expects
+        self._tls = tls
+        self._securing: set[asyncio.Task[None]] = set()
         self._sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         self._sock.setblocking(False)
         self._inode = bind_path(self._sock, path, backlog=1024)
@@ -50,6 +56,25 @@ class Door:
 
     def _handed_over(self, sock: socket.socket, target: str, welcome: bytes) -> None:
         """Take a connection from another host. The dialler waits for ``welcome``."""
+        if self._tls is None or not target.startswith(MARK):
+            self._welcome(sock, target, welcome)
+            return
+        connection = NewConnection(self._loop, sock)
+        task = self._loop.create_task(self._tls.adopt(connection))
+        self._securing.add(task)
+        task.add_done_callback(partial(self._secured, connection, target.removeprefix(MARK), welcome))
+
+    def _secured(self, connection: NewConnection, target: str, welcome: bytes, task: asyncio.Task[None]) -> None:
+        self._securing.discard(task)
+        if task.cancelled():
+            connection.close()
+        elif task.exception() is not None:
+            log.warning("lane of another host lost in its TLS handshake path=%s: %r", self._path, task.exception())
+            connection.close()
+        else:
+            self._welcome(connection.sock, target, welcome)
+
+    def _welcome(self, sock: socket.socket, target: str, welcome: bytes) -> None:
         if not self._expects(target):
             log.info("lane of another host refused path=%s: there is no %s", self._path, target)
             sock.close()
@@ -68,3 +93,5 @@ class Door:
         self._sock.close()
         unbind_path(self._path, self._inode)
         self._inbox.close()
+        for task in self._securing:
+            task.cancel()

@@ -20,6 +20,7 @@ from msgspec.structs import replace
 
 from ..messages import Hello
 from .carrier import Carrier, Dialled
+from .cluster_tls import ClusterTls
 from .door import Door
 from .errors import LaneClosed, LaneError
 from .lane import Lane, LaneListener, OnClosed, OnLane, OnMessage, Opening, connect, introduction
@@ -28,7 +29,7 @@ from .lane import Lane, LaneListener, OnClosed, OnLane, OnMessage, Opening, conn
 class Exchange:
     """Listens and dials for all actors of a process. An actor is known by its loop, which may be the process's."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, path: Path) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, path: Path, tls: ClusterTls | None = None) -> None:
         """``loop`` is the process's; ``path`` is that of the process's own socket, which is bound here."""
         self.loop = loop
         self.path = path
@@ -40,7 +41,7 @@ class Exchange:
         # to be shared.
         self._shared: dict[str, Carrier] = {}
         self._waiting: dict[Carrier, list[asyncio.Future[None]]] = {}
-        self._door = Door(loop, path, self._accept, self._listeners.__contains__)
+        self._door = Door(loop, path, self._accept, self._listeners.__contains__, tls)
         # A link to the process's socket. The links of its actors are further names of this one.
         self._pattern = str(path.with_suffix(".link"))
 

@@ -61,6 +61,9 @@ class FrameStream:
     has fallen below ``low_water`` after it was above ``high_water`` (see ``congested``).
     """
 
+    # Whether ``write`` may give its buffers straight to the socket.
+    _sends_at_once = True
+
     def __init__(
         self,
         loop: asyncio.AbstractEventLoop,
@@ -84,6 +87,7 @@ class FrameStream:
         self.closed: bool = False
         self.last_read: float = loop.time()
         self._fd = sock.fileno()
+        self._receive: Callable[[memoryview], int] = sock.recv_into
         self._header_size = header_size
         self._measure = measure
         self._on_frame = on_frame
@@ -163,7 +167,7 @@ class FrameStream:
             part = self._part
             room = _scratch_view[: self._head] if part is None else part[self._have : self._need]
             try:
-                count = self.sock.recv_into(room)
+                count = self._receive(room)
             except (BlockingIOError, InterruptedError):
                 break
             except OSError as error:
@@ -268,7 +272,7 @@ class FrameStream:
             return
         parts = buffers if isinstance(buffers, list) else list(buffers)
         size, sent = sum(map(len, parts)), 0
-        idle = not self._out and not self._writing and not self._broken
+        idle = self._sends_at_once and not self._out and not self._writing and not self._broken
         if size and idle and len(parts) <= IOV_MAX and FileRange not in map(type, parts):
             # Most messages leave at once and whole, without a place in the queue.
             try:

@@ -45,6 +45,8 @@ class RegisterNode(Message, frozen=True, kw_only=True):
     cluster_port: int = 0
     boot_id: str = ""
     features: dict[str, list[int]] = {}
+    listener: str = "PLAINTEXT"
+    more_listeners: dict[str, tuple[str, int]] = {}
 
 
 class NodeRegistered(Message, frozen=True, kw_only=True):

@@ -18,13 +18,14 @@ from logeion.wire.errors import InvalidRequestError, NotControllerError
 
 from .. import log_levels
 from .. import messages as m
-from ..config import parse_address
+from ..config import advertised, parse_address
 from ..features import SUPPORTED
 from ..lanes.cluster_port import HostPort
 from ..lanes.kept_lane import raise_errors
 from ..lanes.lane import Lane, LaneError, socket_path
 from ..lanes.port_file import PortFile
 from ..lanes.stream import Frame
+from ..lanes.tls import http_context
 from ..metadata import MetadataImage
 from ..resources import LOGGER
 from ..runtime.shell import ActorBase, Shell
@@ -163,7 +164,8 @@ class NodeShell(Shell):
         http = self.config.http
         self._guard = open_guard(self.config, self.data_dir)
         file = PortFile(self.spec.run_dir / "admin-port", shared=False)
-        admin = AdminPort(http.bind, await file.settle(http.bind, http.port, first=True))
+        tls = http_context(self.config) if http.cert_file else None
+        admin = AdminPort(http.bind, await file.settle(http.bind, http.port, first=True), tls)
         file.keep(admin.port)
         return admin
 
@@ -393,12 +395,14 @@ class NodeShell(Shell):
             host=host,
             port=port or self.config.listeners.port,
             rack=self.config.node.rack,
-            admin=self.admin.addresses[0],
+            admin=("https://" if self.config.http.cert_file else "") + self.admin.addresses[0],
             clean=self._clean,
             cluster_host=cluster_host,
             cluster_port=cluster_port,
             boot_id=self._boot_id,
             features=SUPPORTED,
+            listener=self.config.listeners.label,
+            more_listeners={one.label: parse_address(advertised(one), 0) for one in self.config.listeners.more},
         )
 
     # The actors of this host

@@ -11,6 +11,7 @@ import errno
 import importlib
 import logging
 import socket
+import ssl
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
@@ -38,7 +39,8 @@ class AdminPort:
     Raises ``ConfigError`` that names the address and what to do.
     """
 
-    def __init__(self, addresses: list[str], port: int) -> None:
+    def __init__(self, addresses: list[str], port: int, tls: ssl.SSLContext | None = None) -> None:
+        self._tls = tls
         self._sockets: list[socket.socket] = []
         self._server: uvicorn.Server | None = None
         for address in addresses:
@@ -101,6 +103,7 @@ class AdminPort:
             timeout_keep_alive=KEEP_ALIVE_S,
         )
         config.load()
+        config.ssl = self._tls
         server = self._server = uvicorn.Server(config)
         server.lifespan = config.lifespan_class(config)
         # Not serve(): its main loop wakes ten times a second for signals and dates, neither of which is wanted here.

@@ -18,7 +18,7 @@ class NodePort(HostPort):
     """The other end of ``replica/finder.py``. Raises ``ConfigError``."""
 
     def __init__(self, system: System, settings: ClusterSection, run_dir: Path, machine: NodeMachine) -> None:
-        super().__init__(system.loop, bind([settings.bind], settings.port), run_dir, system.secret())
+        super().__init__(system.loop, bind([settings.bind], settings.port), run_dir, system.secret(), system.tls())
         self._machine = machine
         self._listener = system.listen(socket_path(run_dir, LEADERS), self._on_lane)
 

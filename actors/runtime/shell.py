@@ -34,6 +34,7 @@ from logeion.wire.errors import ConfigError, StorageError
 from .. import log_levels
 from ..config import Config
 from ..exit_codes import EXIT_CONFIG, EXIT_CRASH
+from ..lanes.cluster_tls import ClusterTls
 from ..lanes.exchange import Exchange
 from ..lanes.kept_lane import KeptLane
 from ..lanes.lane import Lane, introduce, socket_path
@@ -314,8 +315,9 @@ class ActorBase(Actor):
         try:
             self._await_role()
             supervisor = SupervisorEnd(loop, self._spec.run_dir, self._hear)
-            exchange = Exchange(loop, socket_path(self._spec.run_dir, self._spec.process))
-            system = System(loop, Config.decode(self._spec.config), exchange)
+            config = Config.decode(self._spec.config)
+            exchange = Exchange(loop, socket_path(self._spec.run_dir, self._spec.process), ClusterTls.of(config))
+            system = System(loop, config, exchange)
             self._shell = self.shell(self._spec, loop, supervisor.tell, system)
             self._main = loop.create_task(self._shell.live())
             loop.run_forever()

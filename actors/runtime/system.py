@@ -17,9 +17,11 @@ from logeion.log.files import Files
 
 from ..config import Config
 from ..lanes import cluster_port
+from ..lanes.cluster_tls import ClusterTls
 from ..lanes.exchange import Exchange
 from ..lanes.lane import Lane, LaneListener, OnClosed, OnLane, OnMessage, dial, lane_over
 from ..lanes.stream import FrameStream
+from ..lanes.tls_stream import stream_over
 from .large_files import LargeFiles
 
 # All actors share this generator, which has no state but takes 2.5 KB.
@@ -32,7 +34,7 @@ class System:
     waits_for_disk: bool = True
     """Whether the event loop itself may wait for a short sync, which is quicker than a thread."""
 
-    stream: Callable[..., FrameStream] = FrameStream
+    stream: Callable[..., FrameStream] = staticmethod(stream_over)
     """Frames over a client's connection."""
 
     def __init__(
@@ -51,8 +53,13 @@ class System:
     def secret(self) -> bytes:
         """The secret that the hosts of the cluster share. Raises ``ConfigError``."""
         if self._secret is None:
-            self._secret = cluster_port.load_secret(self._config)
+            # Where only certificates count, the secret is one that no other process knows.
+            self._secret = os.urandom(32) if self._config.cluster.tls_only else cluster_port.load_secret(self._config)
         return self._secret
+
+    def tls(self) -> ClusterTls | None:
+        """TLS between the hosts of the cluster, if this node has it."""
+        return ClusterTls.of(self._config)
 
     def listen(self, path: Path, on_lane: OnLane) -> LaneListener:
         """Accept lanes at this path."""
@@ -76,7 +83,7 @@ class System:
         on_closed: OnClosed | None = None,
     ) -> Lane:
         """A lane to an actor of another host. Raises as ``cluster_port.dial_host`` does, and ``ConfigError``."""
-        sock = await cluster_port.connect_host(self.loop, host, port, target, secret=self.secret())
+        sock = await cluster_port.connect_host(self.loop, host, port, target, secret=self.secret(), tls=self.tls())
         if self.exchange is None:
             return await lane_over(self.loop, sock, on_message=on_message, on_closed=on_closed)
         return await self.exchange.over(sock, loop=self.loop, on_message=on_message, on_closed=on_closed)
@@ -84,7 +91,7 @@ class System:
     async def has_ended(self, host: str, port: int, target: str) -> bool:
         """Whether a process of another host has ended. Raises as ``cluster_port.has_ended`` does, and
         ``ConfigError``."""
-        return await cluster_port.has_ended(self.loop, host, port, target, secret=self.secret())
+        return await cluster_port.has_ended(self.loop, host, port, target, secret=self.secret(), tls=self.tls())
 
     # The rest
 

@@ -25,7 +25,7 @@ from logeion import host
 from logeion.console import tokens
 from logeion.wire.errors import ConfigError
 
-from ..config import Config
+from ..config import Config, advertised
 from ..exit_codes import EXIT_FAILED
 from ..lanes.lane import socket_path
 from ..node.http_access import console_address, shared_token, with_token
@@ -39,6 +39,7 @@ from .claim import Claim, StartError, claim, clear_run, erase
 from .options import Options, check_cluster, check_guarded, check_kind, check_tie, held_by, located, settings
 from .ports import Ports
 from .restarts import Policy, Restarts
+from .secured import check_listeners
 from .vigil import DISK_MAX_S
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -70,6 +71,7 @@ def run(options: Options, defaults: Mapping[str, object] | None = None) -> int:
         config, directory = located(loaded.config)
         if config.cluster.voters and loaded.origins["node.id"] == "default":
             raise ConfigError("node.id is not set; each node of a cluster needs its own number")
+        check_listeners(config)
         check_cluster(config)
         shared_token(config)
         if options.guarded:
@@ -314,6 +316,9 @@ class Command:
             "cluster_id": ready.cluster_id,
             "node": ready.node,
             "listeners": ready.listeners,
+            "endpoints": {
+                one.label: {"protocol": one.protocol, "address": advertised(one)} for one in self.config.listeners.all()
+            },
             "admin": ready.admin,
             "console": console_address(self.config, ready.admin[0]),
             "token_file": str(self.directory / tokens.ADMIN),
@@ -471,6 +476,11 @@ def _announce(details: dict[str, Any], took: float, directory: Path, *, token: b
     lines = (
         f"logeion: node {details['node']} ready in {took:.2f} s (Ctrl-C stops, data is kept)",
         f"  Kafka  {', '.join(details['listeners'])}",
+        *(
+            f"         {name}: {one['protocol']} at {one['address']}"
+            for name, one in details["endpoints"].items()
+            if list(details["endpoints"]) != ["PLAINTEXT"]
+        ),
         f"  Admin  {', '.join('http://' + address for address in details['admin'])}",
         f"  Data   {directory}",
         f"  Open the console: {with_token(console, file) if token else f'{console} (the token is in {file})'}",

@@ -12,8 +12,8 @@ import msgspec
 from logeion.wire.errors import ConfigError
 
 from ..config import Config, Loaded, is_any, is_loopback, load
-from ..lanes.cluster_port import load_secret
 from .claim import META, NODES, StartError, unusable
+from .secured import check_hosts
 
 
 class Options(msgspec.Struct, frozen=True, kw_only=True):
@@ -115,11 +115,11 @@ def check_kind(options: Options, directory: Path, nodes: int, there: int) -> Non
 def located(config: Config) -> tuple[Config, Path]:
     """The configuration with absolute paths, and the data directory. The actors may run in another directory."""
     directory = Path(config.node.data_dir).absolute()
-    cluster = config.cluster
-    if cluster.secret_file:
-        cluster = msgspec.structs.replace(cluster, secret_file=str(Path(cluster.secret_file).absolute()))
-    node = msgspec.structs.replace(config.node, data_dir=str(directory))
-    return msgspec.structs.replace(config, node=node, cluster=cluster), directory
+    whole = msgspec.to_builtins(config)
+    whole["node"]["data_dir"] = str(directory)
+    for table in (*whole.values(), *whole["listeners"]["more"]):
+        table.update({key: str(Path(name).absolute()) for key, name in table.items() if key.endswith("_file") and name})
+    return msgspec.convert(whole, Config), directory
 
 
 def check_guarded(config: Config) -> None:
@@ -128,10 +128,14 @@ def check_guarded(config: Config) -> None:
     This is for the nodes of a cluster of hosts, where a missing secret is a mistake. The nodes of ``up`` are all on one
     machine, and may be opened to other hosts on purpose.
     """
-    if config.cluster.secret_file:
+    if config.cluster.secret_file or config.cluster.cert_file:
         return
     settings = (
-        ("listeners.bind", config.listeners.bind),
+        *(
+            ("listeners.bind", listener.bind)
+            for listener in config.listeners.all()
+            if not listener.uses_sasl and listener.client_auth != "required"
+        ),
         ("http.bind", config.http.bind),
         ("cluster.bind", [config.cluster.bind]),
     )
@@ -154,7 +158,7 @@ def check_cluster(config: Config) -> None:
                 'is empty: list all voters, for example voters = ["1@10.0.0.1:9645", "2@10.0.0.2:9645", …]'
             )
         return
-    load_secret(config)
+    check_hosts(config)
     host, port = config.cluster_address()
     if is_any(host):
         raise ConfigError(
@@ -174,3 +178,9 @@ def check_cluster(config: Config) -> None:
             f"listeners.bind is {', '.join(config.listeners.bind)}, every address of this host; set "
             "listeners.advertise (--advertise) to the address that clients connect to"
         )
+    for listener in config.listeners.more:
+        if any(map(is_any, listener.bind)) and not listener.advertise:
+            raise ConfigError(
+                f"the listener {listener.label} binds every address of this host; set its advertise to the address "
+                "that clients connect to"
+            )

@@ -18,6 +18,7 @@ from logeion.wire.errors import ConfigError
 
 from ..config import Config
 from ..lanes.bind import bind
+from ..listeners import Listener
 
 # The ports for port 0 ("any") lie below those that the kernel gives to outgoing connections. So no outgoing connection
 # can take such a port while its listener restarts.
@@ -46,12 +47,23 @@ class Ports:
         if cluster.voters:
             (port,) = self.row([cluster.bind], cluster.port, 1, {kafka, admin}, "cluster.port")
             cluster = msgspec.structs.replace(cluster, port=port)
+        (more,) = self.more(listeners.more, 1, {kafka, admin, cluster.port if cluster.voters else 0})
         return msgspec.structs.replace(
             config,
-            listeners=msgspec.structs.replace(listeners, port=kafka),
+            listeners=msgspec.structs.replace(listeners, port=kafka, more=more),
             http=msgspec.structs.replace(http, port=admin),
             cluster=cluster,
         )
+
+    def more(self, listeners: list[Listener], nodes: int, but: set[int]) -> list[list[Listener]]:
+        """For each of so many nodes, these further listeners with their ports. Raises ``ConfigError``."""
+        settled: list[list[Listener]] = [[] for _ in range(nodes)]
+        for listener in listeners:
+            row = self.row(listener.bind, listener.port, nodes, but, f"port for the listener {listener.label}")
+            but = but | set(row)
+            for of_node, port in zip(settled, row, strict=True):
+                of_node.append(msgspec.structs.replace(listener, port=port))
+        return settled
 
     def one(self, address: str, setting: str) -> int:
         """Any free port of this address."""

@@ -46,6 +46,7 @@ from .inspection import inspect
 from .options import Options, check_cluster, check_kind, check_tie, held_by, located, settings
 from .ports import Ports
 from .restarts import Policy, Restarts
+from .secured import check_listeners
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -96,10 +97,12 @@ def plan(base: Config, directory: Path, count: int, ports: Ports, options: Optio
     """The configurations of the nodes. Also writes the secret and ``nodes.json``. Raises ConfigError, StartError."""
     options = options or Options()
     known = _known(directory, count, options)
+    check_listeners(base)
     listeners, http = base.listeners, base.http
     kafka = ports.row(listeners.bind, listeners.port, count, set(), "--port")
     admin = ports.row(http.bind, http.port, count, set(kafka), "--admin-port")
     cluster = _cluster_ports(ports, known.cluster_ports, count, {*kafka, *admin})
+    more = ports.more(listeners.more, count, {*kafka, *admin, *cluster})
     if options.fresh:
         erase(directory)
     secret = directory / SECRET
@@ -116,7 +119,13 @@ def plan(base: Config, directory: Path, count: int, ports: Ports, options: Optio
             base,
             node=msgspec.structs.replace(base.node, id=index + 1, data_dir=str(directory / f"node-{index + 1}")),
             listeners=msgspec.structs.replace(
-                listeners, port=kafka[index], advertise=_advertised(listeners.advertise, kafka[index], index)
+                listeners,
+                port=kafka[index],
+                advertise=_advertised(listeners.advertise, kafka[index], index),
+                more=[
+                    msgspec.structs.replace(one, advertise=_advertised(one.advertise, one.port, index))
+                    for one in more[index]
+                ],
             ),
             http=msgspec.structs.replace(http, port=admin[index]),
             cluster=msgspec.structs.replace(

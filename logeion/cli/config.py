@@ -56,6 +56,8 @@ def _text(value: Any) -> str | None:
     """The value as it would be written in the environment; None if it is not set."""
     if isinstance(value, bool):
         return "true" if value else "false"
+    if isinstance(value, list) and value and isinstance(value[0], dict):
+        return msgspec.json.encode(value).decode()
     if isinstance(value, list):
         return ",".join(map(str, value))
     if isinstance(value, dict):

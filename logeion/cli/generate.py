@@ -7,7 +7,9 @@ import click
 from .lazy import LazyGroup
 
 # Command -> (module, what --help says).
-COMMANDS: dict[str, tuple[str, str]] = {}
+COMMANDS: dict[str, tuple[str, str]] = {
+    "certs": ("logeion.cli.certs", "Make authorities, and certificates for nodes and clients."),
+}
 
 
 @click.group(cls=LazyGroup, table=COMMANDS)

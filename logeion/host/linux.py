@@ -269,6 +269,21 @@ def send_file(target: int, source: int, position: int, size: int) -> int:
     return os.sendfile(target, source, position, size)
 
 
+def cork(sock: socket.socket, corked: bool) -> None:
+    """While a TCP socket is corked, only full segments leave."""
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, corked)
+
+
+def kernel_encrypts(sock: socket.socket) -> bool:
+    """Whether OpenSSL has given the kernel the keys for what this socket sends (kernel TLS)."""
+    sol_tls, tls_tx, header_size = 282, 1, 4
+    try:
+        # The header names the version and the cipher.
+        return any(sock.getsockopt(sol_tls, tls_tx, header_size))
+    except OSError:
+        return False
+
+
 def prepare_stream(sock: socket.socket, buffer: int) -> None:
     """Set the socket's buffers to so many bytes (0: as they are), and let small frames of TCP leave at once."""
     if buffer:

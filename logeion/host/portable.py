@@ -352,6 +352,15 @@ def send_file(target: int, source: int, position: int, size: int) -> int:
     return os.write(target, data) if data else 0
 
 
+def cork(sock: socket.socket, corked: bool) -> None:
+    """Nothing: the TCP_NOPUSH of macOS does not send the rest when it is taken back."""
+
+
+def kernel_encrypts(sock: socket.socket) -> bool:
+    """Never: macOS has no kernel TLS."""
+    return False
+
+
 def prepare_stream(sock: socket.socket, buffer: int) -> None:
     """macOS refuses large buffers, and any option once the peer has gone. The next read tells of that."""
     for option in (socket.SO_SNDBUF, socket.SO_RCVBUF):

@@ -73,6 +73,8 @@ RECORDS: list[MetadataRecord] = [
 class Client:
     """What handlers may know of who asks."""
 
+    listener = Config().listeners
+    sasl = None
     local = ("127.0.0.1", 9092)
     peer = ("127.0.0.1", 50000)
     client_id = "a client"

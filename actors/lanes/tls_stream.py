@@ -1,0 +1,146 @@
+"""A ``FrameStream`` on a socket whose TLS handshake is done.
+
+What waits to leave is gathered into one buffer a process, file ranges too, and is encrypted from there. So a connection
+holds no copy of a response. If the socket is full, OpenSSL keeps one record and must be offered the same bytes again.
+Those bytes stay at the front of the queue until then. Where the kernel encrypts, file ranges leave by ``sendfile``.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import socket
+import ssl
+from typing import Any
+
+from logeion.host import cork, kernel_encrypts
+from logeion.wire.buffers import FileRange
+
+from .stream import FrameStream
+
+# The most bytes in a TLS record. Java's records are a little shorter, even in a long message.
+RECORD, NEARLY_FULL = 16_384, 16_000
+
+_gathered = memoryview(bytearray(16 * RECORD))
+
+
+def stream_over(loop: asyncio.AbstractEventLoop, sock: socket.socket, **options: Any) -> FrameStream:
+    """The stream for a socket with or without TLS."""
+    return TlsStream(loop, sock, **options) if isinstance(sock, ssl.SSLSocket) else FrameStream(loop, sock, **options)
+
+
+class TlsStream(FrameStream):
+    """Frames over TLS."""
+
+    _sends_at_once = False
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, sock: ssl.SSLSocket, **options: Any) -> None:
+        self._tls = sock
+        self._in_kernel = kernel_encrypts(sock)
+        self._reads_soon = False
+        super().__init__(loop, sock, **options)
+        self._receive = self._decrypt
+
+    # In
+
+    def _decrypt(self, room: Any) -> int:
+        read: Any = self._tls.read
+        have, size = 0, len(room)
+        try:
+            while True:
+                count = read(size - have, room[have:])
+                have += count
+                if count < NEARLY_FULL or have == size:
+                    break
+        except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
+            if not have:
+                raise BlockingIOError from None
+        except OSError as error:
+            if not have:
+                raise
+            self._fail(error)
+        if have == size:
+            self._read_rest_soon()
+        return have
+
+    def _register(self) -> None:
+        super()._register()
+        self._read_rest_soon()
+
+    def _read_rest_soon(self) -> None:
+        """The rest of a record waits in OpenSSL, where the loop does not see it."""
+        if self._registered and not self._reads_soon and self._tls.pending():
+            self._reads_soon = True
+            self.loop.call_soon(self._read_rest)
+
+    def _read_rest(self) -> None:
+        self._reads_soon = False
+        if self._registered and self._tls.pending():
+            self._on_readable()
+
+    # Out
+
+    def _send_file(self, part: FileRange) -> int:
+        return super()._send_file(part) if self._in_kernel else self._send_memory()
+
+    def _send_memory(self) -> int:
+        data = _gathered[: self._gather()]
+        write, sent, size = self._tls.write, 0, len(data)
+        # Each record is a system call. Corked, the records leave in large segments.
+        corked = self._tcp and size > RECORD
+        if corked:
+            cork(self._tls, True)
+        try:
+            while sent < size:
+                sent += write(data[sent : sent + RECORD])
+        except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
+            raise BlockingIOError from None
+        finally:
+            if corked:
+                cork(self._tls, False)
+            self._left(sent)
+        return sent
+
+    def _gather(self) -> int:
+        """Copy the front of the queue into the buffer; returns the number of bytes."""
+        have = 0
+        for part in self._out:
+            if callable(part):
+                continue
+            room = _gathered[have : have + len(part)]
+            if not isinstance(part, FileRange):
+                room[:] = memoryview(part)[: len(room)]
+            elif self._in_kernel:
+                break
+            elif os.preadv(part.fd, [room], part.position) < len(room):
+                raise OSError(0, "the file ended before the end of a range")
+            have += len(room)
+            if have == len(_gathered):
+                break
+        return have
+
+    def _left(self, sent: int) -> None:
+        """Remove the ``sent`` bytes from the queue. The callbacks between them stay at its front."""
+        out, due = self._out, []
+        self.waiting -= sent
+        while sent:
+            first = out.popleft()
+            if callable(first):
+                due.append(first)
+            elif len(first) <= sent:
+                sent -= len(first)
+            elif isinstance(first, FileRange):
+                out.appendleft(FileRange(first.fd, first.position + sent, first.size - sent))
+                break
+            else:
+                out.appendleft(memoryview(first)[sent:])
+                break
+        out.extendleft(reversed(due))
+
+    def close(self, reason: str) -> None:
+        """Send TLS's close_notify if the socket has room, and close."""
+        if not self.closed:
+            with contextlib.suppress(OSError):
+                self._tls.unwrap()
+        super().close(reason)

@@ -1,0 +1,74 @@
+"""The checks of listeners, TLS and SASL before a node starts. Every function raises ``ConfigError``."""
+
+from __future__ import annotations
+
+import ssl
+from typing import get_args
+
+from logeion.wire.errors import ConfigError
+
+from ..config import Config, parse_address
+from ..lanes.cluster_port import load_secret
+from ..lanes.tls import cluster_context, http_context, load_authorities
+from ..listeners import Listener, SecurityProtocol
+
+
+def check_listeners(config: Config) -> None:
+    """Check the Kafka listeners and the admin HTTP, and read the files that they name."""
+    listeners = config.listeners.all()
+    labels = [listener.label for listener in listeners]
+    for listener in listeners:
+        if labels.count(listener.label) > 1:
+            raise ConfigError(f"two listeners are called {listener.label}: give each of listeners.more a name")
+        try:
+            _check_listener(listener)
+        except ConfigError as error:
+            raise ConfigError(f"the listener {listener.label}: {error}") from error
+    if config.listeners.secured:
+        from ..gateway.identities import Identities
+
+        Identities(config)
+    if config.http.cert_file:
+        http_context(config)
+    elif config.http.key_file:
+        raise ConfigError("http.key_file needs http.cert_file")
+
+
+def _check_listener(listener: Listener) -> None:
+    """Refuse, among other faults, a listener that looks more secure than it is."""
+    if not listener.bind:
+        raise ConfigError("bind is empty")
+    if listener.advertise:
+        parse_address(listener.advertise, 0)
+    if listener.label in get_args(SecurityProtocol) and listener.label != listener.protocol:
+        raise ConfigError(f'its protocol is {listener.protocol}: set protocol = "{listener.label}", or another name')
+    if not listener.uses_tls and (listener.cert_file or listener.client_auth != "none"):
+        raise ConfigError(f"cert_file and client_auth need the protocol SSL or SASL_SSL, not {listener.protocol}")
+    if not listener.uses_sasl and listener.mechanisms:
+        raise ConfigError(f"mechanisms need the protocol SASL_SSL or SASL_PLAINTEXT, not {listener.protocol}")
+    if listener.key_file and not listener.cert_file:
+        raise ConfigError("key_file needs cert_file")
+
+
+def check_hosts(config: Config) -> None:
+    """Check how the hosts of a cluster prove themselves: by certificates, by the secret, or by either."""
+    cluster = config.cluster
+    if not cluster.tls_only:
+        load_secret(config)
+    if not (cluster.cert_file or cluster.key_file or cluster.ca_file or cluster.tls_optional):
+        return
+    if not (cluster.cert_file and cluster.ca_file):
+        raise ConfigError(
+            "TLS between hosts needs cluster.cert_file, cluster.key_file and cluster.ca_file; "
+            "`logeion generate certs` makes them"
+        )
+    of_nodes = set(cluster_context(config, dials=False).get_ca_certs(binary_form=True))
+    cluster_context(config, dials=True)
+    if config.tls.ca_file:
+        of_clients = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        load_authorities(of_clients, "tls.ca_file", config.tls.ca_file)
+        if of_nodes.intersection(of_clients.get_ca_certs(binary_form=True)):
+            raise ConfigError(
+                "cluster.ca_file and tls.ca_file share an authority, so every client could join as a node: "
+                "give the cluster an authority of its own"
+            )

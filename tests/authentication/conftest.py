@@ -1,0 +1,10 @@
+from __future__ import annotations
+
+import pytest
+
+from tests.authentication.secured import Secrets
+
+
+@pytest.fixture(scope="module")
+def files(tmp_path_factory: pytest.TempPathFactory) -> Secrets:
+    return Secrets(tmp_path_factory.mktemp("secrets"))

@@ -1,0 +1,73 @@
+"""Frames over TLS arrive whole and in order, however they are cut, and however small the socket's buffers are."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import socket
+import ssl
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from logeion.actors.lanes.new_connection import NewConnection
+from logeion.actors.lanes.stream import Frame
+from logeion.actors.lanes.tls_stream import stream_over
+from logeion.certificates import files_of
+from logeion.wire.buffers import Buffer, FileRange
+from tests.actors.lanes.exchange_world import until
+from tests.authentication.secured import Secrets
+
+
+async def secured_pair(files: Secrets) -> list[socket.socket]:
+    server, client = (NewConnection(asyncio.get_running_loop(), sock) for sock in socket.socketpair())
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(*files_of(files.folder, "node"))
+    await asyncio.gather(server.begin_tls(context), client.begin_tls(files.context(), host="localhost"))
+    return [server.sock, client.sock]
+
+
+@pytest.mark.asyncio
+@pytest.mark.parametrize("seed", range(12))
+async def test_bytes_and_file_ranges_arrive_as_they_were_written(files: Secrets, tmp_path: Path, seed: int) -> None:
+    chance, loop = random.Random(seed), asyncio.get_running_loop()
+    content = chance.randbytes(400_000)
+    (tmp_path / "segment").write_bytes(content)
+    written, arrived, sent, closed = [], [], [], []
+
+    def on_frame(frame: Frame) -> None:
+        arrived.append(bytes(frame.view[4:]))
+        if chance.random() < 0.3:
+            reader.pause_reading()
+            loop.call_later(0.001, reader.resume_reading)
+
+    writer, reader = (
+        stream_over(
+            loop,
+            sock,
+            header_size=4,
+            measure=lambda head: 4 + int.from_bytes(head[:4]),
+            on_frame=on_frame,
+            on_closed=closed.append,
+            trusted=bool(seed % 2),
+            socket_buffer=(4096, 50_000, 1 << 20)[seed % 3],
+        )
+        for sock in await secured_pair(files)
+    )
+    with (tmp_path / "segment").open("rb") as file:
+        for number in range(60):
+            sizes = chance.choices([0, 1, 100, 5000, 16_380, 16_384, 300_000], k=chance.randrange(4))
+            pieces = [(chance.randrange(100_000), size) for size in sizes]
+            written.append(b"".join(content[at : at + size] for at, size in pieces))
+            parts: list[Buffer] = [
+                chance.choice([FileRange(file.fileno(), at, size), content[at : at + size]]) for at, size in pieces
+            ]
+            writer.write([sum(sizes).to_bytes(4), *parts], partial(sent.append, number))
+            if chance.random() < 0.2:
+                await until(lambda: len(arrived) == len(written))
+        await until(lambda: len(arrived) == len(written))
+        assert arrived == written and sent == list(range(60)) and not writer.waiting and not closed
+        writer.write([FileRange(file.fileno(), len(content) - 1, 2)])
+        await until(lambda: len(closed) == 2)
+    assert closed == ["the file ended before the end of a range", "the peer closed the connection"]
