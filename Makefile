@@ -15,6 +15,7 @@ SEED ?= 0
 SEEDS ?= 10000
 FRAMES ?= 1000000
 MINUTES ?= 10
+KILLS ?= 500
 
 .PHONY: help
 help: ## list the commands
@@ -85,6 +86,10 @@ fuzz: install ## damaged frames: FRAMES=1000000 into the decoders, 20,000 into a
 .PHONY: chaos
 chaos: install ## MINUTES=10 of kill -9, SIGSTOP and restarts on three nodes under load, judged: SEED=0
 	$(PY) -m tests.cluster.chaos --minutes $(MINUTES) --seed $(SEED)
+
+.PHONY: transaction-kills
+transaction-kills: install ## KILLS=500 of partitions, coordinators and nodes under transactions, judged: SEED=0
+	$(PY) -m tests.cluster.transaction_kills --kills $(KILLS) --seed $(SEED)
 
 .PHONY: tools
 tools: install ## fetch the foreign clients and brokers that the interop tests and benchmarks use into .tools/

@@ -11,6 +11,10 @@ The values of ``f``, and what ``value`` is for each:
   ``["poll", {key: [[offset, v], …]}]``. A ``v`` of null is a record whose payload failed its own checksum.
   ``epoch`` and ``leader`` (key -> number) are those of the leader that answered a send. ``reb`` lists the keys that a
   rebalance has taken from the process, or given to it, since its last poll.
+* A ``txn`` with a ``transactional_id`` is a Kafka transaction: ok is committed, and fail is surely not committed. Its
+  readers use read_committed. ``t_commit`` is when the commit was first asked for, if ever. ``consumed`` is key ->
+  [first offset, next offset] of the input whose offsets it commits for ``group``; that input has no gaps.
+  ``init``: the process has become the producer of ``transactional_id``.
 * ``assign``, ``subscribe``: a list of keys. ``seek``: a list of keys, or an object with a position for each.
 * ``list_end``: key -> end offset. ``reached``: key -> the offset at which a reader was told that there are no more
   records; the reader began to fetch there after ``t_inv``.
@@ -79,6 +83,9 @@ class Op(msgspec.Struct, gc=False):
     epoch: dict[str, int] | None = None
     leader: dict[str, int | str] | None = None
     reset: bool = False
+    transactional_id: str = ""
+    t_commit: float | None = None
+    consumed: dict[str, tuple[int, int]] | None = None
 
 
 class Fault(NamedTuple):
@@ -116,6 +123,9 @@ class History:
         self.rich_polls: dict[int, list[tuple[str, Value]]] = {}
         # The unanswered operations that wrote to several keys. One that is seen in any key is committed in all of them.
         self.unsure: set[int] = set()
+        # Kafka transactions by operation, without their records; and the starts of producers by transactional id.
+        self.transactions: dict[int, Op] = {}
+        self.inits: dict[str, list[Op]] = {}
         self.shards = shards
         self._directory = directory
         self._held: list[Events] = [{} for _ in range(shards)]
@@ -136,6 +146,8 @@ class History:
             if op.proc not in self.began:
                 self.began[op.proc] = op.t_inv
             self._add_data(op, number)
+            if op.transactional_id:
+                self.transactions[number] = msgspec.structs.replace(op, value=None)
         elif f == "assign" or f == "subscribe":
             self.began.setdefault(op.proc, op.t_inv)
             if op.type != "fail":
@@ -201,6 +213,8 @@ class History:
         elif op.f == "own" or op.f == "disown":
             for key in op.value:
                 self._put(OWNED, key, (*head, op.group, op.gen, op.member, op.f == "own"))
+        elif op.f == "init":
+            self.inits.setdefault(op.transactional_id, []).append(op)
         elif op.f == "epochs":
             self._put(EPOCHS, op.value["key"], (*head, op.value["leaders"], op.value["gone"]))
         elif op.f == "list_end":

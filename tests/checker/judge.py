@@ -14,6 +14,7 @@ import msgspec
 from tests.checker import cycles, gaps, history, logs, members, orders
 from tests.checker.history import FINALS, History, Op
 from tests.checker.tables import Processes, Tables, seen_unsure
+from tests.checker.transactions import Transactions
 from tests.checker.verdict import Config, Finding, Findings
 
 
@@ -32,6 +33,7 @@ class Judgement:
         self._graph = cycles.Graph(events.rich)
         self._polled: dict[str, list[tuple[int, list[Any]]]] = {}
         self._committed: set[int] = set()
+        self._transactions = Transactions(events)
         self._run()
 
     def _run(self) -> None:
@@ -48,6 +50,7 @@ class Judgement:
             while held:
                 self._judge_key(*held.popitem())
         self.findings.extend(self._graph.findings())
+        self.findings.extend(self._transactions.findings())
 
     def _judge_key(self, key: str, kinds: tuple[list[Any], ...]) -> None:
         tables = Tables(key, kinds, committed=self._committed, unsure=self.events.unsure, rich=self.events.rich.keys())
@@ -66,6 +69,8 @@ class Judgement:
         found.extend(gaps.stuck(key, pauses, self.faults, found.config.stuck_after_s))
         if self.events.rich:
             self._graph.add(tables, self._polled.get(key, ()))
+        if self.events.transactions:
+            self._transactions.add(tables, kinds)
         self._note(tables, pauses, finals)
 
     def _note(self, tables: Tables, pauses: list[gaps.Gap], finals: list[Any]) -> None:

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from tests.checker.history import Op
 from tests.checker.judge import judge_ops
 from tests.checker.model import AFTER, FINAL, MEMBERS, READERS, Model, build
-from tests.checker.verdict import STRICT, Config
+from tests.checker.verdict import OF_TRANSACTIONS, STRICT, Config
 
 models = st.builds(
     build,
@@ -290,4 +290,4 @@ def test_one_injected_anomaly_is_named(name: str) -> None:
 def test_every_anomaly_is_injected() -> None:
     """Anomalies that the specification always allows are tested only by the golden vectors."""
     injected = {name.split(" (")[0] for name in (*BEFORE, *AFTERWARDS, "split-replica")}
-    assert STRICT - injected == {"int-send-skip", "G1c-ww"}
+    assert STRICT - OF_TRANSACTIONS - injected == {"int-send-skip", "G1c-ww"}

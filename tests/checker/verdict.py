@@ -28,8 +28,10 @@ JEPSEN = frozenset(
         "G1c-ww",
     }
 )
+OF_TRANSACTIONS = frozenset({"unfinished-read", "torn-transaction", "zombie-commit", "not-exactly-once"})
 STRICT = JEPSEN | frozenset(
     {
+        *OF_TRANSACTIONS,
         "phantom",
         "realtime-order",
         "ack-rebind",
