@@ -24,7 +24,7 @@ from .common import (
 from .hints import again
 from .reassign import reassign, tell
 from .terminal import note, person_at_stderr, say
-from .transaction import hanging_object
+from .transaction import OLDER_THAN_S, hanging_object, older_than_option
 
 if TYPE_CHECKING:
     from logeion.client.cluster import Cluster
@@ -47,7 +47,7 @@ def cluster() -> None:
 # Health -----------------------------------------------------------------------------------------------------------
 
 
-async def examine(cluster: Cluster) -> Health:
+async def examine(cluster: Cluster, older_than_s: float = OLDER_THAN_S) -> Health:
     """The cluster's health, from the brokers' answers to ordinary client requests."""
     from logeion.client.health import judge
     from logeion.client.operations import Operations
@@ -68,10 +68,10 @@ async def examine(cluster: Cluster) -> Health:
             controller = None
     least = await operations.min_in_sync(one.topic for one in partitions)
     silent = await operations.silent(node for node in state.nodes if not node.fenced)
-    return await _with_hanging(cluster, judge(state, controller, partitions, least, adding, silent))
+    return await _with_hanging(cluster, judge(state, controller, partitions, least, adding, silent), older_than_s)
 
 
-async def _with_hanging(cluster: Cluster, found: Health) -> Health:
+async def _with_hanging(cluster: Cluster, found: Health, older_than_s: float) -> Health:
     """Adds the hanging transactions, if all leaders and coordinators can be asked."""
     from msgspec.structs import replace
 
@@ -81,7 +81,8 @@ async def _with_hanging(cluster: Cluster, found: Health) -> Health:
     if found.controller is None or found.silent or found.offline:
         return found
     try:
-        return replace(found, hanging=tuple(await TransactionAdmin(cluster).hanging_transactions()))
+        hanging = await TransactionAdmin(cluster).hanging_transactions(older_than_s=older_than_s)
+        return replace(found, hanging=tuple(hanging))
     except (TopicAuthorizationFailedError, UnsupportedVersionError) as error:
         note(f"warning: hanging transactions are not checked: {error}")
         return found
@@ -95,9 +96,10 @@ async def _with_hanging(cluster: Cluster, found: Health) -> Health:
     metavar="SECONDS",
     help="Wait until the cluster is healthy, at most this long.",
 )
+@older_than_option
 @output_option
 @connection_options
-def health(wait_s: float | None, output: str, bootstrap: str, timeout_s: float) -> int:
+def health(wait_s: float | None, older_than_s: float, output: str, bootstrap: str, timeout_s: float) -> int:
     """Show whether the cluster is healthy.
 
     The exit code is 0 for a healthy cluster. Otherwise it is 10, and the command lists the problems.
@@ -105,7 +107,7 @@ def health(wait_s: float | None, output: str, bootstrap: str, timeout_s: float) 
     The cluster is healthy if the metadata quorum has a leader, every node answers, every partition has a leader
     and all of its replicas in sync, and no transaction hangs.
     """
-    found = _healthy_within(wait_s, bootstrap, timeout_s)
+    found = _healthy_within(wait_s, older_than_s, bootstrap, timeout_s)
     if output == "json":
         print_json(_health_object(found))
     elif found.healthy:
@@ -117,18 +119,20 @@ def health(wait_s: float | None, output: str, bootstrap: str, timeout_s: float) 
         if len(found.problems) > SHOWN:
             say(f"  and {len(found.problems) - SHOWN} more; -o json lists all")
         if found.hanging:
-            note(f"try: `{again('transaction abort --hanging')}` lets the blocked readers go on")
+            command = again(f"transaction abort --hanging --older-than {older_than_s:g}")
+            note(f"try: `{command}` lets the blocked readers go on")
     return 0 if found.healthy else UNHEALTHY
 
 
-def _healthy_within(wait_s: float | None, bootstrap: str, timeout_s: float) -> Health:
+def _healthy_within(wait_s: float | None, older_than_s: float, bootstrap: str, timeout_s: float) -> Health:
     """The cluster's health. Asks again until the cluster is healthy or ``wait_s`` is over."""
     until = time.monotonic() + (wait_s or 0.0)
     told = ""
     while True:
         left = until - time.monotonic()
         try:
-            found = run_client(bootstrap, timeout_s if wait_s is None else min(timeout_s, max(left, 1.0)), examine)
+            limit_s = timeout_s if wait_s is None else min(timeout_s, max(left, 1.0))
+            found = run_client(bootstrap, limit_s, lambda cluster: examine(cluster, older_than_s))
             if found.healthy or left <= 0:
                 return found
             trouble = found.problems[0]

@@ -10,6 +10,7 @@ import click
 
 from .common import (
     CliError,
+    F,
     confirm,
     connection_options,
     count,
@@ -27,11 +28,16 @@ if TYPE_CHECKING:
     from logeion.client.transaction_info import HangingTransaction
 
 T = TypeVar("T")
+# The longest transaction timeout that brokers allow by default.
+OLDER_THAN_S = 900.0
 
-_older_than_option = click.option(
-    "--older-than", "older_than_s", type=click.FloatRange(min=0), default=900.0, show_default=True, metavar="SECONDS",
-    help="With --hanging: only transactions whose last record is this old.",
-)  # fmt: skip
+
+def older_than_option(command: F) -> F:
+    """--older-than, for commands that look for hanging transactions."""
+    return click.option(
+        "--older-than", "older_than_s", type=click.FloatRange(min=0), default=OLDER_THAN_S, show_default=True,
+        metavar="SECONDS", help="Count a transaction as hanging only if its last record is this old.",
+    )(command)  # fmt: skip
 
 
 @click.group()
@@ -62,7 +68,7 @@ def _print(rows: list[dict[str, Any]], columns: list[str], output: str) -> None:
 @transaction.command()
 @click.option("--open", "only_open", is_flag=True, help="List only the ids with an open transaction.")
 @click.option("--hanging", is_flag=True, help="List the transactions that block readers and that no timeout will end.")
-@_older_than_option
+@older_than_option
 @output_option
 @connection_options
 def ls(only_open: bool, hanging: bool, older_than_s: float, output: str, bootstrap: str, timeout_s: float) -> None:
@@ -105,7 +111,7 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
 @transaction.command()
 @click.argument("name", metavar="[ID]", required=False)
 @click.option("--hanging", is_flag=True, help="Abort the hanging transactions that no coordinator knows.")
-@_older_than_option
+@older_than_option
 @yes_option
 @output_option
 @connection_options

@@ -12,6 +12,8 @@ from logeion.wire.apis import APIS
 from logeion.wire.codec import RequestHeader, decode_request, decode_response, encode_response
 from logeion.wire.fields import Struct
 
+from .transaction_answers import transaction_refusal
+
 PRODUCE, FETCH, METADATA, OFFSET_FETCH, FIND_COORDINATOR, DESCRIBE_LOG_DIRS = 0, 1, 3, 9, 10, 35
 ALTER_REPLICA_LOG_DIRS, LIST_REASSIGNMENTS = 34, 46
 # An answer repeats the request's lists (of topics, groups, …), some of them under other field names.
@@ -70,6 +72,8 @@ def refused_metadata(header: RequestHeader, frame: bytes, code: int) -> bytes:
 
 def _answer(header: RequestHeader, request: Struct, code: int) -> Struct | None:
     api = APIS[header.api_key]
+    if (own := transaction_refusal(request, code)) is not None:
+        return own
     values: dict[str, Any] = _identity(request, api.response)
     named = False
     if api.key != DESCRIBE_LOG_DIRS and not (api.key == FETCH and code in SESSION_ERRORS):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shutil
-import time
 from pathlib import Path
 
 import pytest
@@ -43,21 +42,22 @@ def test_a_transaction_that_its_coordinator_has_lost_is_reported_and_aborted(tmp
             client.admin.create_topic("orders", partitions=1)
             producer = client.producer(transactional_id="lost")
             producer.begin_transaction()
-            producer.send("orders", b"hangs", timestamp_ms=int(time.time() - 3600) * 1000).result()
+            producer.send("orders", b"hangs").result()
             client.producer().send("orders", b"blocked").result()
             broker.stop()
         for folder in list(tmp_path.rglob("__transaction_state-*")):
             shutil.rmtree(folder)
         broker.start()
-        health = logeion(broker.bootstrap, "cluster", "health")
+        young = ("--older-than", "0")
+        health = logeion(broker.bootstrap, "cluster", "health", *young)
         assert health.returncode == 10 and "orders-0 has a hanging transaction from offset 0" in health.stdout
-        assert "no coordinator knows it" in logeion(broker.bootstrap, "transaction", "ls", "--hanging").stdout
-        assert shown(broker.bootstrap, "transaction", "abort", "--hanging", "--older-than", "7200") == []
-        assert [one["topic"] for one in shown(broker.bootstrap, "transaction", "abort", "--hanging", "-y")] == [
+        assert "no coordinator knows it" in logeion(broker.bootstrap, "transaction", "ls", "--hanging", *young).stdout
+        assert shown(broker.bootstrap, "transaction", "abort", "--hanging") == []
+        assert [one["topic"] for one in shown(broker.bootstrap, "transaction", "abort", "--hanging", "-y", *young)] == [
             "orders"
         ]
         assert committed(broker.bootstrap, "orders") == [b"blocked"]
-        assert shown(broker.bootstrap, "cluster", "health")["hanging_transactions"] == []
+        assert shown(broker.bootstrap, "cluster", "health", *young)["hanging_transactions"] == []
 
 
 @pytest.mark.parametrize(

@@ -26,19 +26,19 @@ from logeion.testing.disturb import disturb
 from tests.checker.history import Op
 from tests.checker.judge import judge_files
 from tests.cluster.cluster import ASK_S, Cluster, running_cluster
-from tests.cluster.transaction_load import OUTPUT, Load
+from tests.cluster.transaction_load import COPIERS, OUTPUT, Load
 
 NODES = 3
 PROGRESS_S = 90.0
 ENVIRONMENT = {"LOGEION_TRANSACTIONS__STATE_PARTITIONS": "2", "LOGEION_GROUPS__OFFSETS_PARTITIONS": "2"}
-# The victim -> (its share of the kills, the kind of actor, the start of the actor's name).
+# The victim -> (its share of the kills, the kind of actor, the starts of the actor's name).
 VICTIMS = {
     "partition": (5, "partition", OUTPUT),
     "partition of __transaction_state": (3, "partition", "__transaction_state"),
     "partition of __consumer_offsets": (2, "partition", "__consumer_offsets"),
     "replica": (1, "replica", ""),
-    "transaction coordinator": (6, "transactions", ""),
-    "group coordinator": (3, "coordinator", ""),
+    "transaction coordinator": (6, "coordinator", "__transaction_state"),
+    "group coordinator": (3, "coordinator", ("writer", COPIERS)),
     "worker": (2, "worker", ""),
     "gateway": (1, "gateway", ""),
     "node": (2, "node", ""),

@@ -31,7 +31,7 @@ def codes(message: object) -> list[int]:
     if isinstance(message, Struct):
         for name in message.__struct_fields__:
             value = getattr(message, name)
-            found += [value] if name == "error_code" else codes(value)
+            found += [value] if name.endswith("error_code") else codes(value)
     elif isinstance(message, list):
         found = [code for one in message for code in codes(one)]
     return found
