@@ -5,6 +5,8 @@ The rules of ``accumulator`` hold, with these changes:
 - Records are accepted only while a transaction is open.
 - Only the coordinator gives out epochs. So a batch never gets a second sequence, and a gap fails the transaction.
 - The first batch that fails also fails the transaction, and with it all batches that are not in flight.
+- A partition has one batch in flight until its first acknowledgement. A broker may accept any sequence from an unknown
+  producer, so the second batch could overtake a refused first one.
 - In transaction version 1 a partition sends nothing until the coordinator has added the partition.
 """
 
@@ -26,6 +28,7 @@ class TransactionAccumulator(Accumulator):
     def __init__(self, state: TransactionState, **options: Any) -> None:
         super().__init__(**options)
         self.state: TransactionState = state
+        self._known: set[Slot] = set()  # the partitions that have acknowledged a batch
 
     def append(self, *record: Any, **options: Any) -> tuple[Batch, int, bool]:
         """Adds a record to the open transaction. Raises TransactionError, BufferFullError."""
@@ -63,17 +66,19 @@ class TransactionAccumulator(Accumulator):
         return [] if self.state.failure is None else [batch for batch in self.unsettled() if not batch.in_flight]
 
     def _may_number(self, queue: _Queue, batch: Batch) -> bool:
-        state = self.state
-        if state.failure is not None:
+        state, slot = self.state, (batch.topic, batch.partition)
+        if state.failure is not None or (queue.flying and slot not in self._known):
             return False
         if queue.numbered and queue.identity != self._identity:
             return False  # an expired batch of an aborted transaction is still in flight
-        return state.version > 1 or (batch.topic, batch.partition) in state.added
+        return state.version > 1 or slot in state.added
 
     def _renumbered(self, queue: _Queue, batch: Batch, error: LogeionError) -> bool | None:
         return queue.has_before(batch) if isinstance(error, OutOfOrderSequenceNumberError) else None
 
     def _tell(self, batch: Batch) -> None:
-        if batch.error is not None:
+        if batch.error is None:
+            self._known.add((batch.topic, batch.partition))
+        else:
             batch.error = self.state.fail(batch.error)
         super()._tell(batch)
