@@ -209,6 +209,12 @@ class HttpSection(Section, frozen=True, kw_only=True):
     hosts: list[str] = []
 
 
+class ChaosSection(Section, frozen=True, kw_only=True):
+    """Whether ``logeion chaos`` may strike this node. ``logeion up`` allows that unless it is told otherwise."""
+
+    enabled: bool = False
+
+
 class LogSection(Section, frozen=True, kw_only=True):
     """The node's own log lines, on standard error."""
 
@@ -234,6 +240,7 @@ class Config(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     groups: GroupsSection = GroupsSection()
     transactions: TransactionsSection = TransactionsSection()
     http: HttpSection = HttpSection()
+    chaos: ChaosSection = ChaosSection()
     log: LogSection = LogSection()
 
     def encode(self) -> bytes:

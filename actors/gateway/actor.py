@@ -9,7 +9,7 @@ from pathlib import Path
 
 from ..lanes.bind import bind
 from ..lanes.port_file import PortFile
-from ..messages import AnyMessage, ListenersBound, Message, PartitionRunning, PartitionStopped
+from ..messages import AnyMessage, ListenersBound, Message, PartitionRunning, PartitionStopped, Work
 from ..runtime.shell import ActorBase, Shell
 from .dialler import Dialler
 from .kafka_port import Port
@@ -71,6 +71,14 @@ class GatewayShell(Shell):
         """Tell Node where clients connect, also a Node that has restarted."""
         if self.node_lane is not None and hasattr(self, "port"):
             self.node_lane.tell(ListenersBound(addresses=self.port.addresses))
+
+    def work(self) -> dict[str, Work]:
+        waiting = sum(one.unanswered for one in self.port.connections) if self.serves else 0
+        return {actor: Work(one.handler_s, waiting) for actor, one in super().work().items()}
+
+    def disconnect_clients(self, reason: str) -> None:
+        for connection in list(self.port.connections) if self.serves else ():
+            connection.close(reason)
 
     def _tell_node(self, message: Message) -> None:
         if self.node_lane is not None:

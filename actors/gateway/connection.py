@@ -30,9 +30,11 @@ from logeion.wire.codec import (
 from logeion.wire.errors import EncodeError, KafkaError, UnknownApiError, UnknownVersionError, WireError
 
 from ..lanes.stream import Frame, FrameError
+from ..lanes.taps import taps
 from ..listeners import ANONYMOUS, Listener
 from .access.rules import guarded
 from .access.throttle import Throttle
+from .client_trace import trace_client
 from .dispatch import HANDLERS, Direct
 from .strangers import recognise
 
@@ -191,6 +193,11 @@ class Connection:
             return self._opened
         return self.gateway.loop.time() if self._exchanges else self._stream.last_read
 
+    @property
+    def unanswered(self) -> int:
+        """How many requests wait for their responses."""
+        return len(self._exchanges)
+
     def close(self, reason: str) -> None:
         """End the connection now; ``reason`` is logged."""
         if not self.closed:
@@ -242,6 +249,8 @@ class Connection:
             self.close(f"bad request: {error}")
             return
         self.client_id = header.client_id
+        if taps.on:
+            trace_client("in", self.peer, header, size)
         exchange = Exchange(self, header, frame)
         self._exchanges.append(exchange)
         self._unstarted.append(exchange)
@@ -346,6 +355,8 @@ class Connection:
             log.error("no answer to API %d version %d: %s", exchange.header.api_key, exchange.header.api_version, error)
             self.close("the answer cannot be encoded")
             return False
+        if taps.on and buffers:
+            trace_client("out", self.peer, exchange.header, sum(map(len, buffers)))
         self._stream.write(buffers, on_sent)
         if not self.closed:
             self._finish(exchange)

@@ -68,14 +68,14 @@ class Calls:
 
     def ask(
         self, message: Message, payload: Sequence[Buffer], on_reply: OnReply, timeout_s: float, on_sent: OnSent | None
-    ) -> None:
-        """Send a request, or let it wait for room."""
+    ) -> int:
+        """Send a request, or let it wait for room. Returns its number, or 0 if too many requests wait."""
         lane, calls, queue = self._lane, self._calls, self._queue
         if queue and len(queue) >= QUEUED_MAX:
             if on_sent is not None:
                 on_sent()
             lane.loop.call_soon(on_reply, LaneBusy(f"{QUEUED_MAX} requests wait"))
-            return
+            return 0
         number = self._number % REQUEST_MAX + 1
         while number in calls:
             number = number % REQUEST_MAX + 1
@@ -85,10 +85,16 @@ class Calls:
         self._expect(number, lane.loop.time() + timeout_s)
         if not queue and self._fits(call):
             self._send(call, buffers, on_sent)
-            return
+            return number
         if queue is None:
             queue = self._queue = deque()
         queue.append((number, buffers, on_sent))
+        return number
+
+    @property
+    def unanswered(self) -> int:
+        """How many requests are in flight or wait for room."""
+        return len(self._calls)
 
     def answered(self, number: int, message: AnyMessage) -> None:
         """Pass the peer's answer to the caller. A late answer is dropped."""

@@ -139,6 +139,11 @@ class Exchange:
         hello = replace(introduction(), to=name, process=self.path.name)
         return await opening.at(carrier, carrier.open(hello, opening))
 
+    def lanes(self) -> list[Lane]:
+        """The open lanes of all actors of the process."""
+        dialled = [one for belongings in self._belongings.values() for one in belongings if isinstance(one, Lane)]
+        return dialled + [lane for listener in self._listeners.values() for lane in listener.lanes]
+
     def end(self, loop: asyncio.AbstractEventLoop, reason: str = "the actor has ended") -> None:
         """Close all that the actor with this loop has opened, and listen for it no more."""
         for belonging in list(self._belongings.pop(loop, ())):

@@ -26,6 +26,7 @@ from .door import Door
 from .errors import LaneBusy, LaneClosed, LaneError, LaneTimeout, RefusedError
 from .frames import ANSWER, LANE_SHIFT, PREFIX, measure, pack, unpack
 from .stream import Frame
+from .taps import taps
 
 __all__ = [
     "ANSWER",
@@ -68,7 +69,11 @@ def introduce(hello: Hello) -> None:
 
 def introduction() -> Hello:
     """The ``Hello`` of the running actor: from the actor's loop in a worker, elsewhere from ``introduce``."""
-    own: Hello | None = getattr(asyncio._get_running_loop(), "hello", None)
+    return _hello_of(asyncio._get_running_loop())
+
+
+def _hello_of(loop: asyncio.AbstractEventLoop | None) -> Hello:
+    own: Hello | None = getattr(loop, "hello", None)
     if own is not None:
         return own
     assert _myself is not None, "introduce() comes before the first lane"
@@ -137,6 +142,16 @@ class Lane:
         """Whether the lane has so many unsent bytes that the peer cannot be reading."""
         return self._carrier is not None and self._carrier.congested(self._number)
 
+    @property
+    def owner(self) -> Hello:
+        """The actor at this end."""
+        return _hello_of(self.loop)
+
+    @property
+    def unanswered(self) -> int:
+        """How many requests of this end wait for their answers."""
+        return self._calls.unanswered if self._calls is not None else 0
+
     # Sending
 
     def call(
@@ -162,7 +177,9 @@ class Lane:
             self._calls = Calls(self, carrier, self._number)
         if on_sent is not None and self._enter is not None:
             on_sent = partial(self._enter, on_sent)
-        self._calls.ask(message, payload, on_reply, timeout_s, on_sent)
+        number = self._calls.ask(message, payload, on_reply, timeout_s, on_sent)
+        if taps.on:
+            taps.note("out", self, number, message, payload)
 
     async def request(self, message: Message, payload: Sequence[Buffer] = (), *, timeout_s: float) -> AnyMessage:
         """Send a request and await the answer.
@@ -184,6 +201,8 @@ class Lane:
 
     def tell(self, message: Message, payload: Sequence[Buffer] = (), on_sent: OnSent | None = None) -> None:
         """Send a message that has no answer. The message is lost if the lane closes."""
+        if taps.on:
+            taps.note("out", self, 0, message, payload)
         carrier = self._carrier
         if (
             on_sent
@@ -198,6 +217,8 @@ class Lane:
     ) -> None:
         """Answer this request, once. Does nothing for request 0 (no answer is expected) or on a closed lane."""
         if request:
+            if taps.on:
+                taps.note("out", self, request, message, payload)
             self._send(request | ANSWER, message, payload, on_sent)
         elif on_sent is not None:
             on_sent()
@@ -225,8 +246,10 @@ class Lane:
 
     # Receiving
 
-    def heard(self, number: int, message: AnyMessage, frame: Frame) -> None:
-        """Take a message that the connection has received for this lane."""
+    def heard(self, number: int, message: AnyMessage, frame: Frame, released: bool = False) -> None:
+        """Take a message that the connection has received for this lane, or that a fault has ``released``."""
+        if taps.on and not taps.heard(self, number, message, frame, released):
+            return
         enter = self._enter
         if not number & ANSWER:
             if enter is None:

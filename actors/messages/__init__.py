@@ -20,4 +20,5 @@ from .quorum import Told as Told
 from .replication import *
 from .requests import *
 from .security import *
+from .steering import *
 from .transactions import *

@@ -16,6 +16,7 @@ from .quorum import Told
 from .replication import AnyReplicationMessage
 from .requests import AnyControllerRequest
 from .security import AnySecurityMessage
+from .steering import AnySteeringMessage
 from .transactions import AnyTransactionMessage
 
 AnyMessage = (
@@ -30,6 +31,7 @@ AnyMessage = (
     | AnyGroupMessage
     | AnyOffsetMessage
     | AnyTransactionMessage
+    | AnySteeringMessage
     | Told
 )
 

@@ -70,15 +70,19 @@ class Suspect(Message, frozen=True, kw_only=True):
     incarnation: int
 
 
+How = Literal["kill", "pause", "resume", "move", "restart", "crash", "disconnect"]
+
+
 class Disturb(Message, frozen=True, kw_only=True):
-    """A test to Node, and Node to a worker: do this to one actor and to no other.
+    """A test to Node, and Node to a process: do this to one actor and to no other.
 
     ``kill`` ends the actor as SIGKILL ends a process, ``pause`` stops it as SIGSTOP does, ``resume`` lets it go on.
+    ``restart`` ends the actor cleanly, ``crash`` by an exception. ``disconnect`` closes the actor's connections.
     ``move`` has a leader start again in another worker; Node also asks for that by itself. The answer is Done.
     """
 
     actor: str
-    how: Literal["kill", "pause", "resume", "move"]
+    how: How
 
 
 class AwaitReady(Message, frozen=True, kw_only=True):

@@ -22,7 +22,7 @@ from ..config import advertised, parse_address
 from ..features import SUPPORTED
 from ..lanes.cluster_port import HostPort
 from ..lanes.kept_lane import raise_errors
-from ..lanes.lane import Lane, LaneError, socket_path
+from ..lanes.lane import Lane, socket_path
 from ..lanes.port_file import PortFile
 from ..lanes.stream import Frame
 from ..lanes.tls import http_context
@@ -64,10 +64,11 @@ from .local import LEADER
 from .machine import NodeMachine
 from .offset_samples import offset_metrics
 from .offsets import OffsetsGathering
-from .pinger import PING_S, Pinger
+from .pinger import Pinger
 from .port import NodePort
 from .rows import actor_rows
 from .specs import start_actor, start_worker
+from .steering import NodeSteering
 from .sweeper import Sweeper
 from .workers import HOUSED, StartWorker, ToMachine, ToSupervisor, ToWorker, Workers
 from .workers import KIND as WORKER
@@ -118,6 +119,7 @@ class NodeShell(Shell):
         # The log levels that were set at run time, as Node last told its processes; None until they are known.
         self._levels: dict[str, str] | None = None
         self._lanes: dict[str, Lane] = {}
+        self.steering: NodeSteering = NodeSteering(self, self._lanes)
         self._states: dict[str, str] = {}
         self._pids: dict[str, int] = {}
         # The AwaitReady requests: lane, request number, and how many nodes must be in the cluster.
@@ -171,6 +173,7 @@ class NodeShell(Shell):
 
     def open_cluster_port(self) -> HostPort:
         """Let other hosts reach the actors of this one."""
+        self.system.listen(socket_path(self.spec.run_dir, m.STEERING), self.steering.on_lane)
         return NodePort(self.system, self.config.cluster, self.spec.run_dir, self.machine)
 
     async def stop(self) -> None:
@@ -195,6 +198,7 @@ class NodeShell(Shell):
         """Handle a message of the Supervisor."""
         if isinstance(message, (m.ActorsListed, m.ActorStarted, m.ActorExited)):
             self._note_killed(message)
+            self.steering.note(message)
             self.workers.supervisor(message, self.loop.time())
             self._carry_out()
 
@@ -327,6 +331,7 @@ class NodeShell(Shell):
             case Start():
                 self.workers.start(effect, self.loop.time())
             case Stop():
+                self.steering.inspector.stopping(effect)
                 self.workers.stop(effect, self.loop.time())
             case List():
                 self.workers.ask_who_runs(effect)
@@ -344,7 +349,8 @@ class NodeShell(Shell):
                 if lane is not None:
                     lane.tell(effect.message)
             case SendPing():
-                self._pinger.ping(self._lane_to(effect.actor, effect.incarnation), effect)
+                excused = self.steering.injector.excuses(effect.actor)
+                self._pinger.ping(None if excused else self._lane_to(effect.actor, effect.incarnation), effect)
             case Beat():
                 self._beat(effect)
             case Drained():
@@ -420,6 +426,7 @@ class NodeShell(Shell):
             lane.tell(m.LogLevels(levels=self._levels))
         known = self.machine.fixed.get(peer.actor)
         if peer.kind in PROCESSES:
+            self.steering.injector.greeted(peer.actor)
             self._pids[peer.actor] = peer.pid
             self._states[peer.actor] = "starting"
             if known.pid != peer.pid if known is not None else peer.kind == WORKER:
@@ -434,6 +441,7 @@ class NodeShell(Shell):
         assert peer is not None
         match message:
             case m.ActorsListed() | m.ActorExited() | m.WorkerBusy():
+                self.steering.note(message)
                 self.workers.heard(peer, message, self.loop.time())
                 self._carry_out()
             case m.StateChanged():
@@ -463,32 +471,20 @@ class NodeShell(Shell):
                 number = next(self._drains)
                 self._draining[number] = (lane, request)
                 log.info("draining")
+                self.steering.injector.heal()
                 self._step(DrainAsked(request=number, timeout_s=message.timeout_ms / 1000))
             case m.Ping():
                 lane.reply(request, m.Pong())
-            case m.Disturb():
-                self._disturb(lane, request, message)
+            case m.Disturb() | m.Steer():
+                self.steering.on_message(lane, request, message, frame)
+            case m.ErrorLogged():
+                self.steering.inspector.errors.logged(message)
             case m.AwaitReady():
                 self._awaiting.append((lane, request, message.nodes))
                 self._answer_ready()
             case _:
                 refusal = f"node does not answer {type(message).__name__}"
                 lane.reply(request, m.Refused(code=InvalidRequestError.code, reason=refusal))
-
-    def _disturb(self, lane: Lane, request: int, message: m.Disturb) -> None:
-        """Pass on what a test wants to happen to an actor in a worker."""
-        worker = self.workers.place_of(message.actor)
-        there = self._lane_to(worker.actor, worker.incarnation) if worker is not None else None
-        if there is None:
-            reason = f"no worker of node {self.spec.node} has {message.actor}"
-            lane.reply(request, m.Refused(code=InvalidRequestError.code, reason=reason))
-            return
-
-        def on_reply(reply: m.AnyMessage | LaneError) -> None:
-            answer = m.Refused(code=InvalidRequestError.code, reason=str(reply))
-            lane.reply(request, answer if isinstance(reply, LaneError) else reply)
-
-        there.call(message, on_reply=on_reply, timeout_s=PING_S)
 
     def _alter(self, lane: Lane, request: int, message: m.AlterPartition) -> None:
         """Relay a leader's ISR proposal to the Controller, with this node's broker epoch."""

@@ -9,6 +9,7 @@ from starlette.applications import Starlette
 from logeion.console.access import Guard
 from logeion.console.app import console
 from logeion.console.routes import Route
+from logeion.console.steering_routes import steering_routes
 
 if TYPE_CHECKING:
     from .actor import NodeShell
@@ -17,4 +18,5 @@ if TYPE_CHECKING:
 def application(node: NodeShell, guard: Guard) -> Starlette:
     """All routes of this node, behind the guard."""
     routes: list[Route] = []
+    routes += steering_routes(node.steering)
     return console(node, guard, routes)

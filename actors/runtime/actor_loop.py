@@ -17,7 +17,7 @@ from time import monotonic
 from typing import Any
 
 from ..lanes.stream import Frame
-from ..messages import Hello
+from ..messages import Hello, Work
 
 # Timers that have gone off or were cancelled are forgotten once so many have gathered.
 TIMERS_MIN = 64
@@ -46,8 +46,9 @@ class ActorLoop(asyncio.AbstractEventLoop):
         self.process: asyncio.AbstractEventLoop = process
         self.hello: Hello = hello
         self.ended: bool = False
-        # How long the actor's code has run since the worker last measured its load.
+        # How long the actor's code has run since the worker last measured its load, and how long before.
         self.worked_s: float = 0.0
+        self.worked_before_s: float = 0.0
         self.time: Callable[[], float] = process.time
         self._on_exit = on_exit
         self._on_error = on_error
@@ -111,6 +112,11 @@ class ActorLoop(asyncio.AbstractEventLoop):
         self._timers.clear()
         self._readers.clear()
         self._writers.clear()
+
+    def work(self) -> Work:
+        """The actor's figures."""
+        held = sum(1 for _, arguments in self._held or () if _frames(arguments))
+        return Work(self.worked_before_s + self.worked_s, held, self._held is not None)
 
     def pause(self) -> None:
         """Let the actor do nothing until ``resume``, as SIGSTOP does with a process."""

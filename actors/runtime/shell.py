@@ -39,7 +39,21 @@ from ..lanes.exchange import Exchange
 from ..lanes.kept_lane import KeptLane
 from ..lanes.lane import Lane, introduce, socket_path
 from ..lanes.stream import Frame
-from ..messages import AnyMessage, Hello, LogLevels, Message, Ping, Pong, Slice, StateChanged
+from ..messages import (
+    AnyMessage,
+    Disturb,
+    ErrorLogged,
+    Hello,
+    Hinder,
+    LogLevels,
+    Message,
+    Ping,
+    Pong,
+    Slice,
+    StateChanged,
+    Work,
+)
+from .attendant import Asked, Attendant, crash
 from .supervisor_lane import SupervisorEnd
 from .system import System
 from .thespian_traps import own_logging, printable, restore_fault_signals
@@ -143,6 +157,9 @@ class Shell:
     tells_node = True
     """Whether this actor keeps a lane to Node (Node itself does not)."""
 
+    attendant: Attendant | None = None
+    """Only an actor that is a process has one."""
+
     def __init__(
         self,
         spec: ActorSpec,
@@ -226,6 +243,27 @@ class Shell:
             self.system.files.replace_file(str(self.spec.run_dir / FAILURE), text.encode(), durable=False)
         self.system.exit(EXIT_CONFIG if final else EXIT_CRASH)
 
+    # For the attendant of a process
+
+    def work(self) -> dict[str, Work]:
+        """The figures of the actors of this process."""
+        return {self.spec.actor: Work(time.thread_time())}
+
+    def disturb(self, message: Disturb) -> bool:
+        """Do this to an actor of this process; False if it is not here. Node kills and pauses a process by signals."""
+        if (message.actor, message.how) != (self.spec.actor, "crash"):
+            return False
+        self.loop.call_soon(crash)
+        return True
+
+    def disconnect_clients(self, reason: str) -> None:
+        """Close the connections of Kafka clients. Only a gateway has any."""
+
+    def on_error_logged(self, error: ErrorLogged) -> None:
+        """Have Node keep this error."""
+        if self.node_lane is not None:
+            self.node_lane.tell(error)
+
     # The lane to Node
 
     def meet_node(self) -> None:
@@ -242,12 +280,17 @@ class Shell:
 
     def _parted(self, lane: Lane, reason: str) -> None:
         self.node_lane = None
+        if self.attendant is not None:
+            # The next Node does not know these faults, and would never end them.
+            self.attendant.answer(Hinder(faults=[]))
 
     def _on_node_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
         if isinstance(message, Ping):
             lane.reply(request, Pong())
         elif isinstance(message, LogLevels):
             log_levels.put(self.config.log.level, message.levels)
+        elif self.attendant is not None and isinstance(message, Asked):
+            lane.reply(request, self.attendant.answer(message))
         else:
             self.on_node(request, message)
 
@@ -319,6 +362,7 @@ class ActorBase(Actor):
             exchange = Exchange(loop, socket_path(self._spec.run_dir, self._spec.process), ClusterTls.of(config))
             system = System(loop, config, exchange)
             self._shell = self.shell(self._spec, loop, supervisor.tell, system)
+            self._shell.attendant = Attendant(self._shell)
             self._main = loop.create_task(self._shell.live())
             loop.run_forever()
         except BaseException as error:

@@ -29,7 +29,7 @@ from ..config import Config, advertised
 from ..exit_codes import EXIT_FAILED
 from ..lanes.lane import socket_path
 from ..node.http_access import console_address, shared_token, with_token
-from ..runtime import outlets
+from ..runtime import outages, outlets, signals
 from ..runtime.processes import end_descendants, reap
 from ..runtime.shell import FAILURE, ActorSpec
 from ..runtime.supervisor_lane import LIFE
@@ -55,6 +55,8 @@ STOP_S, STOP_MAX_S = 15.0, DISK_MAX_S + 15.0
 DRAIN_S = 10.0
 # If the tree ends more often than this, another one would not help, and the command gives up.
 TREES = Policy(intensity=10, period_s=30.0)
+# The cause of a tree's end that does not count towards that limit.
+ON_PURPOSE = "killed on purpose"
 
 
 OnReady = Callable[[dict[str, Any], float], None]
@@ -186,11 +188,16 @@ class Command:
                 self._stop_tree()
                 return 0
             self._kill_tree()
+            # The other nodes may be down by now.
+            self._nodes = 1
             if self._stopped():
                 return 0
             lost = self._held.lost()
             if lost is not None:
                 return complain(lost, self._say)
+            if cause == ON_PURPOSE:
+                clear_run(self.directory / "run")
+                continue
             cause, hint = self._explained(cause)
             if not served:
                 return self._say(cause, hint)
@@ -351,6 +358,7 @@ class Command:
             poll.register(descriptor, select.POLLIN)
         hung_s = self.config.node.hung_ms / 1000
         hangs = Hangs(self.directory / "run", self._supervisor, hung_s, poll, time.monotonic())
+        orders = outages.Orders(self.config, self.directory / "run", poll)
         try:
             while True:
                 events = poll.poll(hangs.wait_ms(time.monotonic()))
@@ -359,11 +367,24 @@ class Command:
                 reap()
                 if self._stopped():
                     return ""
+                if (outage := orders.take()) is not None:
+                    self._endure(outage)
+                    if not outage.paused:
+                        return ON_PURPOSE
                 cause = self._ended() or hangs.turn({descriptor for descriptor, _ in events}, time.monotonic())
                 if cause or self._held.lost() is not None:
                     return cause or "the data directory is gone"
         finally:
             hangs.close()
+            orders.close()
+
+    def _endure(self, outage: outages.Outage) -> None:
+        """Keep the tree suspended, or dead, for as long as the fault lasts."""
+        if outage.paused:
+            outages.endure(self.config, outage, lambda: signals.freeze(os.getpid()), self._stopped)
+            signals.send(host.descendants([os.getpid()]), signal.SIGCONT)
+        else:
+            outages.endure(self.config, outage, self._kill_tree, self._stopped)
 
     # Stopping
 

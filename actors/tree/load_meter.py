@@ -39,6 +39,7 @@ class LoadMeter:
             return
         worked = {one: one.loop.worked_s for one in self._residents.values() if one.loop.worked_s}
         for one in worked:
+            one.loop.worked_before_s += one.loop.worked_s
             one.loop.worked_s = 0.0
         if was_busy:
             # The move of an internal topic's partition would start its coordinators again.

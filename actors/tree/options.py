@@ -66,6 +66,7 @@ def flags(options: Options) -> dict[str, object]:
 
 def settings(options: Options, defaults: Mapping[str, object] | None = None) -> Loaded:
     """The settings in force with these flags, this process's environment and the file. Raises ``StartError``."""
+    defaults = {"chaos.enabled": not options.guarded, **(defaults or {})}
     try:
         return load(options.config_file, os.environ, flags(options), defaults)
     except ConfigError as error:

@@ -15,8 +15,6 @@ from typing import Any
 
 import msgspec
 
-from logeion.wire.errors import InvalidRequestError
-
 from ..coordinator.actor import CoordinatorShell
 from ..exit_codes import EXIT_CRASH, EXIT_MOVED
 from ..messages import (
@@ -25,15 +23,15 @@ from ..messages import (
     ActorsListed,
     AnyMessage,
     Disturb,
-    Done,
     Message,
-    Refused,
     StartActor,
     StopActor,
+    Work,
 )
 from ..partition.actor import PartitionShell
 from ..replica.actor import ReplicaShell
 from ..replica.finder import Finder
+from ..runtime.attendant import crash
 from ..runtime.resident import Resident
 from ..runtime.shell import ActorBase, ActorSpec, Shell
 from ..storage.open_logs import OpenLogs
@@ -79,6 +77,7 @@ class WorkerShell(Shell):
         self._open_logs = OpenLogs(min(OPEN_LOGS, resource.getrlimit(resource.RLIMIT_NOFILE)[0] // 16))
         self._openings = Openings(self.loop, self._is_busy)
         self._leaving = False
+        self._paused: set[Resident] = set()
         self._rounds = Rounds(self.loop)
         self._finder = Finder(self.system)
         # Set when no actor is left that has served.
@@ -89,6 +88,8 @@ class WorkerShell(Shell):
         if self.node_lane is not None:
             running = [self._entry(one) for one in self.residents.values()]
             self.node_lane.tell(ActorsListed(actors=running, highest=self._highest))
+        # A new Node does not know of pauses, and would never end them.
+        self._resume_all()
 
     def _entry(self, one: Resident) -> ActorEntry:
         spec = one.spec
@@ -113,29 +114,35 @@ class WorkerShell(Shell):
                     resident.crash()
                 else:
                     resident.stop()
-            case Disturb():
-                self._disturb(request, message)
             case _:
                 super().on_node(request, message)
 
-    def _disturb(self, request: int, message: Disturb) -> None:
-        """Kill, pause, resume or move one actor."""
-        resident, lane = self.residents.get(message.actor), self.node_lane
-        if lane is None:
-            return
+    def work(self) -> dict[str, Work]:
+        return super().work() | {actor: one.loop.work() for actor, one in self.residents.items()}
+
+    def disturb(self, message: Disturb) -> bool:
+        resident = self.residents.get(message.actor)
         if resident is None:
-            lane.reply(request, Refused(code=InvalidRequestError.code, reason=f"{message.actor} is not here"))
-            return
+            return super().disturb(message)
         match message.how:
             case "kill":
                 resident.crash()
             case "pause":
                 resident.loop.pause()
+                self._paused.add(resident)
             case "resume":
                 resident.loop.resume()
             case "move":
                 resident.move()
-        lane.reply(request, Done())
+            case "restart":
+                resident.stop()
+            case "crash":
+                resident.loop.enter(crash)
+        return True
+
+    def _resume_all(self) -> None:
+        while self._paused:
+            self._paused.pop().loop.resume()
 
     def _start(self, message: StartActor) -> None:
         self._highest = max(self._highest, message.incarnation)
@@ -192,6 +199,7 @@ class WorkerShell(Shell):
         """Nothing of this actor is left: Node may start the next one."""
         spec = resident.spec
         del self.residents[spec.actor]
+        self._paused.discard(resident)
         restarts = self._restarts.pop(spec.actor, 0) + 1
         log.log(
             logging.INFO if status in (0, -9, EXIT_MOVED) else logging.WARNING,
@@ -219,6 +227,7 @@ class WorkerShell(Shell):
 
     async def stop(self) -> None:
         """End all residents cleanly. A recovery that is under way ends with the process."""
+        self._resume_all()
         self._leaving = True
         self._open_logs.closing_many = len(self.residents) > MANY
         self._quiet.clear()

@@ -5,11 +5,12 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 import click
+
+from logeion.console import tokens
 
 from . import profiles
 from .common import FAILED, NO_CONNECTION, NOT_AUTHORISED, NOT_FOUND, TIMEOUT, USAGE, CliError, run_client
@@ -21,10 +22,9 @@ if TYPE_CHECKING:
     from logeion.client.cluster import Cluster
 
 ADMIN_LISTENER, DATA_DIR = "logeion.admin.listener", "log.dirs"
-TOKEN_VARIABLE, TOKEN_FILE = "LOGEION_ADMIN_TOKEN", "admin.token"
 ANSWER_MAX = 64 * 1024 * 1024
 _EXIT_CODES = {400: USAGE, 401: NOT_AUTHORISED, 403: NOT_AUTHORISED, 404: NOT_FOUND}
-_NO_TOKEN = f"set {TOKEN_VARIABLE}, or admin.token in the profile; the token is in the node's file {TOKEN_FILE}"
+_NO_TOKEN = f"set {tokens.ENVIRONMENT}, or admin.token in the profile; the token is in the node's file {tokens.ADMIN}"
 _ON_LOOPBACK = "the admin HTTP listens on loopback by default: run this command on the broker's host"
 
 
@@ -89,21 +89,11 @@ class AdminNode:
         return http.client.HTTPSConnection(self._host, self._port, timeout=timeout_s, context=context)
 
     def _token(self) -> str:
-        token = (os.environ.get(TOKEN_VARIABLE) or self._profile.admin_token or self._token_on_disk()).strip()
+        given = (os.environ.get(tokens.ENVIRONMENT) or self._profile.admin_token).strip()
+        token = given or (self._data_dir and tokens.find(self._data_dir, self._host, self._port))
         if not (token.isascii() and token.isprintable()):
             raise CliError("the admin token has characters that no token has", _NO_TOKEN, USAGE)
         return token
-
-    def _token_on_disk(self) -> str:
-        """The token of a node on this host. Only the port that the data directory names gets the token."""
-        data = Path(self._data_dir)
-        if not data.is_absolute() or not _is_loopback(self._host):
-            return ""
-        for folder in (data, data.parent):
-            with contextlib.suppress(OSError, ValueError):
-                if (data / "run" / "admin-port").read_text().startswith(f"{self._port} "):
-                    return (folder / TOKEN_FILE).read_text()
-        return ""
 
 
 def _refusal(message: str, status: int, body: bytes) -> CliError:

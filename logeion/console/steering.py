@@ -16,6 +16,9 @@ Verb = Literal["restart", "kill", "pause", "resume", "crash", "disconnect", "del
 ACTOR_VERBS: tuple[Verb, ...] = ("restart", "kill", "pause", "resume")
 CHAOS_VERBS: tuple[Verb, ...] = ("kill", "pause", "crash", "disconnect", "delay", "partition", "heal")
 
+# How many actors of one node a tree lists at most.
+ACTORS_MAX = 20_000
+
 Seconds = Annotated[float, Meta(gt=0, le=3600)]
 DelayMs = Annotated[int, Meta(ge=1, le=60_000)]
 
@@ -51,8 +54,9 @@ class NodeTree(msgspec.Struct, frozen=True, kw_only=True):
     error: str = ""
     actors: list[ActorDetail] = []
     omitted: int = 0
-    # The restarts of all actors, also of those that are not listed.
+    # The sums of all actors, also of those that are not listed.
     restarts: int = 0
+    memory: int | None = None
 
 
 class Target(msgspec.Struct, frozen=True):
@@ -129,17 +133,8 @@ class Lines(msgspec.Struct, frozen=True):
     lines: list[Line]
 
 
-class SteeringError(Exception):
-    """An order or a question is refused; ``status`` is that of HTTP."""
-
-    def __init__(self, status: int, message: str, hint: str = "") -> None:
-        super().__init__(message)
-        self.status: int = status
-        self.hint: str = hint
-
-
 class Steering(Protocol):
-    """One node, which answers for the whole cluster. The methods raise ``SteeringError``."""
+    """One node, which answers for the whole cluster. The methods raise ``HttpError``."""
 
     async def actors_here(self) -> list[ActorDetail]:
         """The actors of this node."""

@@ -12,17 +12,19 @@ from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar, cast
 
+from logeion.actors.runtime import signals
 from logeion.client import clock
 from logeion.client.addresses import parse_bootstrap
 from logeion.client.background import background
 from logeion.client.connection import Connection
 from logeion.client.errors import ClientError
 from logeion.client.metadata import Metadata, PartitionInfo
+from logeion.console.steering import Order
 from logeion.host import descendants, living
 from logeion.wire.apis import MetadataRequest, MetadataResponse
 from logeion.wire.errors import KafkaError
 
-from .disturb import SHARED, How, disturb
+from .disturb import SHARED, How, disturb, steer
 from .kafka import CLIENT_ID
 from .running import READY_S, BrokerError, Running, actors_at, temporary_folder
 
@@ -35,6 +37,8 @@ HEALTHY_S = 30.0
 # How long to wait for one node's answer. A node that was paused never answers.
 ASK_S = 1.0
 POLL_S = 0.01
+# The longest time that a node lets a fault last.
+LASTING_S = 3600.0
 
 T = TypeVar("T")
 
@@ -64,7 +68,7 @@ class Cluster(Running):
         self._killed: set[int] = set()
         self._paused: dict[int, int] = {}  # pid -> node
         self._held: list[Actor] = []
-        self._touched = False
+        self._touched = self._hindered = False
 
     def start(self) -> None:
         """Starts the cluster. Returns when every node serves clients. Raises BrokerError."""
@@ -100,7 +104,10 @@ class Cluster(Running):
         found: list[dict[str, Any]] = []
         for node in self._running():
             try:
-                found += [{"node": node, **actor} for actor in actors_at(str(self._node(node)["admin"][0]), ASK_S)]
+                found += [
+                    {"node": node, **actor}
+                    for actor in actors_at(str(self._node(node)["admin"][0]), ASK_S, self._node(node)["token_file"])
+                ]
             except OSError as error:
                 found.append({"node": node, "id": f"(the actors are not available: {error})"})
         return found
@@ -155,14 +162,14 @@ class Cluster(Running):
         if isinstance(target, Actor):
             if self._disturb(target, "kill"):
                 return
-            _kill(target.pid)
+            signals.send([target.pid], signal.SIGKILL)
             _until(lambda: not living([target.pid]), WITHIN_S, lambda: f"the end of {target}")
             return
         command = int(self._node(target)["pid"])
         tree = descendants([command])
         for pid in tree:
             self._paused.pop(pid, None)
-            _kill(pid)
+        signals.send(tree, signal.SIGKILL)
         self._killed.add(target)
         _until(lambda: not living(tree), WITHIN_S, lambda: f"the end of node {target}")
 
@@ -176,12 +183,26 @@ class Cluster(Running):
             if self._disturb(target, "pause"):
                 self._held.append(target)
             else:
-                self._stop(target.pid, target.node)
+                signals.send([target.pid], signal.SIGSTOP)
+                self._paused[target.pid] = target.node
             return
-        command = int(self._node(target)["pid"])
-        while fresh := [pid for pid in descendants([command]) if pid not in self._paused]:
-            for pid in fresh:
-                self._stop(pid, target)
+        self._paused |= dict.fromkeys(signals.freeze(int(self._node(target)["pid"])), target)
+
+    def crash(self, target: Actor) -> None:
+        """Raises an exception in the actor, as a defect would. Its node starts the actor again."""
+        self._steer(Order(verb="crash", targets=[_name(target)]))
+
+    def disconnect(self, target: int | Actor) -> None:
+        """Closes the connections of a node or an actor, once. A node or a gateway also loses those of its clients."""
+        self._steer(Order(verb="disconnect", targets=[_name(target)]))
+
+    def delay(self, target: int | Actor, seconds: float) -> None:
+        """Lets messages reach the target so much later, until ``heal``. For a node: the messages of other nodes."""
+        self._steer(Order(verb="delay", targets=[_name(target)], delay_ms=round(seconds * 1000), seconds=LASTING_S))
+
+    def partition(self, target: int | Actor, *more: int | Actor) -> None:
+        """Cuts these nodes or actors off from the other nodes, until ``heal``. Clients still reach all nodes."""
+        self._steer(Order(verb="partition", targets=[_name(one) for one in (target, *more)], seconds=LASTING_S))
 
     def resume(self, target: int | Actor | None = None) -> None:
         """Continues a paused node or actor; without ``target``, all of them."""
@@ -235,13 +256,15 @@ class Cluster(Running):
         _until(lambda: not self._missing(), timeout, lambda: "a healthy cluster: " + "; ".join(self._missing()))
 
     def heal(self) -> None:
-        """Continues what a test paused, starts the nodes that it killed, and waits until the cluster is healthy.
+        """Ends the test's faults, starts the nodes that it killed, and waits until the cluster is healthy.
 
-        Does nothing if the test has killed, paused or restarted nothing.
+        Does nothing if the test has caused no fault and restarted nothing.
         """
         if not self._touched:
             return
         self._continue(None)
+        if self._hindered and self._running():
+            self._steer(Order(verb="heal"))
         if self._killed:
             self.restart(*sorted(self._killed))
         self.wait_healthy()
@@ -286,10 +309,13 @@ class Cluster(Running):
         paused = {node for pid, node in self._paused.items() if pid == int(self._node(node)["pid"])}
         return [node for node in self.nodes if node not in self._killed and node not in paused]
 
-    def _stop(self, pid: int, node: int) -> None:
-        with contextlib.suppress(ProcessLookupError):
-            os.kill(pid, signal.SIGSTOP)
-            self._paused[pid] = node
+    def _steer(self, order: Order) -> None:
+        self._touched = True
+        if not self._running():
+            raise AssertionError(f"cannot {order.verb}: no node runs")
+        if refusal := steer(self._data(self._running()[0]), order, HEALTHY_S):
+            raise AssertionError(refusal)
+        self._hindered = order.verb in ("delay", "partition") or (self._hindered and order.verb != "heal")
 
     def _disturb(self, target: Actor, how: How) -> bool:
         """Have its node do this to one actor. Returns False for an actor that is a process, and gets a signal."""
@@ -312,8 +338,7 @@ class Cluster(Running):
         for pid, node in list(self._paused.items()):
             if target is None or (target.pid == pid if isinstance(target, Actor) else target == node):
                 del self._paused[pid]
-                with contextlib.suppress(ProcessLookupError):
-                    os.kill(pid, signal.SIGCONT)
+                signals.send([pid], signal.SIGCONT)
 
     def _views(self) -> dict[int, Metadata | None]:
         """The metadata that each running node returns; None for a node that does not answer in time."""
@@ -365,6 +390,10 @@ class Cluster(Running):
         return found
 
 
+def _name(target: int | Actor) -> str:
+    return f"{target.id}@{target.node}" if isinstance(target, Actor) else str(target)
+
+
 def _called(rows: list[dict[str, Any]], name: str) -> list[dict[str, Any]]:
     """The actors that ``name`` means if it is not an id: a kind ("node"), or a kind and its index in the node."""
     kind, slash, number = name.partition("/")
@@ -403,11 +432,6 @@ def _until(attempt: Callable[[], T | None], timeout_s: float, wanted: Callable[[
             raise AssertionError(f"waited {timeout_s:g} s for {wanted()}")
         time.sleep(POLL_S)
     return found
-
-
-def _kill(pid: int) -> None:
-    with contextlib.suppress(ProcessLookupError):
-        os.kill(pid, signal.SIGKILL)
 
 
 def _exists(pid: int) -> bool:

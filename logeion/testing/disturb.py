@@ -1,22 +1,37 @@
-"""Faults for one actor that shares its process with others: its node is asked, because a signal would hit them all."""
+"""Faults that a node carries out for a test, with the code that serves ``logeion chaos``."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Literal
+
+import msgspec
 
 from logeion.actors.lanes.blocking_lane import BlockingLane
-from logeion.actors.messages import Disturb, Refused
+from logeion.actors.messages import Disturb, Message, Refused, Steer
+from logeion.actors.messages import How as How
 from logeion.client import clock
+from logeion.console.steering import Order
 
-How = Literal["kill", "pause", "resume", "move"]
 # What the ids of actors begin with of which many share a process.
 SHARED = ("partition", "replica", "coordinator", "index", "transactions")
 
 
 def disturb(data: Path, actor: str, how: How, timeout_s: float) -> str:
     """Do this to the actor of the node with this data directory. Returns an empty text, or why it was not done."""
+    return _ask(data, Disturb(actor=actor, how=how), timeout_s)
+
+
+def steer(data: Path, order: Order, timeout_s: float) -> str:
+    """Have the node with this data directory carry out the order, anywhere in its cluster. Returns as ``disturb``."""
+    try:
+        msgspec.convert(msgspec.to_builtins(order), Order)
+    except msgspec.ValidationError as error:
+        return str(error)
+    return _ask(data, Steer(order=order), timeout_s)
+
+
+def _ask(data: Path, message: Message, timeout_s: float) -> str:
     deadline = clock.now() + timeout_s
 
     def waits() -> Iterator[float]:
@@ -26,7 +41,7 @@ def disturb(data: Path, actor: str, how: How, timeout_s: float) -> str:
 
     try:
         with BlockingLane(data / "run" / "node.sock", "test") as lane:
-            answer = lane.ask(Disturb(actor=actor, how=how), waits())
+            answer = lane.ask(message, waits())
     except (OSError, EOFError) as error:
         return f"the node does not answer: {error}"
     return answer.reason if isinstance(answer, Refused) else ""

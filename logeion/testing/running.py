@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from logeion.client import clock
+from logeion.console import tokens
 from logeion.wire.errors import LogeionError
 
 from .faults import Control, Faults
@@ -185,17 +186,18 @@ class Broker(Running):
 
     def actors(self) -> list[dict[str, Any]]:
         """The actors as the admin HTTP API lists them: id, kind, pid, state, restarts, … Raises OSError."""
-        return actors_at(str(self.details["nodes"][0]["admin"][0]))
+        node = self.details["nodes"][0]
+        return actors_at(str(node["admin"][0]), token_file=node["token_file"])
 
 
-def actors_at(admin: str, timeout_s: float = 5.0) -> list[dict[str, Any]]:
+def actors_at(admin: str, timeout_s: float = 5.0, token_file: str = "") -> list[dict[str, Any]]:
     """The actors of the node whose admin HTTP API has this address. Raises OSError."""
     import http.client
 
     host, _, port = admin.rpartition(":")
     connection = http.client.HTTPConnection(host, int(port), timeout=timeout_s)
     try:
-        connection.request("GET", "/api/actors")
+        connection.request("GET", "/api/actors", headers={"authorization": f"Bearer {tokens.read(Path(token_file))}"})
         found = json.loads(connection.getresponse().read())
     except (http.client.HTTPException, ValueError) as cause:
         raise OSError(f"no answer from the admin HTTP: {cause}") from cause

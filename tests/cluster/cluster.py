@@ -16,6 +16,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from logeion.actors.runtime import signals
 from logeion.testing.disturb import SHARED, disturb
 from logeion.wire.apis import MetadataRequest
 from logeion.wire.codec import decode_response, encode_request
@@ -178,8 +179,7 @@ class Cluster:
             with contextlib.suppress(OSError):
                 self.actors()
         for pid in self.remains():
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(pid, signal.SIGKILL)
+            signals.send([pid], signal.SIGKILL)
         if self.process is not None:
             self.process.wait(STOP_S)
 
@@ -353,13 +353,11 @@ class Cluster:
             if actor.shared:
                 disturb(self.folder_of(actor.node), actor.shared, "kill", ASK_S)
                 continue
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(actor.pid, signal.SIGKILL)
+            signals.send([actor.pid], signal.SIGKILL)
 
     def signal(self, pid: int, number: int) -> None:
         """Any signal, to a process that may be gone."""
-        with contextlib.suppress(ProcessLookupError):
-            os.kill(pid, number)
+        signals.send([pid], number)
 
     def kill_node(self, *nodes: int) -> None:
         """kill -9 of the whole trees of these nodes; returns when nothing of them is left. The command above them
@@ -367,8 +365,7 @@ class Cluster:
         victims = {pid: started for node in nodes for pid, started in self.tree(node).items()}
         for pid in victims:
             self._stopped.pop(pid, None)
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(pid, signal.SIGKILL)
+            signals.send([pid], signal.SIGKILL)
         until(lambda: not any(lives(*one) for one in victims.items()), 5.0, "the killed nodes are gone")
 
     def pause(self, *actors: Actor) -> None:
@@ -381,21 +378,19 @@ class Cluster:
 
     def pause_node(self, node: int) -> None:
         """SIGSTOP of the whole tree, until nothing of it runs."""
-        while running := {pid: started for pid, started in self.tree(node).items() if pid not in self._stopped}:
-            self._pause(running)
+        signals.freeze(self.command(node))
+        self._stopped |= self.tree(node)
 
     def _pause(self, processes: dict[int, int]) -> None:
         for pid, started in processes.items():
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(pid, signal.SIGSTOP)
-                self._stopped[pid] = started
+            signals.send([pid], signal.SIGSTOP)
+            self._stopped[pid] = started
 
     def resume_all(self) -> None:
         """Let whatever was stopped here go on."""
         for pid, started in self._stopped.items():
             if lives(pid, started):
-                with contextlib.suppress(ProcessLookupError):
-                    os.kill(pid, signal.SIGCONT)
+                signals.send([pid], signal.SIGCONT)
         self._stopped.clear()
         for actor in self._held:
             disturb(self.folder_of(actor.node), actor.shared, "resume", ASK_S)

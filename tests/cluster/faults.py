@@ -13,7 +13,8 @@ from typing import NamedTuple
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from logeion.testing.disturb import disturb
+from logeion.console.steering import Order, Verb
+from logeion.testing.disturb import disturb, steer
 from tests.cluster.actors import Actor
 from tests.cluster.broker import until
 from tests.cluster.cluster import Cluster
@@ -145,6 +146,16 @@ class Faults:
         until(lambda: self.cluster.command(node) != before, FOUND_S, f"node {node} again\n{self.cluster.tail()}")
         return Struck(began, keys, note=f"node {node}")
 
+    def node_partition(self) -> Struck:
+        """A node is cut off from the others, while clients still reach it."""
+        return self._of_network("partition")
+
+    def node_delay(self) -> Struck:
+        return self._of_network("delay")
+
+    def node_disconnect(self) -> Struck:
+        return self._order(Order(verb="disconnect", targets=[str(self.chance.choice(self.cluster.nodes))]))
+
     def all_kill(self) -> Struck:
         began = time.monotonic()
         self.cluster.kill_node(*self.cluster.nodes)
@@ -157,6 +168,19 @@ class Faults:
         return Struck(began, None)
 
     # How
+
+    def _order(self, order: Order) -> Struck:
+        """As ``logeion chaos`` does it."""
+        began = time.monotonic()
+        refusal = steer(self.cluster.folder_of(self.chance.choice(self.cluster.nodes)), order, FOUND_S)
+        assert not refusal, refusal
+        return Struck(began, None, note=f"node {' '.join(order.targets)}")
+
+    def _of_network(self, verb: Verb) -> Struck:
+        node = self.chance.choice(self.cluster.nodes)
+        struck = self._resumed(self._order(Order(verb=verb, targets=[str(node)], seconds=2 * STOP_MAX_S)))
+        self._order(Order(verb="heal"))
+        return struck
 
     def _any(self, kind: str, name: str = "") -> Actor:
         def some() -> list[Actor]:
@@ -237,6 +261,7 @@ FAULTS: dict[str, Callable[[Faults], Struck]] = {
             "supervisor_kill",
         ),
         *("admin_kill", "controller_kill", "leader_stop", "replica_stop", "controller_stop", "gateway_stop"),
+        *("node_partition", "node_delay", "node_disconnect"),
         *("actor_term", "client_crash", "node_kill", "node_stop", "node_restart", "all_kill", "nothing"),
     )
 }

@@ -10,7 +10,7 @@ from logeion.actors.tree import load_meter
 class Resident:
     def __init__(self, kind, topic):
         self.spec = SimpleNamespace(actor=f"{kind}/{topic}-0", kind=kind, topic=topic)
-        self.loop = SimpleNamespace(worked_s=0.0)
+        self.loop = SimpleNamespace(worked_s=0.0, worked_before_s=0.0)
 
 
 def test_a_worker_that_stays_busy_names_the_shares_of_the_leaders_that_may_move(monkeypatch):

@@ -1,0 +1,103 @@
+"""Delays and network partitions on purpose: the receiving end of a lane holds messages back.
+
+The lane behaves as TCP would. It loses no message and keeps the order, or it closes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections import deque
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from logeion.console.steering import Fault
+
+from ..messages import STEERING, AnyMessage, Hello
+from .stream import Frame
+
+if TYPE_CHECKING:
+    from .lane import Lane
+
+# A lane that is cut for this long closes, as a connection between hosts does.
+LOST_S = 2.0
+# What a process holds back at most, and what a message counts beside its payload.
+HELD_MAX, MESSAGE_BYTES = 256 * 1024 * 1024, 512
+
+
+def is_spared(me: Hello, peer: Hello) -> bool:
+    """Whether faults leave this lane alone: Nodes need it to supervise their actors, or to end a fault."""
+    return peer.to == STEERING or peer.kind == "command" or (me.node == peer.node and "node" in (me.kind, peer.kind))
+
+
+def delay_s(faults: Sequence[Fault], me: Hello, peer: Hello) -> float:
+    """How long a message of ``peer`` is held back; infinite across a network partition."""
+    if is_spared(me, peer):
+        return 0.0
+    remote, found = me.node != peer.node, 0.0
+    for fault in faults:
+        if fault.verb == "partition" and remote and _struck(fault, me) != _struck(fault, peer):
+            return math.inf
+        if fault.verb == "delay" and _struck(fault, me, whole_nodes=remote):
+            found += fault.delay_ms / 1000
+    return found
+
+
+def _struck(fault: Fault, actor: Hello, *, whole_nodes: bool = True) -> bool:
+    return any(
+        one.actor == actor.actor
+        or (whole_nodes and not one.actor)
+        or (one.actor.startswith("worker/") and one.pid == actor.pid)
+        for one in fault.targets
+        if one.node == actor.node
+    )
+
+
+class Hindrances:
+    """The messages that one process holds back. ``loop`` is that of the process."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self.faults: Sequence[Fault] = ()
+        self.held: dict[Lane, deque[tuple[float, int, AnyMessage, bytearray]]] = {}
+        self._loop = loop
+        self._timers: dict[Lane, asyncio.TimerHandle] = {}
+        self._bytes = 0
+
+    def change(self, faults: Sequence[Fault]) -> None:
+        """Obey these faults from now on. Messages that no fault holds back any more are delivered."""
+        self.faults = faults
+        for lane in list(self.held):
+            self._release(lane)
+
+    def holds(self, lane: Lane, number: int, message: AnyMessage, frame: Frame) -> bool:
+        """Keep this message if it is hindered, and say whether it is."""
+        if lane not in self.held and not self._delay_s(lane):
+            return False
+        if self._bytes + len(frame.view) > HELD_MAX:
+            lane.close("a fault holds back too many bytes")
+            return True
+        self._bytes += len(frame.view) + MESSAGE_BYTES
+        self.held.setdefault(lane, deque()).append((self._loop.time(), number, message, bytearray(frame.view)))
+        if lane not in self._timers:
+            self._release(lane)
+        return True
+
+    def _delay_s(self, lane: Lane) -> float:
+        return delay_s(self.faults, lane.owner, lane.peer) if lane.peer is not None else 0.0
+
+    def _release(self, lane: Lane) -> None:
+        if (timer := self._timers.pop(lane, None)) is not None:
+            timer.cancel()
+        queue, delay = self.held[lane], self._delay_s(lane)
+        while queue:
+            due = queue[0][0] + (LOST_S if math.isinf(delay) else delay)
+            if not lane.closed and due > self._loop.time():
+                self._timers[lane] = self._loop.call_at(due, self._release, lane)
+                return
+            if math.isinf(delay):
+                lane.close("a fault has partitioned the network")
+            _, number, message, payload = queue.popleft()
+            self._bytes -= len(payload) + MESSAGE_BYTES
+            if not lane.closed:
+                lane.heard(number, message, Frame(memoryview(payload), None), released=True)
+        del self.held[lane]

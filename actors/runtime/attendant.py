@@ -1,0 +1,75 @@
+"""What each process does for people who look at its actors or disturb them. Node asks; see ``node/steering.py``."""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+from typing import TYPE_CHECKING, NoReturn
+
+from logeion.wire.errors import InvalidRequestError
+
+from .. import messages as m
+from ..lanes.hindrances import is_spared
+from ..lanes.lane import Lane
+from ..lanes.taps import taps
+from .recent_log import RecentLog
+
+if TYPE_CHECKING:
+    from .shell import Shell
+
+Asked = m.Inspect | m.ReadLines | m.Hinder | m.Disturb
+DISCONNECTED = "a fault has closed the connection"
+
+
+def crash() -> NoReturn:
+    """Fail as a defect in the actor would."""
+    raise RuntimeError("crashed on purpose")
+
+
+class Attendant:
+    """``shell`` is the actor that is the process."""
+
+    def __init__(self, shell: Shell) -> None:
+        self._shell = shell
+        self._log = RecentLog(shell.spec.actor, shell.on_error_logged)
+        logging.getLogger().addHandler(self._log)
+
+    def answer(self, message: Asked) -> m.AnyMessage:
+        """Do what Node asks for."""
+        loop = self._shell.loop
+        match message:
+            case m.Inspect():
+                return m.Inspected(work=self._shell.work(), owed=self._owed())
+            case m.ReadLines(trace=True):
+                return m.LinesRead(lines=taps.read_trace(loop, message.actor, message.after_us))
+            case m.ReadLines():
+                return m.LinesRead(lines=self._log.of(message.actor, message.after_us))
+            case m.Hinder():
+                taps.hinder(loop, message.faults)
+            case m.Disturb(how="disconnect"):
+                self._disconnect(message.actor)
+            case m.Disturb():
+                if not self._shell.disturb(message):
+                    return m.Refused(code=InvalidRequestError.code, reason=f"{message.actor} is not here")
+        return m.Done()
+
+    def _lanes(self) -> list[tuple[Lane, m.Hello]]:
+        exchange = self._shell.system.exchange
+        return [(lane, lane.peer) for lane in exchange.lanes() if lane.peer is not None] if exchange else []
+
+    def _owed(self) -> dict[str, int]:
+        """The askers count, so the figure is right also for an actor that hangs."""
+        owed: Counter[str] = Counter()
+        for lane, peer in self._lanes():
+            if lane.unanswered and peer.node == self._shell.spec.node:
+                owed[peer.actor] += lane.unanswered
+        return dict(owed)
+
+    def _disconnect(self, actor: str) -> None:
+        """Close the connections of one actor, or of the process; without ``actor`` those that leave the node."""
+        spec = self._shell.spec
+        for lane, peer in self._lanes():
+            meant = actor in (spec.actor, lane.owner.actor) if actor else peer.node != spec.node
+            if meant and not is_spared(lane.owner, peer):
+                lane.close(DISCONNECTED)
+        self._shell.disconnect_clients(DISCONNECTED)

@@ -1,0 +1,115 @@
+"""A whole node is killed or paused on purpose. The node's command does that, and outlives it.
+
+Node gives the order by a datagram. During the outage no actor can hear ``heal``. So the command waits for a datagram
+from another node, at the UDP port with the number of the cluster port.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hmac
+import logging
+import select
+import socket
+import time
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+import msgspec
+
+from logeion.host import short_name
+from logeion.wire.errors import ConfigError
+
+from ..config import Config
+from ..lanes.cluster_port import load_secret
+from ..lanes.handover import bind_path
+
+log: logging.Logger = logging.getLogger(__name__)
+
+SOCKET = "outage.in"
+DATAGRAM_MAX = 256
+LOOK_S = 0.1
+
+
+class Outage(msgspec.Struct, frozen=True):
+    """The node's processes stand still for this long if ``paused``; otherwise they are dead for this long."""
+
+    paused: bool
+    seconds: float
+
+
+def reach_command(run_dir: Path) -> socket.socket:
+    """A socket for ``order``. Raises ``OSError`` unless the command watches a node that is ready."""
+    sock = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+    sock.setblocking(False)
+    try:
+        with short_name(run_dir / SOCKET) as name:
+            sock.connect(name)
+    except OSError:
+        sock.close()
+        raise
+    return sock
+
+
+def order(command: socket.socket, outage: Outage) -> None:
+    """Send the order, and close the socket. A command that has stopped listening ends the node anyway."""
+    with command, contextlib.suppress(OSError):
+        command.send(msgspec.msgpack.encode(outage))
+
+
+def end(host: str, port: int, node: int, secret: bytes) -> None:
+    """Tell the command of another node to end its outage. This blocks while it looks up a host's name."""
+    with contextlib.suppress(OSError):
+        for family, kind, _, _, address in socket.getaddrinfo(host, port, type=socket.SOCK_DGRAM):
+            with contextlib.suppress(OSError), socket.socket(family, kind) as sock:
+                sock.sendto(_word(secret, node), address)
+
+
+def _word(secret: bytes, node: int) -> bytes:
+    return hmac.digest(secret, f"end the outage of node {node}".encode(), "sha256")
+
+
+class Orders:
+    """The command's end. It listens only where faults are allowed."""
+
+    def __init__(self, config: Config, run_dir: Path, poll: select.poll) -> None:
+        self._sock = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+        self._sock.setblocking(False)
+        if config.chaos.enabled:
+            # A node on a full disk runs without this socket.
+            with contextlib.suppress(OSError):
+                bind_path(self._sock, run_dir / SOCKET)
+                poll.register(self._sock, select.POLLIN)
+
+    def take(self) -> Outage | None:
+        """The order that has come, if any."""
+        try:
+            return msgspec.msgpack.decode(self._sock.recv(DATAGRAM_MAX), type=Outage)
+        except (OSError, msgspec.DecodeError):
+            return None
+
+    def close(self) -> None:
+        """Take no more orders."""
+        self._sock.close()
+
+
+def endure(config: Config, outage: Outage, begin: Callable[[], object], stopped: Callable[[], bool]) -> None:
+    """Call ``begin``, and wait until the outage is over, another node ends it, or the command is ``stopped``."""
+    log.warning("the node is %s on purpose for %g s", "paused" if outage.paused else "killed", outage.seconds)
+    cluster, deadline, word = config.cluster, time.monotonic() + outage.seconds, b""
+    heard: Sequence[socket.socket] = ()
+    with socket.socket(socket.AF_INET6 if ":" in cluster.bind else socket.AF_INET, socket.SOCK_DGRAM) as sock:
+        sock.setblocking(False)
+        try:
+            if cluster.voters:
+                sock.bind((cluster.bind, cluster.port))
+                word, heard = _word(load_secret(config), config.node.id), [sock]
+        except (OSError, ConfigError) as error:
+            log.warning("`logeion chaos heal` cannot end this outage early: %s", error)
+        begin()
+        while not stopped() and (left := deadline - time.monotonic()) > 0:
+            with contextlib.suppress(BlockingIOError):
+                if select.select(heard, [], [], min(left, LOOK_S))[0] and hmac.compare_digest(
+                    sock.recv(DATAGRAM_MAX), word
+                ):
+                    return

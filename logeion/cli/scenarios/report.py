@@ -1,0 +1,133 @@
+"""What the clients of a scenario have seen, and the report that is made of it. Times are of a monotonic clock."""
+
+from __future__ import annotations
+
+import math
+from bisect import bisect_right
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from itertools import pairwise
+
+import msgspec
+
+from ..common import count
+from ..screen import cell, columns, show
+from ..steering import time_text
+from ..terminal import say
+
+# The last record before a fault may come a little before the fault's step begins.
+EARLY_S = 0.05
+
+
+class Seen(msgspec.Struct):
+    """One partition. Its records are numbered in the order in which they were sent."""
+
+    # When records were acknowledged, and when new records were read.
+    written_at: list[float] = []
+    read_at: list[float] = []
+    # The offset of each number: as acknowledged, and as read during the faults.
+    written: dict[int, int] = {}
+    read: dict[int, int] = {}
+    # The number at each offset, read again after the last fault.
+    kept: dict[int, int] = {}
+
+
+class Played(msgspec.Struct):
+    """One step. ``recovered_s`` is None if the scenario did not wait for a recovery, or there was none."""
+
+    began: float
+    what: str
+    recovered_s: float | None = None
+
+
+class StepReport(msgspec.Struct):
+    """A gap is the longest time in which one partition had no new acknowledgement, or no new record for its reader."""
+
+    at_s: float
+    what: str
+    write_gap_ms: int
+    read_gap_ms: int
+    recovered_s: float | None
+    errors: dict[str, int]
+
+
+class Report(msgspec.Struct):
+    """The scenario has passed if there are no ``problems``."""
+
+    steps: list[StepReport]
+    acknowledged: int
+    lost: int
+    doubled: int
+    out_of_order: int
+    problems: list[str]
+
+
+def make_report(
+    played: Sequence[Played],
+    seen: Sequence[Seen],
+    errors: Sequence[tuple[float, str]],
+    ended: float,
+    max_gap_ms: int | None,
+) -> Report:
+    """The report of a load that was stopped at ``ended``."""
+    starts = [one.began for one in played]
+    writes = _gaps(starts, [one.written_at for one in seen], ended)
+    reads = _gaps(starts, [one.read_at for one in seen], ended)
+    steps = [
+        StepReport(
+            round(one.began - starts[0], 3),
+            one.what,
+            write,
+            read,
+            one.recovered_s,
+            Counter(name for at, name in errors if one.began <= at < until),
+        )
+        for one, until, write, read in zip(played, [*starts[1:], math.inf], writes, reads, strict=True)
+    ]
+    lost = sum(len(_missing(one.written, one.kept) | _missing(one.read, one.kept)) for one in seen)
+    doubled = sum(len(one.kept) - len(set(one.kept.values())) for one in seen)
+    swapped = sum(first > second for one in seen for first, second in pairwise(dict.fromkeys(one.kept.values())))
+    wrong = {"lost": lost, "doubled": doubled, "out of order": swapped}
+    problems = [f"{count(number, 'record')} {what}" for what, number in wrong.items() if number]
+    if max_gap_ms is not None and (longest := max(*writes, *reads)) > max_gap_ms:
+        problems.append(f"a gap of {longest} ms is longer than max_gap_ms = {max_gap_ms}")
+    return Report(steps, sum(len(one.written) for one in seen), lost, doubled, swapped, problems)
+
+
+def _missing(offsets: Mapping[int, int], kept: Mapping[int, int]) -> set[int]:
+    return {number for number, offset in offsets.items() if kept.get(offset) != number}
+
+
+def _gaps(starts: Sequence[float], partitions: Sequence[Sequence[float]], ended: float) -> list[int]:
+    """For each step the longest gap that began in it."""
+    longest = [0] * len(starts)
+    for moments in partitions:
+        for before, after in pairwise([*moments, ended]):
+            step = bisect_right(starts, min(before + EARLY_S, after)) - 1
+            if step >= 0:
+                longest[step] = max(longest[step], round((after - before) * 1000))
+    return longest
+
+
+def print_report(report: Report) -> None:
+    """A row for each step, and the verdict."""
+    rows = [
+        (
+            f"{one.at_s:.1f} s",
+            f"{one.write_gap_ms} ms",
+            f"{one.read_gap_ms} ms",
+            sum(one.errors.values()),
+            "-" if one.recovered_s is None else time_text(one.recovered_s),
+            one.what,
+        )
+        for one in report.steps
+    ]
+    heads = (">AT", ">WRITE GAP", ">READ GAP", ">ERRORS", ">RECOVERED", "FAULT")
+    show(lambda width, height: columns(heads, [list(map(cell, row)) for row in rows]))
+    for name, number in sum((Counter(one.errors) for one in report.steps), Counter[str]()).items():
+        say(f"clients saw {name} {count(number, 'time')}")
+    say(
+        f"{count(report.acknowledged, 'record')} acknowledged: {report.lost} lost, {report.doubled} doubled, "
+        f"{report.out_of_order} out of order"
+    )
+    say(f"failed: {'; '.join(report.problems)}" if report.problems else "passed")

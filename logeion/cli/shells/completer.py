@@ -1,0 +1,89 @@
+"""Completion in the shell: commands and options from click's own tables, names from the live cluster."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Callable, Iterable, Iterator, Sequence
+
+import click
+from prompt_toolkit.completion import CompleteEvent, Completer, Completion, PathCompleter
+from prompt_toolkit.document import Document
+
+from .session import OFFERED, resolve
+
+# A word, which may end within its quotes.
+_WORD = re.compile(r"""(?:[^\s'"]|'[^']*'?|"[^"]*"?)+""")
+_KINDS = ("topic", "group", "node", "actor", "target")
+# Other names of parameters, without a last "s".
+_MEANS = {"match": "topic", "added": "node", "removed": "node", "partition": "topic"}
+
+
+class ShellCompleter(Completer):
+    """``names`` gives the names of a kind."""
+
+    def __init__(self, names: Callable[[str], Iterable[str]]) -> None:
+        self._names = names
+
+    def get_completions(self, document: Document, complete_event: CompleteEvent) -> Iterator[Completion]:
+        # The added letter begins a new word, or goes on with the last one.
+        *words, last = _WORD.findall(document.text_before_cursor + "x")
+        typed, words = last[:-1], _command_in(words)
+        command, depth = resolve(words)
+        parameter = _parameter(command, words[depth:])
+        if words == ["output"]:
+            offers = dict.fromkeys(("table", "json"), "")
+        elif isinstance(command, click.Group):
+            offers = {} if depth < len(words) else _subcommands(command) if depth else OFFERED
+        elif typed.startswith("-"):
+            options = (one for one in command.params if isinstance(one, click.Option) and not one.hidden)
+            offers = {name: one.help or "" for one in options for name in one.opts if name.startswith("--")}
+        elif parameter is not None and isinstance(parameter.type, click.Path | click.File):
+            yield from PathCompleter().get_completions(Document(typed), complete_event)
+            return
+        else:
+            offers = dict.fromkeys(self._values(words[0], parameter, typed), "")
+        begun = typed.strip("'\"")
+        for name in [one for one in offers if one.startswith(begun)] or [one for one in offers if begun in one]:
+            if name.isprintable():
+                yield Completion(shlex.quote(name) + " ", -len(typed), display=name, display_meta=offers[name])
+
+    def _values(self, first: str, parameter: click.Parameter | None, typed: str) -> Iterable[str]:
+        if parameter is None:
+            return ()
+        if isinstance(parameter.type, click.Choice):
+            return map(str, parameter.type.choices)
+        name = (parameter.name or "").removesuffix("s")
+        kind = first if name == "name" else _MEANS.get(name, name)
+        if kind != "node" and isinstance(parameter.type, click.types.IntParamType):
+            return ()
+        if kind in ("actor", "target") and typed.startswith(("node-of:", "worker-of:")):
+            return (f"{typed.partition(':')[0]}:{one}" for one in self._names("actor"))
+        return self._names(kind) if kind in _KINDS else ()
+
+
+def _command_in(words: list[str]) -> list[str]:
+    """The words without those that only lead to a command."""
+    while words and (words[0] in ("logeion", "help", "watch") or words[0][0] in "0123456789."):
+        words = words[1:]
+    return words
+
+
+def _subcommands(group: click.Group) -> dict[str, str]:
+    context = click.Context(group)
+    found = {name: group.get_command(context, name) for name in group.list_commands(context)}
+    return {name: one.get_short_help_str(70) for name, one in found.items() if one is not None and not one.hidden}
+
+
+def _parameter(command: click.Command, words: Sequence[str]) -> click.Parameter | None:
+    """The option or the argument that takes the word after these words."""
+    valued = {
+        name: one for one in command.params if isinstance(one, click.Option) and not one.is_flag for name in one.opts
+    }
+    arguments = [one for one in command.params if isinstance(one, click.Argument)]
+    option = None
+    for word in words:
+        if option is None and not word.startswith("-") and arguments and arguments[0].nargs != -1:
+            del arguments[0]
+        option = valued.get(word) if option is None else None
+    return option or next(iter(arguments), None)

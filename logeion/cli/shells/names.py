@@ -1,0 +1,77 @@
+"""What a shell knows of the live cluster: its brokers, and names for completion. Other threads call these methods."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+
+from logeion.client.admin import Admin
+from logeion.client.cluster import Cluster
+from logeion.client.groups import Groups
+from logeion.console.steering import Tree
+
+from ..common import CliError, count, run_client
+from ..steering import AnyNode
+from .session import Session
+
+ASK_S = 3.0
+# For how long names are used again.
+FRESH_S = 2.0
+
+
+class LiveNames:
+    """``status`` says in a few words how the cluster was at the last ``look``."""
+
+    def __init__(self, session: Session) -> None:
+        self._session = session
+        self._given = session.bootstrap.split(",")
+        self._brokers: dict[int, str] = {}
+        self._names: dict[str, tuple[float, list[str]]] = {}
+        self.status: str = "connecting"
+        self.well: bool = True
+
+    def look(self) -> None:
+        """See which brokers are there. The session's next commands ask those first."""
+        try:
+            found = run_client(self._session.bootstrap, ASK_S, lambda cluster: Admin(cluster).cluster())
+        except CliError as error:
+            self.status, self.well = f"no answer: {error.message}", False
+            return
+        there = {node: str(address) for node, address in sorted(found.brokers.items())}
+        self._brokers |= there
+        self._session.bootstrap = ",".join(dict.fromkeys([*there.values(), *self._given, *self._brokers.values()]))
+        away = [f"node {node} is away" for node in self._brokers if node not in there]
+        self.status, self.well = ", ".join([count(len(there), "node"), *away]), not away
+
+    def of(self, kind: str) -> list[str]:
+        """The names of each topic, group, node, actor or target. A silent cluster leaves the last names in use."""
+        if kind == "node":
+            return [str(node) for node in sorted(self._brokers)]
+        if kind == "target":
+            return [*self.of("node"), *self.of("actor")]
+        at, names = self._names.get(kind, (-FRESH_S, []))
+        if time.monotonic() >= at + FRESH_S:
+            with contextlib.suppress(CliError):
+                names = sorted(self._fetch(kind))
+            self._names[kind] = time.monotonic(), names
+        return names
+
+    def forget(self) -> None:
+        """Ask for all names again: a command may have changed them."""
+        self._names = {kind: (-FRESH_S, names) for kind, (_, names) in list(self._names.items())}
+
+    def _fetch(self, kind: str) -> set[str]:
+        if kind != "actor":
+            return run_client(self._session.bootstrap, ASK_S, _topics if kind == "topic" else _groups)
+        tree = AnyNode(self._session.bootstrap, ASK_S).get("/api/tree", Tree)
+        actors = (one for node in tree.nodes for one in node.actors)
+        return {f"{one.id}@{one.node}" if one.kind == "replica" else one.id for one in actors}
+
+
+async def _topics(cluster: Cluster) -> set[str]:
+    await cluster.refresh(None)
+    return set(cluster.metadata.topics)
+
+
+async def _groups(cluster: Cluster) -> set[str]:
+    return {one.group for one in await Groups(cluster).ls()}

@@ -1,0 +1,156 @@
+"""Runs the lines of a shell: its own few commands, and those of ``logeion``."""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import os
+import shlex
+import signal
+from collections.abc import Sequence
+
+import click
+from rich.text import Text
+
+from .. import profiles, screen
+from ..common import FAILED, INTERRUPTED, OK, USAGE
+from ..main import COMMANDS, cli, main
+from ..steering import Duration
+from ..terminal import note, say
+
+OWN = {
+    "watch": "watch SECONDS COMMAND: run the command again and again.",
+    "output": "output table|json: choose how the next commands print.",
+    "help": "help [COMMAND]: list the commands, or explain one.",
+    "clear": "Clear the screen.",
+    "exit": "Leave the shell, as Ctrl-D does.",
+}
+# These commands take over their process, or are meant for another shell.
+OUTSIDE = ("up", "serve", "demo", "shell", "completion")
+OFFERED = {name: text for name, (_, text) in COMMANDS.items() if name not in OUTSIDE} | OWN
+WATCH_S = 2.0
+CAPTURED_MAX = 1024 * 1024
+
+
+def resolve(words: Sequence[str]) -> tuple[click.Command, int]:
+    """The command that the first words name, and how many words these are."""
+    command: click.Command = cli
+    for depth, word in enumerate(words):
+        inner = command.get_command(click.Context(command), word) if isinstance(command, click.Group) else None
+        if inner is None:
+            return command, depth
+        command = inner
+    return command, len(words)
+
+
+class _Capture(io.BytesIO):
+    """Takes the beginning of what a command would show on the terminal."""
+
+    def isatty(self) -> bool:
+        return True
+
+    def write(self, data: bytes) -> int:  # type: ignore[override]
+        super().write(data[: CAPTURED_MAX - self.tell()])
+        return len(data)
+
+
+class Session:
+    """One shell. ``bootstrap`` grows by the brokers that the shell has seen, so any node may go away."""
+
+    def __init__(self, bootstrap: str, timeout_s: float, output: str) -> None:
+        self.bootstrap: str = bootstrap
+        self.output: str = output
+        self.ended: bool = False
+        self.profile: profiles.Profile = profiles.current()
+        self._timeout_s = timeout_s
+        os.environ["LOGEION_PROFILE"] = self.profile.source
+
+    def run(self, line: str) -> int:
+        """Run one line, and return its exit code."""
+        try:
+            words = [] if line.lstrip().startswith("#") else shlex.split(line)
+        except ValueError as error:
+            note(f"error: {str(error).lower()}")
+            return USAGE
+        try:
+            return self._run(words[1:] if words[:1] == ["logeion"] else words)
+        except click.UsageError as error:
+            note(f"error: {error.message}")
+            return USAGE
+        except KeyboardInterrupt:
+            return INTERRUPTED
+
+    def _run(self, words: list[str]) -> int:
+        match words:
+            case []:
+                pass
+            case ["exit" | "quit"]:
+                self.ended = True
+            case ["clear"]:
+                click.clear()
+            case ["output", "table" | "json" as form]:
+                self.output = form
+            case ["help" | "?" | "--help" | "-h"]:
+                for name, text in OFFERED.items():
+                    say(f"{name:<12}{text}")
+            case ["help", name] if name in OWN:
+                say(OWN[name])
+            case ["help", *named]:
+                return self._command([*named, "--help"])
+            case ["watch", interval, *command] if command and not interval[:1].isalpha():
+                self._watch(command, Duration(0.1).convert(interval, None, None))
+            case ["watch", *command] if command:
+                self._watch(command, WATCH_S)
+            case [name, *_] if name in OWN:
+                raise click.UsageError(OWN[name])
+            case _:
+                return self._command(words)
+        return OK
+
+    def _command(self, words: list[str]) -> int:
+        if words[0] in OUTSIDE or words[0].startswith("-"):
+            raise click.UsageError(f"{words[0]} is no command of the shell; `help` lists them")
+        handlers = {number: signal.getsignal(number) for number in (signal.SIGINT, signal.SIGTERM)}
+        try:
+            main(self._with_options(words))
+        except SystemExit as end:
+            return end.code if isinstance(end.code, int) else FAILED
+        finally:
+            for number, handler in handlers.items():
+                signal.signal(number, handler)
+        return OK
+
+    def _with_options(self, words: list[str]) -> list[str]:
+        """The shell's options come first, so that those of the line win."""
+        command, depth = resolve(words)
+        known = {one.name: one for one in command.params}
+        options = ["--timeout", str(self._timeout_s)] if "timeout_s" in known else []
+        if self.output == "json" and "output" in known and "json" in getattr(known["output"].type, "choices", ()):
+            options += ["--output", "json"]
+        os.environ["LOGEION_BOOTSTRAP"] = self.bootstrap
+        other_profile = any(word.startswith(("--profile", "--command-config")) for word in words)
+        if self.profile.bootstrap and "bootstrap" in known and not other_profile:
+            options += ["--bootstrap", self.bootstrap]
+        return [*words[:depth], *options, *words[depth:]]
+
+    def _watch(self, words: list[str], interval_s: float) -> None:
+        command, depth = resolve(words)
+        given = command.make_context(None, words[depth:], resilient_parsing=True).params
+        if given.get("watch") or given.get("follow") or words[0] in ("top", "trace", "produce"):
+            raise click.UsageError("watch needs a command that ends by itself")
+        if "yes" in given and not {"-y", "--yes"} & set(words):
+            raise click.UsageError("watch cannot ask for confirmation: add --yes")
+
+        def fetch() -> screen.Picture:
+            raw = _Capture()
+            stream = io.TextIOWrapper(raw, "utf-8", write_through=True)
+            with contextlib.redirect_stdout(stream), contextlib.redirect_stderr(stream):
+                code = self._command(words)
+            text = Text.from_ansi(raw.getvalue().decode(errors="replace"))
+            if code == INTERRUPTED:
+                raise KeyboardInterrupt
+            if code == USAGE:
+                raise click.UsageError(text.plain.partition("\n")[0].removeprefix("error: "))
+            return lambda width, height: list(text.split())
+
+        screen.watch(f"every {interval_s:g} s: {shlex.join(words)}", fetch, interval_s)
