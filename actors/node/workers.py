@@ -16,7 +16,7 @@ from ..exit_codes import EXIT_MOVED
 from .adoption import MANAGED, Processes
 from .balance import Balance
 from .companions import KIND as COMPANION
-from .companions import is_companion
+from .companions import TRANSACTIONS, is_companion
 from .events import AnyEffect, Greeted, List, Parted, Reported, Start, Stop
 from .local import Process
 
@@ -140,6 +140,11 @@ class Workers:
             if len(usable) < self.most:
                 return self._fork(now)
             return min(usable, key=lambda one: (one.actor == left, self._balance.load(one.actor, now)))
+        if actor.startswith(TRANSACTIONS) and len(usable) >= self.most:
+            # Each transaction waits for two appends. In the leader's worker they wake no other process.
+            beside = self._places.get(f"partition/{actor.removeprefix(TRANSACTIONS)}")
+            if beside is not None and beside in usable:
+                return beside
         best = min(usable, key=lambda one: self._balance.weight(one.actor, len(one.actors), now), default=None)
         if best is not None and (not best.actors or len(usable) >= self.most):
             return best

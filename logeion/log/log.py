@@ -388,6 +388,10 @@ class Log:
         offset = min(offset, self.end_offset)
         if offset <= self.high_watermark:
             return False
+        position = self._position
+        if position and self.producers.first_open() == self.high_watermark and position[0] == self.active.base:
+            # The last stable offset stays here, so its position need not be searched in the files.
+            self._stable_at = (self.high_watermark, position)
         self.high_watermark = offset
         self._position = None
         self.write_state()

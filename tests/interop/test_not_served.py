@@ -108,6 +108,7 @@ def test_transactions_that_are_off_are_refused_so_that_every_client_stops(withou
     error = first.value.args[0]
     assert error.fatal() and error.code() == KafkaError.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
     assert "finalise transaction.version=2" in error.str()
+    del refused, first  # or the producer would dial the broker after its end
 
     other = KafkaProducer(bootstrap_servers=bootstrap, transactional_id="x")
     with pytest.raises(PythonError, match="53"):

@@ -59,6 +59,19 @@ def test_an_index_runs_beside_the_leader_of_the_offsets_and_a_coordinator_when_w
     assert len(host.starts) == 3
 
 
+def test_a_transaction_coordinator_returns_after_its_own_death_and_after_its_leaders() -> None:
+    host, name = hosting(), "__transaction_state"
+    host.ask(m.CreateTopics(topics=[m.TopicToCreate(name=name, partitions=1)], internal=True))
+    host.settle()
+    coordinator, leader = f"transactions/{name}-0", f"partition/{name}-0"
+    for victim in (coordinator, leader):
+        before = host.processes[coordinator].incarnation
+        host.kill(victim)
+        host.settle()
+        start = host.processes[coordinator]
+        assert (start.topic, start.epoch) == (name, host.processes[leader].epoch) and start.incarnation > before
+
+
 def test_a_killed_coordinator_is_back_at_once_and_an_idle_one_when_wanted() -> None:
     host = hosting("g")
     before = host.processes["coordinator/g"].incarnation
