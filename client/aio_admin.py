@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Unpack
 
-from .admin import Admin as Core
+from .access import AccessAdmin as Core
 from .cluster import Cluster, lone_cluster
 from .groups import GroupInfo, GroupListing, Groups
 from .positions import TopicPartition

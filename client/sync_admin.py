@@ -5,7 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any, Unpack
 
-from .admin import Admin as Core
+from logeion.wire import scram
+
+from .access import MECHANISMS, Quota, User
+from .access import AccessAdmin as Core
+from .acls import Acl, AclFilter
 from .admin import ClusterInfo, ConfigValue
 from .background import Background, own_cluster
 from .cluster import Cluster
@@ -119,6 +123,55 @@ class Admin(TransactionCalls):
     def cluster(self) -> ClusterInfo:
         """The cluster's id, controller and current brokers."""
         return self._run(self._core.cluster())
+
+    def users(self) -> list[User]:
+        """The users that have SCRAM credentials, sorted by name."""
+        return self._run(self._core.users())
+
+    def set_user(
+        self,
+        name: str,
+        password: str,
+        *,
+        mechanisms: Iterable[str] = MECHANISMS,
+        iterations: int = scram.ITERATIONS_MIN,
+    ) -> None:
+        """Creates a user, or replaces the user's password. The old password ends for other mechanisms too."""
+        self._run(self._core.set_user(name, password, mechanisms=mechanisms, iterations=iterations))
+
+    def delete_user(self, name: str) -> None:
+        """Deletes the user's credentials; ACLs, quotas and open connections stay. Raises ResourceNotFoundError."""
+        self._run(self._core.delete_user(name))
+
+    def acls(self, **selection: Unpack[AclFilter]) -> list[Acl]:
+        """The selected ACLs, sorted. Raises SecurityDisabledError if the broker has no authorizer."""
+        return self._run(self._core.acls(**selection))
+
+    def create_acls(self, acls: Iterable[Acl]) -> None:
+        """Creates the ACLs that do not exist yet. After an error, some of the other ACLs may have been created."""
+        self._run(self._core.create_acls(acls))
+
+    def delete_acls(self, acls: Iterable[Acl]) -> list[Acl]:
+        """Deletes exactly these ACLs, and returns those that existed. ``acls(…)`` finds ACLs to delete."""
+        return self._run(self._core.delete_acls(acls))
+
+    def quotas(self) -> list[Quota]:
+        """All quotas, sorted by user, client id and address."""
+        return self._run(self._core.quotas())
+
+    def set_quota(
+        self,
+        values: Mapping[str, float | None],
+        *,
+        user: str | None = None,
+        client_id: str | None = None,
+        ip: str | None = None,
+    ) -> None:
+        """Sets quotas by Kafka's names, such as ``producer_byte_rate``; the value None removes a quota.
+
+        The name ``"<default>"`` stands for each user, client id or address without a quota of its own.
+        """
+        self._run(self._core.set_quota(values, user=user, client_id=client_id, ip=ip))
 
     def groups(self) -> list[GroupListing]:
         """The consumer groups of all brokers, sorted by name."""

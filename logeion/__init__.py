@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from .client import RecordMetadata as RecordMetadata
     from .client import Start as Start
     from .client import TopicPartition as TopicPartition
+    from .client.acls import Acl as Acl
     from .client.errors import BufferFullError as BufferFullError
     from .client.errors import ClientError as ClientError
     from .client.errors import ClosedError as ClosedError
@@ -43,6 +44,7 @@ if TYPE_CHECKING:
 # Public name -> the module that defines it, or the module itself if the name is that of a module.
 _HOMES = {
     "aio": "logeion.aio",
+    "Acl": "logeion.client.acls",
     "Admin": "logeion.client.sync",
     "Client": "logeion.client.sync",
     "Consumer": "logeion.client.sync",
@@ -74,6 +76,7 @@ _HOMES = {
 }
 
 __all__ = [
+    "Acl",
     "Admin",
     "BufferFullError",
     "Client",

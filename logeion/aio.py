@@ -8,6 +8,7 @@ from logeion.client import RecordMetadata as RecordMetadata
 from logeion.client import Start as Start
 from logeion.client import TopicPartition as TopicPartition
 from logeion.client import connect as connect
+from logeion.client.acls import Acl as Acl
 from logeion.client.aio_admin import Admin as Admin
 from logeion.client.aio_ends import Consumer as Consumer
 from logeion.client.aio_ends import Producer as Producer

@@ -13,8 +13,10 @@ from . import profiles
 # for another case of the same code. A pair is a command and what it does. An empty text means no hint.
 HINTS: dict[str, str | tuple[str, str]] = {
     "BROKER_ID_NOT_REGISTERED": ("cluster nodes", "lists the nodes"),
+    "CLUSTER_AUTHORIZATION_FAILED": "ask an administrator for `logeion acl allow USER OPERATION --cluster`",
     "COORDINATOR_NOT_AVAILABLE": ("cluster health", "says what is missing"),
     "FEATURE_UPDATE_FAILED": ("cluster features", "shows what each node supports"),
+    "GROUP_AUTHORIZATION_FAILED": "ask an administrator for `logeion acl allow USER OPERATION --group GROUP`",
     "GROUP_ID_NOT_FOUND": ("group ls", "lists the groups"),
     "INVALID_CONFIG": ("topic config TOPIC", "shows the topic's settings"),
     "INVALID_PARTITIONS": "choose another number: a topic can only grow",
@@ -31,6 +33,7 @@ HINTS: dict[str, str | tuple[str, str]] = {
     "REQUEST_TIMED_OUT": "check whether the change was made; if not, try again with a longer --timeout",
     "TOPIC_ALREADY_EXISTS": ("topic ls", "lists the topics"),
     "TRANSACTIONAL_ID_NOT_FOUND": ("transaction ls", "lists the transactional ids"),
+    "TOPIC_AUTHORIZATION_FAILED": "ask an administrator for `logeion acl allow USER OPERATION --topic TOPIC`",
     "UNKNOWN_TOPIC_OR_PARTITION": ("topic ls", "lists the topics and how many partitions each has"),
     "UNSUPPORTED_VERSION": "this broker does not support the command; `logeion up` runs a broker that does",
 }

@@ -8,7 +8,7 @@ from typing import Any
 
 import msgspec
 
-from logeion.wire.apis import APIS
+from logeion.wire.apis import APIS, AlterUserScramCredentialsRequest
 from logeion.wire.codec import RequestHeader, decode_request, decode_response, encode_response
 from logeion.wire.fields import Struct
 
@@ -29,12 +29,22 @@ ASKED = (
     "topic_partitions",
     "creations",
     "filters",
+    "entries",
 )
-ANSWERED = ("responses", "topics", "results", "groups", "coordinators", "replica_election_results", "filter_results")
+ANSWERED = (
+    "responses",
+    "topics",
+    "results",
+    "groups",
+    "coordinators",
+    "replica_election_results",
+    "filter_results",
+    "entries",
+)
 ASKED_PARTS = ("partition_data", "partitions", "partition_indexes")
 ANSWERED_PARTS = ("partition_responses", "partitions", "partition_result")
 # The fields that identify an entry, in requests and in answers. A partition's number has four names.
-NAMES = ("name", "topic", "topic_id", "resource_type", "resource_name", "group_id", "key", "member_id")
+NAMES = ("name", "topic", "topic_id", "resource_type", "resource_name", "group_id", "key", "member_id", "entity")
 NUMBERS = ("index", "partition", "partition_index", "partition_id")
 # The APIs whose answer gets a top-level error code even if it has entries.
 WHOLE = (OFFSET_FETCH, FIND_COORDINATOR, LIST_REASSIGNMENTS)
@@ -81,6 +91,8 @@ def _answer(header: RequestHeader, request: Struct, code: int) -> Struct | None:
         asked = next((found for name in lists if (found := getattr(request, name))), None)
         if api.key == ALTER_REPLICA_LOG_DIRS:  # the request lists directories, the answer topics
             asked = [topic for one in getattr(request, "dirs") for topic in one.topics]  # noqa: B009
+        if isinstance(request, AlterUserScramCredentialsRequest):  # two lists, and one result for each user
+            asked = sorted({one.name for one in request.deletions} | {one.name for one in request.upsertions})
         if asked is None and lists and "error_code" not in api.response.__struct_fields__:
             return None
         if asked is None and api.key == FETCH:
@@ -110,7 +122,7 @@ def _entry(asked: object, kind: type[Struct], code: int) -> Struct:
     fields = kind.__struct_fields__
     values: dict[str, Any] = {}
     if isinstance(asked, str):
-        values[next(name for name in ("key", "group_id", "name") if name in fields)] = asked
+        values[next(name for name in ("key", "group_id", "name", "user") if name in fields)] = asked
     elif isinstance(asked, int):
         values[next(name for name in NUMBERS if name in fields)] = asked
     else:

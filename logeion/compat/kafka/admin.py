@@ -44,6 +44,18 @@ from logeion.wire.apis import (
 from logeion.wire.errors import KafkaError, for_code
 from logeion.wire.fields import Struct
 
+from .access import ACL as ACL
+from .access import AccessCalls
+from .access import ACLFilter as ACLFilter
+from .access import ACLOperation as ACLOperation
+from .access import ACLPermissionType as ACLPermissionType
+from .access import ACLResourcePatternType as ACLResourcePatternType
+from .access import ResourcePattern as ResourcePattern
+from .access import ResourcePatternFilter as ResourcePatternFilter
+from .access import ResourceType as ResourceType
+from .access import ScramMechanism as ScramMechanism
+from .access import UserScramCredentialDeletion as UserScramCredentialDeletion
+from .access import UserScramCredentialUpsertion as UserScramCredentialUpsertion
 from .configs import taken
 from .errors import KafkaTimeoutError, translated
 from .structs import OffsetAndMetadata, TopicPartition
@@ -109,7 +121,7 @@ class NewPartitions:
         self.new_assignments = new_assignments
 
 
-class KafkaAdminClient(TransactionCalls):
+class KafkaAdminClient(AccessCalls, TransactionCalls):
     """The most used calls of kafka-python's admin client. docs/migrating.md lists the missing ones."""
 
     def __init__(self, **configs: Any) -> None:
@@ -137,8 +149,11 @@ class KafkaAdminClient(TransactionCalls):
         with translated():
             return self._background.run(work)
 
+    def _call(self, api_key: int, request: Struct) -> Any:
+        return self._run(self._admin.call(api_key, request))
+
     def _ask(self, api_key: int, request: Struct) -> dict[str, Any]:
-        answer = self._run(self._admin.call(api_key, request))
+        answer = self._call(api_key, request)
         found: dict[str, Any] = _plain(msgspec.to_builtins(answer))
         found.pop("throttle_time_ms", None)
         return found

@@ -40,6 +40,10 @@ NoOffsetForPartitionError = _wire.OffsetOutOfRangeError
 UnsupportedCodecError = _wire.UnsupportedCompressionTypeError
 
 
+class NoError(LogeionError):
+    """Stands for success in results that hold a class of errors. It is never raised."""
+
+
 class KafkaTimeoutError(ClientError):
     """The operation did not finish in time."""
 

@@ -96,7 +96,8 @@ class UserName(Struct):
 class DescribeUserScramCredentialsRequest(Struct):
     """Key 50, version 0, flexible."""
 
-    users: list[UserName] | None = None
+    # Null and empty both mean all users. Kafka 4.3 never answers null from a client without the right.
+    users: list[UserName] | None = []
 
 
 class CredentialInfo(Struct):

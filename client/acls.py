@@ -1,0 +1,108 @@
+"""ACLs as programs write them, and their form in the protocol."""
+
+from __future__ import annotations
+
+from enum import IntEnum
+from typing import Literal, TypedDict
+
+import msgspec
+
+from logeion.wire import apis
+from logeion.wire.acls import CLUSTER_NAME, WILDCARD, Operation, PatternType, Permission, ResourceType
+from logeion.wire.errors import ConfigError
+
+
+class Acl(msgspec.Struct, frozen=True, order=True):
+    """One rule: ``Acl("alice", "read", "topic", "orders")``. Raises ConfigError.
+
+    A principal without a type is a user, so ``alice`` becomes ``User:alice``. ``operation`` and ``resource`` are
+    Kafka's words in any case. The name ``*`` is every resource of the type, and the cluster needs no name. With
+    ``prefixed``, the rule is about all names that begin with ``name``.
+    """
+
+    principal: str
+    operation: str
+    resource: str
+    name: str = ""
+    prefixed: bool = False
+    deny: bool = False
+    host: str = WILDCARD
+
+    def __post_init__(self) -> None:
+        resource = _word(ResourceType, self.resource)
+        if not self.name and resource != ResourceType.CLUSTER:
+            raise ConfigError(f"an ACL about a {self.resource} needs a name; * stands for all names")
+        put = msgspec.structs.force_setattr
+        put(self, "principal", _principal(self.principal))
+        put(self, "operation", _word(Operation, self.operation).name.lower())
+        put(self, "resource", resource.name.lower())
+        put(self, "name", self.name or CLUSTER_NAME)
+
+
+class AclFilter(TypedDict, total=False):
+    """Selects ACLs; a field that is left out or None selects every value.
+
+    The ``pattern`` "match" selects all ACLs that apply to ``name``: also those of its prefixes, and of ``*``.
+    """
+
+    principal: str | None
+    operation: str | None
+    resource: str | None
+    name: str | None
+    pattern: Literal["literal", "prefixed", "match"] | None
+    deny: bool | None
+    host: str | None
+
+
+def _word(kind: type[IntEnum], text: str) -> IntEnum:
+    """The word for ``describe_configs``, ``describe-configs`` or ``DescribeConfigs``."""
+    words = [word for word in kind if word.name != "ANY"]
+    for word in words:
+        if word.name.replace("_", "") == text.upper().replace("_", "").replace("-", ""):
+            return word
+    raise ConfigError(f"{text!r} is none of {', '.join(word.name.lower() for word in words)}")
+
+
+def _principal(text: str) -> str:
+    return text if ":" in text else f"User:{text}"
+
+
+def fields_of(acl: Acl) -> tuple[int, str, int, str, str, int, int]:
+    """The fields of an ``AclCreation``, and of the ``DeleteAclsFilter`` that selects only this ACL."""
+    pattern_type = PatternType.PREFIXED if acl.prefixed else PatternType.LITERAL
+    permission = Permission.DENY if acl.deny else Permission.ALLOW
+    resource, operation = ResourceType[acl.resource.upper()], Operation[acl.operation.upper()]
+    return resource, acl.name, pattern_type, acl.principal, acl.host, operation, permission
+
+
+def request_for(selection: AclFilter) -> apis.DescribeAclsRequest:
+    """The request for the selected ACLs. Raises ConfigError."""
+    if unknown := selection.keys() - AclFilter.__optional_keys__:
+        raise ConfigError(f"ACLs have no {min(unknown)}; select by {', '.join(AclFilter.__annotations__)}")
+
+    def number(kind: type[IntEnum], text: str | None) -> int:
+        return kind["ANY"] if text is None else _word(kind, text)
+
+    principal, deny = selection.get("principal"), selection.get("deny")
+    return apis.DescribeAclsRequest(
+        resource_type_filter=number(ResourceType, selection.get("resource")),
+        resource_name_filter=selection.get("name"),
+        pattern_type_filter=number(PatternType, selection.get("pattern")),
+        principal_filter=principal and _principal(principal),
+        host_filter=selection.get("host"),
+        operation=number(Operation, selection.get("operation")),
+        permission_type=Permission.ANY if deny is None else Permission.DENY if deny else Permission.ALLOW,
+    )
+
+
+def acl_of(resource: apis.DescribeAclsResource, entry: apis.AclDescription) -> Acl:
+    """One ACL of a response."""
+    return Acl(
+        entry.principal,
+        Operation(entry.operation).name,
+        ResourceType(resource.resource_type).name,
+        resource.resource_name,
+        prefixed=resource.pattern_type == PatternType.PREFIXED,
+        deny=entry.permission_type == Permission.DENY,
+        host=entry.host,
+    )
