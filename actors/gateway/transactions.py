@@ -125,8 +125,9 @@ class Transactions(CoordinatorTopic):
         *,
         add: bool,
         done: Callable[[Refusals], None],
+        marked_by: int | None = None,
     ) -> None:
-        """``enlist`` without a task. ``done`` is called once, never before this returns."""
+        """``enlist`` without a task. ``done`` is called once, never before this returns. See ``Enlist``."""
         gateway = self._gateway
         try:
             self.check(transactional_id)
@@ -141,6 +142,7 @@ class Transactions(CoordinatorTopic):
             add=add,
             transaction_version=EPOCH_PER_TRANSACTION if add else 0,
             applied=gateway.applied,
+            marked_by=marked_by,
         )
         self._enlist(message, done, gateway.loop.time() + ANSWER_S)
 

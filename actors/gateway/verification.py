@@ -40,6 +40,7 @@ class _Round:
     def __init__(self) -> None:
         self.partitions: dict[NamedPartition, None] = {}
         self.questions: list[_Question] = []
+        self.marked_by = -1
         self.refused: Mapping[NamedPartition, KafkaError] | None = None
 
 
@@ -65,6 +66,7 @@ class Verification:
         if round_ is None or message.epoch_reused:
             round_ = self._join(producer, question.partition)
         round_.questions.append(question)
+        round_.marked_by = max(round_.marked_by, message.marked_by)
         if round_.refused is not None:
             self._answer(round_, round_.refused)
 
@@ -82,6 +84,7 @@ class Verification:
             *producer,
             list(round_.partitions),
             add=self._version >= ADDS_SINCE,
+            marked_by=round_.marked_by,
             done=partial(self._answer, round_),
         )
 

@@ -41,6 +41,8 @@ class VerifyTransaction(Message, frozen=True, kw_only=True):
     producer_id: int
     producer_epoch: int
     epoch_reused: bool = False
+    # The coordinator epoch of the producer's last marker in this partition.
+    marked_by: int = -1
 
 
 class HoldAppends(Message, frozen=True, kw_only=True):

@@ -40,6 +40,9 @@ class Enlist(Message, frozen=True, kw_only=True):
     Without ``add`` the coordinator only verifies that the transaction has the partitions. ``transaction_version`` is 2
     for a producer that takes a new epoch for each transaction (KIP-890). ``applied`` says how far the gateway has read
     the metadata log.
+
+    ``marked_by`` is the highest coordinator epoch of the producer's markers in these partitions, if the gateway knows
+    it. A coordinator with a lower epoch has been replaced, and may have missed the transaction's end.
     """
 
     transactional_id: str
@@ -49,6 +52,7 @@ class Enlist(Message, frozen=True, kw_only=True):
     add: bool = True
     transaction_version: int = 0
     applied: int = 0
+    marked_by: int | None = None
 
 
 class Enlisted(Message, frozen=True, kw_only=True):

@@ -95,10 +95,12 @@ class Verification:
     def _ask(self, header: BatchHeader, waiting: list[Mail]) -> None:
         self._waiting[header.producer_id, header.producer_epoch] = waiting
         lane, _request = cast(tuple[Lane, int], waiting[-1].ticket)
+        known = self._log.producers.get(header.producer_id)
         question = VerifyTransaction(
             producer_id=header.producer_id,
             producer_epoch=header.producer_epoch,
             epoch_reused=self._rules.ended_since(header, 0),
+            marked_by=-1 if known is None else known.coordinator_epoch,
         )
         lane.call(question, on_reply=partial(self._answered, header, self._log.end_offset), timeout_s=VERIFY_S)
 

@@ -70,7 +70,7 @@ class TransactionShell(CompanionShell):
         opening = m.OpenWriter(epoch=self._epoch, writer=WRITER, incarnation=spec.incarnation)
         opened: m.WriterOpened = await self._ask(self._partition, opening, deadline)
         stored = records.decode_all(await self._read(opened.end))
-        self.machine = TransactionMachine(self.config.transactions, stored, opened.end)
+        self.machine = TransactionMachine(self.config.transactions, stored, opened.end, self._epoch)
         path = socket_path(spec.run_dir, transactions_socket(spec.topic_id, spec.partition))
         self.listener = self.system.listen(path, self._on_lane)
         self._wake()

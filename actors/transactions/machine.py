@@ -2,6 +2,9 @@
 
 A change takes effect in memory at once, and makes a record. Each answer and each marker waits until the newest record
 of its id is committed. So nothing leaves the coordinator that the next coordinator would not know.
+
+A coordinator that was cut off does not know that it has been replaced, but it cannot commit. So an answer that changes
+nothing writes the id's state again. ``_needs_proof`` has the exceptions.
 """
 
 from __future__ import annotations
@@ -18,6 +21,7 @@ from logeion.wire.errors import (
     CoordinatorNotAvailableError,
     InvalidTransactionTimeoutError,
     KafkaError,
+    for_code,
 )
 
 from .. import messages as m
@@ -65,8 +69,9 @@ class TransactionMachine:
     ``awaited`` is the highest number for which an effect has waited.
     """
 
-    def __init__(self, settings: TransactionsSection, stored: Mapping[str, Transaction], end: int) -> None:
-        """``stored`` is the content of the log, which is committed up to its ``end``."""
+    def __init__(self, settings: TransactionsSection, stored: Mapping[str, Transaction], end: int, epoch: int) -> None:
+        """``stored`` is the content of the log, committed up to its ``end``. ``epoch`` is the coordinator's."""
+        self._epoch = epoch
         self.settings: TransactionsSection = settings
         self.transactions: dict[str, Transaction] = {}
         self.records: deque[tuple[str, Transaction | None]] = deque()
@@ -89,6 +94,7 @@ class TransactionMachine:
 
     def handle(self, token: Hashable, request: Request, now_ms: int) -> None:
         """Decide a producer's request. Exactly one ``Answer`` with this token follows."""
+        name, made = request.transactional_id, self.made
         answer: m.Message | None
         try:
             if isinstance(request, m.Enlist):
@@ -101,8 +107,10 @@ class TransactionMachine:
             answer = m.Refused(code=error.code, reason=str(error))
         if answer is None:
             self._park(_Parked(token, request, now_ms + PARKED_MS))
-        else:
-            self._when_durable(request.transactional_id, Answer(token, answer))
+            return
+        if made == self.made and self._needs_proof(request, answer):
+            self._record(name, self.transactions.get(name))
+        self._when_durable(name, Answer(token, answer))
 
     def describe(self, token: Hashable, request: m.ListTransactions) -> None:
         """Answer with one id, or with a page of all ids."""
@@ -187,6 +195,15 @@ class TransactionMachine:
         self._change(name, transaction)
         producer_id, epoch = transaction.granted
         return m.ProducerGranted(producer_id=producer_id, producer_epoch=epoch)
+
+    def _needs_proof(self, request: Request, answer: m.Message) -> bool:
+        """Whether this answer could do harm if it came from a coordinator that has been replaced."""
+        if isinstance(answer, m.Refused):
+            return not for_code(answer.code).retriable
+        if isinstance(request, m.Enlist) and not request.add and answer == m.Enlisted():
+            # Until a later coordinator's marker has reached the partition, a batch still gets that marker.
+            return request.marked_by is None or request.marked_by > self._epoch
+        return True
 
     def _park(self, parked: _Parked) -> None:
         waiting = self._parked.setdefault(parked.request.transactional_id, [])

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from logeion.actors import messages as m
 from logeion.actors.config import TransactionsSection
@@ -18,6 +19,7 @@ from logeion.actors.transactions_topic import LAST_EPOCH
 from logeion.wire.errors import WireError
 
 ID, SPARE, TIMEOUT_MS = 7, 8, 5_000
+COORDINATOR_EPOCH = 3
 A, B = ("t", 0), ("t", 1)
 
 
@@ -55,7 +57,9 @@ class World:
         assert self.ask(enlist(epoch, A)) == [[]]
 
     def restart(self) -> None:
-        self.machine = TransactionMachine(self.settings, records.decode_all(dict(self.log)), len(self.log))
+        self.machine = TransactionMachine(
+            self.settings, records.decode_all(dict(self.log)), len(self.log), COORDINATOR_EPOCH
+        )
         self.marks: list[Mark] = []
         self.commit()
 
@@ -116,6 +120,22 @@ def test_the_next_coordinator_finishes_a_prepared_transaction_and_later_markers_
     world.mark()
     world.ask(enlist(0, A), end(0))
     assert world.marks[0].serial > first.serial
+
+
+def test_a_coordinator_that_cannot_commit_gives_no_answer_that_may_be_outdated() -> None:
+    world, verify = World(), enlist(0, A, add=False)
+
+    def answers_at_once(request: states.Request) -> bool:
+        world.machine.handle(None, request, 0)
+        at_once = bool(world.machine.effects)
+        assert len(world.commit()) == 1
+        return at_once
+
+    assert answers_at_once(replace(verify, marked_by=COORDINATOR_EPOCH))
+    unknown, later = replace(end(0), transactional_id="y"), replace(verify, marked_by=COORDINATOR_EPOCH + 1)
+    assert not any(map(answers_at_once, (verify, later, enlist(0, A), enlist(1, A), unknown, end(0))))
+    world.mark()
+    assert not answers_at_once(end(0)) and not world.marks
 
 
 def test_only_partitions_of_an_ongoing_transaction_are_verified() -> None:
