@@ -33,9 +33,10 @@ class ActorsDescribed(Message, frozen=True, kw_only=True):
 
 
 class Inflict(Message, frozen=True, kw_only=True):
-    """Node to every Node: note this fault, and do your part of it. The answer is Done."""
+    """Node to every Node: note this fault, and do your part of it. The answer is Done. ``key`` ends an outage."""
 
     fault: Fault
+    key: bytes
 
 
 class Hinder(Message, frozen=True, kw_only=True):

@@ -32,6 +32,7 @@ DISTURB_S = 10.0
 FENCED_WITHIN_S = 3.0
 # A fault that strikes Node itself waits this long, so that Node can answer first.
 ANSWER_FIRST_S = 0.02
+AGAIN_S = 1.0
 ALLOW = "set chaos.enabled = true on all nodes, and start them again; `logeion up` allows faults"
 
 
@@ -45,6 +46,7 @@ class Injector:
         self.active: dict[str, Fault] = {}
         self.history: deque[Fault] = deque(maxlen=HISTORY_MAX)
         self._timers: dict[str, asyncio.TimerHandle] = {}
+        self._keys: dict[str, bytes] = {}
         self._hindrances: list[Fault] = []
 
     def check(self, *, chaos: bool, lasts: bool) -> None:
@@ -77,21 +79,22 @@ class Injector:
         """An actor has ended, and so has its pause."""
         self._forget_pauses(Target(self._node, actor))
 
-    async def inflict(self, fault: Fault) -> None:
+    async def inflict(self, fault: Fault, key: bytes) -> None:
         """Do this host's part. Raises ``HttpError``."""
         self.check(chaos=fault.chaos, lasts=bool(fault.seconds))
         if fault.verb == "heal":
+            await self._end_outages()
             self.heal()
         for target in fault.targets if fault.verb not in (*ON_LANES, "disconnect") else ():
             self._forget_pauses(target)
         if fault.seconds:
-            self.active[fault.id] = fault
+            self.active[fault.id], self._keys[fault.id] = fault, key
             self._timers[fault.id] = self._shell.loop.call_later(fault.seconds, self._end, fault.id)
         if self._here(fault):
             log.warning("on purpose: %s", fault.text)
         try:
             for target in self._here(fault) if fault.verb not in ON_LANES else ():
-                await (self._strike_actor(fault, target.actor) if target.actor else self._strike_node(fault))
+                await (self._strike_actor(fault, target.actor) if target.actor else self._strike_node(fault, key))
         except (LaneError, OSError) as error:
             self._end(fault.id)
             raise HttpError(503, f"cannot {fault.text}: {error}", "try again once the target runs") from error
@@ -106,7 +109,7 @@ class Injector:
     def _here(self, fault: Fault) -> list[Target]:
         return [one for one in fault.targets if one.node == self._node]
 
-    async def _strike_node(self, fault: Fault) -> None:
+    async def _strike_node(self, fault: Fault, key: bytes) -> None:
         if fault.verb == "disconnect":
             await self._inspector.ask_all(m.Disturb(actor="", how="disconnect"))
             return
@@ -114,7 +117,7 @@ class Injector:
             command = outages.reach_command(self._shell.spec.run_dir)
         except OSError as error:
             raise LaneError("the node is still starting, or is stopping") from error
-        outage = outages.Outage(paused=fault.verb == "pause", seconds=fault.seconds)
+        outage = outages.Outage(paused=fault.verb == "pause", seconds=fault.seconds, key=key)
         self._shell.loop.call_later(ANSWER_FIRST_S, outages.order, command, outage)
         # This Node runs again only after the outage, however soon that ends.
         self._drop(fault, Target(self._node))
@@ -144,6 +147,19 @@ class Injector:
         for name in list(self.active):
             self._end(name)
 
+    async def _end_outages(self) -> None:
+        """Every Node that knows of an outage ends it, so one lost datagram does no harm."""
+        away = [
+            (broker.cluster_host, broker.cluster_port, self._keys[fault.id])
+            for fault in self.active.values()
+            for node, broker in self._shell.machine.image.brokers.items()
+            if fault.verb not in ON_LANES and Target(node) in fault.targets
+        ]
+        for place in away:
+            await asyncio.to_thread(outages.end, *place)
+            # An outage that was ordered just now may not have begun.
+            self._shell.loop.call_later(AGAIN_S, self._shell.loop.run_in_executor, None, outages.end, *place)
+
     def _forget_pauses(self, target: Target) -> None:
         for fault in [one for one in self.active.values() if one.verb == "pause"]:
             self._drop(fault, target)
@@ -161,6 +177,7 @@ class Injector:
         fault = self.active.pop(name, None)
         if fault is not None:
             self._timers.pop(name).cancel()
+            del self._keys[name]
             for target in fault.targets if fault.verb == "pause" else ():
                 self._resume(target)
             self._hinder()

@@ -17,9 +17,8 @@ from .. import messages as m
 from ..lanes.kept_lane import raise_errors
 from ..lanes.lane import Lane, LaneError, RefusedError
 from ..lanes.stream import Frame
-from ..runtime import outages
 from . import targets
-from .injector import ANSWER_FIRST_S, ON_LANES, Injector
+from .injector import ON_LANES, Injector
 from .inspector import Inspector
 
 if TYPE_CHECKING:
@@ -125,14 +124,12 @@ class NodeSteering:
         struck = {one.node for one in found}
         if away := [node for node in struck if self.injector.outage(node) is not None]:
             raise HttpError(503, f"node {away[0]} is out on purpose already", "`logeion chaos heal` brings it back")
-        if fault.verb == "heal":
-            await self._end_outages()
         await self._spread(fault, struck)
         return fault
 
     async def _spread(self, fault: Fault, struck: set[int]) -> None:
         """The struck nodes come first, for they may refuse. This node is last if the fault may end this Node."""
-        message = m.Inflict(fault=fault)
+        message = m.Inflict(fault=fault, key=self._shell.system.chance.randbytes(16))
         ends_me = any(
             one.node == self._node and one.actor.partition("/")[0] in ("", "node", "supervisor")
             for one in fault.targets
@@ -148,16 +145,7 @@ class NodeSteering:
         await asyncio.gather(*(self._ask(node, message, INFLICT_S) for node in struck - last))
         await asyncio.gather(*(inform(node) for node in self._nodes() if node not in struck))
         if last:
-            await self.injector.inflict(fault)
-
-    async def _end_outages(self) -> None:
-        """Tell all other commands: this Node may have started after an outage began, and not know of it."""
-        # An outage that was ordered just now has not begun yet.
-        await asyncio.sleep(5 * ANSWER_FIRST_S)
-        for one in list(self._shell.machine.image.brokers.values()):
-            if one.node != self._node and self._shell.config.cluster.voters:
-                secret = self._shell.system.secret()
-                await asyncio.to_thread(outages.end, one.cluster_host, one.cluster_port, one.node, secret)
+            await self.injector.inflict(fault, message.key)
 
     # Between Nodes
 
@@ -213,7 +201,7 @@ class NodeSteering:
             case m.ReadLines():
                 return m.LinesRead(lines=await self.inspector.lines(message))
             case m.Inflict():
-                await self.injector.inflict(message.fault)
+                await self.injector.inflict(message.fault, message.key)
             case m.Steer():
                 await self.act(message.order, chaos=True)
             case m.Disturb():

@@ -18,10 +18,8 @@ from pathlib import Path
 import msgspec
 
 from logeion.host import short_name
-from logeion.wire.errors import ConfigError
 
 from ..config import Config
-from ..lanes.cluster_port import load_secret
 from ..lanes.handover import bind_path
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -36,6 +34,8 @@ class Outage(msgspec.Struct, frozen=True):
 
     paused: bool
     seconds: float
+    # The random bytes that end the outage early. Only the Nodes know them.
+    key: bytes
 
 
 def reach_command(run_dir: Path) -> socket.socket:
@@ -57,16 +57,12 @@ def order(command: socket.socket, outage: Outage) -> None:
         command.send(msgspec.msgpack.encode(outage))
 
 
-def end(host: str, port: int, node: int, secret: bytes) -> None:
+def end(host: str, port: int, key: bytes) -> None:
     """Tell the command of another node to end its outage. This blocks while it looks up a host's name."""
     with contextlib.suppress(OSError):
         for family, kind, _, _, address in socket.getaddrinfo(host, port, type=socket.SOCK_DGRAM):
             with contextlib.suppress(OSError), socket.socket(family, kind) as sock:
-                sock.sendto(_word(secret, node), address)
-
-
-def _word(secret: bytes, node: int) -> bytes:
-    return hmac.digest(secret, f"end the outage of node {node}".encode(), "sha256")
+                sock.sendto(key, address)
 
 
 class Orders:
@@ -96,20 +92,19 @@ class Orders:
 def endure(config: Config, outage: Outage, begin: Callable[[], object], stopped: Callable[[], bool]) -> None:
     """Call ``begin``, and wait until the outage is over, another node ends it, or the command is ``stopped``."""
     log.warning("the node is %s on purpose for %g s", "paused" if outage.paused else "killed", outage.seconds)
-    cluster, deadline, word = config.cluster, time.monotonic() + outage.seconds, b""
+    cluster, deadline = config.cluster, time.monotonic() + outage.seconds
     heard: Sequence[socket.socket] = ()
     with socket.socket(socket.AF_INET6 if ":" in cluster.bind else socket.AF_INET, socket.SOCK_DGRAM) as sock:
         sock.setblocking(False)
         try:
             if cluster.voters:
                 sock.bind((cluster.bind, cluster.port))
-                word, heard = _word(load_secret(config), config.node.id), [sock]
-        except (OSError, ConfigError) as error:
+                heard = [sock]
+        except OSError as error:
             log.warning("`logeion chaos heal` cannot end this outage early: %s", error)
         begin()
         while not stopped() and (left := deadline - time.monotonic()) > 0:
             with contextlib.suppress(BlockingIOError):
-                if select.select(heard, [], [], min(left, LOOK_S))[0] and hmac.compare_digest(
-                    sock.recv(DATAGRAM_MAX), word
-                ):
+                ready = select.select(heard, [], [], min(left, LOOK_S))[0]
+                if ready and hmac.compare_digest(sock.recv(DATAGRAM_MAX), outage.key):
                     return
