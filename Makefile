@@ -114,6 +114,8 @@ client-peer: tools ## run the client's integration tests against a real Apache K
 .PHONY: bench
 bench: tools ## every figure of docs/performance.md (an hour; `python -m bench.compare --help` for parts)
 	$(PY) -m bench.compare
+	$(PY) -m bench.tls
+	$(PY) -m bench.handshakes
 	$(PY) -m bench.replicated
 	$(PY) -m bench.partitions
 	$(PY) -m bench.many_replicas

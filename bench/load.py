@@ -23,7 +23,7 @@ def quantile(values: list[float], share: float) -> float:
     return sorted(values)[min(len(values) - 1, int(len(values) * share))]
 
 
-def produce(bootstrap: str, topic: str, partitions: int, records: int) -> dict[str, Any]:
+def produce(bootstrap: str, topic: str, partitions: int, records: int, **more: str) -> dict[str, Any]:
     """Produces 1 KB records without keys in 1 MB batches, with acks=all. Raises RuntimeError if any record fails."""
     failures: list[str] = []
 
@@ -38,6 +38,7 @@ def produce(bootstrap: str, topic: str, partitions: int, records: int) -> dict[s
             "linger.ms": 50,
             "delivery.report.only.error": True,
             "on_delivery": failed,
+            **more,
         }
     )
     producer.list_topics(topic, 30)
@@ -58,11 +59,11 @@ def produce(bootstrap: str, topic: str, partitions: int, records: int) -> dict[s
     return {"seconds": seconds, "mb_s": records * RECORD_BYTES / 1e6 / seconds}
 
 
-def consume(bootstrap: str, topic: str, partitions: int, records: int) -> dict[str, Any]:
+def consume(bootstrap: str, topic: str, partitions: int, records: int, **more: str) -> dict[str, Any]:
     """Reads all records from the start of assigned partitions."""
     # By default librdkafka stops fetching for a second once its queue is full. That strikes the faster broker.
     settings = {"group.id": "bench", "enable.auto.commit": False, "fetch.queue.backoff.ms": 10}
-    consumer = Consumer({"bootstrap.servers": bootstrap, **settings})
+    consumer = Consumer({"bootstrap.servers": bootstrap, **settings, **more})
     consumer.list_topics(topic, 30)
     begin = time.monotonic()
     consumer.assign([TopicPartition(topic, each, 0) for each in range(partitions)])
@@ -83,9 +84,9 @@ def consume(bootstrap: str, topic: str, partitions: int, records: int) -> dict[s
     return {"seconds": seconds, "mb_s": size / 1e6 / seconds}
 
 
-def acks(bootstrap: str, topic: str, _: int, records: int) -> dict[str, Any]:
+def acks(bootstrap: str, topic: str, _: int, records: int, **more: str) -> dict[str, Any]:
     """Sends one record at a time and waits for its acknowledgement, with acks=all."""
-    producer = Producer({"bootstrap.servers": bootstrap, "acks": "all", "linger.ms": 0})
+    producer = Producer({"bootstrap.servers": bootstrap, "acks": "all", "linger.ms": 0, **more})
     producer.list_topics(topic, 30)
     value = bytes(RECORD_BYTES)
     failures: list[str] = []
@@ -110,9 +111,11 @@ def acks(bootstrap: str, topic: str, _: int, records: int) -> dict[str, Any]:
 LOADS = {"produce": produce, "consume": consume, "acks": acks}
 
 
-def run(load: str, bootstrap: str, topic: str, partitions: int, records: int) -> dict[str, Any]:
-    """Runs the load in a new process."""
-    arguments = [load, bootstrap, topic, str(partitions), str(records)]
+def run(
+    load: str, bootstrap: str, topic: str, partitions: int, records: int, more: dict[str, str] | None = None
+) -> dict[str, Any]:
+    """Runs the load in a new process. ``more`` are further settings of the client."""
+    arguments = [load, bootstrap, topic, str(partitions), str(records), json.dumps(more or {})]
     done = subprocess.run([sys.executable, "-m", "bench.load", *arguments], capture_output=True, text=True)
     if done.returncode:
         raise RuntimeError(f"{' '.join(arguments)}: {done.stderr[-2000:]}")
@@ -127,8 +130,9 @@ def main() -> None:
     parser.add_argument("topic")
     parser.add_argument("partitions", type=int)
     parser.add_argument("records", type=int)
+    parser.add_argument("more", type=json.loads, nargs="?", default={}, help="settings of the client, as JSON")
     options = parser.parse_args()
-    result = LOADS[options.load](options.bootstrap, options.topic, options.partitions, options.records)
+    result = LOADS[options.load](options.bootstrap, options.topic, options.partitions, options.records, **options.more)
     print(json.dumps(result | {"client": f"confluent-kafka {confluent_kafka.__version__}"}))
 
 

@@ -30,7 +30,7 @@ from ..lanes.new_connection import NewConnection
 from ..lanes.tls import cause_of, listener_context
 from ..listeners import ANONYMOUS, Listener
 from .identities import Identities
-from .sasl_session import AUTHENTICATE, HANDSHAKE, MESSAGE_MAX, SaslSession
+from .sasl_session import AUTHENTICATE, HANDSHAKE, MESSAGE_MAX, REFUSAL_DELAY_S, SaslSession
 from .strangers import TLS, recognise
 from .subjects import subject_of, user_of
 from .versions import versions_of
@@ -91,7 +91,7 @@ class Applicant:
             self.complaint = f"the client did not authenticate itself within {most_ms} ms (limits.handshake_ms)"
             return False
         except RefusalError as error:
-            self.complaint = str(error)
+            self.complaint = self.complaint or str(error)
         except WireError as error:
             self.complaint = f"the client sent a bad request before its authentication: {type(error).__name__}"
         except ssl.SSLError as error:
@@ -139,7 +139,10 @@ class Applicant:
                 header = parse_header(frame)
                 await self.connection.write(b"".join(await self._answer(session, header, frame)))
                 handshake = header if header.api_key == HANDSHAKE else handshake
+            self.complaint = session.bad_token
             if session.failure:
+                # kafka-python drops an answer that it reads together with the end of the connection.
+                await asyncio.sleep(REFUSAL_DELAY_S)
                 raise RefusalError(session.failure)
             if session.user:
                 self.principal, self.session = f"User:{session.user}", session if session.expires else None

@@ -40,6 +40,8 @@ class SaslSession:
         self.user: str = ""
         # Why the client is refused, for the log.
         self.failure: str = ""
+        # Why a token was refused. Some clients never acknowledge that, so no failure follows.
+        self.bad_token: str = ""
         self._gateway = gateway
         self._identities = identities
         self._thread = identities.first_thread
@@ -146,6 +148,7 @@ class SaslSession:
         except SaslAuthenticationFailedError as error:
             # RFC 7628, section 3.2.2: the client acknowledges the refusal, and only then does the exchange fail.
             self._step = partial(self._refuse, str(error))
+            self.bad_token = f"authentication with {self._mechanism} failed: {error}"
             return _INVALID_TOKEN.encode()
         sasl.check_acts_as(acts_as, bearer.user)
         left = bearer.expires_ms - self._gateway.system.now_ms()

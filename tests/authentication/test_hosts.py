@@ -171,6 +171,7 @@ def test_a_running_cluster_changes_from_the_secret_to_certificates(tmp_path: Pat
                 "orders", bytes(200_000), partition=number % 2, on_delivery=lambda error, _: errors.append(error)
             )
         assert not producer.flush(30) and errors == [None] * 20
+        del producer
         cluster.healthy()
     one, other = (sorted(tmp_path.glob(f"data-{node}/orders-*/*.log")) for node in cluster.nodes)
     assert one and [file.read_bytes() for file in one] == [file.read_bytes() for file in other]

@@ -9,6 +9,7 @@ import select
 import ssl
 import time
 from collections.abc import Callable, Iterator
+from pathlib import Path
 
 import pytest
 
@@ -220,3 +221,14 @@ def test_half_open_handshakes_make_room_and_end_in_time(broker: Broker, files: S
     assert all(one.is_closed() for one in silent)
     logged(broker, "limits.handshake_ms")
     until(lambda: len(os.listdir(descriptors)) <= before, 10, "the sockets are closed")
+
+
+def test_the_log_says_why_a_token_is_refused_if_the_client_overlooks_it(tmp_path: Path) -> None:
+    files = Secrets(tmp_path)
+    with secured_broker(files) as broker, SecuredClient(addresses_of(broker)["SASL_PLAINTEXT"]) as client:
+        client.ask(17, 1, SaslHandshakeRequest(mechanism="OAUTHBEARER"))
+        message = next(files.conversation("OAUTHBEARER", password=files.signer.token(seconds=-60)))
+        assert b"invalid_token" in bytes(client.ask(36, 2, SaslAuthenticateRequest(auth_bytes=message)).auth_bytes)
+        client.send(3, 12, NO_TOPICS)
+        assert client.is_closed()
+        logged(broker, "the token has expired")

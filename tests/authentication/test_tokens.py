@@ -1,0 +1,162 @@
+"""Which tokens are accepted, and how their keys are fetched."""
+
+from __future__ import annotations
+
+import contextlib
+import http.server
+import json
+import ssl
+import threading
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+import jwt
+import pytest
+from cryptography.hazmat.primitives.asymmetric import ed25519, rsa
+from hypothesis import given
+from hypothesis import strategies as st
+from jwt.utils import base64url_encode
+from msgspec.structs import replace
+
+from logeion.actors.gateway import tokens
+from logeion.actors.gateway.tokens import Tokens, key_id, parse_keys, verify
+from logeion.actors.listeners import SaslSection
+from logeion.certificates import files_of
+from logeion.wire.errors import ConfigError, SaslAuthenticationFailedError
+from tests.authentication.secured import AUDIENCE, ISSUER, Secrets, Signer
+
+SIGNER = Signer()
+KEYS = parse_keys(SIGNER.jwks, "the keys")
+SETTINGS = SaslSection(issuer=ISSUER, audience=["another", AUDIENCE])
+CLAIMS = {"sub": "alice", "iss": ISSUER, "aud": AUDIENCE, "exp": 2**32}
+
+values = st.recursive(
+    st.none() | st.booleans() | st.integers() | st.floats() | st.text(max_size=3) | st.sampled_from(["ES256", "RSA"]),
+    lambda inner: st.lists(inner, max_size=2) | st.dictionaries(st.text(max_size=2), inner, max_size=2),
+    max_leaves=3,
+)
+
+
+def fields(names: str) -> st.SearchStrategy[dict[str, Any]]:
+    return st.dictionaries(st.sampled_from(names.split()), values, min_size=1, max_size=2)
+
+
+@pytest.mark.parametrize(
+    ("claims", "cause"),
+    [
+        ({"seconds": -60}, "has expired"),
+        ({"exp": None}, "lacks the claim exp"),
+        ({"nbf": 2**32}, "not valid yet"),
+        ({"aud": "a third"}, "audience"),
+        ({"aud": None}, "lacks the claim aud"),
+        ({"iss": ISSUER[:3]}, "issuer"),
+        ({"user": None}, "no user's name"),
+        ({"user": "a\nb"}, "no user's name"),
+    ],
+)
+def test_a_signed_token_needs_the_right_claims(claims: dict[str, Any], cause: str) -> None:
+    with pytest.raises(SaslAuthenticationFailedError, match=cause):
+        verify(SIGNER.token(**claims), KEYS, SETTINGS)
+
+
+def test_the_settings_choose_claim_skew_and_audience() -> None:
+    assert verify(SIGNER.token(seconds=-5, azp="app"), KEYS, replace(SETTINGS, user_claim="azp")).user == "app"
+    with pytest.raises(SaslAuthenticationFailedError, match="audience"):
+        verify(SIGNER.token(), KEYS, SaslSection())
+
+
+def test_only_a_key_of_the_set_can_sign() -> None:
+    for token in (Signer().token(), jwt.encode(CLAIMS, None, "none"), jwt.encode(CLAIMS, SIGNER.jwk["x"], "HS256")):
+        with pytest.raises(SaslAuthenticationFailedError, match="no key"):
+            verify(token, KEYS, SETTINGS)
+
+
+def test_rsa_and_edwards_keys_sign_too() -> None:
+    for algorithm, key in (
+        ("RS256", rsa.generate_private_key(65537, 2048)),
+        ("EdDSA", ed25519.Ed25519PrivateKey.generate()),
+    ):
+        jwk = jwt.get_algorithm_by_name(algorithm).to_jwk(key.public_key(), as_dict=True)
+        keys = parse_keys(json.dumps({"keys": [SIGNER.jwk, {"kty": "new"}, jwk]}).encode(), "the keys")
+        assert verify(jwt.encode(CLAIMS, key, algorithm), keys, SETTINGS) == ("alice", 2**32 * 1000)
+
+
+@pytest.mark.parametrize("change", [{"use": "enc"}, {"alg": "HS256"}, {"kty": "oct", "k": "AAAA"}])
+def test_a_key_for_another_purpose_is_left_out(change: dict[str, str]) -> None:
+    with pytest.raises(ConfigError, match="no public key"):
+        parse_keys(json.dumps({"keys": [SIGNER.jwk | change]}).encode(), "the keys")
+
+
+@given(fields("alg kid crit b64 typ"), fields("sub exp nbf iat aud iss jti"), fields("kty crv x alg use key_ops kid"))
+def test_json_of_any_shape_raises_only_our_errors(
+    header: dict[str, Any], claims: dict[str, Any], jwk: dict[str, Any]
+) -> None:
+    changed = base64url_encode(json.dumps(header).encode()).decode() + "." + SIGNER.token().partition(".")[2]
+    with pytest.raises(SaslAuthenticationFailedError):
+        key_id(changed)
+        verify(changed, KEYS, SETTINGS)
+    with contextlib.suppress(SaslAuthenticationFailedError):
+        assert time.time() - 60 < verify(SIGNER.token(**claims), KEYS, SETTINGS).expires_ms / 1000 < 2**40
+    with contextlib.suppress(ConfigError):
+        parse_keys(json.dumps({"keys": [SIGNER.jwk | jwk]}).encode(), "the keys")
+
+
+class Provider(http.server.BaseHTTPRequestHandler):
+    """Answers with the server's ``jwks``, or fails if that is empty."""
+
+    def do_GET(self) -> None:
+        self.server.asked += 1
+        self.send_response(200 if self.server.jwks and self.path == "/keys?a=b" else 503)
+        self.send_header("Content-Length", str(len(self.server.jwks)))
+        self.end_headers()
+        self.wfile.write(self.server.jwks)
+
+
+@pytest.fixture
+def provider(files: Secrets) -> Iterator[Any]:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(*files_of(files.folder, "node"))
+    with http.server.HTTPServer(("127.0.0.1", 0), Provider) as server:
+        server.socket = context.wrap_socket(server.socket, server_side=True)
+        server.jwks, server.asked = SIGNER.jwks, 0
+        address = f"https://127.0.0.1:{server.server_port}/keys?a=b"
+        server.settings = replace(SETTINGS, jwks_url=address, jwks_ca_file=str(files.authority.cert_file))
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        yield server
+        server.shutdown()
+
+
+async def accepts(checker: Tokens, signer: Signer) -> bool:
+    with ThreadPoolExecutor(1) as thread, contextlib.suppress(SaslAuthenticationFailedError):
+        return (await checker.check(signer.token(), thread)).user == "alice"
+    return False
+
+
+@pytest.mark.asyncio
+async def test_an_unknown_key_is_fetched_but_not_for_every_token(
+    provider: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    checker, second = Tokens(provider.settings), Signer("second")
+    assert await accepts(checker, SIGNER)
+    provider.jwks = second.jwks
+    assert not await accepts(checker, second) and provider.asked == 1
+    monkeypatch.setattr(tokens, "FETCH_AGAIN_S", 0)
+    assert await accepts(checker, second) and not await accepts(checker, SIGNER)
+
+
+@pytest.mark.asyncio
+async def test_old_keys_are_replaced_but_kept_while_the_provider_fails(provider: Any) -> None:
+    checker, second = Tokens(replace(provider.settings, jwks_refresh_ms=0)), Signer("second")
+    assert await accepts(checker, SIGNER)
+    provider.jwks = second.jwks
+    assert not await accepts(checker, SIGNER)
+    provider.jwks = b""
+    assert await accepts(checker, second) and provider.asked == 3
+
+
+@pytest.mark.asyncio
+async def test_a_provider_of_another_authority_is_not_believed(provider: Any, files: Secrets) -> None:
+    with pytest.raises(ConnectionError):
+        await accepts(Tokens(replace(provider.settings, jwks_ca_file=f"{files.folder}/other-ca.pem")), SIGNER)
