@@ -19,8 +19,8 @@ from logeion.wire.buffers import FileRange
 
 from .stream import FrameStream
 
-# The most bytes in a TLS record. Java's records are a little shorter, even in a long message.
-RECORD, NEARLY_FULL = 16_384, 16_000
+# The most bytes in a TLS record.
+RECORD = 16_384
 
 _gathered = memoryview(bytearray(16 * RECORD))
 
@@ -48,11 +48,8 @@ class TlsStream(FrameStream):
         read: Any = self._tls.read
         have, size = 0, len(room)
         try:
-            while True:
-                count = read(size - have, room[have:])
+            while have < size and (count := read(size - have, room[have:])):
                 have += count
-                if count < NEARLY_FULL or have == size:
-                    break
         except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
             if not have:
                 raise BlockingIOError from None
