@@ -280,6 +280,11 @@ class Config(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
         scale = 1000 if self.cluster.voters else 100
         return self.controller.heartbeat_ms / scale, self.controller.session_ms / scale
 
+    def cert_files(self) -> list[str]:
+        """The files of all certificates that this node shows."""
+        files = [self.tls.cert_file, self.cluster.cert_file, self.http.cert_file]
+        return [file for file in files + [one.cert_file for one in (self.listeners, *self.listeners.more)] if file]
+
     def voters(self) -> dict[int, tuple[str, int]]:
         """The voters of the metadata quorum: node id to host and cluster port; empty for a single node."""
         return dict(map(parse_voter, self.cluster.voters))

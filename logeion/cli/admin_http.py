@@ -79,7 +79,7 @@ class AdminNode:
         import http.client
         import ssl
 
-        if self._broker_host and _is_loopback(self._host) and not _is_here(self._broker_host):
+        if self._broker_host and is_loopback(self._host) and not _is_here(self._broker_host):
             # Another cluster may listen at this port of our own host.
             message = f"node {self.node} at {self._broker_host} has its admin HTTP at {self.url}"
             raise CliError(message, _ON_LOOPBACK, NO_CONNECTION)
@@ -104,7 +104,7 @@ def _refusal(message: str, status: int, body: bytes) -> CliError:
     return CliError(message, _NO_TOKEN if status == 401 else hint, _EXIT_CODES.get(status, FAILED))
 
 
-def _is_loopback(host: str) -> bool:
+def is_loopback(host: str) -> bool:
     import ipaddress
 
     try:

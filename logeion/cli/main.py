@@ -31,6 +31,8 @@ COMMANDS = {
     "quota": ("logeion.cli.quota", "Limit the bytes, request time and connections of clients."),
     "actors": ("logeion.cli.actors", "Show the actors of every node."),
     "profile": ("logeion.cli.profile", "Keep the addresses and credentials of clusters."),
+    "doctor": ("logeion.cli.doctor", "Check this host and the cluster, and say what to do."),
+    "debug": ("logeion.cli.debug", "Collect what a bug report needs."),
     "config": ("logeion.cli.config", "Show the settings of a node and where each comes from."),
     "log": ("logeion.cli.log", "Read, check or repair a partition's files, without a broker."),
     "generate": ("logeion.cli.generate", "Write certificates, and files for other tools."),

@@ -24,6 +24,8 @@ if TYPE_CHECKING:
     from .running import Broker as Broker
     from .running import BrokerError as BrokerError
     from .running import broker as broker
+    from .secured import SecuredBroker as SecuredBroker
+    from .secured import secured_broker as secured_broker
 
 _HOMES = {
     "Actor": "clusters",
@@ -36,6 +38,8 @@ _HOMES = {
     "Faults": "faults",
     "Kafka": "kafka",
     "Read": "kafka",
+    "SecuredBroker": "secured",
+    "secured_broker": "secured",
     "TopicFactory": "plugin",
 }
 
@@ -48,7 +52,9 @@ __all__ = [
     "Faults",
     "Kafka",
     "Read",
+    "SecuredBroker",
     "TopicFactory",
+    "secured_broker",
     "broker",
     "cluster",
 ]

@@ -15,6 +15,7 @@ from logeion.client.consumer import Consumer
 from logeion.client.groups import GroupInfo, Groups
 from logeion.client.positions import Start, TopicPartition
 from logeion.client.producer import Producer, RecordMetadata
+from logeion.client.security import PLAINTEXT
 from logeion.wire.errors import KafkaError, LogeionError, UnknownTopicOrPartitionError
 
 # Faults do not apply to the requests of this client.
@@ -45,6 +46,7 @@ class Kafka:
 
     def __init__(self, bootstrap: str) -> None:
         self.bootstrap = bootstrap
+        self._security = PLAINTEXT
         self._cluster: Cluster | None = None
         self._producer: Producer | None = None
         self._topics: list[str] = []
@@ -210,7 +212,7 @@ class Kafka:
     def _call(self, work: Callable[[Cluster], Coroutine[Any, Any, T]], timeout_s: float = CALL_S) -> T:
         async def connected() -> T:
             if self._cluster is None:
-                self._cluster = Cluster(self.bootstrap, client_id=CLIENT_ID, deadline_s=CALL_S)
+                self._cluster = Cluster(self.bootstrap, client_id=CLIENT_ID, deadline_s=CALL_S, security=self._security)
             return await work(self._cluster)
 
         return background().run(connected(), timeout_s)

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from .faults import Faults
     from .kafka import Kafka
     from .running import Broker, Running
+    from .secured import SecuredBroker
 
 BOOTSTRAP = "KAFKA_BOOTSTRAP"
 BROKER, CLUSTER = "logeion_broker", "logeion_cluster"
@@ -84,6 +85,18 @@ def logeion_cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.Tem
     cluster = Cluster(tmp_path_factory.mktemp("logeion-cluster"), _settings(request.config))
     with _running(request, CLUSTER, cluster):
         yield cluster
+
+
+@pytest.fixture(scope="session")
+def logeion_secured(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[SecuredBroker]:
+    """A running broker with SASL_SSL and ACLs, one for each session or xdist worker."""
+    from .secured import SecuredBroker
+
+    broker = SecuredBroker(tmp_path_factory.mktemp("logeion-secured"), _settings(request.config))
+    with _running(request, "logeion_secured", broker):
+        yield broker
 
 
 @contextlib.contextmanager

@@ -1,0 +1,65 @@
+"""What ``logeion doctor`` needs to know of a host. A node tells it at ``/api/host``."""
+
+from __future__ import annotations
+
+import importlib.metadata
+import os
+import platform
+import resource
+import shutil
+import time
+from collections.abc import Iterable
+from pathlib import Path
+
+import msgspec
+
+
+class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
+    """``open_files`` is the hard limit, to which a node raises its own. Times are seconds since 1970.
+
+    ``certificates`` has the end of each certificate file's validity; None if the file cannot be read.
+    """
+
+    version: str
+    python: str
+    system: str
+    cores: int
+    load: float
+    open_files: int
+    data_dir: str
+    writable: bool
+    disk_bytes: int
+    free_bytes: int
+    certificates: dict[str, float | None]
+    now: float
+
+
+def host_facts(data_dir: str, cert_files: Iterable[str] = ()) -> HostFacts:
+    """The facts of this host. ``data_dir`` need not exist yet. This call waits for the disk."""
+    data = Path(data_dir).absolute()
+    existing = next(path for path in (data, *data.parents) if os.path.exists(path))
+    disk = shutil.disk_usage(existing)
+    return HostFacts(
+        version=importlib.metadata.version("logeion"),
+        python=platform.python_version(),
+        system=f"{platform.system()} {platform.release()} {platform.machine()}",
+        cores=os.cpu_count() or 1,
+        load=os.getloadavg()[1],
+        open_files=resource.getrlimit(resource.RLIMIT_NOFILE)[1],
+        data_dir=str(data),
+        writable=existing.is_dir() and os.access(existing, os.W_OK),
+        disk_bytes=disk.used + disk.free,
+        free_bytes=disk.free,
+        certificates={file: _valid_until(file) for file in cert_files if file},
+        now=time.time(),
+    )
+
+
+def _valid_until(file: str) -> float | None:
+    from cryptography import x509
+
+    try:
+        chain = x509.load_pem_x509_certificates(Path(file).read_bytes())
+    except (OSError, ValueError):
+        return None
+    return min(one.not_valid_after_utc for one in chain).timestamp()

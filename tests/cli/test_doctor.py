@@ -1,0 +1,70 @@
+"""``logeion doctor`` and its rules."""
+
+import json
+import subprocess
+import sys
+import zipfile
+
+import pytest
+from msgspec.structs import replace
+
+from logeion.cli import diagnosis
+from logeion.client.health import judge
+from logeion.client.operations import ClusterState, Feature, NodeState
+from logeion.console.host_facts import host_facts
+from tests.cli.test_usage import run
+from tests.cluster.broker import running_broker
+
+GOOD = {"open_files": 100_000, "load": 0, "writable": True, "disk_bytes": 10**12, "free_bytes": 10**12, "now": 0}
+
+
+def troubles(findings):
+    return [f"{one.check}: {one.verdict}" for one in findings if one.advice]
+
+
+@pytest.mark.parametrize(
+    ("change", "expected"),
+    [
+        ({"certificates": {"a.pem": 10**9}}, []),
+        ({"free_bytes": 10**10}, ["disk: warning"]),
+        ({"free_bytes": 10**8}, ["disk: problem"]),
+        ({"writable": False}, ["disk: problem"]),
+        ({"load": 9, "cores": 2}, ["load: warning"]),
+        ({"certificates": {"a.pem": 86_400}}, ["certificate: warning"]),
+        ({"certificates": {"a.pem": -1, "b.pem": None}}, ["certificate: problem"] * 2),
+    ],
+)
+def test_a_host_is_judged(change, expected):
+    assert troubles(diagnosis.of_host("here", replace(host_facts("."), **GOOD | change))) == expected
+
+
+def test_a_slow_answer_is_no_wrong_clock():
+    assert diagnosis.of_clock("node 1", 101, asked=100, answered=110).verdict == "ok"
+    assert diagnosis.of_clock("node 1", 95, asked=100, answered=110)[2:4] == ("warning", "5.0 s behind this host")
+
+
+def test_a_loopback_address_is_wrong_only_on_a_network():
+    health = judge(ClusterState("c", 1, (NodeState(1, "localhost", 9092, None, False),)), 1, [], {}, {})
+    assert troubles(diagnosis.of_cluster(health, ["127.0.0.1"])) == []
+    assert troubles(diagnosis.of_cluster(health, ["broker.example"])) == ["address: warning"]
+
+
+def test_an_unfinished_upgrade_is_named():
+    versions, features = diagnosis.of_versions({"node 1": "1", "node 2": "2"}, [Feature("group.version", 0, 1, 0)])
+    assert versions.verdict == "warning" and "--set group.version=1" in features.advice
+
+
+def test_a_low_limit_and_an_address_that_clients_cannot_reach_are_found(tmp_path, monkeypatch):
+    monkeypatch.setenv("LOGEION_LISTENERS__ADVERTISE", "127.0.0.1:1")
+    with running_broker(tmp_path) as broker:
+        command = f"ulimit -n 500; {sys.executable} -m logeion doctor -o json -b {broker.bootstrap}"
+        done = subprocess.run(["sh", "-c", command], capture_output=True)
+    advice = {one["check"]: one["advice"] for one in json.loads(done.stdout)}
+    assert done.returncode == 10 and "LimitNOFILE" in advice["open files"] and "advertise" in advice["address"]
+
+
+def test_a_bundle_is_written_without_a_cluster_but_not_over_a_file(tmp_path, capsys):
+    command = ["debug", "bundle", str(tmp_path / "b.zip"), "-b", "127.0.0.1:1"]
+    assert [run(*command, capsys=capsys)[0] for _ in range(2)] == [0, 1]
+    with zipfile.ZipFile(tmp_path / "b.zip") as archive:
+        assert b"Connection refused" in archive.read("doctor.json")

@@ -1,0 +1,114 @@
+"""The client and the commands against a secured broker."""
+
+import asyncio
+import subprocess
+import sys
+import zipfile
+from pathlib import Path
+
+import pytest
+
+import logeion
+from logeion import aio, errors
+from logeion.certificates import Authority
+from logeion.client import connection
+from logeion.compat import kafka
+from logeion.testing import secured_broker
+from logeion.wire.apis import MetadataRequest
+from tests.cluster.broker import until
+
+
+@pytest.fixture(scope="module")
+def broker():
+    with secured_broker({"sasl.max_reauth_ms": "1500"}) as running:
+        yield running
+
+
+@pytest.mark.parametrize("mechanism", ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"])
+def test_records_travel_with_the_right_password_only(broker, mechanism):
+    topic, settings = broker.topic(), broker.admin | {"sasl_mechanism": mechanism}
+    with kafka.KafkaProducer(**settings) as producer:
+        producer.send(topic, b"x" * 900_000).get(30)
+    with logeion.Consumer(topic, auto_offset_reset="earliest", **settings) as consumer:
+        assert next(iter(consumer)).value == b"x" * 900_000
+    with pytest.raises(errors.SaslAuthenticationFailedError) as refused:
+        logeion.connect(**settings | {"sasl_plain_password": "teapot"})
+    assert "teapot" not in str(refused.value)
+
+
+def test_records_with_acks_0_leave_before_the_producer_closes(broker):
+    topic = broker.topic()
+    with kafka.KafkaProducer(acks=0, **broker.admin) as producer:
+        for _ in range(20):
+            producer.send(topic, bytes(500_000))
+    until(lambda: len(broker.records(topic)) == 20)
+
+
+def test_one_connection_outlasts_its_sessions_with_requests_under_way(broker, monkeypatch):
+    logins = []
+    authenticate = connection.authenticate
+    monkeypatch.setattr(connection, "authenticate", lambda *given: logins.append(given) or authenticate(*given))
+    monkeypatch.setattr(connection, "RENEW_AFTER", 0.7)
+
+    async def main():
+        async with aio.connect(**broker.admin) as client:
+            one = await client.cluster.any_connection()
+
+            async def keep_asking():
+                while len(logins) < 3:
+                    assert (await one.request(3, MetadataRequest(topics=[]), timeout_s=20)).brokers
+                    await asyncio.sleep(0.001)
+
+            await asyncio.gather(*(keep_asking() for _ in range(10)))
+
+    asyncio.run(main())
+
+
+def test_a_broker_of_another_authority_is_not_trusted(broker, tmp_path):
+    with pytest.raises(logeion.ConnectError, match="certificate is not trusted"):
+        logeion.connect(**broker.admin | {"ssl_cafile": Authority(tmp_path).cert_file})
+
+
+@pytest.mark.parametrize("protocol", ["PLAINTEXT", "SSL"])
+def test_a_client_with_too_little_security_is_told_which_setting_to_change(broker, protocol):
+    with pytest.raises(logeion.ClientError, match="security_protocol"):
+        logeion.connect(**broker.admin | {"security_protocol": protocol})
+
+
+def test_the_certificates_of_a_properties_file_are_trusted(broker):
+    settings = {name: value for name, value in broker.admin.items() if name != "ssl_cafile"}
+    one_line = Path(broker.ca_file).read_text().replace("\n", " ")
+    with logeion.connect(config={"ssl.truststore.certificates": one_line}, **settings) as client:
+        assert client.admin.cluster().brokers
+
+
+@pytest.mark.parametrize(
+    ("settings", "said"),
+    [
+        ({"sasl_plain_password": "x"}, "needs security_protocol"),
+        ({"security_protocol": "SASL_PLAINTEXT"}, "needs sasl_mechanism"),
+        ({"security_protocol": "SASL_PLAINTEXT", "sasl_mechanism": "PLAIN"}, "needs sasl_plain_username"),
+        ({"security_protocol": "SASL_PLAINTEXT", "sasl_mechanism": "OAUTHBEARER"}, "needs sasl_oauth_token_provider"),
+        ({"security_protocol": "SSL", "ssl_cafile": "gone.pem"}, "'gone.pem' cannot be used: No such file"),
+        ({"security_protocol": "SSL", "ssl_cafile": __file__}, "must be in PEM format"),
+    ],
+)
+def test_wrong_settings_are_refused_before_any_connection(settings, said):
+    with pytest.raises(logeion.ConfigError, match=said):
+        logeion.connect("127.0.0.1:1", **settings)
+
+
+def test_the_debug_bundle_is_whole_and_has_no_secret_and_no_record(broker, tmp_path):
+    topic, ada = broker.topic(), broker.user("ada")
+    profile = tmp_path / "client.properties"
+    profile.write_text("".join(f"{name.replace('_', '.')}={value}\n" for name, value in broker.admin.items()))
+    command = [sys.executable, "-m", "logeion", "--profile", profile]
+    subprocess.run([*command, "produce", topic], input=b"a private record", check=True)
+    subprocess.run([*command, "debug", "bundle", tmp_path / "b.zip"], check=True)
+    with zipfile.ZipFile(tmp_path / "b.zip") as archive:
+        assert "missing.txt" not in archive.namelist()
+        text = "".join(archive.read(name).decode() for name in archive.namelist())
+    assert topic in text and "SASL_SSL" in text and "more days" in text
+    token = Path(broker.details["nodes"][0]["token_file"]).read_text().strip()
+    for secret in (token, broker.admin["sasl_plain_password"], ada["sasl_plain_password"], "PRIVATE KEY", "a private"):
+        assert secret not in text
