@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Literal, NamedTuple
 
 from logeion.client.health import Health
-from logeion.client.operations import Feature
+from logeion.client.operations import Feature, NodeState
 from logeion.console.host_facts import HostFacts
 
 from .admin_http import is_loopback
@@ -76,14 +76,22 @@ def of_clock(where: str, theirs: float, asked: float, answered: float) -> Findin
     return _judged(where, "clock", found, advice, warning=abs(off) > CLOCK_S)
 
 
-def of_cluster(health: Health, bootstrap_hosts: Sequence[str]) -> Iterator[Finding]:
-    """The cluster's health, and the addresses that it tells its clients."""
+def of_health(health: Health) -> Finding:
+    """The worst problems of the cluster."""
     found = "; ".join(health.problems[:3]) or f"{count(len(health.nodes), 'node')}, all partitions in sync"
-    yield _judged("cluster", "health", found, "`logeion cluster health` lists all problems", problem=not health.healthy)
-    on_a_network = not all(map(is_loopback, [*bootstrap_hosts, *(node.host for node in health.nodes)]))
+    return _judged(
+        "cluster", "health", found, "`logeion cluster health` lists all problems", problem=not health.healthy
+    )
+
+
+def of_addresses(
+    nodes: Sequence[NodeState], silent_nodes: Sequence[int], bootstrap_hosts: Sequence[str]
+) -> Iterator[Finding]:
+    """The addresses that these running nodes tell their clients."""
+    on_a_network = not all(map(is_loopback, [*bootstrap_hosts, *(node.host for node in nodes)]))
     advice = "set listeners.advertise to an address that clients can reach, and check listeners.bind and the firewall"
-    for node in (node for node in health.nodes if not node.fenced):
-        silent, private = node.node in health.silent, on_a_network and is_loopback(node.host)
+    for node in nodes:
+        silent, private = node.node in silent_nodes, on_a_network and is_loopback(node.host)
         which = "does not answer" if silent else "other hosts cannot reach" if private else "answers"
         found = f"clients are sent to {node.host}:{node.port}, which {which}"
         yield _judged(f"node {node.node}", "address", found, advice, warning=private, problem=silent)

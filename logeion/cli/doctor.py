@@ -69,16 +69,22 @@ def findings(file: Path | None, bootstrap: str, timeout_s: float) -> list[Findin
 
 
 def _of_cluster(bootstrap: str, timeout_s: float, versions: dict[str, str]) -> Iterator[Finding]:
-    async def work(cluster: Cluster) -> tuple[list[Finding], list[Feature]]:
-        found = diagnosis.of_cluster(await examine(cluster), [address.host for address in cluster.bootstrap])
-        return list(found), await Operations(cluster).features()
+    async def work(cluster: Cluster) -> tuple[list[Finding], list[Feature] | None]:
+        operations = Operations(cluster)
+        nodes = [node for node in (await operations.describe()).nodes if not node.fenced]
+        silent = await operations.silent(nodes)
+        found = list(diagnosis.of_addresses(nodes, silent, [address.host for address in cluster.bootstrap]))
+        if nodes and len(silent) == len(nodes):
+            return found, None  # the other checks would wait for these addresses
+        return [diagnosis.of_health(await examine(cluster)), *found], await operations.features()
 
     try:
         found, features = run_client(bootstrap, timeout_s, work)
     except CliError as error:
-        yield Finding("cluster", "connection", "problem", error.message, error.hint)
-        return
+        found, features = [Finding("cluster", "connection", "problem", error.message, error.hint)], None
     yield from found
+    if features is None:
+        return
     try:
         for node in find_nodes(bootstrap, min(timeout_s, 5.0)):
             yield from _of_node(node, versions)

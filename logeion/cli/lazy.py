@@ -8,6 +8,8 @@ from typing import Any
 
 import click
 
+from .examples import add_examples
+
 
 class LazyGroup(click.Group):
     """``table`` has the module of each command, and what ``--help`` says. The module has a function of that name."""
@@ -24,6 +26,7 @@ class LazyGroup(click.Group):
         if entry is None:
             return None
         command: click.Command = getattr(importlib.import_module(entry[0]), cmd_name)
+        add_examples(command, cmd_name if ctx.parent is None else f"{self.name} {cmd_name}")
         return command
 
     def resolve_command(

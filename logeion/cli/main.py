@@ -8,6 +8,7 @@ import sys
 import click
 
 from .common import FAILED, INTERRUPTED, OK, USAGE, CliError, end_quietly, profile_option
+from .examples import FIRST_STEPS, shown
 from .lazy import LazyGroup
 from .terminal import OutputError, flush, leave, note, set_up_streams
 
@@ -45,7 +46,12 @@ COMMANDS = {
 _BARE_COMMAND = getattr(click.exceptions, "NoArgsIsHelpError", ())
 
 
-@click.group(cls=LazyGroup, table=COMMANDS, context_settings={"help_option_names": ["-h", "--help"]})
+@click.group(
+    cls=LazyGroup,
+    table=COMMANDS,
+    epilog=shown("First steps", FIRST_STEPS.strip().splitlines()),
+    context_settings={"help_option_names": ["-h", "--help"]},
+)
 @click.version_option(package_name="logeion", message="logeion %(version)s")
 @profile_option
 def cli() -> None:

@@ -9,8 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from logeion.cli import diagnosis
-from logeion.client.health import judge
-from logeion.client.operations import ClusterState, Feature, NodeState
+from logeion.client.operations import Feature, NodeState
 from logeion.console.host_facts import host_facts
 from tests.cli.test_usage import run
 from tests.cluster.broker import running_broker
@@ -44,9 +43,9 @@ def test_a_slow_answer_is_no_wrong_clock():
 
 
 def test_a_loopback_address_is_wrong_only_on_a_network():
-    health = judge(ClusterState("c", 1, (NodeState(1, "localhost", 9092, None, False),)), 1, [], {}, {})
-    assert troubles(diagnosis.of_cluster(health, ["127.0.0.1"])) == []
-    assert troubles(diagnosis.of_cluster(health, ["broker.example"])) == ["address: warning"]
+    nodes = [NodeState(1, "localhost", 9092, None, False)]
+    assert troubles(diagnosis.of_addresses(nodes, [], ["127.0.0.1"])) == []
+    assert troubles(diagnosis.of_addresses(nodes, [], ["broker.example"])) == ["address: warning"]
 
 
 def test_an_unfinished_upgrade_is_named():

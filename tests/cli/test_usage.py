@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import os
 import resource
+import shlex
 import subprocess
 import sys
 from pathlib import Path
 
+import click
 import pytest
 
 from logeion.cli.common import as_cli_error
-from logeion.cli.main import COMMANDS, main
+from logeion.cli.examples import EXAMPLES, FIRST_STEPS
+from logeion.cli.main import COMMANDS, cli, main
 from logeion.client.errors import ConnectError, DeadlineError
 from logeion.errors import ClusterAuthorizationFailedError, MessageTooLargeError, UnknownTopicOrPartitionError
 
@@ -27,6 +30,20 @@ def run(*arguments: str, capsys: pytest.CaptureFixture[str]) -> tuple[int, str, 
 def test_every_command_has_help(command: str, capsys: pytest.CaptureFixture[str]) -> None:
     code, out, _ = run(command, "--help", capsys=capsys)
     assert code == 0 and "Usage: logeion " + command in out
+    assert f"  logeion {command}" in out, "an example"
+
+
+@pytest.mark.parametrize("line", (FIRST_STEPS.strip() + EXAMPLES).splitlines())
+def test_every_example_is_a_valid_command(line: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    for name in ("app.log", "orders.tsv", "orders.json", "node.toml"):
+        Path(name).touch()
+    Path("logeion-data/orders-0").mkdir(parents=True)
+    command, words = cli, shlex.split(line, comments=True)
+    while isinstance(command, click.Group):
+        command = command.get_command(click.Context(command), words.pop(0))
+    with command.make_context("logeion", words) as context:
+        assert context.args == []
 
 
 @pytest.mark.parametrize(

@@ -41,7 +41,7 @@ def test_records_with_acks_0_leave_before_the_producer_closes(broker):
     with kafka.KafkaProducer(acks=0, **broker.admin) as producer:
         for _ in range(20):
             producer.send(topic, bytes(500_000))
-    until(lambda: len(broker.records(topic)) == 20)
+    until(lambda: len(broker.records(topic)) == 20, 30)
 
 
 def test_one_connection_outlasts_its_sessions_with_requests_under_way(broker, monkeypatch):

@@ -1,0 +1,91 @@
+"""The examples at the end of ``--help``. A command shows the lines that begin with its name."""
+
+from __future__ import annotations
+
+import click
+
+FIRST_STEPS = """
+up  # a broker, in a terminal of its own
+produce orders  # each line that you type is a record
+consume orders  # read the records
+shell  # all commands, with completion
+"""
+
+EXAMPLES = r"""
+up -n 3  # a cluster on this machine
+up --data /tmp/try --fresh  # begin without old data
+serve --config node.toml
+topic create orders -p 6 -r 3  # six partitions, three copies of each
+topic create prices -c cleanup.policy=compact
+topic ls
+topic describe orders  # leaders, replicas and offsets
+topic config orders --set retention.ms=86400000
+topic grow orders 12
+topic delete 'test-*'  # all topics of this pattern
+produce logs app.log  # a record for each line
+produce orders orders.tsv -K '\t'  # the key ends at the first tab
+produce copy --input json orders.json
+consume orders --from -10  # the last ten of each partition
+consume orders refunds --follow  # new records of two topics
+consume orders -f '%k %v %o\n'  # key, value and offset
+consume orders -g billing -n 100  # the next hundred of a group
+cluster health --wait 60  # wait until all is well
+cluster reassign orders --to 2,3,4 --wait
+cluster elect  # the preferred replicas lead again
+cluster voters --add 4
+cluster features --set metadata.version=2
+group lag -w  # watch how far each group is behind
+group describe billing
+group reset billing --to-time 2026-11-01T12:30
+transaction ls --open
+transaction describe billing-1
+transaction abort --hanging  # let blocked readers go on
+shell -b localhost:9092
+tree -w  # watch all actors
+tree --problems  # only the actors with trouble
+actor show partition/orders-0
+actor log partition/orders-0 --follow
+actor restart partition/orders-0
+trace partition/orders-0
+chaos crash partition/orders-0  # crash a leader
+chaos kill 2 --for 30s  # node 2 is gone for so long
+chaos delay 2 --by 200ms
+chaos partition 1  # cut node 1 off
+chaos heal  # end all faults
+user create ada  # asks for the password
+acl allow ada write --topic orders
+acl ls ada
+quota set producer_byte_rate=1000000 --user ada
+actors -o json
+top
+profile set prod bootstrap.servers=a.example:9092
+profile set prod --from client.properties
+profile set prod --ask sasl.password
+doctor  # this host and the cluster
+doctor --host-only --config node.toml
+debug bundle report.zip
+config show --origin --config node.toml
+log dump logeion-data/orders-0 --records
+log verify logeion-data/orders-0
+generate certs --node a.example --client admin
+completion bash  # in ~/.bashrc: eval "$(logeion completion bash)"
+demo --kill node
+"""
+
+
+def shown(title: str, lines: list[str]) -> str:
+    """A paragraph that click does not wrap, with the comments in one column."""
+    parts = [line.partition("  # ") for line in lines]
+    width = max((len(command) for command, _, comment in parts if comment), default=0)
+    rows = [f"  logeion {command:{width}}{mark}{comment}".rstrip() for command, mark, comment in parts]
+    return "\n".join(["\b", f"{title}:", *rows])
+
+
+def add_examples(command: click.Command, path: str) -> None:
+    """Gives the command and its subcommands their examples. A command with an epilog of its own keeps that."""
+    lines = [line for line in EXAMPLES.splitlines() if f"{line} ".startswith(f"{path} ")]
+    if lines and not command.epilog:
+        command.epilog = shown("Examples", lines)
+    if isinstance(command, click.Group):
+        for name, subcommand in command.commands.items():
+            add_examples(subcommand, f"{path} {name}")
