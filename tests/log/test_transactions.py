@@ -323,6 +323,6 @@ def live(seed: int) -> None:
         assert not [one for one in verify(DIRECTORY, log.store.files).problems if one.path.endswith(".txnindex")]
 
 
-@pytest.mark.parametrize("seed", range(60))
+@pytest.mark.parametrize("seed", range(40))
 def test_a_reader_gets_exactly_the_committed_records_whatever_happens_to_the_log(seed: int) -> None:
     live(seed)

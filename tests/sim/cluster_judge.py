@@ -239,7 +239,7 @@ class Judge:
                 raise Violated(
                     f"{truth.directory} on {host} has nothing between {view.batches[number - 1].next} and {batch.base}"
                 )
-            if batch.producer >= 0:
+            if batch.producer >= 0 and batch.sequence >= 0:
                 sequence = (batch.producer, batch.producer_epoch, batch.sequence)
                 first_at = replica.sequences.get(sequence, -1)
                 if first_at >= replica.log_start:

@@ -23,6 +23,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator, Sequence
+from functools import partial
 from pathlib import Path
 from unittest import mock
 
@@ -152,6 +153,8 @@ def drawn(seed: int) -> Settings:
 
 class ClusterWorld(World):
     """One seed's life: boot, faults, calm."""
+
+    kind = "cluster"
 
     def __init__(self, seed: int, settings: Settings | None = None) -> None:
         super().__init__(seed, settings or drawn(seed))
@@ -321,7 +324,7 @@ def run_seed(seed: int, *, settings: Settings | None = None) -> ClusterWorld:
 def tell(world: ClusterWorld) -> None:
     """Run this world to its end; raises as ``run_seed`` does."""
     seed = world.seed
-    repeat = f"repeat: python -m tests.sim.cluster_world --seeds 1 --start {seed} --trace"
+    repeat = f"repeat: python -m tests.sim.{world.kind}_world --seeds 1 --start {seed} --trace"
     try:
         world.live()
     except Violated as violation:
@@ -354,7 +357,7 @@ class Report(msgspec.Struct):
     kind: str = "cluster"
 
 
-def run_chunk(bounds: tuple[int, int, int]) -> Report:
+def run_chunk(bounds: tuple[int, int, int], worlds: type[ClusterWorld] = ClusterWorld) -> Report:
     """Some seeds, one after the other; the failing ones are named."""
     began = time.process_time()
     report = Report(bounds[0], 0)
@@ -364,7 +367,7 @@ def run_chunk(bounds: tuple[int, int, int]) -> Report:
     # What ``close`` leaves behind is collected with the next chunk: some hundred kilobytes a seed.
     for seed in range(*bounds):
         report.seeds += 1
-        world = ClusterWorld(seed)
+        world = worlds(seed)
         try:
             tell(world)
         except (Violated, Crashed) as failure:
@@ -422,21 +425,22 @@ def add(total: Report, part: Report) -> None:
         total.gateways[name] = total.gateways.get(name, 0) + count
 
 
-def covered(commit: str | None = None) -> int:
+def covered(commit: str | None = None, kind: str = "cluster") -> int:
     """The first seed that no line of the results covers without a gap from 0 on."""
     end = 0
     if RESULTS.exists():
         rows = [msgspec.json.decode(line, type=Report) for line in RESULTS.read_bytes().splitlines() if line]
-        rows = [row for row in rows if row.kind == "cluster" and (commit is None or row.commit == commit)]
+        rows = [row for row in rows if row.kind == kind and (commit is None or row.commit == commit)]
         for row in sorted(rows, key=lambda row: row.start):
             if row.start <= end:
                 end = max(end, row.start + row.seeds)
     return end
 
 
-def main(arguments: Sequence[str] | None = None) -> int:
-    """See the module."""
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+def main(arguments: Sequence[str] | None = None, worlds: type[ClusterWorld] = ClusterWorld) -> int:
+    """See the module of these worlds."""
+    about = sys.modules[worlds.__module__].__doc__
+    parser = argparse.ArgumentParser(description=about, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--seeds", type=int, default=1000)
     parser.add_argument("--start", type=int, default=0, help="the first seed; -1: where the results file ends")
     parser.add_argument("--step", type=int, default=1, help="each so many only: the seeds of one class")
@@ -454,21 +458,22 @@ def main(arguments: Sequence[str] | None = None) -> int:
         from tests.sim.planted import main as planted
 
         return planted(["--only", options.plant, "--seeds", str(options.seeds), "--start", str(options.start)])
-    start = covered() if options.start < 0 else options.start
+    start = covered(kind=worlds.kind) if options.start < 0 else options.start
     if options.trace:
-        return trace(start, options.seeds)
+        return trace(start, options.seeds, worlds)
     began, commit = time.monotonic(), commit_of()
-    total, unsaved = fresh(start, options.jobs, commit), fresh(start, options.jobs, commit)
+    report = partial(fresh, jobs=options.jobs, commit=commit, kind=worlds.kind)
+    total, unsaved = report(start), report(start)
     since = began
     with workers(options.jobs) as spread:
-        for part in spread(run_chunk, chunks(start, options.seeds, options.step)):  # type: ignore[operator]
+        for part in spread(partial(run_chunk, worlds=worlds), chunks(start, options.seeds, options.step)):  # type: ignore[operator]
             add(total, part)
             add(unsaved, part)
             for failure in part.failed:
                 print(failure, flush=True)
             if options.keep and time.monotonic() - since > 60:
                 keep(unsaved, time.monotonic() - since)
-                since, unsaved = time.monotonic(), fresh(start + total.seeds, options.jobs, commit)
+                since, unsaved = time.monotonic(), report(start + total.seeds)
             if total.failed and not options.go_on:
                 break
     if options.keep and unsaved.seeds:
@@ -478,10 +483,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     return 1 if total.failed else 0
 
 
-def fresh(start: int, jobs: int, commit: str) -> Report:
-    return Report(
-        start, 0, jobs=jobs, commit=commit, date=time.strftime("%Y-%m-%d %H:%M"), failed=[], faults={}, gateways={}
-    )
+def fresh(start: int, jobs: int, commit: str, kind: str) -> Report:
+    return Report(start, 0, jobs=jobs, commit=commit, date=time.strftime("%Y-%m-%d %H:%M"), kind=kind)
 
 
 def finish(report: Report, seconds: float) -> None:
@@ -497,11 +500,11 @@ def keep(report: Report, seconds: float) -> None:
         out.write(msgspec.json.encode(report) + b"\n")
 
 
-def trace(start: int, seeds: int) -> int:
+def trace(start: int, seeds: int, worlds: type[ClusterWorld]) -> int:
     """Tell the story of these seeds, and how each ends."""
     status = 0
     for seed in range(start, start + seeds):
-        world = ClusterWorld(seed)
+        world = worlds(seed)
         try:
             world.live()
         except (Violated, Crashed) as failure:

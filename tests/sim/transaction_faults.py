@@ -1,0 +1,99 @@
+"""Faults that wait for a step of a transaction: a leader or a coordinator has just got a request, or answers one."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from logeion.actors import messages as m
+from tests.sim.faults import Faults
+
+if TYPE_CHECKING:
+    from tests.sim.network import Port
+    from tests.sim.process import Process
+    from tests.sim.world import World
+
+STEPS = (
+    m.InitProducer,
+    m.ProducerGranted,
+    m.Enlist,
+    m.Enlisted,
+    m.EndTransaction,
+    m.VerifyTransaction,
+    m.Append,
+    m.Appended,
+    m.WriteMarker,
+)
+
+
+class StepFaults(Faults):
+    """Beside them come a few of the faults that go by the clock."""
+
+    def __init__(self, world: World, until: float) -> None:
+        super().__init__(world, until, pace=0.8)
+        # These need the clients of other worlds, or put a time-out off for longer than a world lasts.
+        left_out = (self.trim, self.recreate, self.cut_client, self.jump_clock)
+        self.kinds = [kind for kind in self.kinds if kind[1] not in left_out] or [(1, self.kill_leader)]
+        self.weights = [weight for weight, _ in self.kinds]
+        self._share = self.engine.random.choice((0.02, 0.05))
+        self._left = 4
+        self._blows = {
+            self.actor_dies: 4.0,
+            self.worker_dies: 1,
+            self.host_dies: 0.7,
+            self.lane_stalls: 3,
+            self.actor_stalls: 1,
+        }
+        if len(world.hosts) > 1:
+            self._blows[self.host_is_replaced] = 2
+
+    def step(self, process: Process, port: Port, message: Any, *, says: bool) -> None:
+        """Perhaps strike. A message that the process says may leave before the blow."""
+        chance = self.engine.random
+        if not isinstance(message, STEPS) or not self._left or self.engine.time >= self.until:
+            return
+        if says and isinstance(message, m.WriteMarker) and chance.random() < 2 * self._share:
+            blow = self.marker_is_late
+        elif chance.random() < self._share:
+            blow = chance.choices(list(self._blows), list(self._blows.values()))[0]
+        else:
+            return
+        self._left -= 1
+        step = f"{process.hello.kind} {'says' if says else 'hears'} {type(message).__name__}"
+        for name in (step, blow.__name__):
+            self.counts[name] = self.counts.get(name, 0) + 1
+        self.world.note(f"{process.name}: {step}, and {blow.__name__}")
+        blow(process, port)
+
+    def _soon(self, what: Any, *arguments: Any) -> None:
+        self.engine.after(self.engine.random.choice((0.0, 0.002)) * self.engine.random.random(), what, *arguments)
+
+    def actor_dies(self, process: Process, port: Port) -> None:
+        self._soon(process.kill)
+
+    def worker_dies(self, process: Process, port: Port) -> None:
+        self._soon((process if process.resident is None else process.resident.worker).kill)
+
+    def host_dies(self, process: Process, port: Port) -> None:
+        self._soon(self.power_cut, process.on)
+
+    def actor_stalls(self, process: Process, port: Port) -> None:
+        self._soon(self._freeze, process, self.engine.random.uniform(0.0, 0.2))
+
+    def lane_stalls(self, process: Process, port: Port) -> None:
+        port.delay(self.engine.random.uniform(0.0, 0.1))
+
+    def marker_is_late(self, process: Process, port: Port) -> None:
+        """The coordinator loses the lane and sends the marker again. The first copy arrives all the same."""
+        self.lane_stalls(process, port)
+        process.soon(port.close)
+
+    def host_is_replaced(self, process: Process, port: Port) -> None:
+        """The host goes on alone until others lead. Then it must cut off what it has written meanwhile."""
+        pairs = [
+            pair
+            for other in self.world.hosts
+            if other != process.host
+            for pair in ((process.host, other), (other, process.host))
+        ]
+        self.world.network.block(pairs)
+        self.engine.after(1.3 * self.world.settings.session_s, self.world.network.heal, pairs)
