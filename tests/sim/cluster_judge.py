@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 from logeion.actors.messages import Appended, PartitionAltered
 from logeion.actors.metadata import BrokerRegistered, MetadataImage, MetadataRecord, PartitionChanged, TopicDeleted
 from logeion.actors.metadata import Key as Key
+from logeion.actors.offsets_topic import OFFSETS_TOPIC
 from tests.sim.configs import DATA
 from tests.sim.engine import Violated
 from tests.sim.logview import Batch, LogView
@@ -239,7 +240,8 @@ class Judge:
                 raise Violated(
                     f"{truth.directory} on {host} has nothing between {view.batches[number - 1].next} and {batch.base}"
                 )
-            if batch.producer >= 0 and batch.sequence >= 0:
+            # Markers and a group's offsets have no sequence of their own.
+            if batch.producer >= 0 and batch.sequence >= 0 and not truth.directory.startswith(OFFSETS_TOPIC):
                 sequence = (batch.producer, batch.producer_epoch, batch.sequence)
                 first_at = replica.sequences.get(sequence, -1)
                 if first_at >= replica.log_start:

@@ -16,7 +16,15 @@ from collections.abc import Callable, Sequence
 import msgspec
 import pytest
 
-from tests.sim import cluster_world, group_plants, plants, raft_world, voter_plants
+from tests.sim import (
+    cluster_world,
+    group_plants,
+    plants,
+    raft_world,
+    transaction_plants,
+    transaction_world,
+    voter_plants,
+)
 from tests.sim.engine import Stuck, Violated
 from tests.sim.unclean import CLASS
 from tests.sim.unclean import UNCLEAN as UNCLEAN_STEP
@@ -25,7 +33,7 @@ SEEDS = 2000
 
 
 class Plant(msgspec.Struct, frozen=True):
-    """``seed`` is one that is known to catch it; ``world`` where: cluster or raft."""
+    """``seed`` is one that is known to catch it; ``world`` where: cluster, raft or transaction."""
 
     patch: Callable[[pytest.MonkeyPatch], None]
     seed: int
@@ -39,6 +47,7 @@ GATEWAYS = {"step": cluster_world.GATEWAYS, "first": cluster_world.GATEWAYS - 1}
 UNCLEAN = {"step": UNCLEAN_STEP, "first": CLASS}
 MOVING = {"step": cluster_world.MOVING, "first": 3}
 GROUPS = {"step": cluster_world.GROUPS, "first": 11}
+TXN = "transaction"
 
 PLANTS: dict[str, Plant] = {
     "ack before the ISR has it": Plant(plants.ack_early, 0),
@@ -88,6 +97,19 @@ PLANTS: dict[str, Plant] = {
     "group answers before its records are committed": Plant(group_plants.answers_first, 11, **GROUPS),
     "group loaded to a new leader's watermark": Plant(group_plants.loads_to_watermark, 427, **GROUPS),
     "positions read to a new leader's watermark": Plant(group_plants.index_to_watermark, 5627, **GROUPS),
+    "transaction: marker before its decision is durable": Plant(transaction_plants.marker_first, 0, TXN),
+    "transaction: commit answered before it is durable": Plant(transaction_plants.answer_first, 0, TXN),
+    "transaction: prepared commit not finished": Plant(transaction_plants.prepared_aborted, 0, TXN),
+    "transaction: fenced producer gets a new epoch": Plant(transaction_plants.zombie_returns, 0, TXN),
+    "transaction: partition not verified": Plant(transaction_plants.all_verified, 0, TXN),
+    "transaction: old epoch's batch taken after the abort": Plant(transaction_plants.old_epoch_taken, 0, TXN),
+    "transaction: verification overtaken by a marker": Plant(transaction_plants.verified_for_good, 0, TXN),
+    "transaction: late marker ends the next one": Plant(transaction_plants.marker_repeated, 0, TXN),
+    "transaction: marker answered before it is committed": Plant(transaction_plants.marker_unreplicated, 0, TXN),
+    "transaction: last stable offset passes an open one": Plant(transaction_plants.stable_too_far, 0, TXN),
+    "transaction: aborted index lost in truncation": Plant(transaction_plants.aborts_truncated, 0, TXN),
+    "transaction: open one lost in a snapshot": Plant(transaction_plants.open_forgotten, 0, TXN),
+    "transaction: abort in a later segment not listed": Plant(transaction_plants.one_index_read, 0, TXN),
 }
 
 
@@ -116,7 +138,7 @@ def _live(kind: str, seed: int) -> None:
     if kind == "raft":
         raft_world.run_seed(seed)
     else:
-        world = cluster_world.ClusterWorld(seed)
+        world = (transaction_world.TransactionWorld if kind == TXN else cluster_world.ClusterWorld)(seed)
         try:
             world.live()
         finally:

@@ -211,6 +211,7 @@ class Producer(Caller):
             await self._commit_offset(transaction)
         if plan == "give up":
             await self.send_late(partitions[-1], PRODUCE, self._produce_version, last)
+            await asyncio.sleep(self.chance.choice((0.0, 0.02)))
         elif plan == "dawdle":
             await asyncio.sleep(self.timeout_ms / 1000 + self.chance.uniform(-0.05, 0.15))
         elif plan == "be replaced":

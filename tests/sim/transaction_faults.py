@@ -31,16 +31,18 @@ class StepFaults(Faults):
     def __init__(self, world: World, until: float) -> None:
         super().__init__(world, until, pace=0.8)
         # These need the clients of other worlds, or put a time-out off for longer than a world lasts.
-        left_out = (self.trim, self.recreate, self.cut_client, self.jump_clock)
+        left_out = [self.trim, self.recreate, self.cut_client, self.jump_clock]
+        if len(world.hosts) == 1:
+            left_out += [self.cut_pair, self.one_way]
         self.kinds = [kind for kind in self.kinds if kind[1] not in left_out] or [(1, self.kill_leader)]
         self.weights = [weight for weight, _ in self.kinds]
         self._share = self.engine.random.choice((0.02, 0.05))
-        self._left = 4
+        self._left = 3
         self._blows = {
             self.actor_dies: 4.0,
             self.worker_dies: 1,
             self.host_dies: 0.7,
-            self.lane_stalls: 3,
+            self.lane_stalls: 1,
             self.actor_stalls: 1,
         }
         if len(world.hosts) > 1:
@@ -49,15 +51,17 @@ class StepFaults(Faults):
     def step(self, process: Process, port: Port, message: Any, *, says: bool) -> None:
         """Perhaps strike. A message that the process says may leave before the blow."""
         chance = self.engine.random
-        if not isinstance(message, STEPS) or not self._left or self.engine.time >= self.until:
+        if not isinstance(message, STEPS) or self.engine.time >= self.until:
             return
-        if says and isinstance(message, m.WriteMarker) and chance.random() < 2 * self._share:
+        if says and isinstance(message, m.WriteMarker) and chance.random() < 0.15:
             blow = self.marker_is_late
-        elif chance.random() < self._share:
+        elif isinstance(message, m.VerifyTransaction) and chance.random() < 0.2:
+            blow = self.answer_is_late
+        elif self._left and chance.random() < self._share:
+            self._left -= 1
             blow = chance.choices(list(self._blows), list(self._blows.values()))[0]
         else:
             return
-        self._left -= 1
         step = f"{process.hello.kind} {'says' if says else 'hears'} {type(message).__name__}"
         for name in (step, blow.__name__):
             self.counts[name] = self.counts.get(name, 0) + 1
@@ -81,6 +85,9 @@ class StepFaults(Faults):
 
     def lane_stalls(self, process: Process, port: Port) -> None:
         port.delay(self.engine.random.uniform(0.0, 0.1))
+
+    def answer_is_late(self, process: Process, port: Port) -> None:
+        self.lane_stalls(process, port.peer)
 
     def marker_is_late(self, process: Process, port: Port) -> None:
         """The coordinator loses the lane and sends the marker again. The first copy arrives all the same."""

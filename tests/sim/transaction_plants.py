@@ -1,0 +1,130 @@
+"""The patches of ``planted`` that break transactions."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from logeion.actors import messages as m
+from logeion.actors.partition import leader
+from logeion.actors.partition.machine import ACKS_NONE
+from logeion.actors.partition.transactions import Transactions
+from logeion.actors.transactions import states
+from logeion.actors.transactions.machine import Answer, Mark, TransactionMachine
+from logeion.log.log import Log
+from logeion.log.producers import ProducerStates
+from logeion.log.view import LogView
+from logeion.wire.errors import InvalidProducerEpochError
+
+# The coordinator
+
+
+def _not_waiting(patch: pytest.MonkeyPatch, is_early: Any) -> None:
+    honest = TransactionMachine._when_durable
+
+    def when_durable(self: TransactionMachine, name: str, effect: Any) -> None:
+        if is_early(effect, self.transactions.get(name)):
+            self.effects.append(effect)
+            self.awaited = self.made
+        else:
+            honest(self, name, effect)
+
+    patch.setattr(TransactionMachine, "_when_durable", when_durable)
+
+
+def marker_first(patch: pytest.MonkeyPatch) -> None:
+    """The markers leave together with the record of their decision."""
+    _not_waiting(patch, lambda effect, _transaction: isinstance(effect, Mark))
+
+
+def answer_first(patch: pytest.MonkeyPatch) -> None:
+    """A commit is answered before its record is durable."""
+    _not_waiting(patch, lambda effect, one: isinstance(effect, Answer) and one and one.state == states.PREPARE_COMMIT)
+
+
+def prepared_aborted(patch: pytest.MonkeyPatch) -> None:
+    """A new coordinator takes a prepared transaction for an ongoing one, which then times out."""
+    honest = TransactionMachine.__init__
+
+    def load(self: TransactionMachine, settings: Any, stored: Any, *rest: Any) -> None:
+        undone = {name: states.replace(one, state=states.ONGOING) for name, one in stored.items() if one.partitions}
+        honest(self, settings, {**stored, **undone}, *rest)
+
+    patch.setattr(TransactionMachine, "__init__", load)
+
+
+def zombie_returns(patch: pytest.MonkeyPatch) -> None:
+    """A producer gets a new epoch although another producer has taken its id."""
+    patch.setattr(states, "check_init", lambda known, request: None)
+
+
+def all_verified(patch: pytest.MonkeyPatch) -> None:
+    """Each partition counts as part of the transaction, as before KIP-890."""
+    honest = TransactionMachine._enlist
+    patch.setattr(
+        TransactionMachine,
+        "_enlist",
+        lambda self, request, now: honest(self, request, now) if request.add else m.Enlisted(),
+    )
+
+
+# The leader
+
+
+def old_epoch_taken(patch: pytest.MonkeyPatch) -> None:
+    """The new epoch in a marker does not stop a late batch of the epoch before."""
+    honest = ProducerStates.check
+
+    def check(self: ProducerStates, header: Any) -> Any:
+        try:
+            return honest(self, header)
+        except InvalidProducerEpochError:
+            return None
+
+    patch.setattr(ProducerStates, "check", check)
+
+
+def verified_for_good(patch: pytest.MonkeyPatch) -> None:
+    """A verification still counts after a marker has overtaken it."""
+    patch.setattr(Transactions, "ended_since", lambda self, header, offset: False)
+
+
+def marker_repeated(patch: pytest.MonkeyPatch) -> None:
+    """The late copy of a marker ends the producer's next transaction."""
+    patch.setattr(Transactions, "check_marker", lambda self, marker: None)
+
+
+def marker_unreplicated(patch: pytest.MonkeyPatch) -> None:
+    """A marker is answered as soon as the leader has written it."""
+    patch.setattr(leader, "ACKS_ALL", ACKS_NONE)
+
+
+# The log
+
+
+def stable_too_far(patch: pytest.MonkeyPatch) -> None:
+    """The last stable offset stops at the newest open transaction, not at the oldest."""
+    patch.setattr(ProducerStates, "first_open", lambda self: max(self._open.values(), default=None))
+
+
+def aborts_truncated(patch: pytest.MonkeyPatch) -> None:
+    """A truncation empties the segment's index of aborted transactions."""
+    honest = Log.end_at
+
+    def end_at(self: Log, offset: int) -> None:
+        honest(self, offset)
+        self.aborts.rewrite(self.active.base, [])
+
+    patch.setattr(Log, "end_at", end_at)
+
+
+def open_forgotten(patch: pytest.MonkeyPatch) -> None:
+    """The open transactions in a snapshot are not restored."""
+    patch.setattr(ProducerStates, "_find_open", lambda self: None)
+
+
+def one_index_read(patch: pytest.MonkeyPatch) -> None:
+    """A fetch misses the aborts whose markers lie in later segments."""
+    honest = LogView._aborts
+    patch.setattr(LogView, "_aborts", lambda self, piece, last_abort: honest(self, piece, piece.segment))
