@@ -17,6 +17,7 @@ from logeion.wire.errors import (
     InvalidTxnStateError,
     KafkaError,
     NotEnoughReplicasError,
+    OutOfOrderSequenceNumberError,
 )
 
 from ..messages import ProducerEntry, WriteMarker
@@ -24,6 +25,8 @@ from ..messages import ProducerEntry, WriteMarker
 # From this transaction version on, each marker has the producer's next epoch.
 EPOCH_EACH = 2
 EPOCH_MAX = 2**15 - 1
+# The first sequences of at most so many new producers are remembered.
+NEW_MAX = 1_000
 
 
 class _Written(NamedTuple):
@@ -34,15 +37,28 @@ class _Written(NamedTuple):
 class Transactions:
     """The rules of one leader, whose epoch begins at offset ``epoch_start``."""
 
-    __slots__ = ("_epoch_start", "_last", "_producers")
+    __slots__ = ("_epoch_start", "_first", "_last", "_producers")
 
     def __init__(self, producers: ProducerStates, epoch_start: int) -> None:
         self._producers = producers
         self._epoch_start = epoch_start
         # The last marker of each producer in this leader epoch.
         self._last: dict[int, _Written] = {}
+        # The lowest sequence of each producer that the log did not know, by producer id and epoch.
+        self._first: dict[tuple[int, int], int] = {}
 
     # Batches
+
+    def note_batch(self, header: BatchHeader) -> None:
+        """A producer's transactional batch has arrived. The log lets a new producer begin at any sequence, but a later
+        batch must not pass this one if it is refused: the producer may split it and send it again."""
+        producer = (header.producer_id, header.producer_epoch)
+        if header.producer_id in self._producers:
+            self._first.pop(producer, None)
+        elif header.base_sequence >= 0:
+            self._first[producer] = min(header.base_sequence, self._first.get(producer, header.base_sequence))
+            if len(self._first) > NEW_MAX:
+                del self._first[next(iter(self._first))]
 
     def would_open(self, header: BatchHeader) -> bool:
         """Whether this transactional batch needs the coordinator's word. A duplicate or a fenced batch does not."""
@@ -70,6 +86,11 @@ class Transactions:
             return InvalidTxnStateError(f"producer {header.producer_id} has no ongoing transaction with this partition")
         if enlisted_at < self._epoch_start and header.producer_id in self._producers:
             return NotEnoughReplicasError("the leader changed while the transaction was verified: send the batch again")
+        first = self._first.get((header.producer_id, header.producer_epoch), header.base_sequence)
+        if first < header.base_sequence and header.producer_id not in self._producers:
+            return OutOfOrderSequenceNumberError(
+                f"producer {header.producer_id} sent sequence {header.base_sequence}, expected {first}"
+            )
         return None
 
     # Markers
@@ -100,6 +121,7 @@ class Transactions:
 
     def note_marker(self, marker: WriteMarker, offset: int) -> None:
         """This marker is in the log."""
+        self._first.pop((marker.producer_id, marker.producer_epoch), None)
         self._last[marker.producer_id] = _Written(offset, marker)
         if len(self._last) > 2 * len(self._producers):
             self._last = {producer: last for producer, last in self._last.items() if producer in self._producers}

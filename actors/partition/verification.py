@@ -63,6 +63,7 @@ class Verification:
             self._mailbox.refuse(mail, error)
             return
         self._settle(header.producer_id)
+        self._rules.note_batch(header)
         waiting = self._waiting.get((header.producer_id, header.producer_epoch))
         if mail.writer:
             # A group's records must keep their order, so its Gateway has asked the coordinator beforehand.
@@ -88,8 +89,10 @@ class Verification:
             self._mailbox.drain()
 
     def _post(self, producer_id: int, batches: list[Mail]) -> None:
-        self._changing.add(producer_id)
         for mail in batches:
+            if producer_id not in self._log.producers:
+                self._settle(producer_id)
+            self._changing.add(producer_id)
             self._mailbox.post(mail)
 
     def _ask(self, header: BatchHeader, waiting: list[Mail]) -> None:

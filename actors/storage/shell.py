@@ -102,6 +102,7 @@ class LogShell(Shell, Generic[S]):
                 self.serving.configure(self._configs.configs)
             if self._slice is not None:
                 self.serving.slice_changed(self._slice)
+            self._guard_markers()
         except StorageError as error:
             await self._cannot_start(error)
 
@@ -164,6 +165,12 @@ class LogShell(Shell, Generic[S]):
             self._slice = message
             if self.serving is not None:
                 self.serving.slice_changed(message)
+            self._guard_markers()
+
+    def _guard_markers(self) -> None:
+        slice = self._slice or self.spec.slice
+        if self.serving is not None and slice is not None:
+            self.serving.log.keeps_markers = len(slice.isr) < len(slice.replicas)
 
     async def stop(self) -> None:
         """Mark the log as cleanly closed, if it could be opened."""

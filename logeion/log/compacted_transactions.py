@@ -1,7 +1,8 @@
 """What one compaction knows of transactions. Pure.
 
 The records of an aborted transaction are dropped, and hide no older record of their key. A marker stays as long as a
-batch of its transaction does, and then for ``delete.retention.ms``, like a tombstone.
+batch of its transaction does, and then for ``delete.retention.ms``, like a tombstone. It also stays while
+a replica is out of sync: that replica may have the transaction's records without the marker.
 """
 
 from __future__ import annotations

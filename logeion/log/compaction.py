@@ -287,7 +287,7 @@ class _Cleaner:
                 self._changed = True
                 records = read_batch(segment, position, header, self._log.config) or []
                 return _rebuilt(header, records, min(self._now_ms + self._log.config.delete_retention_ms, LONG_MAX))
-            if self._now_ms > header.delete_horizon_ms:
+            if self._now_ms > header.delete_horizon_ms and not self._log.keeps_markers:
                 self._changed, self._last_dropped_marker = True, header.base_offset
                 return None
         return segment.read(position, header.size)

@@ -90,6 +90,8 @@ class Log:
         self.resting: bool = False
         # Called when a log that has rested has opened its files again.
         self.on_wake: Callable[[], object] | None = None
+        # Whether compaction must keep all markers, because a replica that is out of sync may still need them.
+        self.keeps_markers: bool = False
         self._used = True
         self._ends: list[tuple[int, int, int]] = []
         self._position: tuple[int, int] | None = None
@@ -392,6 +394,13 @@ class Log:
         if position and self.producers.first_open() == self.high_watermark and position[0] == self.active.base:
             # The last stable offset stays here, so its position need not be searched in the files.
             self._stable_at = (self.high_watermark, position)
+        if (
+            self.producers.first_open() == self.high_watermark
+            and self._position
+            and self._position[0] == self.active.base
+        ):
+            # The last stable offset stays behind, and its position needs no search.
+            self._stable_at = (self.high_watermark, self._position)
         self.high_watermark = offset
         self._position = None
         self.write_state()

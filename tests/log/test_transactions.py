@@ -156,8 +156,10 @@ def test_an_open_transaction_outlives_its_records_and_the_expiry_of_producers() 
     assert (log.start_offset, log.last_stable_offset, log.high_watermark) == (1, 1, 2)
 
 
-def test_compaction_drops_aborted_records_and_later_their_marker() -> None:
+@pytest.mark.parametrize("in_sync", [True, False])
+def test_compaction_drops_aborted_records_and_later_their_marker_if_all_replicas_have_it(in_sync: bool) -> None:
     log = leader(**COMPACTED)
+    log.keeps_markers = not in_sync
     assert [write(log, 1), end(log, 1, True), write(log, 1), end(log, 1, False)] == [0, 1, 2, 3]
     left = []
     for later in (0, 100, 105, 200):
@@ -166,7 +168,7 @@ def test_compaction_drops_aborted_records_and_later_their_marker() -> None:
         compact(log, NOW + later)
         left.append([header.base_offset for header, _data in batches_of(log) if header.base_offset < 4])
         assert committed(log)[:2] == [0, 4]
-    assert left == [[0, 1, 3], [0, 1, 3], [0, 1, 3], [0, 1]]
+    assert left == [[0, 1, 3], [0, 1, 3], [0, 1, 3], [0, 1] if in_sync else [0, 1, 3]]
 
 
 def test_a_slice_of_a_segment_that_is_compacted_meanwhile_must_be_taken_again() -> None:
