@@ -72,8 +72,9 @@ mac: install ## on a Mac: try the broker, and write what happens into mac-report
 		$(PY) -m pytest tests/host tests/log/test_log.py tests/testing; } 2>&1 | tee mac-report.txt
 
 .PHONY: sim
-sim: install ## simulate a whole cluster, a group's machine and the quorum's Raft: SEEDS=10000 worlds each from SEED=0 on
+sim: install ## simulate a whole cluster, transactions, a group's machine and the quorum's Raft: SEEDS=10000 worlds each from SEED=0 on
 	$(PY) -m tests.sim.cluster_world --start $(SEED) --seeds $(SEEDS) --jobs 2 --keep
+	$(PY) -m tests.sim.transaction_world --start $(SEED) --seeds $(SEEDS) --jobs 2 --keep
 	$(PY) -m tests.sim.group_world --start $(SEED) --seeds $(SEEDS) --protocol classic
 	$(PY) -m tests.sim.group_world --start $(SEED) --seeds $(SEEDS) --protocol consumer
 	$(PY) -m tests.sim.raft_world --start $(SEED) --seeds $(SEEDS)

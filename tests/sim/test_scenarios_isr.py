@@ -9,11 +9,9 @@ from logeion.actors.replica.machine import Dial
 from logeion.wire.errors import (
     FencedLeaderEpochError,
     IneligibleReplicaError,
-    InvalidTxnStateError,
     InvalidUpdateVersionError,
     NotEnoughReplicasError,
 )
-from logeion.wire.records import Record, build_batch
 from tests.sim.nodes import NodeProcess
 from tests.sim.stage import Stage
 
@@ -232,38 +230,6 @@ def test_a_clock_that_jumps_shrinks_nothing() -> None:
         stage.run(stage.engine.time + 2.0)
     assert stage.truth.newest is before
     stage.calm()
-
-
-def test_transactions_are_refused() -> None:
-    """KIP-890, KAFKA-14402 and the Bufstream report are about transactions: none is served, so none can hang or tear.
-
-    A transactional batch is not appended, whatever epoch it has: no marker can come too late for it.
-    """
-    stage = Stage()
-    leader = stage.leader()
-    batch = build_batch(
-        [Record(0, 1_700_000_000_000, None, b"v")],
-        producer_id=7,
-        producer_epoch=0,
-        base_sequence=0,
-        transactional=True,
-    )
-    answer = stage.append(leader, acks=-1, batch=batch)
-    assert isinstance(answer, m.Refused) and answer.code == InvalidTxnStateError.code
-    assert leader.log is not None and leader.log.end_offset == 0 and len(leader.log.producers) == 0
-
-
-def test_an_end_of_transaction_finds_no_handler() -> None:
-    """EndTxn and AddPartitionsToTxn (delayed ones, too) reach nothing: the gateway advertises neither."""
-    from logeion.wire import apis
-
-    served = {name for name in dir(apis) if name.endswith("Request")}
-    assert not served & {
-        "EndTxnRequest",
-        "AddPartitionsToTxnRequest",
-        "AddOffsetsToTxnRequest",
-        "TxnOffsetCommitRequest",
-    }
 
 
 def test_a_batch_that_is_there_and_comes_again_while_too_few_are_in_sync_holds_up_nothing() -> None:

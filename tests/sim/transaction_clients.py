@@ -102,7 +102,7 @@ class Caller(AsyncProcess):
         """A request that is stuck in the network, on a connection that the client gives up."""
         if await self.connect(truth):
             self.world.count("late request")
-            self.send(truth, key, version, body, late_s=self.chance.choice((0.02, 0.1)) * self.chance.random())
+            self.send(truth, key, version, body, late_s=self.chance.choice((0.0, 0.02, 0.1)) * self.chance.random())
             self._connections[truth.directory][0].delay(ANSWER_S)
             self.hang_up(truth)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from math import inf
 from typing import TYPE_CHECKING, Any
 
 from logeion.actors import messages as m
@@ -38,6 +39,8 @@ class StepFaults(Faults):
         self.weights = [weight for weight, _ in self.kinds]
         self._share = self.engine.random.choice((0.02, 0.05))
         self._left = 3
+        # The calm must not begin before a host that is cut off has been replaced.
+        self.busy_until = 0.0
         self._blows = {
             self.actor_dies: 4.0,
             self.worker_dies: 1,
@@ -45,18 +48,23 @@ class StepFaults(Faults):
             self.lane_stalls: 1,
             self.actor_stalls: 1,
         }
-        if len(world.hosts) > 1:
-            self._blows[self.host_is_replaced] = 2
+        # One host is replaced after so many steps, so that its logs have transactions by then.
+        self._steps_to_failover = self.engine.random.randint(20, 160) if world.settings.replicas > 1 else inf
 
     def step(self, process: Process, port: Port, message: Any, *, says: bool) -> None:
         """Perhaps strike. A message that the process says may leave before the blow."""
         chance = self.engine.random
         if not isinstance(message, STEPS) or self.engine.time >= self.until:
             return
-        if says and isinstance(message, m.WriteMarker) and chance.random() < 0.15:
+        self._steps_to_failover -= 1
+        if self._steps_to_failover <= 0 and not says and self.world.voters != (process.host,):
+            self._steps_to_failover, blow = inf, self.host_is_replaced
+        elif says and isinstance(message, m.WriteMarker) and chance.random() < 0.15:
             blow = self.marker_is_late
-        elif isinstance(message, m.VerifyTransaction) and chance.random() < 0.2:
+        elif isinstance(message, m.VerifyTransaction) and chance.random() < 0.3:
             blow = self.answer_is_late
+        elif isinstance(message, m.WriteMarker) and not says and not port.local and chance.random() < self._share:
+            blow = self.host_dies
         elif self._left and chance.random() < self._share:
             self._left -= 1
             blow = chance.choices(list(self._blows), list(self._blows.values()))[0]
@@ -103,4 +111,7 @@ class StepFaults(Faults):
             for pair in ((process.host, other), (other, process.host))
         ]
         self.world.network.block(pairs)
-        self.engine.after(1.3 * self.world.settings.session_s, self.world.network.heal, pairs)
+        self.busy_until = self.engine.time + 1.2 * self.world.settings.session_s
+        self.engine.after(
+            self.engine.random.uniform(1.2, 2.0) * self.world.settings.session_s, self.world.network.heal, pairs
+        )

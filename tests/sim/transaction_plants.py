@@ -74,13 +74,17 @@ def all_verified(patch: pytest.MonkeyPatch) -> None:
 
 def old_epoch_taken(patch: pytest.MonkeyPatch) -> None:
     """The new epoch in a marker does not stop a late batch of the epoch before."""
-    honest = ProducerStates.check
+    honest, appended = ProducerStates.check, set()
 
     def check(self: ProducerStates, header: Any) -> Any:
         try:
             return honest(self, header)
         except InvalidProducerEpochError:
+            if header.crc in appended:
+                raise  # a duplicate would be caught by the rules of idempotence already
             return None
+        finally:
+            appended.add(header.crc)
 
     patch.setattr(ProducerStates, "check", check)
 

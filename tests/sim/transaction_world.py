@@ -149,7 +149,7 @@ class TransactionWorld(ClusterWorld):
         self.run_until(lambda: not self.is_producing or not self.is_faulty, 2 * FAULTY_S)
         faults.until = self.engine.time
         # The late requests arrive, and the blows that are under way fall.
-        self.run(self.engine.time + 0.1)
+        self.run(max(self.engine.time + 0.1, faults.busy_until))
         faults.heal()
         self._settle()
         reader = Reader(self, "last reader")

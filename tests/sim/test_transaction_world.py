@@ -1,0 +1,42 @@
+"""Transactions on the simulated cluster; ``make sim`` runs many more seeds."""
+
+from __future__ import annotations
+
+import multiprocessing
+
+import pytest
+
+from tests.sim.cluster_world import run_chunk, tell
+from tests.sim.stage import Stage
+from tests.sim.transaction_world import TransactionWorld
+
+SEEDS = 80
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+def test_no_seed_breaks_a_rule_of_transactions() -> None:
+    with multiprocessing.get_context("fork").Pool(1) as pool:
+        report = pool.apply(run_chunk, ((0, SEEDS, 1), TransactionWorld))
+    assert report.failed == []
+    # Seeds in which nothing happens prove nothing.
+    assert report.gateways["committed"] > SEEDS
+    assert {"aborted", "refused", "fenced", "returned", "late request"} <= set(report.gateways)
+    assert {"actor_dies", "worker_dies", "host_dies", "host_is_replaced", "marker_is_late"} <= set(report.faults)
+
+
+def test_one_seed_is_one_history() -> None:
+    first, second = TransactionWorld(20), TransactionWorld(20)
+    tell(first)
+    tell(second)
+    assert first.digest() == second.digest()
+
+
+def test_leader_and_follower_keep_their_markers_while_a_replica_is_out_of_sync() -> None:
+    stage = Stage()
+    away, staying = stage.followers()
+    logs = [stage.leader().log, stage.follower(staying).log]
+    stage.down(away)
+    stage.wait(lambda: all(log is not None and log.keeps_markers for log in logs))
+    stage.calm()
+    stage.wait(lambda: not any(log is None or log.keeps_markers for log in logs))
