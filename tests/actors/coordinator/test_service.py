@@ -1,0 +1,78 @@
+"""The order in which a Coordinator answers, when the partition and the index answer it about a transaction."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+
+from logeion.actors.coordinator import group_service
+from logeion.actors.coordinator.machine import GroupMachine
+from logeion.actors.coordinator.step import Settings
+from logeion.actors.coordinator.stored import GroupStore
+from logeion.actors.lanes.lane import RefusedError
+from logeion.actors.messages import Appended, CommitOffsets, FetchOffsets, OffsetsFetched
+from logeion.wire.batch import read_header
+from logeion.wire.errors import InvalidTxnStateError
+from tests.actors.coordinator.test_pending import TRANSACTION, at
+
+APPENDED = Appended(base_offset=0, log_start=0)
+PLAIN = CommitOffsets(group="g", generation=-1, member_id="", offsets=at(1))
+PENDING = CommitOffsets(group="g", generation=-1, member_id="", offsets=at(2), transaction=TRANSACTION)
+
+
+async def serving(*requests: Any) -> tuple[group_service.GroupService, Mock]:
+    """A service that has taken these requests, and its lanes."""
+    lanes = Mock()
+    service = group_service.GroupService(
+        Mock(loop=asyncio.get_running_loop(), now_ms=lambda: 1),
+        lanes.partition,
+        GroupMachine("g", Settings()),
+        store=GroupStore(),
+        index=lanes.index,
+        epoch=1,
+        writer="g",
+        incarnation=1,
+        idle_s=60,
+        fatal=pytest.fail,
+        went_idle=Mock(),
+        suspicion=Mock(),
+    )
+    for number, request in enumerate(requests):
+        service.handle(lanes.gateway, number, request)
+    while not lanes.partition.call.called:
+        await asyncio.sleep(0)
+    return service, lanes
+
+
+@pytest.mark.asyncio
+async def test_a_refusal_that_overtakes_an_append_acknowledges_nothing() -> None:
+    _, lanes = await serving(PLAIN, PENDING, PLAIN)
+    first, second, _ = calls = lanes.partition.call.call_args_list
+    assert [read_header(call.args[1][0]).is_transactional for call in calls] == [False, True, False]
+    second.kwargs["on_reply"](RefusedError(InvalidTxnStateError.code, "aborted"))
+    assert not lanes.gateway.reply.called
+    first.kwargs["on_reply"](APPENDED)
+    assert [call.args[1].code for call in lanes.gateway.reply.call_args_list] == [0, InvalidTxnStateError.code]
+
+
+@pytest.mark.asyncio
+async def test_the_index_is_asked_only_after_the_pending_offsets_are_in_the_log() -> None:
+    _, lanes = await serving(PENDING, FetchOffsets(group="g", require_stable=True))
+    assert not lanes.index.call.called
+    lanes.partition.call.call_args.kwargs["on_reply"](APPENDED)
+    lanes.index.call.call_args.kwargs["on_reply"](OffsetsFetched(offsets=at(2)))
+    lanes.gateway.reply.assert_called_with(1, OffsetsFetched(offsets=at(2)))
+
+
+@pytest.mark.asyncio
+async def test_a_doubt_ends_without_a_fetch(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(group_service, "SETTLE_S", 0.001)
+    service, lanes = await serving(PENDING)
+    lanes.partition.call.call_args.kwargs["on_reply"](APPENDED)
+    while not lanes.index.call.called:
+        await asyncio.sleep(0.001)
+    lanes.index.call.call_args.kwargs["on_reply"](OffsetsFetched(offsets=at(2)))
+    assert service.machine.offsets.fetch(None, stable=True) == at(2)
