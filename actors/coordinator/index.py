@@ -17,6 +17,7 @@ from logeion.wire.records import batch_records
 
 from ..messages import FetchOffsets, GroupEntry, GroupPositions, OffsetsFetched, PositionsListed
 from ..storage.tail import BATCH_BYTES_MAX
+from .kafka_schemas import usual_commit
 from .machine import GroupMachine
 from .pending import Pending
 from .records import ClassicValue, GroupKey, MemberKey, OffsetKey, OffsetValue
@@ -64,8 +65,13 @@ class GroupIndex:
 
         Raises one of ``stored.UNREADABLE`` if no Coordinator of this version wrote the record.
         """
-        key = checked_key(record)
-        group = key.group
+        # Nearly every record is a committed offset. Decoding those would double the time of a replay.
+        group = usual_commit(record.key, record.value)
+        if group is None:
+            key = checked_key(record)
+            group = key.group
+            if type(key) is GroupKey:
+                self._heads.add(group)
         records = self.groups.setdefault(group, {})
         if producer_id is not None:
             self._pending.add(producer_id, group, record)
@@ -77,8 +83,6 @@ class GroupIndex:
             self._drop_if_empty(group)
         else:
             records[record.key] = record
-            if type(key) is GroupKey:
-                self._heads.add(group)
 
     def end(self, producer_id: int, commit: bool) -> None:
         """Take over the marker that ends this producer's transaction."""

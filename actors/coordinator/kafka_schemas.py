@@ -5,6 +5,7 @@ A key begins with the type of its record, and a value with its version. Both num
 
 from __future__ import annotations
 
+import re
 from typing import Annotated, NamedTuple
 
 from logeion.wire.errors import EncodeError, MalformedError
@@ -156,6 +157,8 @@ KINDS: tuple[Kind, ...] = (
     Kind(7, OfMember, TargetMember),
     Kind(8, OfMember, CurrentAssignment),
 )
+# Version 3, offset and leader epoch, an empty string, the time.
+_USUAL_COMMIT = re.compile(b"\0\3.{12}\0\0.{8}", re.DOTALL)
 _BY_NUMBER = {kind.number.to_bytes(2): kind for kind in KINDS}
 _BY_VALUE = {kind.value: kind for kind in KINDS}
 
@@ -175,6 +178,16 @@ def write(key: AnyKey, value: Struct) -> tuple[bytes, bytes]:
         except EncodeError:
             continue
     raise EncodeError(f"no version of {type(value).__name__} can hold this value")
+
+
+def usual_commit(key: bytes, value: bytes | None) -> str | None:
+    """The group, if this is a readable committed offset without metadata. This is quicker than decoding it."""
+    if value is None or not _USUAL_COMMIT.fullmatch(value) or not key.startswith(b"\0\1"):
+        return None
+    end = 4 + int.from_bytes(key[2:4])
+    topic = key[end + 2 : -4]
+    whole = len(key) < 2**15 and 0 < len(topic) == int.from_bytes(key[end : end + 2]) and topic.isascii()
+    return key[4:end].decode() if whole else None
 
 
 def read_key(key: bytes) -> tuple[Kind, AnyKey]:

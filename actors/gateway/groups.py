@@ -47,11 +47,12 @@ PARKED_MAX = 50_000
 PROMPT = (m.HeartbeatGroup, m.DescribeGroup, m.ListGroups)
 
 # Kafka's settings of the offsets topic, but with a larger batch: all records that a group writes for one request are
-# one batch, which may be as large as the request.
+# one batch, which may be as large as the request. Segments are smaller, because a new group index reads the whole
+# active segment.
 OFFSETS_CONFIGS: dict[str, str | None] = {
     "cleanup.policy": "compact",
     "compression.type": "producer",
-    "segment.bytes": "104857600",
+    "segment.bytes": "33554432",
     "max.message.bytes": "33554432",
 }
 
