@@ -168,10 +168,10 @@ def test_upkeep_is_a_start_that_says_so() -> None:
     host = hosting()
     want(host, "due", upkeep=True)
     host.settle()
-    assert host.processes["coordinator/due"].configs == {"upkeep": "true"}
+    assert host.processes["coordinator/due"].configs == {"upkeep": "true", "kafka-format": "true"}
     host.kill("coordinator/due")
     host.settle()
-    assert host.processes["coordinator/due"].configs == {}
+    assert host.processes["coordinator/due"].configs == {"kafka-format": "true"}
 
 
 class Storm(RuleBasedStateMachine):
