@@ -13,6 +13,7 @@ import msgspec
 
 from logeion.wire import errors
 
+from ..embedded import subscribed_topics
 from ..messages import (
     DescribedMember,
     GroupAnswered,
@@ -28,7 +29,6 @@ from ..messages import (
     LeavingMember,
     SyncGroup,
 )
-from .embedded import subscribed_topics
 from .records import ClassicValue, GroupKey, GroupRecord, SavedMember
 from .step import Now, Settings, Step, Token
 

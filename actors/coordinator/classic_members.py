@@ -13,6 +13,7 @@ from collections.abc import Mapping
 
 from logeion.wire import errors
 
+from ..embedded import PROTOCOL_TYPE, Subscription, by_id, by_name, read_subscription, write_assignment
 from ..messages import (
     GroupAnswered,
     GroupJoined,
@@ -25,7 +26,6 @@ from ..messages import (
     SyncGroup,
 )
 from .consumer import ConsumerGroup
-from .embedded import PROTOCOL_TYPE, Subscription, by_id, by_name, read_subscription, write_assignment
 from .members import Member
 from .step import Now, Step, Token
 

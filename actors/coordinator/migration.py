@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from ..embedded import PROTOCOL_TYPE, by_id, by_name, read_assignment, read_subscription, write_assignment
 from ..messages import JoinGroup
 from .classic import ClassicGroup
 from .classic import Member as ClassicMember
 from .consumer import ConsumerGroup
-from .embedded import PROTOCOL_TYPE, by_id, by_name, read_assignment, read_subscription, write_assignment
 from .members import Member
 from .records import ClassicValue, GroupKey, GroupRecord, SavedMember
 from .step import Now, Step, Token

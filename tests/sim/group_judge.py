@@ -11,7 +11,6 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from logeion.actors import messages as m
-from logeion.actors.coordinator.embedded import read_assignment
 from logeion.actors.coordinator.records import (
     ClassicValue,
     GroupKey,
@@ -22,6 +21,7 @@ from logeion.actors.coordinator.records import (
     OffsetValue,
 )
 from logeion.actors.coordinator.stored import Stored, assemble, key_of
+from logeion.actors.embedded import read_assignment
 from logeion.actors.offsets_topic import OFFSETS_TOPIC
 from logeion.wire.batch import read_header
 from logeion.wire.records import batch_records

@@ -11,7 +11,7 @@ from typing import Protocol
 
 import msgspec
 
-from logeion.actors.coordinator.embedded import (
+from logeion.actors.embedded import (
     Subscription,
     read_assignment,
     read_subscription,

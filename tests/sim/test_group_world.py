@@ -7,9 +7,9 @@ from collections.abc import Callable
 import pytest
 
 from logeion.actors.coordinator import migration
-from logeion.actors.coordinator.embedded import Assignment, Subscription
 from logeion.actors.coordinator.machine import GroupMachine
 from logeion.actors.coordinator.offsets import Offsets
+from logeion.actors.embedded import Assignment, Subscription
 from logeion.actors.messages import Message
 from logeion.wire import errors
 from tests.sim.group_world import PROTOCOLS, Violated, World, run_seed

@@ -8,7 +8,7 @@ import pytest
 
 from logeion.actors.coordinator.classic import ClassicGroup
 from logeion.actors.coordinator.consumer import ConsumerGroup
-from logeion.actors.coordinator.embedded import (
+from logeion.actors.embedded import (
     Subscription,
     read_assignment,
     write_assignment,
