@@ -22,6 +22,8 @@ IN_WHEEL = [
     "logeion/py.typed",
     "logeion/wire/apis.py",
     "logeion/log/log.py",
+    "logeion/console/static/index.html",
+    "logeion/console/static/main.js",
     "logeion/actors/messages/__init__.py",
     "logeion/actors/partition/__init__.py",
     "logeion/client/__init__.py",

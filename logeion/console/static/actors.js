@@ -1,0 +1,74 @@
+// The tree of actors of every node, and what an operator can do to one actor.
+
+import { get } from "./api.js";
+import { attempt, confirmOrder, openDialog } from "./dialogs.js";
+import { h } from "./dom.js";
+import { bytes, count, duration, moment, plural } from "./format.js";
+import { button, card, empty, filter, notice, stateBadge, table } from "./parts.js";
+
+const ACTORS_OF_A_NODE = 40;
+const RESTARTED_SHOWN = 5;
+
+const target = (actor) => `${actor.id}@${actor.node}`;
+const opener = (actor) => button(actor.id, () => openActor(actor), "link");
+
+export function actorsPage(visit) {
+  async function draw() {
+    const { nodes } = await get("tree", { match: visit.parameters.match, limit: ACTORS_OF_A_NODE });
+    const failed = nodes.flatMap((node) => node.actors).filter((actor) => actor.restarts && actor.last_error);
+    failed.sort((one, other) => other.restarts - one.restarts);
+    return [failed.length > 0 && card("Most restarts", failedTable(failed)), nodes.map(nodeCard)];
+  }
+  return { title: "Actors", tools: filter(visit, "Filter actors"), draw };
+}
+
+function failedTable(actors) {
+  return table(actors.slice(0, RESTARTED_SHOWN), target, [
+    ["Actor", opener, "name"],
+    ["Node", (actor) => actor.node, "number"],
+    ["Restarts", (actor) => h("b", count(actor.restarts)), "number"],
+    ["Last error", (actor) => actor.last_error, "name.wide"],
+    ["At", (actor) => moment(actor.last_error_ms), "number.wide"],
+  ]);
+}
+
+/** Each actor after its parent, with its depth. */
+function inOrder(actors) {
+  const ids = new Set(actors.map((actor) => actor.id));
+  const below = (parent, depth) => actors
+    .filter((actor) => (ids.has(actor.parent) ? actor.parent : null) === parent)
+    .flatMap((actor) => [{ ...actor, depth }, ...below(actor.id, depth + 1)]);
+  return below(null, 0);
+}
+
+function nodeCard(node) {
+  const tree = table(inOrder(node.actors), target, [
+    ["Actor", (actor) => h(`div.depth${actor.depth}`, opener(actor), h("span.muted", ` ${actor.cause}`)), "name.tree"],
+    ["State", (actor) => stateBadge(actor.state)],
+    ["Epoch", (actor) => actor.epoch, "number.wide"],
+    ["Restarts", (actor) => h(actor.restarts ? "b" : "span.muted", count(actor.restarts)), "number"],
+    ["Waiting", (actor) => h(actor.waiting ? "b" : "span.muted", count(actor.waiting)), "number.wide"],
+    ["In handlers", (actor) => duration(actor.handler_s * 1000), "number.wide"],
+    ["Memory", (actor) => actor.memory && bytes(actor.memory), "number.wide"],
+  ]);
+  const omitted = node.omitted > 0 && h("div.pager", `Use the filter to find ${plural(node.omitted, "more actor")}.`);
+  return card(`Node ${node.node}`, node.actors.length ? [tree, omitted] : empty(node.error), stateBadge(node.state));
+}
+
+function openActor(actor) {
+  const act = (text) => button(text, () => confirmOrder("actor", { verb: text.toLowerCase(), targets: [target(actor)] }));
+  async function openLog() {
+    const { lines } = await get("actor/log", { target: target(actor) });
+    const text = lines.map((line) => `${moment(line.at_us / 1000)} ${line.kind} ${line.text}`).join("\n");
+    openDialog(`Log of ${actor.id}`, text ? h("pre", text) : empty("The actor has logged nothing lately."));
+  }
+  const process = actor.pid ? ` in process ${actor.pid}` : "";
+  openDialog(actor.id,
+    h("p", stateBadge(actor.state), ` on node ${actor.node}${process}, after ${plural(actor.restarts, "restart")}`),
+    actor.last_error && notice("warn", `${moment(actor.last_error_ms)}: ${actor.last_error}`),
+    h("div.row",
+      button("Show log", () => attempt(openLog)),
+      ["Restart", actor.state === "paused" ? "Resume" : "Pause", "Kill"].map(act),
+    ),
+  );
+}

@@ -1,0 +1,108 @@
+// Live charts. The browser keeps their history, so a closed console costs the cluster nothing.
+
+import { h } from "./dom.js";
+import { duration, short } from "./format.js";
+
+const SPANS_MS = [15_000, 30_000, 60_000, 120_000, 300_000];
+const RATE_MS = 2_000;
+// Two samples that are further apart have no line between them.
+const GAP_MS = 8_000;
+const SERIES_MAX = 1_000;
+
+class Series {
+  points = [];
+
+  /** Adds a sample; null is a gap. */
+  add(at, value) {
+    if (at !== this.points.at(-1)?.at) this.points.push({ at, value });
+    while (at - this.points[0].at > SPANS_MS.at(-1)) this.points.shift();
+    return this;
+  }
+
+  get last() {
+    return this.points.at(-1)?.value ?? null;
+  }
+
+  /** The growth of a counter in a second; null if the counter is unknown or has begun again. */
+  get rate() {
+    const last = this.points.at(-1);
+    const first = this.points.findLast((point) => point.at <= last.at - RATE_MS) ?? this.points[0];
+    if (first === last || first.value === null || last.value === null || last.value < first.value) return null;
+    return ((last.value - first.value) * 1000) / (last.at - first.at);
+  }
+
+  /** For how many milliseconds all samples have passed this test. */
+  heldFor(test) {
+    const first = this.points[this.points.findLastIndex((point) => !test(point.value)) + 1];
+    return first ? this.points.at(-1).at - first.at : 0;
+  }
+}
+
+const all = new Map();
+
+/** The series of this name. The series that was unused for longest makes room. */
+export function series(name) {
+  const found = all.get(name) ?? new Series();
+  all.delete(name);
+  all.set(name, found);
+  if (all.size > SERIES_MAX) all.delete(all.keys().next().value);
+  return found;
+}
+
+/** Adds a sample of a counter, and returns the series of its rates. */
+export function rates(name, at, total) {
+  return series(`rate of ${name}`).add(at, series(name).add(at, total).rate);
+}
+
+function scaleOf(lines) {
+  const points = lines.flatMap((line) => line.points);
+  const end = Math.max(...points.map((point) => point.at));
+  const start = Math.min(...points.map((point) => point.at));
+  const highest = Math.max(1, ...points.map((point) => point.value));
+  const unit = 10 ** Math.floor(Math.log10(highest));
+  const top = unit * [2, 3, 4, 6, 8, 10].find((step) => step * unit > highest);
+  return { end, top, span: SPANS_MS.find((span) => span >= end - start) ?? SPANS_MS.at(-1) };
+}
+
+/** The unbroken stretches of a series, as [x, y] from 0 to 100. */
+function stretches({ points }, { end, top, span }) {
+  const found = [[]];
+  points.forEach(({ at, value }, index) => {
+    if (value === null || at - points[index - 1]?.at > GAP_MS) found.push([]);
+    if (value !== null) found.at(-1).push([(end - at) / span, value / top].map((far) => (100 - far * 100).toFixed(1)));
+  });
+  return found.filter((stretch) => stretch.length > 1);
+}
+
+function plot(lines, scale, attributes) {
+  const paths = lines.map((line, index) => {
+    const parts = stretches(line, scale);
+    const area = parts.map((part) => `M${part[0][0]},100L${part.join("L")}V100Z`);
+    return [
+      lines.length <= 2 && h(`path.area.color${index}`, { d: area.join("") }),
+      h(`path.line.color${index}`, { d: parts.map((part) => `M${part.join("L")}`).join("") }),
+    ];
+  });
+  const grid = h("path.grid", { d: "M0,0H100M0,50H100M0,100H100" });
+  return h("svg", { viewBox: "0 0 100 100", preserveAspectRatio: "none", ...attributes }, grid, paths);
+}
+
+/** A chart of up to five lines, each given as [label, series]. */
+export function chart(title, labelled, format = short) {
+  const lines = labelled.map(([, line]) => line);
+  const scale = scaleOf(lines);
+  const legend = labelled.map(([label, line], index) =>
+    h("span.legend", h(`i.color${index}`), h("span", label), h("b", format(line.last))),
+  );
+  return h("figure.card.chart",
+    h("figcaption", h("h2", title), legend),
+    h("div.y", [scale.top, scale.top / 2, 0].map((value) => h("span", format(value)))),
+    plot(lines, scale, { role: "img", "aria-label": title }),
+    h("div.x", h("span", `${duration(scale.span)} ago`), h("span", "now")),
+  );
+}
+
+export function sparkline(line) {
+  const recent = { points: line.points.slice(-60) };
+  return plot([recent], scaleOf([recent]), { class: "sparkline", "aria-hidden": "true" });
+}

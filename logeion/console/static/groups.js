@@ -1,0 +1,95 @@
+// The consumer groups by lag, and one group with its partitions and members.
+
+import { get } from "./api.js";
+import { chart, rates, series, sparkline } from "./charts.js";
+import { h } from "./dom.js";
+import { count, duration, short } from "./format.js";
+import { badge, card, empty, filter, link, listing, notice, pager, table, tiles } from "./parts.js";
+
+// Twice the interval at which clients commit by default.
+const STUCK_MS = 10_000;
+const TOPICS_NAMED = 3;
+
+const lags = (group, at) => series(`lag ${group.name}`).add(at, group.lag);
+const commits = (group, at) => rates(`committed ${group.name}`, at, group.committed);
+
+/** Whether a group, or its reader of one partition, gets on. */
+function progress(name, { lag, committed, worst = lag }, hasMember, at) {
+  const behind = series(`lag ${name}`).add(at, lag).heldFor((value) => value > 0);
+  const still = series(`committed ${name}`).add(at, committed).heldFor((value) => value === committed);
+  // A lag of 1 may be the marker at the end of a transaction, which consumers need not commit.
+  const stuck = worst > 1 ? Math.min(behind, still) : 0;
+  if (lag === null) return badge(committed === null ? "no commit" : "unknown");
+  if (lag === 0) return badge("caught up", "good");
+  if (!hasMember) return badge("no member", "warn");
+  return stuck >= STUCK_MS ? badge(`stuck for ${duration(stuck)}`, "bad") : badge("behind");
+}
+
+export function groupsPage(visit) {
+  const { topic } = visit.parameters;
+  async function draw() {
+    const list = await get("groups", { topic, ...listing(visit) });
+    const warning = !list.complete && notice("warn", "Groups may be missing, because a node does not answer.");
+    const none = visit.parameters.match ? "No group has this in its name." : "There are no consumer groups yet.";
+    if (!list.total) return warning || card("", empty(none));
+    const largest = list.rows.slice(0, 5).sort((one, other) => one.name.localeCompare(other.name));
+    return [
+      warning,
+      chart("Largest lags", largest.map((group) => [group.name, lags(group, list.at_ms)])),
+      card("", [groupTable(list), pager(visit, list)]),
+    ];
+  }
+  return { title: topic ? `Groups of ${topic}` : "Groups", tools: filter(visit, "Filter groups"), draw };
+}
+
+function groupTable({ rows, at_ms }) {
+  const more = (topics) => (topics.length > TOPICS_NAMED ? ` and ${topics.length - TOPICS_NAMED} more` : "");
+  return table(rows, (group) => group.name, [
+    ["Group", (group) => link(group.name, "group", { name: group.name }), "name"],
+    ["Progress", (group) => progress(group.name, group, group.members > 0, at_ms)],
+    ["Topics", ({ topics }) => topics.slice(0, TOPICS_NAMED).join(", ") + more(topics), "name.wide"],
+    ["Members", (group) => count(group.members), "number.wide"],
+    ["Committed/s", (group) => short(commits(group, at_ms).last), "number.wide"],
+    ["Lag", (group) => h("b", count(group.lag)), "number"],
+    ["Trend", (group) => sparkline(lags(group, at_ms)), "trend.wide"],
+  ]);
+}
+
+export function groupPage(visit) {
+  const { name } = visit.parameters;
+  async function draw() {
+    const group = await get("group", { name, ...listing(visit) });
+    return [
+      tiles(["Lag", count(group.lag)], ["State", group.state], ["Members", group.members.length], ["Protocol", group.type]),
+      h("div.pair",
+        chart("Lag", [["records", lags(group, group.at_ms)]]),
+        chart("Records per second", [["committed", commits(group, group.at_ms)]]),
+      ),
+      card("Partitions", [partitionTable(group), pager(visit, group)]),
+      card("Members", group.members.length ? memberTable(group) : empty("No consumer is in this group now.")),
+    ];
+  }
+  return { title: name, trail: [["Groups", "groups"]], draw };
+}
+
+function partitionTable(group) {
+  const named = (row) => `${row.topic}-${row.partition}`;
+  const next = ({ topic, partition, committed }) => ({ topic, partition, from: "offset", offset: committed ?? 0 });
+  return table(group.rows, named, [
+    ["Partition", (row) => link(named(row), "records", next(row)), "name"],
+    ["Progress", (row) => progress(`${group.name}\n${named(row)}`, row, row.member, group.at_ms)],
+    ["Member", ({ member }) => (member ? `${member.client_id} at ${member.host}` : "–"), "name.wide"],
+    ["Committed", (row) => count(row.committed), "number.wide"],
+    ["End offset", (row) => count(row.end), "number.wide"],
+    ["Lag", (row) => h("b", count(row.lag)), "number"],
+  ]);
+}
+
+function memberTable({ members }) {
+  return table(members, (member) => member.id, [
+    ["Client", (member) => member.client_id, "name"],
+    ["Host", (member) => member.host],
+    ["Member id", (member) => member.id, "name.wide.muted"],
+    ["Partitions", (member) => count(member.partitions), "number"],
+  ]);
+}

@@ -1,0 +1,85 @@
+// The first page: health, traffic, nodes and the latest events.
+
+import { get } from "./api.js";
+import { chart, series } from "./charts.js";
+import { h } from "./dom.js";
+import { eventList } from "./events.js";
+import { bytes, count, plural, short } from "./format.js";
+import { badge, card, empty, link, notice, stateBadge, table, tiles } from "./parts.js";
+import { PROBLEMS } from "./topics.js";
+
+/** Asks for the overview, and feeds the charts of traffic. The header does so on every page. */
+export async function loadOverview() {
+  const cluster = await get("overview");
+  for (const counter of ["records_in", "bytes_in", "bytes_out"]) {
+    const known = cluster.nodes
+      .map((node) => series(`${counter} ${node.node}`).add(cluster.at_ms, node[counter]).rate)
+      .filter((rate) => rate !== null);
+    series(counter).add(cluster.at_ms, known.length ? known.reduce((sum, rate) => sum + rate) : null);
+  }
+  return cluster;
+}
+
+export function healthBadge(cluster) {
+  if (cluster.healthy) return badge("Healthy", "good");
+  const outage = cluster.controller === null || cluster.offline.total || cluster.under_min_isr.total;
+  return outage ? badge("Outage", "bad") : badge("Degraded", "warn");
+}
+
+export function recordsChart() {
+  return chart("Records per second", [["produced", series("records_in")]]);
+}
+
+export function overviewPage() {
+  async function draw() {
+    const [cluster, { events }] = await Promise.all([loadOverview(), get("events", { limit: 60 })]);
+    const running = cluster.nodes.filter((node) => node.state === "running").length;
+    const lacking = cluster.under_replicated.total;
+    const [{ host, port } = {}] = cluster.nodes;
+    const command = `echo hello | logeion produce -b ${host}:${port} greetings`;
+    const traffic = [["produced", series("bytes_in")], ["fetched", series("bytes_out")]];
+    return [
+      h("div.stack", problems(cluster)),
+      tiles(
+        ["Nodes running", `${running} of ${cluster.nodes.length}`, running < cluster.nodes.length && "bad"],
+        ["Topics", count(cluster.topics)],
+        ["Partitions", count(cluster.partitions)],
+        ["Under-replicated", count(lacking), lacking && "warn"],
+      ),
+      cluster.topics
+        ? h("div.pair", recordsChart(), chart("Bytes per second", traffic, bytes))
+        : card("", empty("This cluster has no topics yet. Produce a first record:", command)),
+      card("Nodes", nodeTable(cluster)),
+      card("Latest events", eventList(events, { most: 6 }), link("All events", "events")),
+    ];
+  }
+  return { title: "Overview", draw };
+}
+
+function problems(cluster) {
+  const away = cluster.nodes.filter((node) => node.state !== "running");
+  const partitions = Object.entries(PROBLEMS).map(([name, [text, tone]]) => {
+    const { total, rows } = cluster[name];
+    const links = rows.map((row) => link(`${row.topic}-${row.partition}`, "topic", { name: row.topic }));
+    const more = total > rows.length && link(`and ${count(total - rows.length)} more`, "topics");
+    return total > 0 && notice(tone, `${plural(total, "partition")} ${total === 1 ? "is" : "are"} ${text}:`, links, more);
+  });
+  return [
+    cluster.controller === null && notice("bad", "The metadata quorum has no leader. This page may be out of date."),
+    away.map((node) => notice("bad", `Node ${node.node} is ${node.state}.`)),
+    partitions,
+  ];
+}
+
+function nodeTable(cluster) {
+  const role = (node) => node.node === cluster.controller && h("span.muted.wide", " controller");
+  return table(cluster.nodes, (node) => node.node, [
+    ["Node", (node) => [h("b", node.node), role(node)]],
+    ["State", (node) => stateBadge(node.state)],
+    ["Address", (node) => `${node.host}:${node.port}${node.rack ? ` in ${node.rack}` : ""}`, "wide"],
+    ["Leads", (node) => count(node.leads), "number"],
+    ["Replicas", (node) => count(node.replicas), "number.wide"],
+    ["Connections", (node) => count(node.connections), "number.wide"],
+    ["Records/s", (node) => short(series(`records_in ${node.node}`).rate), "number"],
+  ]);
+}

@@ -1,0 +1,81 @@
+// The building blocks of the pages.
+
+import { queryString } from "./api.js";
+import { h } from "./dom.js";
+import { count } from "./format.js";
+
+export const PAGE_ROWS = 50;
+
+export function address(page, parameters = {}) {
+  return `#/${page}${queryString(parameters)}`;
+}
+
+export function link(text, page, parameters) {
+  return h("a", { href: address(page, parameters) }, text);
+}
+
+export function button(text, onclick, style = "") {
+  return h(`button.${style}`, { type: "button", onclick }, text);
+}
+
+/** `tone` is good, warn, bad or plain. */
+export function badge(text, tone = "plain") {
+  return h(`span.badge.${tone}`, text);
+}
+
+export function stateBadge(state) {
+  const tones = { running: "good", starting: "warn", stopping: "warn", paused: "warn" };
+  return badge(state, tones[state] ?? "bad");
+}
+
+export function notice(tone, ...content) {
+  return h(`p.notice.${tone}`, content);
+}
+
+export function card(title, content, action) {
+  return h("section.card", { "data-key": title }, title && h("div.title", h("h2", title), action), content);
+}
+
+export function empty(text, command) {
+  return h("div.empty", h("p", text), command && h("code", command));
+}
+
+/** Large figures, each given as [label, value, tone]. */
+export function tiles(...figures) {
+  const tile = ([label, value, tone]) => h("div.card", h("dt", label), h(`dd.${tone || ""}`, value));
+  return h("dl.tiles", { "data-key": "tiles" }, figures.map(tile));
+}
+
+/** A table. Each column is [heading, cell of a row, classes]; a phone hides the columns of the class "wide". */
+export function table(rows, keyOf, columns) {
+  const heads = columns.map(([heading, , classes = ""]) => h(`th.${classes}`, { scope: "col" }, heading));
+  const cells = (row) => columns.map(([, cell, classes = ""]) => h(`td.${classes}`, cell(row)));
+  const body = rows.map((row) => h("tr", { "data-key": keyOf(row) }, cells(row)));
+  return h("div.scroll", h("table", h("thead", h("tr", heads)), h("tbody", body)));
+}
+
+/** The parameters that ask for the present page of a list. */
+export function listing({ parameters }) {
+  return { match: parameters.match, skip: parameters.skip, limit: PAGE_ROWS };
+}
+
+export function pager(visit, { total }) {
+  const skip = Number(visit.parameters.skip) || 0;
+  const step = (text, to, disabled) => h("button", { disabled, onclick: () => visit.change({ skip: to }) }, text);
+  return (total > PAGE_ROWS || skip > 0) && h("div.pager",
+    h("span", `${count(Math.min(skip + 1, total))}–${count(Math.min(skip + PAGE_ROWS, total))} of ${count(total)}`),
+    step("Previous", Math.max(skip - PAGE_ROWS, 0), skip === 0),
+    step("Next", skip + PAGE_ROWS, skip + PAGE_ROWS >= total),
+  );
+}
+
+export function filter(visit, label) {
+  const oninput = (event) => visit.change({ match: event.target.value, skip: "" });
+  return h("input", { type: "search", placeholder: label, "aria-label": label, value: visit.parameters.match, oninput });
+}
+
+/** A list to choose from; `options` maps each value to its text. */
+export function choice(attributes, options, chosen) {
+  const option = ([value, text]) => h("option", { value, selected: value === chosen }, text);
+  return h("select", attributes, Object.entries(options).map(option));
+}
