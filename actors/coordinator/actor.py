@@ -17,6 +17,7 @@ from ..lanes.stream import Frame
 from ..messages import (
     AnyMessage,
     ConsumerHeartbeat,
+    GroupChanged,
     GroupRead,
     Message,
     OpenWriter,
@@ -129,6 +130,7 @@ class CoordinatorShell(CompanionShell):
             went_idle=self._went_idle,
             suspicion=self.suspicion,
         )
+        service.on_state = self._tell_state
         service.start(upkeep=UPKEEP in spec.configs)
         self.service = service
         if self._kafka_format or store.began_to_migrate:
@@ -204,6 +206,10 @@ class CoordinatorShell(CompanionShell):
             service.handle(lane, request, message)
 
     # Idle
+
+    def _tell_state(self, state: str) -> None:
+        if self.node_lane is not None and self.spec.group is not None:
+            self.node_lane.tell(GroupChanged(group=self.spec.group, state=state))
 
     def _went_idle(self) -> None:
         """Report it before the process ends: from then on Node sends no new gateways here."""

@@ -51,7 +51,7 @@ from ..messages import (
 )
 from ..runtime.system import System
 from .machine import GroupMachine, Request
-from .records import GroupRecord, OffsetValue
+from .records import GroupRecord, OffsetKey, OffsetValue
 from .step import Now, PendingRecords, Step, Token
 from .stored import GroupStore, Stored
 
@@ -127,6 +127,9 @@ class GroupService:
     ) -> None:
         self.machine = machine
         self.leaving: bool = False
+        # Is told each new state of the group.
+        self.on_state: Callable[[str], None] = lambda state: None
+        self._state = machine.entry().state
         self._system = system
         self._loop: asyncio.AbstractEventLoop = system.loop
         self._partition, self._index, self._store = partition, index, store
@@ -190,10 +193,18 @@ class GroupService:
         if isinstance(message, FetchOffsets) and self.machine.offsets.doubts(message.partitions):
             self._referred[token] = message
         self.follow(self.machine.handle(token, message, now, self._fresh_id(message)))
+        if isinstance(message, (JoinGroup, LeaveGroup)):
+            self._note_state()
         if isinstance(message, DeleteGroup) and not self.machine.exists:
             # Deleting many groups must not leave as many processes waiting to be idle.
             self._touched = -math.inf
             self._look_idle()
+
+    def _note_state(self) -> None:
+        state = self.machine.entry().state
+        if state != self._state:
+            self._state = state
+            self.on_state(state)
 
     def _fresh_id(self, message: Request) -> str:
         """An unused member id, as Kafka makes it: the instance's or the client's name, and a random part."""
@@ -204,6 +215,8 @@ class GroupService:
     def follow(self, step: Step) -> None:
         """Append the records of this step, and send its answers once they are committed."""
         if step.records:
+            if type(step.records[-1].key) is not OffsetKey:
+                self._note_state()
             self._queue(self._stored(step.records))
         if step.pending is not None:
             # A transaction shows that the feature is finalised. No tombstone of the migration may abort with it.

@@ -9,8 +9,9 @@ from pathlib import Path
 
 from ..lanes.bind import bind
 from ..lanes.port_file import PortFile
-from ..messages import AnyMessage, ListenersBound, Message, PartitionRunning, PartitionStopped, Work
+from ..messages import AnyMessage, DescribeLogs, ListenersBound, Message, PartitionRunning, PartitionStopped, Work
 from ..runtime.shell import ActorBase, Shell
+from . import traffic
 from .dialler import Dialler
 from .kafka_port import Port
 from .state import GatewayState
@@ -88,6 +89,9 @@ class GatewayShell(Shell):
         """Learn from Node which partitions, Coordinators and group indexes run here."""
         if isinstance(message, PartitionRunning | PartitionStopped):
             self.dialler.node_said(message)
+        elif isinstance(message, DescribeLogs) and self.node_lane is not None:
+            connections = self.port.connections if self.serves else ()
+            self.node_lane.reply(request, traffic.described(self.gateway, connections, message))
         else:
             self.gateway.groups.node_said(message)
 

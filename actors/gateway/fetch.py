@@ -45,6 +45,7 @@ from .brokers import tell_leader
 from .confirmation import PROMPT_S
 from .fetch_sessions import Visit
 from .links import Link, check_client_epoch
+from .traffic import count_fetch
 
 if TYPE_CHECKING:
     from ..metadata import Key, Topic
@@ -143,6 +144,9 @@ class FetchCall:
         if reading.ends and not self.gateway.confirmation.since(self.began):
             for result in reading.ends:
                 result.high_watermark = result.last_stable_offset = -1
+        for (_, topic, _), answer in zip(self._topics, reading.response.responses, strict=True):
+            if topic is not None:
+                count_fetch(self.gateway.traffic[topic.topic_id], answer.partitions)
         self.visit.settle(reading.response, self.gateway.now_ms())
         self.exchange.answer(reading.response, reading.release)
 

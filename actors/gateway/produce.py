@@ -38,6 +38,7 @@ from .held_batches import Held
 from .lane_errors import PARTITION, as_kafka
 from .links import Link
 from .requests import told
+from .traffic import COUNT
 from .verification import Verification
 
 if TYPE_CHECKING:
@@ -73,7 +74,7 @@ def _sender(topic: str, index: int, records: bytes | memoryview) -> Sender | Non
 class Part:
     """One partition's batch, and its part of the response."""
 
-    __slots__ = ("call", "link", "records", "response", "sender", "timeout_ms")
+    __slots__ = ("call", "count", "link", "records", "response", "sender", "size", "timeout_ms")
 
     def __init__(
         self,
@@ -90,6 +91,9 @@ class Part:
         self.response: PartitionProduceResponse = response
         self.timeout_ms: int = timeout_ms
         self.sender: Sender | None = sender
+        # The batch's bytes may be gone when the leader answers.
+        self.count: int = int.from_bytes(records[COUNT])
+        self.size: int = len(records)
 
     def replied(self, reply: Message | LaneError) -> None:
         """Take the leader's answer, or the error of the lane to it."""
@@ -100,6 +104,10 @@ class Part:
         response.base_offset = reply.base_offset
         response.log_append_time_ms = reply.append_time_ms
         response.log_start_offset = reply.log_start
+        traffic = self.call.gateway.traffic[self.link.key[0]]
+        traffic.produces += 1
+        traffic.records_in += self.count
+        traffic.bytes_in += self.size
         self.call.part_done()
 
     def failed(self, error: KafkaError) -> None:
@@ -150,6 +158,10 @@ class ProduceCall:
         """Answer an error for this partition, and have later batches of the same producer refused (``refusals``)."""
         if sender is not None and error.retriable and self.acks != 0:
             self.gateway.note_refusal(sender.producer, sender.sequence)
+        if topic is not None:
+            traffic = self.gateway.traffic[topic.topic_id]
+            traffic.produces += 1
+            traffic.failed_produces += 1
         response.error_code = error.code
         response.error_message = told(error)
         if error.records:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import heapq
 import logging
+from collections import defaultdict
 from collections.abc import Callable, Collection, Hashable, Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -22,7 +23,7 @@ from logeion.wire.errors import (
 from ..config import parse_address
 from ..lanes.lane import socket_path
 from ..lanes.suspicion import Suspicion
-from ..messages import AnyMessage, DescribeLog, FindEpochEnd, FindOffset, Message
+from ..messages import AnyMessage, DescribeLog, FindEpochEnd, FindOffset, Message, Traffic
 from ..metadata import Key, MetadataImage, MetadataRecord, PartitionChanged, Topic, TopicDeleted
 from ..refusals import AGE_S, Refusals
 from ..runtime.system import System
@@ -90,6 +91,8 @@ class GatewayState:
         self.sessions: Sessions = Sessions(self.system.chance.randrange)
         self.timers: Timers = Timers(self, loop)
         self.load: Load = Load()
+        # By topic id.
+        self.traffic: dict[str, Traffic] = defaultdict(Traffic)
         self.cold: ColdReads = ColdReads(self.system)
         self.descriptors: Descriptors = Descriptors(self.system.files)
         self.producer_ids: ProducerIds = ProducerIds()
@@ -324,6 +327,7 @@ class GatewayState:
             records = records[self.applied - offset :]
         for record in records:
             if isinstance(record, TopicDeleted):
+                self.traffic.pop(record.topic_id, None)
                 gone = self.image.topic_by_id(record.topic_id)
                 touched.update(((record.topic_id, partition), None) for partition in (gone.partitions if gone else ()))
             elif isinstance(record, PartitionChanged):

@@ -13,6 +13,7 @@ from .controller import *
 from .every_lane import *
 from .groups import *
 from .host import *
+from .monitor import *
 from .offsets import *
 from .partition import *
 from .processes import *

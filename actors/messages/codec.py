@@ -9,6 +9,7 @@ from .controller import AnyControllerMessage
 from .every_lane import AnyPlainMessage
 from .groups import AnyGroupMessage
 from .host import AnyHostMessage
+from .monitor import AnyMonitorMessage
 from .offsets import AnyOffsetMessage
 from .partition import AnyPartitionMessage
 from .processes import AnyProcessMessage
@@ -29,6 +30,7 @@ AnyMessage = (
     | AnyPartitionMessage
     | AnyReplicationMessage
     | AnyGroupMessage
+    | AnyMonitorMessage
     | AnyOffsetMessage
     | AnyTransactionMessage
     | AnySteeringMessage

@@ -58,22 +58,60 @@ class PositionsListed(Message, frozen=True, kw_only=True):
 
 
 class DescribeLogs(Message, frozen=True, kw_only=True):
-    """Node to the Node of another host: send the start and end of each log that your node leads."""
+    """Node to the Node of another host, or to a worker or Gateway: send the figures of the logs that you lead.
+
+    ``clients`` asks a Node for its clients' traffic instead. ``own`` also asks a process for its followers and usage.
+    """
+
+    clients: bool = False
+    own: bool = False
 
 
 class LogEnds(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """One partition: its first offset, and its high watermark."""
+    """One partition: first offset, high watermark, bytes, and the offsets that open transactions hold back."""
 
     topic_id: str
     partition: int
     start: int
     end: int
+    size: int = 0
+    held_back: int = 0
+    transaction_idle_ms: int = 0
+
+
+class Traffic(msgspec.Struct, array_like=True, gc=False):
+    """What clients have done with a topic since a Gateway's start."""
+
+    records_in: int = 0
+    bytes_in: int = 0
+    bytes_out: int = 0
+    produces: int = 0
+    failed_produces: int = 0
+    fetches: int = 0
+    failed_fetches: int = 0
+
+
+class Usage(msgspec.Struct, frozen=True, gc=False):
+    """A process: its CPU time, the bytes that it has read from disks and written to them, and its open files."""
+
+    pid: int
+    cpu_s: float
+    read: int
+    written: int
+    files: int
 
 
 class LogsDescribed(Message, frozen=True, kw_only=True):
-    """Node to Node: one entry for each leader that answered in time."""
+    """The answer to ``DescribeLogs``. ``closed`` are a worker's leaders that have not opened their logs yet.
+
+    ``traffic`` is by topic id; a Node sends the sum under the empty id. ``connections`` are by listener.
+    """
 
     logs: list[LogEnds]
+    closed: list[str] = []
+    traffic: dict[str, Traffic] = {}
+    connections: dict[str, int] = {}
+    usage: Usage | None = None
 
 
 AnyOffsetMessage = DescribeLog | LogDescribed | ListPositions | PositionsListed | DescribeLogs | LogsDescribed

@@ -62,8 +62,8 @@ from .http import AdminPort
 from .http_access import open_guard
 from .local import LEADER
 from .machine import NodeMachine
+from .monitor.service import Monitor
 from .offset_samples import offset_metrics
-from .offsets import OffsetsGathering
 from .pinger import Pinger
 from .port import NodePort
 from .rows import actor_rows
@@ -126,27 +126,18 @@ class NodeShell(Shell):
         self._awaiting: list[tuple[Lane, int, int]] = []
         self._timer: asyncio.TimerHandle | None = None
         self._ready = self._swept = False
-        # The nodes that are not fenced, and their broker epochs.
-        self._inside: dict[int, int] = {}
         self._draining: dict[int, tuple[Lane, int]] = {}
         self._drains = count(1)
         self._http: asyncio.Task[None] | None = None
         self._sweeper = Sweeper(self.system, self.data_dir, self._step)
         self._pinger = Pinger(self.system, self._step)
         self._listener = self.system.listen(socket_path(spec.run_dir, "node"), self._on_lane)
+        self.monitor: Monitor = Monitor(self, self.machine, self._lanes)
         self._hosts: HostPort | None = None
         self._detours: Detours | None = None
         if voters:
             self._hosts = self.open_cluster_port()
             self._detours = Detours(self.system, lambda: {**voters, **self.machine.image.voters})
-        self._offsets = OffsetsGathering(
-            self.system,
-            spec.node,
-            spec.run_dir,
-            alone=not voters,
-            image=lambda: self.machine.image,
-            leaders=lambda: [one for one in self._lanes.values() if one.peer is not None and one.peer.kind == LEADER],
-        )
         self._controller_lane = ControllerLane(
             self.system,
             spec.run_dir,
@@ -173,6 +164,7 @@ class NodeShell(Shell):
 
     def open_cluster_port(self) -> HostPort:
         """Let other hosts reach the actors of this one."""
+        self.monitor.listen()
         self.system.listen(socket_path(self.spec.run_dir, m.STEERING), self.steering.on_lane)
         return NodePort(self.system, self.config.cluster, self.spec.run_dir, self.machine)
 
@@ -190,6 +182,7 @@ class NodeShell(Shell):
             self._hosts.close()
         self._listener.close()
         self.admin.close()
+        self.monitor.close()
         self._sweeper.close()
         if not self._killed and not self.machine.processes:
             cleanliness.leave(self.data_dir, self.identity.directory_id, self.system.files)
@@ -204,6 +197,8 @@ class NodeShell(Shell):
 
     def _note_killed(self, event: m.ActorsListed | m.ActorStarted | m.ActorExited) -> None:
         """A stop is clean only if nothing has to be killed."""
+        if isinstance(event, m.ActorExited):
+            self.monitor.chronicle.exited(event, self.loop.time())
         if isinstance(event, m.ActorExited) and self.machine.leaving:
             self._killed = self._killed or event.status != 0
 
@@ -229,7 +224,7 @@ class NodeShell(Shell):
         return cluster_metrics(self.machine.image)
 
     async def offset_metrics(self) -> list[Metric]:
-        return offset_metrics(self.machine.image, await self._offsets.gather())
+        return offset_metrics(self.machine.image, await self.monitor.offsets.gather())
 
     # The machine and its effects
 
@@ -267,7 +262,7 @@ class NodeShell(Shell):
             self._do(effect)
         self._carry_out()
         if isinstance(event, m.Committed) and self.machine.caught_up:
-            self._note_fencing()
+            self.monitor.chronicle.members(self.machine.image, self.machine.quorum_leader)
             self._note_levels()
         if self.machine.image.cluster_id not in ("", self.identity.cluster_id):
             self.identity = identity.joined(
@@ -288,20 +283,6 @@ class NodeShell(Shell):
             log.info("ready node=%d partitions=%d", self.spec.node, len(self.machine.locals))
         if self._awaiting:
             self._answer_ready()
-
-    def _note_fencing(self) -> None:
-        """Log the nodes that were let in or fenced. Old records and a new registration's fencing are not logged."""
-        image = self.machine.image
-        inside = {node: one.broker_epoch for node, one in image.brokers.items() if node not in image.fenced}
-        for node in sorted(inside.keys() - self._inside.keys()):
-            log.info("node %d is let in", node)
-        for node in sorted(self._inside.keys() - inside.keys()):
-            broker = image.brokers.get(node)
-            if broker is None:
-                log.warning("node %d is unregistered", node)
-            elif broker.broker_epoch == self._inside[node]:
-                log.warning("node %d is fenced", node)
-        self._inside = inside
 
     def _note_levels(self) -> None:
         levels = self.machine.image.configs_of(LOGGER, str(self.spec.node))
@@ -417,7 +398,7 @@ class NodeShell(Shell):
         peer = lane.peer
         assert peer is not None
         if peer.kind == "node":
-            lane.on_message = self._offsets.on_message
+            lane.on_message = self.monitor.offsets.on_message
             return
         lane.on_message = self._on_message
         lane.on_closed = self._on_closed
@@ -447,6 +428,8 @@ class NodeShell(Shell):
             case m.StateChanged():
                 if peer.kind in PROCESSES:
                     self._states[peer.actor] = message.state
+                if message.state == "running":
+                    self.monitor.chronicle.running(peer.actor, self.loop.time())
                 if message.cause:
                     level = logging.WARNING if message.state == "failed" else logging.DEBUG
                     log.log(level, "%s is %s: %s", peer.actor, message.state, message.cause)
@@ -454,6 +437,8 @@ class NodeShell(Shell):
                 if peer.kind == WORKER:
                     self.workers.reported(reported, self.loop.time())
                 self._step(reported)
+            case m.GroupChanged():
+                self.monitor.chronicle.group(message)
             case m.ListenersBound():
                 self._step(Bound(actor=peer.actor, addresses=message.addresses))
             case m.EnsureCoordinator():

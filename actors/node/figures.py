@@ -7,8 +7,9 @@ cluster.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
+from logeion.console.metrics import counter, gauge
 from logeion.console.view import ClusterRow, Metric, NodeRow, PartitionRow
 
 from ..metadata import MetadataImage, MetadataRecord, PartitionChanged
@@ -24,6 +25,8 @@ class Figures:
 
     def __init__(self, node: int) -> None:
         self.node = node
+        # Is shown each record before the image has it, once Node has caught up with the metadata log.
+        self.on_news: Callable[[MetadataImage, MetadataRecord], None] = lambda image, record: None
         self.isr_shrinks = self.isr_expands = self.elections = self.unclean_elections = 0
 
     def note(self, image: MetadataImage, record: MetadataRecord) -> None:
@@ -96,25 +99,26 @@ def node_metrics(image: MetadataImage, figures: Figures, quorum_leader: int) -> 
     active = node == quorum_leader
     here = image.partitions_of(node)
     led = [state for state in here if state.leader == node]
-    led_keys = {(state.topic_id, state.partition) for state in led}
+    named = [(_named(image, state), state) for state in led]
+    least = {topic_id: image.min_isr(image.topics[topic_id].name) for topic_id in {state.topic_id for state in led}}
     under = [state for state in image.under_replicated() if state.leader == node]
-    under_min = {(state.topic_id, state.partition) for state in image.under_min_isr()} & led_keys
+    under_min = {(s.topic_id, s.partition) for s in led if len(s.isr) < min(least[s.topic_id], len(s.replicas))}
     manager, controller = "kafka_server_replicamanager", "kafka_controller_kafkacontroller"
     brokers = image.brokers if active else {}
     return [
-        _gauge(f"{manager}_leadercount", "partitions led here", len(led)),
-        _gauge(f"{manager}_partitioncount", "replicas here", len(here)),
-        _gauge(f"{manager}_underreplicatedpartitions", "led here, with replicas out of sync", len(under)),
-        _gauge(f"{manager}_underminisrpartitioncount", "led here, refusing acks=all", len(under_min)),
-        _gauge(
+        gauge(f"{manager}_leadercount", "partitions led here", len(led)),
+        gauge(f"{manager}_partitioncount", "replicas here", len(here)),
+        gauge(f"{manager}_underreplicatedpartitions", "led here, with replicas out of sync", len(under)),
+        gauge(f"{manager}_underminisrpartitioncount", "led here, refusing acks=all", len(under_min)),
+        gauge(
             f"{manager}_reassigningpartitions", "led here, being moved", sum(bool(s.adding or s.removing) for s in led)
         ),
-        _counter(
+        counter(
             f"{manager}_isrshrinks_total", "times that a replica left the ISR of what is led here", figures.isr_shrinks
         ),
-        _counter(f"{manager}_isrexpands_total", "times that a replica joined an ISR led here", figures.isr_expands),
-        _counter("logeion_leader_elections_total", "elections that this node has won", figures.elections),
-        _counter(
+        counter(f"{manager}_isrexpands_total", "times that a replica joined an ISR led here", figures.isr_expands),
+        counter("logeion_leader_elections_total", "elections that this node has won", figures.elections),
+        counter(
             "kafka_controller_controllerstats_uncleanleaderelections_total",
             "elections of this node though it may miss records",
             figures.unclean_elections,
@@ -123,21 +127,27 @@ def node_metrics(image: MetadataImage, figures: Figures, quorum_leader: int) -> 
             "kafka_cluster_partition_underminisr",
             "gauge",
             "whether a partition led here refuses acks=all",
-            [(_named(image, state), (state.topic_id, state.partition) in under_min) for state in led],
+            ((name, (state.topic_id, state.partition) in under_min) for name, state in named),
+        ),
+        Metric(
+            "kafka_cluster_partition_atminisr",
+            "gauge",
+            "whether a partition led here has just min.insync.replicas in sync",
+            ((name, len(state.isr) == least[state.topic_id]) for name, state in named),
         ),
         Metric(
             "kafka_cluster_partition_replicascount",
             "gauge",
             "replicas of a partition led here",
-            [(_named(image, state), len(state.replicas)) for state in led],
+            ((name, len(state.replicas)) for name, state in named),
         ),
-        _gauge(f"{controller}_activecontrollercount", "1 on the node that leads the metadata quorum", active),
-        _gauge(f"{controller}_offlinepartitionscount", "partitions without a leader", len(image.offline()) * active),
-        _gauge(f"{controller}_globaltopiccount", "topics", len(image.topics) * active),
-        _gauge(f"{controller}_globalpartitioncount", "partitions", sum(1 for _ in image.partitions()) * active),
-        _gauge(f"{controller}_activebrokercount", "nodes that are not fenced", len(brokers.keys() - image.fenced)),
-        _gauge(f"{controller}_fencedbrokercount", "nodes that are fenced", len(brokers.keys() & image.fenced)),
-        _gauge("kafka_server_raftmetrics_current_leader", "leader of the metadata quorum, -1 for none", quorum_leader),
+        gauge(f"{controller}_activecontrollercount", "1 on the node that leads the metadata quorum", active),
+        gauge(f"{controller}_offlinepartitionscount", "partitions without a leader", len(image.offline()) * active),
+        gauge(f"{controller}_globaltopiccount", "topics", len(image.topics) * active),
+        gauge(f"{controller}_globalpartitioncount", "partitions", image.partition_count * active),
+        gauge(f"{controller}_activebrokercount", "nodes that are not fenced", len(brokers.keys() - image.fenced)),
+        gauge(f"{controller}_fencedbrokercount", "nodes that are fenced", len(brokers.keys() & image.fenced)),
+        gauge("kafka_server_raftmetrics_current_leader", "leader of the metadata quorum, -1 for none", quorum_leader),
     ]
 
 
@@ -152,7 +162,7 @@ def cluster_metrics(image: MetadataImage) -> list[Metric]:
     alive = [broker for broker in image.brokers.values() if broker.node not in image.fenced]
     prefix = "kafka_topic_partition"
     return [
-        _gauge("kafka_brokers", "nodes that are not fenced", len(alive)),
+        gauge("kafka_brokers", "nodes that are not fenced", len(alive)),
         Metric(
             "kafka_broker_info",
             "gauge",
@@ -165,31 +175,23 @@ def cluster_metrics(image: MetadataImage) -> list[Metric]:
             "partitions of a topic",
             [({"topic": topic.name}, len(topic.partitions)) for topic in image.topics.values()],
         ),
-        Metric(f"{prefix}_leader", "gauge", "the leader's node", [(name, state.leader) for name, state in states]),
-        Metric(f"{prefix}_replicas", "gauge", "replicas", [(name, len(state.replicas)) for name, state in states]),
-        Metric(f"{prefix}_in_sync_replica", "gauge", "in sync", [(name, len(state.isr)) for name, state in states]),
+        Metric(f"{prefix}_leader", "gauge", "the leader's node", ((name, state.leader) for name, state in states)),
+        Metric(f"{prefix}_replicas", "gauge", "replicas", ((name, len(state.replicas)) for name, state in states)),
+        Metric(f"{prefix}_in_sync_replica", "gauge", "in sync", ((name, len(state.isr)) for name, state in states)),
         Metric(
             f"{prefix}_leader_is_preferred",
             "gauge",
             "whether the first replica leads",
-            [(name, state.leader == state.replicas[0]) for name, state in states],
+            ((name, state.leader == state.replicas[0]) for name, state in states),
         ),
         Metric(
             f"{prefix}_under_replicated_partition",
             "gauge",
             "whether replicas are out of sync",
-            [(name, (state.topic_id, state.partition) in missing) for name, state in states],
+            ((name, (state.topic_id, state.partition) in missing) for name, state in states),
         ),
     ]
 
 
 def _named(image: MetadataImage, state: PartitionChanged) -> dict[str, str]:
     return {"topic": image.topics[state.topic_id].name, "partition": str(state.partition)}
-
-
-def _gauge(name: str, doc: str, value: float) -> Metric:
-    return Metric(name, "gauge", doc, [({}, value)])
-
-
-def _counter(name: str, doc: str, value: float) -> Metric:
-    return Metric(name, "counter", doc, [({}, value)])

@@ -82,6 +82,8 @@ class Following:
         key = (record.topic_id, record.partition) if isinstance(record, PartitionChanged) else None
         before = node.image.partition(*key) if key is not None else None
         node.figures.note(node.image, record)
+        if node.caught_up:
+            node.figures.on_news(node.image, record)
         node.image.apply(record)
         node.updates.note(record)
         match record:

@@ -6,12 +6,17 @@ from typing import TYPE_CHECKING
 
 from starlette.applications import Starlette
 
+from logeion.console import files
 from logeion.console.access import Guard
 from logeion.console.app import console
-from logeion.console.routes import Route
 from logeion.console.steering_routes import steering_routes
 
 from .host_routes import host_routes
+from .monitor.cluster_api import ClusterApi
+from .monitor.groups_api import GroupsApi
+from .monitor.measured import Measured
+from .monitor.records_api import RecordsApi
+from .monitor.transactions_api import TransactionsApi, late_ms
 
 if TYPE_CHECKING:
     from .actor import NodeShell
@@ -19,7 +24,11 @@ if TYPE_CHECKING:
 
 def application(node: NodeShell, guard: Guard) -> Starlette:
     """All routes of this node, behind the guard."""
-    routes: list[Route] = []
+    monitor, late = node.monitor, late_ms(node.config)
+    cluster = ClusterApi(monitor)
+    routes = [*files.ROUTES, *cluster.routes, *RecordsApi(monitor).routes]
+    routes += GroupsApi(monitor, cluster.logs).routes
+    routes += TransactionsApi(monitor, cluster.logs, late).routes
     routes += steering_routes(node.steering)
     routes += host_routes(node.config)
-    return console(node, guard, routes)
+    return console(node, guard, routes, Measured(monitor, node.steering.inspector, late).metrics)

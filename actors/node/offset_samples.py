@@ -20,6 +20,7 @@ class Offsets(msgspec.Struct, kw_only=True):
 
     logs: dict[tuple[str, int], LogEnds] = {}
     groups: list[GroupPositions] = []
+    all_groups: bool = True
 
 
 def lag(log: LogEnds, position: int) -> int:
@@ -68,8 +69,8 @@ def offset_metrics(image: MetadataImage, offsets: Offsets) -> list[Metric]:
             yield {"consumergroup": group.group}, group.members
 
     topic, group = "kafka_topic_partition", "kafka_consumergroup"
-    ends: list[Sample] = [(labels, one.end) for labels, one in shown]
-    starts: list[Sample] = [(labels, one.start) for labels, one in shown]
+    ends = ((labels, one.end) for labels, one in shown)
+    starts = ((labels, one.start) for labels, one in shown)
     return [
         Metric(f"{topic}_current_offset", "gauge", "the offset behind the last record that can be read", ends),
         Metric(f"{topic}_oldest_offset", "gauge", "the offset of the first record", starts),

@@ -1,61 +1,39 @@
 """The offsets of the whole cluster, gathered only when an HTTP client asks for them.
 
-This host's Partitions report where their logs begin and end; the Nodes of other hosts report the logs led there. The
+This host's workers report where their logs begin and end; the Nodes of other hosts report the logs led there. The
 group index of each offsets partition, on any host, reports the groups' committed offsets.
 """
 
 from __future__ import annotations
 
 import asyncio
-import logging
-from collections.abc import Awaitable, Callable
+from collections import Counter
+from collections.abc import Mapping
 from contextlib import suppress
-from pathlib import Path
-from typing import TypeVar
 
 from logeion.wire.errors import InvalidRequestError
 
 from .. import messages as m
-from ..features import SETTINGS, supports
-from ..lanes.lane import Lane, LaneError, socket_path
+from ..lanes.lane import Lane, LaneError
 from ..lanes.stream import Frame
-from ..metadata import BrokerRegistered, MetadataImage, PartitionChanged
+from ..metadata import Key, PartitionChanged
 from ..offsets_topic import OFFSETS_TOPIC, index_socket
-from ..runtime.system import System
+from .monitor.peers import Peers
 from .offset_samples import Offsets
-
-log: logging.Logger = logging.getLogger(__name__)
-
-Result = TypeVar("Result")
 
 # Later answers are left out: Prometheus waits 10 s for the whole page.
 POSITIONS_S, LOGS_S = 4.0, 2.0
+# The logs that one question may have opened.
+OPENED_MAX = 200
 
 
 class OffsetsGathering:
-    """Gathers the offsets.
+    """Gathers the offsets. ``lanes`` lead to the actors of this host, by their ids."""
 
-    ``leaders`` are the lanes to this host's Partitions, ``image`` the cluster as it is known now. A node that is
-    ``alone`` asks no other node.
-    """
-
-    def __init__(
-        self,
-        system: System,
-        node: int,
-        run_dir: Path,
-        *,
-        alone: bool,
-        image: Callable[[], MetadataImage],
-        leaders: Callable[[], list[Lane]],
-    ) -> None:
-        self._system = system
-        self._loop = system.loop
-        self._node = node
-        self._run_dir = run_dir
-        self._alone = alone
-        self._image = image
-        self._leaders = leaders
+    def __init__(self, peers: Peers, lanes: Mapping[str, Lane]) -> None:
+        self._peers = peers
+        self._loop = peers.system.loop
+        self._lanes = lanes
         self._gathering: asyncio.Task[Offsets] | None = None
         self._answering: set[asyncio.Task[None]] = set()
 
@@ -70,90 +48,91 @@ class OffsetsGathering:
         self._gathering = None
 
     async def _gather(self) -> Offsets:
-        image, offsets = self._image(), Offsets()
+        offsets = Offsets()
         # Positions first: a log never ends before a position that was committed earlier.
-        topic = image.topic(OFFSETS_TOPIC)
+        topic = self._peers.image().topic(OFFSETS_TOPIC)
         if topic is not None:
-            asked = [self._positions(state, offsets.groups) for state in topic.partitions.values()]
-            await asyncio.gather(*(_within(POSITIONS_S, one, None) for one in asked))
-        others = [
-            self._logs_of(broker)
-            for broker in image.brokers.values()
-            if broker.node != self._node and broker.node not in image.fenced
-        ]
-        for logs in await asyncio.gather(self._logs_here(), *(_within(LOGS_S, one, []) for one in others)):
-            offsets.logs.update(((one.topic_id, one.partition), one) for one in logs)
+            whole = await asyncio.gather(*(self._positions(one, offsets.groups) for one in topic.partitions.values()))
+            offsets.all_groups = all(whole)
+        offsets.logs = await self.logs()
         return offsets
 
-    async def _positions(self, state: PartitionChanged, groups: list[m.GroupPositions]) -> None:
-        """Add what the groups of one offsets partition have committed, as far as it comes."""
-        name = index_socket(state.topic_id, state.partition)
-        if state.leader == self._node:
-            lane = await self._system.dial(socket_path(self._run_dir, name))
-        else:
-            lane = await self._dial(self._image().brokers.get(state.leader), name)
-        try:
-            more, after = True, None
-            while more:
-                page = await lane.request(m.ListPositions(after=after), timeout_s=POSITIONS_S)
-                if not isinstance(page, m.PositionsListed) or not page.groups:
-                    break
-                groups += page.groups
-                more, after = page.more, page.groups[-1].group
-        finally:
-            lane.close("that was all")
+    async def _positions(self, state: PartitionChanged, groups: list[m.GroupPositions]) -> bool:
+        """Add what the groups of one offsets partition have committed; returns whether all of it came."""
+        name, after = index_socket(state.topic_id, state.partition), None
+        with suppress(LaneError, TimeoutError):
+            async with asyncio.timeout(POSITIONS_S):
+                while True:
+                    question = m.ListPositions(after=after)
+                    page = await self._peers.ask(state.leader, name, question, m.PositionsListed, POSITIONS_S)
+                    groups += page.groups
+                    if not page.more:
+                        return True
+                    after = page.groups[-1].group
+        return False
 
-    async def _logs_of(self, broker: BrokerRegistered) -> list[m.LogEnds]:
-        """The ends of the logs that another host leads."""
-        lane = await self._dial(broker, "node")
-        try:
-            reply = await lane.request(m.DescribeLogs(), timeout_s=LOGS_S)
-        finally:
-            lane.close("that was all")
-        return reply.logs if isinstance(reply, m.LogsDescribed) else []
+    async def logs(self) -> dict[Key, m.LogEnds]:
+        """The logs of all leaders that answer."""
+        answers = await self.nodes(m.DescribeLogs(), LOGS_S)
+        return {(one.topic_id, one.partition): one for answer in answers.values() if answer for one in answer.logs}
 
-    async def _dial(self, broker: BrokerRegistered | None, target: str) -> Lane:
-        if broker is None:
-            raise LaneError(f"there is no leader for {target}")
-        if self._alone or not supports(broker.features, SETTINGS, 1):
-            raise LaneError(f"node {broker.node} is of a release that does not tell offsets")
-        return await self._system.dial_host(broker.cluster_host, broker.cluster_port, target)
+    async def nodes(self, question: m.DescribeLogs, timeout_s: float) -> dict[int, m.LogsDescribed | None]:
+        """The answers of this node and of all nodes that are not fenced; None for a silent node."""
+        others = self._peers.others()
+        asked = [self._peers.try_ask(node, "node", question, m.LogsDescribed, timeout_s) for node in others]
+        answers = await asyncio.gather(self._here(question), *asked)
+        return dict(zip([self._peers.node, *others], answers, strict=True))
 
-    async def _logs_here(self) -> list[m.LogEnds]:
-        """The ends of the logs that this host leads, from the Partitions that answer."""
+    async def processes(self, kind: str, question: m.DescribeLogs) -> dict[str, m.LogsDescribed]:
+        """The answers of this host's workers or Gateways, by their ids."""
+        actors = [actor for actor in self._lanes if actor.startswith(kind)]
+        replies = await asyncio.gather(*(self._ask(actor, question) for actor in actors))
+        return {actor: one for actor, one in zip(actors, replies, strict=True) if isinstance(one, m.LogsDescribed)}
 
-        async def ask(lane: Lane) -> m.LogEnds | None:
-            with suppress(LaneError):
-                reply = await lane.request(m.DescribeLog(), timeout_s=LOGS_S / 2)
-                hello = lane.peer
-                if isinstance(reply, m.LogDescribed) and hello is not None:
-                    assert hello.topic_id is not None and hello.partition is not None
-                    return m.LogEnds(hello.topic_id, hello.partition, reply.log_start, reply.high_watermark)
+    async def _ask(self, actor: str, question: m.Message) -> m.AnyMessage | None:
+        with suppress(LaneError, KeyError):
+            return await self._lanes[actor].request(question, timeout_s=LOGS_S / 3)
+        return None
+
+    async def _here(self, question: m.DescribeLogs) -> m.LogsDescribed:
+        if question.clients:
+            return await self._clients(question)
+        workers = (await self.processes("worker", question)).values()
+        closed = [actor for answer in workers for actor in answer.closed][:OPENED_MAX]
+        opened = await asyncio.gather(*map(self._open, closed))
+        return m.LogsDescribed(logs=[*(log for answer in workers for log in answer.logs), *filter(None, opened)])
+
+    async def _open(self, actor: str) -> m.LogEnds | None:
+        """The figures of a leader that opens its log for this question."""
+        hello = self._lanes[actor].peer if actor in self._lanes else None
+        reply = await self._ask(actor, m.DescribeLog())
+        if hello is None or not isinstance(reply, m.LogDescribed):
             return None
+        assert hello.topic_id is not None and hello.partition is not None
+        return m.LogEnds(hello.topic_id, hello.partition, reply.log_start, reply.high_watermark, reply.size)
 
-        return [one for one in await asyncio.gather(*map(ask, self._leaders())) if one is not None]
+    async def _clients(self, question: m.DescribeLogs) -> m.LogsDescribed:
+        total, connections = m.Traffic(), Counter[str]()
+        answers = await self.processes("gateway", question)
+        for answer in answers.values():
+            connections.update(answer.connections)
+            for one in answer.traffic.values():
+                total.records_in += one.records_in
+                total.bytes_in += one.bytes_in
+                total.bytes_out += one.bytes_out
+        return m.LogsDescribed(logs=[], traffic={"": total} if answers else {}, connections=connections)
 
     # Other hosts' Nodes
 
     def on_message(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
         """The Node of another host asks."""
         if isinstance(message, m.DescribeLogs):
-            task = self._loop.create_task(self._answer(lane, request))
+            task = self._loop.create_task(self._answer(lane, request, message))
             self._answering.add(task)
             task.add_done_callback(self._answering.discard)
         else:
             refusal = f"node does not answer {type(message).__name__} of another node"
             lane.reply(request, m.Refused(code=InvalidRequestError.code, reason=refusal))
 
-    async def _answer(self, lane: Lane, request: int) -> None:
-        lane.reply(request, m.LogsDescribed(logs=await self._logs_here()))
-
-
-async def _within(seconds: float, work: Awaitable[Result], otherwise: Result) -> Result:
-    """The result of ``work``; ``otherwise`` if the work fails or takes too long."""
-    try:
-        async with asyncio.timeout(seconds):
-            return await work
-    except (OSError, LaneError) as error:
-        log.debug("offsets left out: %s", error)
-        return otherwise
+    async def _answer(self, lane: Lane, request: int, question: m.DescribeLogs) -> None:
+        lane.reply(request, await self._here(question))

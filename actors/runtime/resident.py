@@ -100,6 +100,11 @@ class Resident:
         self.loop.call_soon(self._begin)
 
     @property
+    def shell(self) -> Shell | None:
+        """The actor, once it has begun. Other code may only read it."""
+        return self._shell
+
+    @property
     def serves(self) -> bool:
         """Whether the actor has ever served. Until then the actor has promised nothing, and may be killed."""
         return self._shell is not None and self._shell.serves

@@ -148,6 +148,7 @@ class _JsonFormatter(logging.Formatter):
             "actor": _speaker(self._actor),
             "logger": record.name,
             "event": record.getMessage(),
+            **getattr(record, "structure", {}),
         }
         if record.exc_info:
             line["traceback"] = self.formatException(record.exc_info)

@@ -22,6 +22,7 @@ from ..messages import (
     ActorExited,
     ActorsListed,
     AnyMessage,
+    DescribeLogs,
     Disturb,
     Message,
     StartActor,
@@ -41,6 +42,7 @@ from ..storage.shared_syncs import SharedSyncs
 from ..storage.shell import LogShell
 from ..transactions.actor import TransactionShell
 from ..transactions_topic import TRANSACTIONS_TOPIC
+from . import log_figures
 from .load_meter import LoadMeter
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -114,6 +116,8 @@ class WorkerShell(Shell):
                     resident.crash()
                 else:
                     resident.stop()
+            case DescribeLogs() if self.node_lane is not None:
+                self.node_lane.reply(request, log_figures.described(self.residents.values(), message))
             case _:
                 super().on_node(request, message)
 

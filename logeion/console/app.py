@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 
 import msgspec
 from starlette import routing
@@ -14,8 +14,13 @@ from starlette.responses import Response, StreamingResponse
 from .access import Guard, Need
 from .metrics import CONTENT_TYPE, pieces
 from .routes import Call, HttpError, Reply, Route
+from .turns import next_turn
 from .view import Metric, View
 
+Measure = Callable[[], Awaitable[list[Metric]]]
+
+# Text is sent in parts of this size.
+SENT = 65_536
 BODY_MAX = 65_536
 BODY_S = 10.0
 TOKEN_HINT = "send the header 'Authorization: Bearer TOKEN'; the token is in admin.token in a node's data directory"
@@ -33,7 +38,9 @@ _HEADERS = {
 }
 
 
-def console(view: View, guard: Guard | None = None, more: Iterable[Route] = ()) -> Starlette:
+def console(
+    view: View, guard: Guard | None = None, more: Iterable[Route] = (), measured: Measure | None = None
+) -> Starlette:
     """The application, with the routes ``more`` and these:
 
     - ``/livez``: answers as long as the event loop runs.
@@ -41,16 +48,18 @@ def console(view: View, guard: Guard | None = None, more: Iterable[Route] = ()) 
     - ``/api/actors``: all actors of this host.
     - ``/api/cluster``: the nodes, and the partitions with problems.
     - ``/api/access``: what the request's token allows.
-    - ``/metrics``: the metrics of this node, with the names of Kafka's JMX exporter.
+    - ``/metrics``: the metrics of this node, with the names of Kafka's JMX exporter, and those of ``measured``.
     - ``/metrics/cluster``: the metrics of the whole cluster, with the names of kafka_exporter. One node is enough to
       scrape them from.
     """
     rules = guard or Guard()
-    routes = [*_routes_of(view), *more]
+    routes = [*_routes_of(view, measured), *more]
 
     async def access(request: Request) -> Response:
         needs = (Need.READ, Need.RECORDS, Need.WRITE)
-        return _response({need.value: not rules.refusal(need, request.headers) for need in needs})
+        allowed = {need.value: not rules.refusal(need, request.headers) for need in needs}
+        valid = not msgspec.structs.replace(rules, private=True).refusal(Need.READ, request.headers)
+        return _response({**allowed, "token": valid})
 
     async def readyz(request: Request) -> Response:
         reasons = view.unready()
@@ -71,7 +80,7 @@ def console(view: View, guard: Guard | None = None, more: Iterable[Route] = ()) 
     return Starlette(routes=served, exception_handlers={404: not_found, 405: not_allowed})
 
 
-def _routes_of(view: View) -> list[Route]:
+def _routes_of(view: View, measured: Measure | None) -> list[Route]:
     async def livez(call: Call) -> object:
         return {"alive": True, "node": view.node}
 
@@ -82,10 +91,13 @@ def _routes_of(view: View) -> list[Route]:
         return view.cluster()
 
     async def metrics(call: Call) -> Reply:
-        return Reply(_in_turns(view.metrics()), CONTENT_TYPE)
+        asked = await measured() if measured is not None else []
+        await next_turn()
+        return Reply(_in_turns([*view.metrics(), *asked]), CONTENT_TYPE)
 
     async def cluster_metrics(call: Call) -> Reply:
         offsets = await view.offset_metrics()
+        await next_turn()
         return Reply(_in_turns([*view.cluster_metrics(), *offsets]), CONTENT_TYPE)
 
     return [
@@ -108,6 +120,7 @@ def _guarded(route: Route, guard: Guard) -> routing.Route:
             if refusal:
                 raise HttpError(401, refusal, TOKEN_HINT)
             content = await _body(request) if route.need is Need.WRITE else b""
+            await next_turn()
             return _response(await route.answer(Call(request.query_params, content)))
         except HttpError as error:
             return _response({"error": str(error), "hint": error.hint}, error.status)
@@ -140,6 +153,11 @@ def _response(answer: object, status: int = 200) -> Response:
 
 async def _in_turns(metrics: Iterable[Metric]) -> AsyncIterator[bytes]:
     """The page in pieces, between which Node does its other work. Ten thousand groups make 100,000 lines."""
+    text = ""
     for piece in pieces(metrics):
-        yield piece.encode()
-        await asyncio.sleep(0)
+        text += piece
+        if len(text) >= SENT:
+            yield text.encode()
+            text = ""
+            await next_turn()
+    yield text.encode()

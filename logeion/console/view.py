@@ -69,14 +69,14 @@ class ClusterRow(msgspec.Struct, frozen=True, kw_only=True):
 
 
 Sample = tuple[dict[str, str], float]
-"""Labels and value."""
+"""Labels and value. The label with the empty name is a suffix of a histogram's name, such as ``_bucket``."""
 
 
 class Metric(msgspec.Struct, frozen=True):
     """One Prometheus metric. ``samples`` may be a generator, so read it only once."""
 
     name: str
-    kind: Literal["gauge", "counter"]
+    kind: Literal["gauge", "counter", "histogram"]
     doc: str
     samples: Iterable[Sample]
 

@@ -14,6 +14,7 @@ from logeion.actors.lanes import lane as lanes
 from logeion.actors.lanes.lane import Lane, LaneListener, dial, introduce, socket_path
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.node import offsets as module
+from logeion.actors.node.monitor.peers import Peers
 from logeion.actors.node.offset_samples import Offsets
 from logeion.actors.node.offsets import OffsetsGathering
 from logeion.actors.offsets_topic import index_socket
@@ -43,6 +44,8 @@ def gathered(run_dir: Path, pages: dict[str | None, m.PositionsListed], *, parti
     def on_message(lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
         if isinstance(message, m.ListPositions) and message.after in pages:
             lane.reply(request, pages[message.after])
+        elif isinstance(message, m.DescribeLogs):
+            lane.reply(request, m.LogsDescribed(logs=[], closed=["partition/orders-1"]))
         elif isinstance(message, m.DescribeLog) and partition:
             lane.reply(request, LOG)
 
@@ -54,14 +57,14 @@ def gathered(run_dir: Path, pages: dict[str | None, m.PositionsListed], *, parti
         path = socket_path(run_dir, index_socket(INTERNAL, 0))
         listener = LaneListener(loop, path, on_lane)
         leader = await dial(loop, path)
-        gathering = OffsetsGathering(
-            System(loop), 1, run_dir, alone=True, image=lambda: World().image, leaders=lambda: [leader]
-        )
+        peers = Peers(System(loop), 1, run_dir, alone=True, image=lambda: World().image)
+        gathering = OffsetsGathering(peers, {"worker/1.1": leader, "partition/orders-1": leader})
         try:
             one, other = await asyncio.wait_for(asyncio.gather(gathering.gather(), gathering.gather()), 10)
             assert one is other, "two that ask at once share the answer"
             return one
         finally:
+            peers.close()
             leader.close()
             listener.close()
 
@@ -72,7 +75,7 @@ def test_all_pages_of_an_index_and_the_ends_of_logs_are_gathered(tmp_path: Path)
     pages = {None: m.PositionsListed(groups=GROUPS[:1], more=True), "a": m.PositionsListed(groups=GROUPS[1:])}
     found = gathered(tmp_path, pages)
     assert found.groups == GROUPS
-    assert found.logs == {(ORDERS, 1): m.LogEnds(ORDERS, 1, 3, 9)}
+    assert found.logs == {(ORDERS, 1): m.LogEnds(ORDERS, 1, 3, 9, 1)}
 
 
 def test_what_has_come_is_kept_when_the_rest_does_not(tmp_path: Path) -> None:

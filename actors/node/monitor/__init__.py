@@ -1,0 +1,1 @@
+"""What Node does for the console and for Prometheus. Only ``chronicle`` works while no HTTP client asks."""

@@ -1,0 +1,172 @@
+"""One event for each change of state, and the gaps after failures of actors. Pure.
+
+Every node sees the changes of the metadata log. Only an actor's own node sees the changes of that actor.
+"""
+
+from __future__ import annotations
+
+import bisect
+from collections import Counter, defaultdict, deque
+from collections.abc import Callable
+from typing import get_args
+
+from logeion.console.shapes import Event, Level
+
+from ... import messages as m
+from ... import metadata as md
+from ...exit_codes import EXIT_MOVED
+from ...security_metadata import AclChanged, CredentialChanged, QuotaChanged
+
+# The events that are kept of each kind. So a storm of one kind does not push out its cause.
+KEPT = 500
+# The kinds that only this node knows.
+OWN = ("actor.", "group.")
+# The upper bounds of the histogram of gaps, in seconds.
+GAPS = (0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0)
+FAILED_MAX = 20_000
+_LEVELS: tuple[Level, ...] = get_args(Level)
+_SECURITY: dict[type, str] = {AclChanged: "an ACL", CredentialChanged: "a user's credential", QuotaChanged: "a quota"}
+
+
+class Chronicle:
+    """``now_ms`` is the time of day. ``write`` gets the events that belong into this node's log."""
+
+    def __init__(self, node: int, now_ms: Callable[[], int], write: Callable[[Event], None]) -> None:
+        self._node, self._now_ms, self._write = node, now_ms, write
+        self._kept: dict[str, deque[tuple[int, Event]]] = defaultdict(lambda: deque(maxlen=KEPT))
+        self._number = 0
+        # The nodes that are not fenced, and their broker epochs.
+        self._inside: dict[int, int] = {}
+        self._quorum_leader = -1
+        # The actors that have failed and do not run yet: the last incarnation, and the time of the first failure.
+        self._failed: dict[str, tuple[int, float]] = {}
+        self.counts: Counter[str] = Counter()
+        # By the kind of actor: the failures, the gaps in each bucket of GAPS and above, and the sum of the gaps.
+        self.failures: Counter[str] = Counter()
+        self.gaps: dict[str, list[int]] = defaultdict(lambda: [0] * (len(GAPS) + 1))
+        self.gaps_s: dict[str, float] = defaultdict(float)
+
+    def events(self, asked: m.ListEvents, *, own: bool = False) -> list[Event]:
+        """The newest matching events, oldest first; with ``own`` only those that other nodes do not know."""
+        levels, match = _LEVELS[_LEVELS.index(asked.level) :], asked.match
+        found = sorted(
+            (number, event)
+            for kind, kept in self._kept.items()
+            if not own or kind.startswith(OWN)
+            for number, event in kept
+            if event.at_ms >= asked.since_ms and event.level in levels and (match in kind or match in event.text)
+        )
+        return [event for _, event in found[-asked.limit :]]
+
+    def _note(
+        self, level: Level, kind: str, text: str, logged: bool = True, /, **fields: int | str | list[int]
+    ) -> None:
+        event = Event(self._now_ms(), self._node, level, kind, text, fields)
+        self._number += 1
+        self._kept[kind].append((self._number, event))
+        self.counts[kind] += 1
+        if logged:
+            self._write(event)
+
+    # The metadata log
+
+    def members(self, image: md.MetadataImage, quorum_leader: int) -> None:
+        """Note the changes of the nodes and of the quorum's leader. A new registration's fencing is no event."""
+        if quorum_leader != self._quorum_leader:
+            self._quorum_leader = quorum_leader
+            who = f"node {quorum_leader}" if quorum_leader >= 0 else "no node"
+            self._note("info", "quorum.leader", f"{who} leads the metadata quorum", leader=quorum_leader)
+        inside = {node: one.broker_epoch for node, one in image.brokers.items() if node not in image.fenced}
+        for node in sorted(inside.keys() - self._inside.keys()):
+            self._note("info", "node.unfenced", f"node {node} is let in", node=node)
+        for node in sorted(self._inside.keys() - inside.keys()):
+            broker = image.brokers.get(node)
+            if broker is None:
+                self._note("warning", "node.unregistered", f"node {node} is unregistered", node=node)
+            elif broker.broker_epoch == self._inside[node]:
+                self._note("warning", "node.fenced", f"node {node} is fenced", node=node)
+        self._inside = inside
+
+    def record(self, image: md.MetadataImage, record: md.MetadataRecord) -> None:
+        """Note a record that is about to be applied. No event has the value of a setting, or a user's name."""
+        logged = self._quorum_leader == self._node
+        match record:
+            case md.PartitionChanged():
+                before = image.partition(record.topic_id, record.partition)
+                if before is not None:
+                    self._partition(image.topics[record.topic_id].name, before, record)
+            case md.TopicCreated(name=name):
+                self._note("info", "topic.created", f"topic {name} is created", logged, topic=name)
+            case md.TopicDeleted() if record.topic_id in image.topics:
+                name = image.topics[record.topic_id].name
+                self._note("info", "topic.deleted", f"topic {name} is deleted", logged, topic=name)
+            case md.ConfigChanged(resource=resource, name=name, key=key):
+                text = f"{key} of {resource} {name or '(default)'} is {'reset' if record.value is None else 'set'}"
+                self._note("info", "config.changed", text, logged, resource=resource, name=name, key=key)
+            case md.BrokerRegistered(node=node):
+                self._note("info", "node.registered", f"node {node} has registered", logged, node=node)
+            case md.BrokerChanged(node=node, shutting_down=True, fenced=False):
+                self._note("info", "node.stopping", f"node {node} is stopping", logged, node=node)
+            case md.FeatureLevelSet(name=name, level=level):
+                self._note("info", "feature.changed", f"{name} is {level}", logged, feature=name, level=level)
+            case _ if type(record) in _SECURITY:
+                self._note("info", "security.changed", f"{_SECURITY[type(record)]} has changed", logged)
+
+    def _partition(self, topic: str, before: md.PartitionChanged, now: md.PartitionChanged) -> None:
+        name = f"{topic}-{now.partition}"
+        logged = self._node == (now.leader if now.leader >= 0 else self._quorum_leader)
+
+        def note(level: Level, kind: str, text: str, **fields: int | list[int]) -> None:
+            self._note(level, f"partition.{kind}", text, logged, topic=topic, partition=now.partition, **fields)
+
+        if now.leader < 0 <= before.leader:
+            note("error", "offline", f"{name} has no leader")
+        elif now.leader >= 0 and now.leader_epoch != before.leader_epoch:
+            unclean = now.recovering and not before.recovering
+            text = f"node {now.leader} leads {name} in epoch {now.leader_epoch}" + " and may lack records" * unclean
+            note("error" if unclean else "info", "leader", text, leader=now.leader, epoch=now.leader_epoch)
+            # The actor of the other role does not come back.
+            self._failed.pop(f"{'replica' if now.leader == self._node else 'partition'}/{name}", None)
+        for node in before.isr:
+            if node not in now.isr:
+                note("warning", "isr_shrunk", f"node {node} has left the ISR of {name}", node=node, isr=now.isr)
+        for node in now.isr:
+            if node not in before.isr:
+                note("info", "isr_expanded", f"node {node} has joined the ISR of {name}", node=node, isr=now.isr)
+        if now.replicas != before.replicas:
+            note("info", "replicas", f"{name} has the replicas {now.replicas}", replicas=now.replicas)
+
+    # The actors of this node
+
+    def exited(self, exit: m.ActorExited, now: float) -> None:
+        """An actor has ended. The same end may be reported twice."""
+        actor, status = exit.actor, exit.status
+        if status in (0, EXIT_MOVED):
+            self._note("debug", "actor.ended", f"{actor} has ended on node {self._node}", actor=actor)
+            return
+        incarnation, since = self._failed.get(actor, (-1, now))
+        if incarnation == exit.incarnation:
+            return
+        if len(self._failed) >= FAILED_MAX:
+            self._failed.clear()
+        self._failed[actor] = (exit.incarnation, since)
+        self.failures[actor.partition("/")[0]] += 1
+        how = f"was killed by signal {-status}" if status < 0 else f"has failed with status {status}"
+        self._note("warning", "actor.failed", f"{actor} {how} on node {self._node}", actor=actor, status=status)
+
+    def running(self, actor: str, now: float) -> None:
+        """An actor reports that it serves."""
+        if actor not in self._failed:
+            self._note("debug", "actor.running", f"{actor} runs on node {self._node}", actor=actor)
+            return
+        kind, gap_s = actor.partition("/")[0], now - self._failed.pop(actor)[1]
+        self.gaps[kind][bisect.bisect_left(GAPS, gap_s)] += 1
+        self.gaps_s[kind] += gap_s
+        text = f"{actor} runs again on node {self._node} after {gap_s * 1000:.0f} ms"
+        self._note("info", "actor.recovered", text, actor=actor, gap_ms=round(gap_s * 1000))
+
+    def group(self, change: m.GroupChanged) -> None:
+        """A group has a new state."""
+        self._note(
+            "info", "group.state", f"group {change.group} is {change.state}", group=change.group, state=change.state
+        )

@@ -1,0 +1,157 @@
+"""``/api/overview``, ``/api/topics``, ``/api/topic`` and ``/api/events``. Rows with a problem come first."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import msgspec
+
+from logeion.console.access import Need
+from logeion.console.routes import Call, Route
+from logeion.console.shapes import Level
+from logeion.console.turns import Recent, mapped, next_turn
+from logeion.console.view import ClusterRow
+
+from ... import messages as m
+from ...metadata import Key, PartitionChanged, Topic
+from ..figures import cluster_row
+from .queries import Limit, Listing, Named, Number, Query, Text, topic_named
+from .service import Monitor
+
+PROBLEMS = ("offline", "under_min_isr", "under_replicated", "reassigning")
+_RANKS = {problem: rank for rank, problem in enumerate((*PROBLEMS, ""))}
+# The partitions with problems that the overview names.
+NAMED = 5
+CLIENTS_S, EVENTS_S = 0.8, 0.4
+
+
+class EventsQuery(Query, frozen=True):
+    """The newest events from this time and level on, with ``match`` in their kind or text."""
+
+    since_ms: Number = 0
+    level: Level = "info"
+    match: Text = ""
+    limit: Limit = 200
+
+
+class ClusterApi:
+    """The routes. ``at_ms`` in an answer is when its figures were gathered, so that a client can compute rates."""
+
+    def __init__(self, monitor: Monitor) -> None:
+        self._monitor = monitor
+        self._now_ms = monitor.peers.system.now_ms
+        self.logs: Recent[tuple[dict[Key, m.LogEnds], int]] = Recent(self._ask_logs)
+        self._clients = Recent(self._ask_clients)
+        self._cluster: tuple[tuple[int, int], ClusterRow] | None = None
+        self.routes: list[Route] = [
+            Route("/api/overview", Need.READ, self._overview),
+            Route("/api/topics", Need.READ, self._topics),
+            Route("/api/topic", Need.READ, self._topic),
+            Route("/api/events", Need.READ, self._events),
+        ]
+
+    async def _ask_logs(self) -> tuple[dict[Key, m.LogEnds], int]:
+        at_ms = self._now_ms()
+        return await self._monitor.offsets.logs(), at_ms
+
+    async def _ask_clients(self) -> tuple[dict[int, m.LogsDescribed | None], int]:
+        at_ms = self._now_ms()
+        return await self._monitor.offsets.nodes(m.DescribeLogs(clients=True), CLIENTS_S), at_ms
+
+    async def _overview(self, call: Call) -> object:
+        answers, at_ms = await self._clients.get()
+        machine = self._monitor.machine
+        version = (machine.image.version, machine.quorum_leader)
+        if self._cluster is None or self._cluster[0] != version:
+            self._cluster = (version, cluster_row(machine.image, machine.quorum_leader))
+        cluster = msgspec.structs.asdict(self._cluster[1])
+        nodes = [_with_clients(msgspec.structs.asdict(row), answers) for row in cluster["nodes"]]
+        problems = {name: {"total": len(cluster[name]), "rows": cluster[name][:NAMED]} for name in PROBLEMS}
+        healthy = cluster["healthy"] and all(node["state"] != "unreachable" for node in nodes)
+        return {**cluster, **problems, "nodes": nodes, "healthy": healthy, "node": machine.node, "at_ms": at_ms}
+
+    async def _topics(self, call: Call) -> object:
+        query = call.query(Listing)
+        logs, at_ms = await self.logs.get()
+        image, match = self._monitor.machine.image, query.match.lower()
+
+        def ranked(topic: Topic) -> tuple[int, bool, str, str, Topic]:
+            problems = (self._problem(topic, state) for state in topic.partitions.values())
+            worst = min(problems, key=_RANKS.__getitem__, default="")
+            return _RANKS[worst], topic.internal, topic.name, worst, topic
+
+        await next_turn()
+        ranks = sorted(await mapped(ranked, (one for one in image.topics.values() if match in one.name.lower())))
+        rows = await mapped(lambda one: _topic_row(one[4], one[3], logs), ranks[query.skip : query.skip + query.limit])
+        return {"total": len(ranks), "rows": rows, "at_ms": at_ms}
+
+    def _problem(self, topic: Topic, state: PartitionChanged) -> str:
+        if state.leader < 0:
+            return "offline"
+        if len(state.isr) < len(state.replicas) - len(state.adding):
+            least = self._monitor.machine.image.min_isr(topic.name)
+            return "under_min_isr" if len(state.isr) < least else "under_replicated"
+        return "reassigning" if state.adding or state.removing else ""
+
+    async def _topic(self, call: Call) -> object:
+        query = call.query(Named)
+        logs, at_ms = await self.logs.get()
+        image = self._monitor.machine.image
+        topic = topic_named(image, query.name)
+
+        def row(state: PartitionChanged) -> dict[str, Any]:
+            log = logs.get((topic.topic_id, state.partition))
+            return {
+                "partition": state.partition,
+                "problem": self._problem(topic, state),
+                "leader": state.leader if state.leader >= 0 else None,
+                "epoch": state.leader_epoch,
+                "replicas": state.replicas,
+                "in_sync": state.isr,
+                "start": log and log.start,
+                "end": log and log.end,
+                "size": log and log.size,
+            }
+
+        rows = await mapped(row, topic.partitions.values())
+        rows.sort(key=lambda one: (_RANKS[one["problem"]], one["partition"]))
+        summary = _topic_row(topic, rows[0]["problem"] if rows else "", logs)
+        return {**summary, **query.page(rows), "configs": image.topic_configs(topic.name), "at_ms": at_ms}
+
+    async def _events(self, call: Call) -> object:
+        question, peers = m.ListEvents(**msgspec.structs.asdict(call.query(EventsQuery))), self._monitor.peers
+        others = peers.others()
+        asked = (peers.try_ask(node, m.MONITOR, question, m.EventsListed, EVENTS_S) for node in others)
+        answers = dict(zip(others, await asyncio.gather(*asked), strict=True))
+        await next_turn()
+        events = [event for answer in answers.values() if answer for event in answer.events]
+        events = sorted(events + self._monitor.chronicle.events(question), key=lambda event: event.at_ms)
+        return {"events": events[-question.limit :], "silent": [node for node in others if answers[node] is None]}
+
+
+def _with_clients(node: dict[str, Any], answers: dict[int, m.LogsDescribed | None]) -> dict[str, Any]:
+    answer = answers.get(node["node"])
+    if answer is None and node["node"] in answers and node["state"] == "running":
+        node["state"] = "unreachable"
+    traffic = answer.traffic.get("") if answer else None
+    node["connections"] = sum(answer.connections.values()) if answer and traffic else None
+    return node | {name: traffic and getattr(traffic, name) for name in ("records_in", "bytes_in", "bytes_out")}
+
+
+def _topic_row(topic: Topic, problem: str, logs: dict[Key, m.LogEnds]) -> dict[str, object]:
+    """The sums are null unless every leader has answered."""
+    states = topic.partitions.values()
+    known = [log for number in topic.partitions if (log := logs.get((topic.topic_id, number)))]
+    whole = len(known) == len(states)
+    return {
+        "name": topic.name,
+        "internal": topic.internal,
+        "problem": problem,
+        "partitions": len(states),
+        "replicas": max((len(state.replicas) for state in states), default=0),
+        "leaders": sorted({state.leader for state in states} - {-1}),
+        "written": sum(log.end for log in known) if whole else None,
+        "records": sum(log.end - log.start for log in known) if whole else None,
+        "size": sum(log.size for log in known) if whole else None,
+    }

@@ -1,0 +1,65 @@
+"""Events as log lines. A failover makes thousands of events, so their lines are written a few at a time."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import deque
+
+from logeion.console.shapes import Event
+
+log: logging.Logger = logging.getLogger("logeion.actors.node.events")
+
+# So many lines are written in each period, and so many events wait at most.
+LINES, PERIOD_S, WAITING_MAX = 20, 0.05, 4_000
+_LEVELS = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
+
+
+class EventLog:
+    """Writes each event with the time at which it happened."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+        self._waiting: deque[Event] = deque()
+        self._period = self._written = self._dropped = 0
+
+    def write(self, event: Event) -> None:
+        """Write the event now or soon. An event about a whole node never waits."""
+        if not log.isEnabledFor(_LEVELS[event.level]):
+            return
+        period = int(self._loop.time() / PERIOD_S)
+        self._period, self._written = period, (self._written + 1 if period == self._period else 1)
+        if event.kind.startswith(("node.", "quorum.")) or (self._written <= LINES and not self._waiting):
+            _line(event)
+        elif len(self._waiting) >= WAITING_MAX:
+            self._dropped += 1
+        else:
+            if not self._waiting:
+                self._loop.call_later(PERIOD_S, self._go_on)
+            self._waiting.append(event)
+
+    def _go_on(self) -> None:
+        self._some()
+        if self._waiting:
+            self._loop.call_later(PERIOD_S, self._go_on)
+        else:
+            self.close()
+
+    def _some(self) -> None:
+        for _ in range(min(LINES, len(self._waiting))):
+            _line(self._waiting.popleft())
+
+    def close(self) -> None:
+        """Write a last few lines, and say how many events have no line."""
+        self._some()
+        missing, self._dropped = self._dropped + len(self._waiting), 0
+        self._waiting.clear()
+        if missing:
+            log.info("%d events have no log line, because too many came at once", missing)
+
+
+def _line(event: Event) -> None:
+    extra = {"structure": {"kind": event.kind, "fields": event.fields}}
+    record = log.makeRecord(log.name, _LEVELS[event.level], __file__, 0, event.text, (), None, extra=extra)
+    record.created, record.msecs = event.at_ms / 1000, event.at_ms % 1000
+    log.handle(record)

@@ -1,0 +1,152 @@
+"""``/api/groups`` and ``/api/group``. The group indexes answer, so looking at a group starts no Coordinator."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Any
+
+import msgspec
+
+from logeion.console.access import Need
+from logeion.console.routes import Call, HttpError, Route
+from logeion.console.turns import Recent, mapped, next_turn
+
+from ... import messages as m
+from ...embedded import read_assignment
+from ...lanes.lane import LaneError
+from ...metadata import Key, MetadataImage
+from ...offsets_topic import OFFSETS_TOPIC, index_socket, partition_of
+from ..offset_samples import lag
+from .queries import Listing, Named
+from .service import Monitor
+
+INDEX_S = 2.0
+# A client chooses the bytes of an assignment. Node reads no longer one.
+ASSIGNMENT_MAX = 100_000
+
+
+class GroupRow(msgspec.Struct, frozen=True, gc=False):
+    """``committed`` is the sum of the group's offsets. ``lag`` is null while a leader does not answer."""
+
+    name: str
+    members: int
+    topics: list[str]
+    committed: int
+    lag: int | None
+    # The largest lag in one partition.
+    worst: int
+
+
+class GroupsQuery(Listing, frozen=True):
+    """With ``topic``, only the groups that have committed offsets in that topic."""
+
+    topic: str = ""
+
+
+class GroupsApi:
+    """The two routes. The largest lag comes first."""
+
+    def __init__(self, monitor: Monitor, logs: Recent[tuple[dict[Key, m.LogEnds], int]]) -> None:
+        self._monitor = monitor
+        self._logs = logs
+        self._rows = Recent(self._ask_rows)
+        self.routes: list[Route] = [
+            Route("/api/groups", Need.READ, self._groups),
+            Route("/api/group", Need.READ, self._group),
+        ]
+
+    async def _ask_rows(self) -> tuple[list[GroupRow], bool, int]:
+        at_ms = self._monitor.peers.system.now_ms()
+        offsets = await self._monitor.offsets.gather()
+        image = self._monitor.machine.image
+        rows = await mapped(lambda group: _group_row(image, offsets.logs, group), offsets.groups)
+        rows.sort(key=lambda row: (row.lag is not None, -(row.lag or 0), row.name))
+        return rows, offsets.all_groups, at_ms
+
+    async def _groups(self, call: Call) -> object:
+        query = call.query(GroupsQuery)
+        rows, complete, at_ms = await self._rows.get()
+        await next_turn()
+        match, topic = query.match.lower(), query.topic
+        if match or topic:
+            rows = [row for row in rows if match in row.name.lower() and (not topic or topic in row.topics)]
+        return {**query.page(rows), "complete": complete, "at_ms": at_ms}
+
+    async def _ask_index(self, group: str) -> tuple[m.GroupDescribed, m.OffsetsFetched]:
+        topic, peers = self._monitor.machine.image.topic(OFFSETS_TOPIC), self._monitor.peers
+        if topic is not None and topic.partitions:
+            state = topic.partitions[partition_of(group, len(topic.partitions))]
+            index = (state.leader, index_socket(state.topic_id, state.partition))
+            try:
+                described = await peers.ask(*index, m.DescribeGroup(group=group), m.GroupDescribed, INDEX_S)
+                if not described.code:
+                    return described, await peers.ask(*index, m.FetchOffsets(group=group), m.OffsetsFetched, INDEX_S)
+            except LaneError as error:
+                raise HttpError(503, f"the group cannot be read now: {error}") from error
+        raise HttpError(404, f"there is no group {group}")
+
+    async def _group(self, call: Call) -> object:
+        query = call.query(Named)
+        group, fetched = await self._ask_index(query.name)
+        logs, at_ms = await self._logs.get()
+        image = self._monitor.machine.image
+        owners: dict[tuple[str, int], m.DescribedMember] = {}
+        members = []
+        for member in group.members:
+            await next_turn()
+            owned = _owned(image, group, member)
+            owners.update(dict.fromkeys(owned, member))
+            members.append({**_member(member), "partitions": len(owned)})
+        committed = {(one.topic, one.partition): one.offset for one in fetched.offsets if one.offset >= 0}
+
+        def row(key: tuple[str, int]) -> dict[str, Any]:
+            topic, offset = image.topic(key[0]), committed.get(key)
+            log = logs.get((topic.topic_id, key[1])) if topic else None
+            return {
+                "topic": key[0],
+                "partition": key[1],
+                "committed": offset,
+                "end": log and log.end,
+                "lag": None if log is None or offset is None else lag(log, offset),
+                "member": _member(owners[key]) if key in owners else None,
+            }
+
+        rows = await mapped(row, sorted(committed.keys() | owners.keys()))
+        rows.sort(key=lambda one: -(one["lag"] or 0))
+        lags = [one["lag"] for one in rows if one["committed"] is not None]
+        return {
+            **query.page(rows),
+            "name": query.name,
+            "state": group.state,
+            "type": group.group_type,
+            "members": members,
+            "committed": sum(committed.values()),
+            "lag": None if None in lags else sum(lags),
+            "at_ms": at_ms,
+        }
+
+
+def _group_row(image: MetadataImage, logs: dict[Key, m.LogEnds], group: m.GroupPositions) -> GroupRow:
+    names, committed, lags, known = [], 0, [0], True
+    for topic_id, positions in group.topics.items():
+        if topic_id not in image.topics:
+            continue
+        names.append(image.topics[topic_id].name)
+        for partition, offset in positions:
+            log = logs.get((topic_id, partition))
+            committed += offset
+            lags.append(lag(log, offset) if log else 0)
+            known = known and log is not None
+    return GroupRow(group.group, group.members, names, committed, sum(lags) if known else None, max(lags))
+
+
+def _member(member: m.DescribedMember) -> dict[str, object]:
+    return {"id": member.member_id, "client_id": member.client_id, "host": member.client_host.lstrip("/")}
+
+
+def _owned(image: MetadataImage, group: m.GroupDescribed, member: m.DescribedMember) -> list[tuple[str, int]]:
+    if group.protocol_type == "consumer" and 0 < len(member.assignment) <= ASSIGNMENT_MAX:
+        with suppress(ValueError):
+            return read_assignment(member.assignment).partitions
+    known = [one for one in member.owned if one.topic_id in image.topics]
+    return [(image.topics[one.topic_id].name, number) for one in known for number in one.partitions]

@@ -1,0 +1,212 @@
+"""The metrics of one node for which its processes are asked. A scrape costs two messages for each process."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import resource
+import shutil
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Mapping
+from itertools import accumulate
+
+from logeion import host
+from logeion.console.metrics import by_label, counter, gauge
+from logeion.console.turns import next_turn
+from logeion.console.view import Metric, Sample
+
+from ... import messages as m
+from ...runtime.usage import usage
+from ..inspector import Inspector
+from .chronicle import GAPS, Chronicle
+from .service import Monitor
+
+# The kernel needs milliseconds to tell the memory of a process.
+MEMORY_S = 60.0
+# The shortest time over which the idle share of a process is taken.
+IDLE_S = 0.5
+# These kinds of actors have samples from the start. Prometheus sees no increase in a series' first sample.
+KINDS = ("controller", "gateway", "worker", "partition", "replica", "coordinator")
+_TRAFFIC = {
+    "messagesin": ("records_in", "records that clients have produced"),
+    "bytesin": ("bytes_in", "bytes that clients have produced"),
+    "bytesout": ("bytes_out", "bytes that clients have fetched"),
+    "totalproducerequests": ("produces", "batches that clients have sent"),
+    "failedproducerequests": ("failed_produces", "batches that were refused"),
+    "totalfetchrequests": ("fetches", "partitions that clients have fetched from"),
+    "failedfetchrequests": ("failed_fetches", "fetches of a partition that were refused"),
+}
+
+
+class Totals:
+    """Sums by the kind of actor that only grow, of counters that begin again with each start of an actor."""
+
+    def __init__(self) -> None:
+        self._last: dict[str, float] = {}
+        self._sums: dict[str, float] = defaultdict(float)
+
+    def add(self, counters: Mapping[str, float], *, whole: bool) -> dict[str, float]:
+        """Take the counters by actor; returns the sums. Unless they are ``whole``, a missing actor may still run."""
+        for actor, value in counters.items():
+            last = self._last.get(actor, 0.0)
+            self._sums[actor.partition("/")[0]] += value - last if value >= last else value
+        self._last = dict(counters) if whole else self._last | dict(counters)
+        return dict(self._sums)
+
+
+class Measured:
+    """``late_ms``: an open transaction counts as hanging after this long without a batch."""
+
+    def __init__(self, monitor: Monitor, inspector: Inspector, late_ms: int) -> None:
+        self._monitor, self._inspector, self._late_ms = monitor, inspector, late_ms
+        self._loop = monitor.peers.system.loop
+        self._totals: dict[str, Totals] = defaultdict(Totals)
+        # By pid: a time, the CPU seconds until then, and the idle share before.
+        self._idle: dict[int, tuple[float, float, float | None]] = {}
+        self._memory, self._memory_at = 0, -math.inf
+        # The answers of two scrapes must not overtake each other: a lower counter means a restart.
+        self._scraping = asyncio.Lock()
+
+    async def metrics(self) -> list[Metric]:
+        """All these metrics. The figures of a process that does not answer in time are left out."""
+        question, offsets = m.DescribeLogs(own=True), self._monitor.offsets
+        async with self._scraping:
+            processes = self._inspector.processes()
+            inspected = await self._inspector.ask_all(m.Inspect())
+            workers, gateways, of_host = await asyncio.gather(
+                offsets.processes("worker", question),
+                offsets.processes("gateway", question),
+                asyncio.to_thread(self._host, [self._inspector.pid(one) for one in processes]),
+            )
+            await next_turn()
+            names = {topic_id: topic.name for topic_id, topic in self._monitor.machine.image.topics.items()}
+            logs = [log for answer in workers.values() for log in answer.logs if log.topic_id in names]
+            used = {actor: one.usage for actor, one in (workers | gateways).items() if one.usage} | {"node": usage()}
+            return [
+                *_clients(names, gateways),
+                *log_metrics(names, logs, self._late_ms),
+                *self._processes(used),
+                *of_host,
+                *self._actors([one for one in inspected if isinstance(one, m.Inspected)], len(processes)),
+                *event_metrics(self._monitor.chronicle),
+            ]
+
+    def _host(self, pids: list[int]) -> list[Metric]:
+        """Blocking."""
+        if self._loop.time() > self._memory_at + MEMORY_S:
+            self._memory, self._memory_at = host.memory([pid for pid in pids if pid]), self._loop.time()
+        memory = gauge("logeion_memory_bytes", "memory of Node, Controller, Gateways and workers", self._memory)
+        try:
+            disk = shutil.disk_usage(self._monitor.data_dir)
+        except OSError:
+            return [memory]
+        return [
+            memory,
+            gauge("logeion_disk_free_bytes", "free space of the data directory's file system", disk.free),
+            gauge("logeion_disk_size_bytes", "size of the data directory's file system", disk.total),
+        ]
+
+    def _processes(self, used: dict[str, m.Usage]) -> Iterator[Metric]:
+        for name, field, doc in (
+            ("process_cpu_seconds_total", "cpu_s", "CPU time of"),
+            ("kafka_server_kafkaserver_linux_disk_read_bytes", "read", "bytes read from disk by"),
+            ("kafka_server_kafkaserver_linux_disk_write_bytes", "written", "bytes written to disk by"),
+        ):
+            sums = self._totals[name].add({actor: getattr(one, field) for actor, one in used.items()}, whole=False)
+            make = counter if name.endswith("_total") else gauge
+            yield make(name, f"{doc} Node, Gateways and workers", sum(sums.values()))
+        yield gauge("process_open_fds", "open files of the process with the most", max(u.files for u in used.values()))
+        yield gauge("process_max_fds", "limit of open files", resource.getrlimit(resource.RLIMIT_NOFILE)[0])
+        self._idle = {one.pid: self._idle_of(one) for one in used.values()}
+        for name, kind in (
+            ("kafka_network_socketserver_networkprocessoravgidle_percent", "gateway"),
+            ("kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent", "worker"),
+        ):
+            known = [self._idle[one.pid][2] for actor, one in used.items() if actor.startswith(kind)]
+            if shares := [share for share in known if share is not None]:
+                yield gauge(name, f"idle share of the {kind}s since the last scrape, 0 to 1", sum(shares) / len(shares))
+
+    def _idle_of(self, used: m.Usage) -> tuple[float, float, float | None]:
+        now = self._loop.time()
+        at, cpu_s, _ = last = self._idle.get(used.pid, (now, used.cpu_s, None))
+        return last if now - at < IDLE_S else (now, used.cpu_s, max(0.0, 1 - (used.cpu_s - cpu_s) / (now - at)))
+
+    def _actors(self, answers: list[m.Inspected], asked: int) -> Iterator[Metric]:
+        work = {actor: one for answer in answers for actor, one in answer.work.items()}
+        owed = sum((Counter(answer.owed) for answer in answers), Counter[str]())
+        waiting = Counter(dict.fromkeys(KINDS, 0))
+        for actor, count in (
+            owed | Counter({actor: one.waiting for actor, one in work.items() if one.waiting})
+        ).items():
+            waiting[actor.partition("/")[0]] += count
+        seconds = {actor: one.handler_s for actor, one in work.items()}
+        handlers = self._totals["handlers"].add(seconds, whole=len(answers) == asked)
+        machine = self._monitor.machine
+        restarts = {actor: one.restarts for actor, one in machine.fixed.items()}
+        restarts |= {one.actor: one.restarts for one in machine.locals.values() if one.restarts}
+        restarts |= {one.actor: one.restarts for one in machine.companions.all.values() if one.restarts}
+        yield by_label("logeion_actor_waiting_messages", "messages that actors have not answered", "kind", waiting)
+        yield by_label("logeion_actor_handler_seconds_total", "time in which actors ran", "kind", handlers)
+        yield by_label("logeion_actor_restarts_total", "restarts of an actor", "actor", restarts)
+
+
+def _clients(names: dict[str, str], gateways: dict[str, m.LogsDescribed]) -> Iterator[Metric]:
+    """Each Gateway has its own series, because its counters begin again when it restarts."""
+
+    def samples(field: str) -> Iterator[Sample]:
+        for actor, answer in gateways.items():
+            for topic_id, traffic in answer.traffic.items():
+                if topic_id in names:
+                    yield {"topic": names[topic_id], "gateway": actor.partition("/")[2]}, getattr(traffic, field)
+
+    for name, (field, doc) in _TRAFFIC.items():
+        yield Metric(f"kafka_server_brokertopicmetrics_{name}_total", "counter", doc, samples(field))
+    connections = Counter[str]()
+    for answer in gateways.values():
+        connections.update(answer.connections)
+    yield by_label("kafka_server_socket_server_metrics_connection_count", "open connections", "listener", connections)
+
+
+def log_metrics(names: dict[str, str], logs: list[m.LogEnds], late_ms: int) -> list[Metric]:
+    """The sizes and open transactions of these logs; ``names`` are those of the topics, by id."""
+
+    def labels(log: m.LogEnds) -> dict[str, str]:
+        return {"topic": names[log.topic_id], "partition": str(log.partition)}
+
+    held = [log for log in logs if log.held_back]
+    return [
+        Metric("kafka_log_log_size", "gauge", "bytes of a replica's log", ((labels(log), log.size) for log in logs)),
+        Metric(
+            "kafka_cluster_partition_laststableoffsetlag",
+            "gauge",
+            "offsets that open transactions hold back from read_committed consumers",
+            ((labels(log), log.held_back) for log in held),
+        ),
+        Metric(
+            "logeion_transaction_idle_seconds",
+            "gauge",
+            "longest time since an open transaction of a partition got a batch",
+            ((labels(log), log.transaction_idle_ms / 1000) for log in held),
+        ),
+        gauge(
+            "kafka_server_replicamanager_partitionswithlatetransactionscount",
+            "partitions led here with a hanging transaction",
+            sum(log.transaction_idle_ms > late_ms for log in held),
+        ),
+    ]
+
+
+def event_metrics(chronicle: Chronicle) -> list[Metric]:
+    """Failures, gaps and events since Node's start."""
+    gaps: list[Sample] = []
+    failures = dict.fromkeys(KINDS, 0) | dict(chronicle.failures)
+    for kind in failures:
+        counts = list(accumulate(chronicle.gaps[kind]))
+        for bound, count in zip((*map(str, GAPS), "+Inf"), counts, strict=True):
+            gaps.append(({"": "_bucket", "kind": kind, "le": bound}, count))
+        gaps += [({"": "_sum", "kind": kind}, chronicle.gaps_s[kind]), ({"": "_count", "kind": kind}, counts[-1])]
+    return [
+        by_label("logeion_actor_failures_total", "actors that crashed or were killed", "kind", failures),
+        Metric("logeion_actor_gap_seconds", "histogram", "time from an actor's failure until it runs again here", gaps),
+        by_label("logeion_events_total", "events that this node has seen", "kind", chronicle.counts),
+    ]

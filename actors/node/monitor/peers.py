@@ -1,0 +1,97 @@
+"""Node's questions to actors of any host. A lane stays open while questions keep coming."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from pathlib import Path
+from typing import TypeVar
+
+from logeion.console.turns import retrieve
+
+from ...features import SETTINGS, supports
+from ...lanes.lane import Lane, LaneError, socket_path
+from ...messages import Message
+from ...metadata import MetadataImage
+from ...runtime.system import System
+
+log: logging.Logger = logging.getLogger(__name__)
+
+Answer = TypeVar("Answer", bound=Message)
+
+# Longer than the wait for any answer, and than the usual time between two scrapes.
+IDLE_S = 20.0
+
+
+class Peers:
+    """``image`` is the cluster as it is known now. A node that is ``alone`` asks no other node."""
+
+    def __init__(
+        self, system: System, node: int, run_dir: Path, *, alone: bool, image: Callable[[], MetadataImage]
+    ) -> None:
+        self.system: System = system
+        self.node: int = node
+        self.image: Callable[[], MetadataImage] = image
+        self._run_dir = run_dir
+        self._alone = alone
+        self._lanes: dict[tuple[int, str], asyncio.Task[Lane]] = {}
+        self._timers: dict[tuple[int, str], asyncio.TimerHandle] = {}
+
+    def others(self) -> list[int]:
+        """The other nodes that are not fenced."""
+        image = self.image()
+        return [node for node in image.brokers if node != self.node and node not in image.fenced]
+
+    async def ask(self, node: int, target: str, message: Message, kind: type[Answer], timeout_s: float) -> Answer:
+        """The answer of the actor whose socket is called ``target``. Raises ``LaneError``."""
+        try:
+            async with asyncio.timeout(timeout_s):
+                lane = await asyncio.shield(self._lane((node, target)))
+                reply = await lane.request(message, timeout_s=timeout_s)
+        except OSError as error:
+            raise LaneError(f"node {node} does not answer: {str(error) or 'timed out'}") from error
+        if not isinstance(reply, kind):
+            raise LaneError(f"node {node} answered {type(reply).__name__}")
+        return reply
+
+    async def try_ask(
+        self, node: int, target: str, message: Message, kind: type[Answer], timeout_s: float
+    ) -> Answer | None:
+        """As ``ask``, with None for an error."""
+        try:
+            return await self.ask(node, target, message, kind, timeout_s)
+        except LaneError as error:
+            log.debug("%s of node %d is left out: %s", target, node, error)
+            return None
+
+    def _lane(self, key: tuple[int, str]) -> asyncio.Task[Lane]:
+        loop, dial = self.system.loop, self._lanes.get(key)
+        if dial is not None:
+            self._timers[key].cancel()
+        if dial is None or (dial.done() and (dial.exception() is not None or dial.result().closed)):
+            dial = self._lanes[key] = loop.create_task(self._dial(*key))
+            dial.add_done_callback(retrieve)
+        self._timers[key] = loop.call_later(IDLE_S, self._hang_up, key)
+        return dial
+
+    async def _dial(self, node: int, target: str) -> Lane:
+        if node == self.node:
+            return await self.system.dial(socket_path(self._run_dir, target))
+        broker = self.image().brokers.get(node)
+        if broker is None:
+            raise LaneError("the partition has no leader")
+        if self._alone or not supports(broker.features, SETTINGS, 1):
+            raise LaneError(f"node {node} is of a release that does not tell offsets")
+        return await self.system.dial_host(broker.cluster_host, broker.cluster_port, target)
+
+    def _hang_up(self, key: tuple[int, str]) -> None:
+        self._timers.pop(key).cancel()
+        dial = self._lanes.pop(key)
+        if not dial.cancel() and dial.exception() is None:
+            dial.result().close("no more questions")
+
+    def close(self) -> None:
+        """Close all lanes."""
+        for key in list(self._lanes):
+            self._hang_up(key)

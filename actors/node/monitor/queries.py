@@ -1,0 +1,50 @@
+"""The parameters that the console's routes share. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Annotated
+
+import msgspec
+from msgspec import Meta
+
+from logeion.console.routes import HttpError
+
+from ...metadata import MetadataImage, Topic
+
+LAST = 10**18 - 1
+Number = Annotated[int, Meta(ge=0, le=LAST)]
+Text = Annotated[str, Meta(max_length=1000)]
+Limit = Annotated[int, Meta(ge=1, le=1000)]
+
+
+class Query(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The base of all queries."""
+
+
+class Listing(Query, frozen=True):
+    """A page of the rows whose names contain ``match``."""
+
+    match: Text = ""
+    skip: Number = 0
+    limit: Limit = 100
+
+    def page(self, rows: Sequence[object]) -> dict[str, object]:
+        """The asked part of these rows, and the number of all."""
+        return {"total": len(rows), "rows": rows[self.skip : self.skip + self.limit]}
+
+
+class Named(Listing, frozen=True, kw_only=True):
+    """One topic or group, with a page of its partitions."""
+
+    name: str
+
+
+def topic_named(image: MetadataImage, name: str, partition: int | None = None) -> Topic:
+    """The topic, which must have this partition. Raises ``HttpError``."""
+    topic = image.topic(name)
+    if topic is None:
+        raise HttpError(404, f"there is no topic {name}")
+    if partition is not None and partition not in topic.partitions:
+        raise HttpError(404, f"topic {name} has the partitions 0 to {len(topic.partitions) - 1}")
+    return topic

@@ -1,0 +1,156 @@
+"""``/api/records`` and ``/api/record``: the leaders' nodes search their logs, and this node merges the results."""
+
+from __future__ import annotations
+
+import asyncio
+import heapq
+from itertools import islice
+from typing import Annotated, Literal
+
+from msgspec import Meta
+
+from logeion.console.access import Need
+from logeion.console.routes import Call, HttpError, Route
+from logeion.console.shapes import Search
+
+from ... import messages as m
+from ...lanes.lane import LaneError
+from ...metadata import Topic
+from .queries import LAST, Number, Query, Text, topic_named
+from .service import Monitor
+
+# One request searches so many partitions, and shows so many bytes of one key or value.
+PARTITIONS_MAX, WHOLE_BYTES = 64, 2 * 2**20
+# The records that all partitions together send for one request.
+GATHERED_MAX = 4_000
+SEARCH_S = 5.0
+
+Offsets = Annotated[str, Meta(pattern=r"^([0-9]{1,9}:[0-9]{1,18}(,[0-9]{1,9}:[0-9]{1,18})*)?$", max_length=4096)]
+
+
+class RecordsQuery(Query, frozen=True):
+    """``offset``, ``time_ms`` and ``since`` are lower bounds. ``since`` and ``cursor`` come from an earlier answer."""
+
+    topic: str
+    partition: Number | None = None
+    order: Literal["newest", "oldest"] = "newest"
+    offset: Number = 0
+    time_ms: Number | None = None
+    contains: Text = ""
+    limit: Annotated[int, Meta(ge=1, le=500)] = 50
+    since: Offsets = ""
+    cursor: Offsets = ""
+
+
+class RecordQuery(Query, frozen=True):
+    """One record."""
+
+    topic: str
+    partition: Number
+    offset: Number
+
+
+class RecordsApi:
+    """The two routes."""
+
+    def __init__(self, monitor: Monitor) -> None:
+        self._monitor = monitor
+        # Bounds the memory of the results.
+        self._requests = asyncio.Semaphore(3)
+        self.routes: list[Route] = [
+            Route("/api/records", Need.RECORDS, self._records),
+            Route("/api/record", Need.RECORDS, self._record),
+        ]
+
+    async def _records(self, call: Call) -> object:
+        query = call.query(RecordsQuery)
+        topic = topic_named(self._monitor.machine.image, query.topic, query.partition)
+        numbers = sorted(topic.partitions) if query.partition is None else [query.partition]
+        searches = _searches(query, numbers[:PARTITIONS_MAX])
+        results = await self._search_all(topic, searches, query.time_ms)
+        problems = [f"partition {number}: {one}" for number, one in results.items() if isinstance(one, str)]
+        if len(numbers) > PARTITIONS_MAX:
+            problems.append(f"only the first {PARTITIONS_MAX} partitions are searched; choose a partition")
+        answers = {number: one for number, one in results.items() if not isinstance(one, str)}
+        return {**merged(query, answers), "partitions": len(topic.partitions), "problems": problems}
+
+    async def _record(self, call: Call) -> object:
+        query = call.query(RecordQuery)
+        topic = topic_named(self._monitor.machine.image, query.topic, query.partition)
+        wanted = Search(partition=query.partition, low=query.offset, high=query.offset + 1, limit=1, cut=WHOLE_BYTES)
+        (result,) = (await self._search_all(topic, [wanted], None)).values()
+        if isinstance(result, str):
+            raise HttpError(503, result, "try again")
+        if not result.found.records:
+            raise HttpError(404, f"{topic.name}-{query.partition} has no record at offset {query.offset}")
+        return result.found.records[0]
+
+    async def _search_all(
+        self, topic: Topic, searches: list[Search], time_ms: int | None
+    ) -> dict[int, m.LogSearched | str]:
+        """The result of each partition, or why there is none."""
+        monitor = self._monitor
+
+        async def one(wanted: Search) -> tuple[int, m.LogSearched | str]:
+            number, message = wanted.partition, m.SearchLog(topic_id=topic.topic_id, search=wanted, time_ms=time_ms)
+            leader = topic.partitions[number].leader
+            try:
+                if leader == monitor.peers.node:
+                    return number, await monitor.search_here(message)
+                return number, await monitor.peers.ask(leader, m.MONITOR, message, m.LogSearched, SEARCH_S)
+            except LaneError as error:
+                return number, str(error)
+
+        try:
+            async with asyncio.timeout(2 * SEARCH_S), self._requests:
+                return dict(await asyncio.gather(*map(one, searches)))
+        except TimeoutError as error:
+            raise HttpError(503, "the node is busy with other searches", "try again") from error
+
+
+def _searches(query: RecordsQuery, numbers: list[int]) -> list[Search]:
+    since, cursor, backward = _read(query.since), _read(query.cursor), query.order == "newest"
+    return [
+        Search(
+            partition=number,
+            low=max(query.offset, since.get(number, 0), 0 if backward else cursor.get(number, 0)),
+            high=cursor.get(number, LAST) if backward else LAST,
+            backward=backward,
+            contains=query.contains,
+            limit=min(query.limit, GATHERED_MAX // len(numbers)),
+            share=1 / len(numbers),
+        )
+        for number in numbers
+    ]
+
+
+def merged(query: RecordsQuery, answers: dict[int, m.LogSearched]) -> dict[str, object]:
+    """The first records of all partitions by their time, and the cursor from which the next page loses no record."""
+    backward = query.order == "newest"
+    lists = [answer.found.records for answer in answers.values()]
+    records = list(islice(heapq.merge(*lists, key=lambda one: one.timestamp, reverse=backward), query.limit))
+    cursor, more = _read(query.cursor), False
+    for number, answer in answers.items():
+        found = answer.found
+        rest = found.records[sum(record.partition == number for record in records) :]
+        cursor[number] = rest[0].offset + backward if rest else found.high if backward else found.low
+        more = more or bool(rest) or found.low < found.high
+    since = _read(query.since)
+    return {
+        "records": records,
+        "searched": sum(answer.found.searched for answer in answers.values()),
+        "more": more,
+        "cursor": _written(cursor),
+        # A new leader's high watermark may be lower for a moment.
+        "ends": _written(since | {number: max(one.end, since.get(number, 0)) for number, one in answers.items()}),
+    }
+
+
+def _read(text: str) -> dict[int, int]:
+    return {
+        int(number): int(offset) for number, offset in (pair.split(":") for pair in text.strip().split(",") if pair)
+    }
+
+
+def _written(offsets: dict[int, int]) -> str:
+    return ",".join(f"{number}:{offset}" for number, offset in offsets.items())

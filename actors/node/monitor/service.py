@@ -1,0 +1,134 @@
+"""The part of Node that keeps the events, and answers the consoles of all nodes about events and records."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from concurrent.futures import Executor
+from contextlib import closing
+from functools import cached_property, partial
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from logeion.console.search import search
+from logeion.console.shapes import Found, Search
+from logeion.log.view import ByteRange, LogView
+from logeion.wire.batch import BatchHeader
+from logeion.wire.errors import InvalidRequestError, LogeionError
+
+from ... import messages as m
+from ...lanes.lane import Lane, LaneError, LaneListener, socket_path
+from ...lanes.stream import Frame
+from ...runtime.shell import Shell
+from ..machine import NodeMachine
+from ..offsets import OffsetsGathering
+from .chronicle import Chronicle
+from .event_log import EventLog
+from .peers import Peers
+
+LEADER_S = 2.0
+# The searches that wait for the one thread.
+SEARCHES_MAX = 256
+
+
+class Monitor:
+    """``lanes`` lead to the actors of this host, by their ids."""
+
+    def __init__(self, shell: Shell, machine: NodeMachine, lanes: Mapping[str, Lane]) -> None:
+        spec, system = shell.spec, shell.system
+        self.machine: NodeMachine = machine
+        self.data_dir: Path = Path(spec.data_dir)
+        alone = not shell.config.cluster.voters
+        self.peers: Peers = Peers(system, spec.node, spec.run_dir, alone=alone, image=lambda: machine.image)
+        self.offsets: OffsetsGathering = OffsetsGathering(self.peers, lanes)
+        self._log = EventLog(system.loop)
+        self.chronicle: Chronicle = Chronicle(spec.node, system.now_ms, self._log.write)
+        machine.figures.on_news = self.chronicle.record
+        self._system = system
+        self._searches = 0
+        self._answering: set[asyncio.Task[None]] = set()
+        self._path = socket_path(spec.run_dir, m.MONITOR)
+        self._listener: LaneListener | None = None
+
+    def listen(self) -> None:
+        """Answer the Nodes of other hosts."""
+        self._listener = self._system.listen(self._path, self._on_lane)
+
+    def close(self) -> None:
+        """Close all lanes."""
+        if self._listener is not None:
+            self._listener.close()
+        self.peers.close()
+        self._log.close()
+
+    def _on_lane(self, lane: Lane) -> None:
+        lane.on_message = self._on_message
+
+    def _on_message(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
+        if isinstance(message, m.ListEvents):
+            lane.reply(request, m.EventsListed(events=self.chronicle.events(message, own=True)))
+        elif isinstance(message, m.SearchLog):
+            task = self._system.loop.create_task(self._answer(lane, request, message))
+            self._answering.add(task)
+            task.add_done_callback(self._answering.discard)
+        else:
+            lane.close(f"{m.MONITOR} does not answer {type(message).__name__}")
+
+    async def _answer(self, lane: Lane, request: int, message: m.SearchLog) -> None:
+        try:
+            lane.reply(request, await self.search_here(message))
+        except LaneError as error:
+            lane.reply(request, m.Refused(code=InvalidRequestError.code, reason=str(error)))
+
+    @cached_property
+    def _thread(self) -> Executor:
+        return self._system.threads(1, "search")
+
+    async def search_here(self, message: m.SearchLog) -> m.LogSearched:
+        """Search a log that this node leads. Raises ``LaneError``."""
+        if self._searches >= SEARCHES_MAX:
+            raise LaneError(f"node {self.peers.node} is busy with other searches")
+        self._searches += 1
+        try:
+            return await self._search(message)
+        except (LogeionError, OSError) as error:
+            raise LaneError(str(error)) from error
+        finally:
+            self._searches -= 1
+
+    async def _search(self, message: m.SearchLog) -> m.LogSearched:
+        wanted, image, node = message.search, self.machine.image, self.peers.node
+        partition = image.partition(message.topic_id, wanted.partition)
+        if partition is None or partition.leader != node:
+            raise LaneError(f"node {node} does not lead the partition any more")
+        directory = self.data_dir / f"{image.topics[message.topic_id].name}-{wanted.partition}"
+        leader, epoch = f"partition-{message.topic_id}-{wanted.partition}", partition.leader_epoch
+        state = await self.peers.ask(node, leader, m.Watch(epoch=epoch, offset=-1), m.Advanced, LEADER_S)
+        low, high = max(wanted.low, state.log_start), min(wanted.high, state.high_watermark)
+        if message.time_ms is not None:
+            question = m.FindOffset(epoch=epoch, timestamp=message.time_ms)
+            first = (await self.peers.ask(node, leader, question, m.OffsetFound, LEADER_S)).offset
+            low = max(low, first if first >= 0 else high)
+        found = Found(low=low, high=high)
+        if low < high:
+            within = replace(wanted, low=low, high=high)
+            found = await self._system.loop.run_in_executor(self._thread, _read, directory, state, within)
+        return m.LogSearched(found=found, end=state.high_watermark)
+
+
+def _read(directory: Path, state: m.Advanced, wanted: Search) -> Found:
+    with closing(LogView(directory)) as view:
+        batch_at = partial(view.slice, max_bytes=0, end_segment=state.segment, end_position=state.position)
+        return search(batch_at, partial(_fate, view, state), wanted)
+
+
+def _fate(view: LogView, state: m.Advanced, batch: ByteRange, header: BatchHeader) -> str:
+    if header.base_offset >= state.last_stable:
+        return "unstable"
+    if header.base_offset > state.last_abort:
+        return "committed"
+    aborted = view.aborted(batch, last_stable=state.last_stable, last_abort=state.last_abort, end_segment=state.segment)
+    if aborted is None:
+        raise LaneError("the log was compacted during the search; search again")
+    return "aborted" if any(one.producer_id == header.producer_id for one in aborted) else "committed"

@@ -1,0 +1,79 @@
+"""``/api/transactions``: the transactional ids, and the partitions in which open transactions hold consumers back."""
+
+from __future__ import annotations
+
+import asyncio
+
+from logeion.console.access import Need
+from logeion.console.routes import Call, Route
+from logeion.console.turns import Recent, next_turn
+
+from ... import messages as m
+from ...config import Config
+from ...metadata import Key, PartitionChanged
+from ...transactions_topic import TRANSACTIONS_TOPIC, transactions_socket
+from .queries import Listing
+from .service import Monitor
+
+COORDINATOR_S = 1.0
+# No further page is asked for once so many ids are known.
+IDS_MAX = 10_000
+# What Kafka adds to the longest timeout before it calls a transaction late.
+PADDING_MS = 300_000
+_OPEN = ("Ongoing", "Prepare")
+
+
+def late_ms(config: Config) -> int:
+    """The time without a batch after which an open transaction counts as hanging."""
+    return config.transactions.max_timeout_ms + PADDING_MS
+
+
+class TransactionsApi:
+    """The route. The oldest open transaction comes first."""
+
+    def __init__(self, monitor: Monitor, logs: Recent[tuple[dict[Key, m.LogEnds], int]], late_ms: int) -> None:
+        self._monitor, self._logs, self._late_ms = monitor, logs, late_ms
+        self._entries = Recent(self._ask_entries)
+        self.routes: list[Route] = [Route("/api/transactions", Need.READ, self._transactions)]
+
+    async def _ask_entries(self) -> tuple[list[m.TransactionEntry], bool]:
+        topic, entries = self._monitor.machine.image.topic(TRANSACTIONS_TOPIC), list[m.TransactionEntry]()
+        whole = await asyncio.gather(
+            *(self._list(one, entries) for one in (topic.partitions.values() if topic else ()))
+        )
+        entries.sort(key=lambda one: (one.started_ms if one.state.startswith(_OPEN) else 2**63, one.transactional_id))
+        return entries, all(whole)
+
+    async def _list(self, state: PartitionChanged, entries: list[m.TransactionEntry]) -> bool:
+        """Add the ids of one TransactionCoordinator; returns whether these are all."""
+        name, after = transactions_socket(state.topic_id, state.partition), ""
+        while len(entries) < IDS_MAX:
+            question = m.ListTransactions(after=after)
+            page = await self._monitor.peers.try_ask(state.leader, name, question, m.TransactionsListed, COORDINATOR_S)
+            if page is None:
+                return False
+            entries += page.entries
+            if not page.more:
+                return True
+            after = page.entries[-1].transactional_id
+        return False
+
+    async def _transactions(self, call: Call) -> object:
+        query = call.query(Listing)
+        (entries, complete), (logs, at_ms) = await asyncio.gather(self._entries.get(), self._logs.get())
+        await next_turn()
+        topics, match = self._monitor.machine.image.topics, query.match.lower()
+        held = [log for log in logs.values() if log.held_back and log.topic_id in topics]
+        partitions = [
+            {
+                "topic": topics[log.topic_id].name,
+                "partition": log.partition,
+                "last_stable": log.end - log.held_back,
+                "held_back": log.held_back,
+                "idle_ms": log.transaction_idle_ms,
+                "hanging": log.transaction_idle_ms > self._late_ms,
+            }
+            for log in sorted(held, key=lambda log: -log.transaction_idle_ms)[: query.limit]
+        ]
+        page = query.page([one for one in entries if match in one.transactional_id.lower()])
+        return {**page, "complete": complete, "partitions": partitions, "at_ms": at_ms}

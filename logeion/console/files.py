@@ -1,0 +1,27 @@
+"""The console's own files, from the package. They hold no data of the cluster, so they need no token."""
+
+from __future__ import annotations
+
+from importlib.resources import files
+
+from .access import Need
+from .routes import Call, Reply, Route
+
+_TYPES = {"html": "text/html", "css": "text/css", "js": "text/javascript", "svg": "image/svg+xml"}
+
+
+def _route(name: str, content: bytes) -> Route:
+    reply = Reply(content, f"{_TYPES[name.rpartition('.')[2]]}; charset=utf-8")
+
+    async def answer(call: Call) -> Reply:
+        return reply
+
+    return Route("/" if name == "index.html" else f"/static/{name}", Need.NOTHING, answer)
+
+
+# Read at the import, which Node leaves to a thread.
+ROUTES: list[Route] = [
+    _route(file.name, file.read_bytes())
+    for file in (files("logeion.console") / "static").iterdir()
+    if file.name.rpartition(".")[2] in _TYPES
+]

@@ -1,0 +1,139 @@
+"""The search for records in one log, forward or backward, within a budget. Blocking."""
+
+from __future__ import annotations
+
+import bisect
+import codecs
+from collections.abc import Callable
+
+from logeion.log.view import ByteRange
+from logeion.wire.batch import BatchHeader, read_header, verify_crc
+from logeion.wire.errors import LogeionError, OversizedError
+from logeion.wire.records import Record, batch_records
+
+from .shapes import Found, Search, Shown, ShownRecord
+
+# The budget of one request in bytes of records. Each record and each batch counts as some further bytes.
+BUDGET, RECORD_COST, BATCH_COST = 16 * 2**20, 256, 4096
+# A larger batch is not unpacked.
+BATCH_BYTES_MAX, BATCH_RECORDS_MAX = 32 * 2**20, 200_000
+# A record is shown with one header for each HEADER_COST bytes of ``Search.cut``.
+HEADER_COST, HEADERS_MAX, HEADER_BYTES_MAX = 64, 200, 4096
+
+BatchAt = Callable[[int], ByteRange | None]
+"""The committed batch that has this offset, else the next batch; None behind the last one."""
+Fate = Callable[[ByteRange, BatchHeader], str]
+"""What has become of a batch's transaction."""
+
+
+def search(batch_at: BatchAt, fate: Fate, wanted: Search) -> Found:
+    """Search until the limit, the budget or the offsets are used up. Raises what ``batch_at`` raises, ``OSError``."""
+    found = Found(low=wanted.low, high=wanted.high)
+    budget = BUDGET * wanted.share
+    while found.low < found.high and len(found.records) < wanted.limit and budget > 0:
+        batch = _last_batch(batch_at, found.low, found.high) if wanted.backward else batch_at(found.low)
+        if batch is None:
+            _passed(found, wanted, found.low, found.high)
+            break
+        try:
+            budget -= BATCH_COST + _search_batch(batch, fate, wanted, found)
+        finally:
+            batch.release()
+    return found
+
+
+def _last_batch(batch_at: BatchAt, low: int, high: int) -> ByteRange | None:
+    """The last batch with offsets in this range. Compaction may have left a gap of any length before ``high``."""
+
+    def too_late(offset: int) -> bool:
+        batch = batch_at(offset)
+        if batch is not None:
+            batch.release()
+        return batch is None or batch.first_offset >= high
+
+    end = low + bisect.bisect_left(range(low, high), True, key=too_late) if too_late(high - 1) else high
+    return batch_at(end - 1) if end > low else None
+
+
+def _passed(found: Found, wanted: Search, first: int, end: int) -> None:
+    if wanted.backward:
+        found.high = max(found.low, min(found.high, first))
+    else:
+        found.low = min(found.high, max(found.low, end))
+
+
+def _search_batch(batch: ByteRange, fate: Fate, wanted: Search, found: Found) -> int:
+    """Add the batch's matching records; returns the cost."""
+    header = read_header(batch.file.read(min(batch.size, 128), batch.position))
+    try:
+        records = _unpack(batch, header)
+    except LogeionError as error:
+        offset = header.base_offset if wanted.backward else header.last_offset
+        note = f"offsets {header.base_offset} to {header.last_offset} cannot be shown: {error}"
+        found.records.append(
+            ShownRecord(partition=wanted.partition, offset=offset, timestamp=header.max_timestamp, note=note)
+        )
+        _passed(found, wanted, header.base_offset, header.next_offset)
+        return BUDGET
+    transaction = fate(batch, header) if header.is_transactional else ""
+    needle, cost = wanted.contains.encode(), 0
+    for record in reversed(records) if wanted.backward else records:
+        parts = _parts(record)
+        cost += RECORD_COST + sum(map(len, parts))
+        if not found.low <= record.offset < found.high:
+            continue
+        found.searched += 1
+        if not needle or (not header.is_control and any(needle in part for part in parts)):
+            found.records.append(_shown_record(record, header, transaction, wanted))
+            if len(found.records) == wanted.limit:
+                _passed(found, wanted, record.offset, record.offset + 1)
+                return cost
+    _passed(found, wanted, header.base_offset, header.next_offset)
+    return cost
+
+
+def _unpack(batch: ByteRange, header: BatchHeader) -> list[Record]:
+    if batch.size > BATCH_BYTES_MAX:
+        raise OversizedError(f"the batch has {batch.size} bytes; use `logeion consume`")
+    data = memoryview(batch.read())
+    verify_crc(data, header, 0)
+    return batch_records(data, header, max_bytes=BATCH_BYTES_MAX, max_records=BATCH_RECORDS_MAX)
+
+
+def _parts(record: Record) -> list[bytes]:
+    parts = [record.key or b"", record.value or b""]
+    for name, value in record.headers:
+        parts += (name.encode(errors="surrogateescape"), value or b"")
+    return parts
+
+
+def _shown_record(record: Record, header: BatchHeader, transaction: str, wanted: Search) -> ShownRecord:
+    if header.is_control:
+        verb = "commits" if (record.key or b"")[2:4] == b"\0\1" else "aborts"
+        note = f"producer {header.producer_id} {verb} its transaction"
+        return ShownRecord(partition=wanted.partition, offset=record.offset, timestamp=record.timestamp, note=note)
+    cut = min(wanted.cut, HEADER_BYTES_MAX)
+    headers = record.headers[: min(wanted.cut // HEADER_COST, HEADERS_MAX)]
+    return ShownRecord(
+        partition=wanted.partition,
+        offset=record.offset,
+        timestamp=record.timestamp,
+        key=shown(record.key, wanted.cut),
+        value=shown(record.value, wanted.cut),
+        headers=[(name[:cut].encode(errors="replace").decode(), shown(value, cut)) for name, value in headers],
+        more_headers=len(record.headers) - len(headers),
+        transaction=transaction,
+    )
+
+
+def shown(data: bytes | None, cut: int) -> Shown | None:
+    """The first ``cut`` bytes for a person."""
+    if data is None:
+        return None
+    start, shortened = data[:cut], len(data) > cut
+    try:
+        text = codecs.getincrementaldecoder("utf-8")().decode(start, final=not shortened)
+    except UnicodeDecodeError:
+        text = "\0"
+    binary = "\0" in text
+    return Shown(start.hex(" ") if binary else text, len(data), binary, shortened)

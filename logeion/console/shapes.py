@@ -1,0 +1,71 @@
+"""Events and records, as nodes send them to each other and to the console. New releases only add fields."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+import msgspec
+
+Level = Literal["debug", "info", "warning", "error"]
+
+
+class Event(msgspec.Struct, frozen=True, gc=False):
+    """One change of state, as ``node`` saw it. ``kind`` is for programs, such as ``partition.leader``."""
+
+    at_ms: int
+    node: int
+    level: Level
+    kind: str
+    text: str
+    fields: dict[str, int | str | list[int]]
+
+
+class Shown(msgspec.Struct, frozen=True, gc=False):
+    """Bytes as text, or as ``hex`` digits if they are not UTF-8. ``cut``: this is only the start of ``size`` bytes."""
+
+    text: str
+    size: int
+    hex: bool
+    cut: bool
+
+
+class ShownRecord(msgspec.Struct, frozen=True, kw_only=True, gc=False):
+    """One record. ``note`` describes a marker, or a batch that cannot be read.
+
+    ``transaction`` is ``committed``, ``aborted``, or ``unstable`` from the last stable offset on.
+    """
+
+    partition: int
+    offset: int
+    timestamp: int
+    key: Shown | None = None
+    value: Shown | None = None
+    headers: list[tuple[str, Shown | None]] = []
+    more_headers: int = 0
+    note: str = ""
+    transaction: str = ""
+
+
+class Search(msgspec.Struct, frozen=True, kw_only=True):
+    """A search for up to ``limit`` records of one partition, at the offsets from ``low`` to below ``high``.
+
+    ``cut`` limits the bytes that are shown of a key or value. ``share`` is this search's part of a request's budget.
+    """
+
+    partition: int
+    low: int = 0
+    high: int = 2**63 - 1
+    backward: bool = False
+    contains: str = ""
+    limit: int = 50
+    cut: int = 256
+    share: float = 1.0
+
+
+class Found(msgspec.Struct, kw_only=True):
+    """The result of a search, in its direction. The offsets from ``low`` to below ``high`` are not searched yet."""
+
+    low: int
+    high: int
+    records: list[ShownRecord] = []
+    searched: int = 0

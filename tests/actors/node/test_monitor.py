@@ -1,0 +1,93 @@
+"""A node's events, their log lines, and the metrics that are made of its processes' answers."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+
+import pytest
+from msgspec.structs import replace
+
+from logeion.actors import messages as m
+from logeion.actors.metadata import ConfigChanged, MetadataImage, PartitionChanged, TopicCreated
+from logeion.actors.node.monitor import event_log
+from logeion.actors.node.monitor.chronicle import KEPT, Chronicle
+from logeion.actors.node.monitor.measured import Totals, event_metrics, log_metrics
+from logeion.console.metrics import render
+from logeion.console.shapes import Event
+
+STATE = PartitionChanged(
+    topic_id="t", partition=0, replicas=[1, 2], isr=[1, 2], leader=1, leader_epoch=0, partition_epoch=0
+)
+
+
+def image() -> MetadataImage:
+    return MetadataImage().restored([TopicCreated(topic_id="t", name="orders"), STATE])
+
+
+def quiet() -> Chronicle:
+    return Chronicle(1, lambda: 0, lambda event: None)
+
+
+def test_every_node_knows_a_failover_and_only_the_new_leader_logs_it() -> None:
+    logged: list[Event] = []
+    for node in (2, 3):
+        chronicle = Chronicle(node, lambda: 0, logged.append)
+        chronicle.record(image(), replace(STATE, leader=2, leader_epoch=1, isr=[2]))
+        texts = [event.text for event in chronicle.events(m.ListEvents())]
+        assert texts == ["node 2 leads orders-0 in epoch 1", "node 1 has left the ISR of orders-0"]
+        assert chronicle.events(m.ListEvents(), own=True) == []
+    assert [event.node for event in logged] == [2, 2]
+
+
+def test_a_storm_keeps_its_cause_and_no_event_has_a_settings_value() -> None:
+    chronicle = quiet()
+    chronicle.record(image(), ConfigChanged(resource="broker", name="1", key="a.key", value="a secret"))
+    for number in range(2 * KEPT):
+        chronicle.exited(m.ActorExited(actor=f"replica/orders-{number}", incarnation=1, status=70), 0)
+    first, *rest = chronicle.events(m.ListEvents(limit=10 * KEPT))
+    assert first.kind == "config.changed" and "a secret" not in repr(first) and len(rest) == KEPT
+
+
+def test_a_gap_lasts_from_the_first_failure_until_the_actor_runs() -> None:
+    chronicle = quiet()
+    for incarnation, now in ((1, 10.0), (1, 10.0), (2, 10.5)):
+        chronicle.exited(m.ActorExited(actor="partition/orders-0", incarnation=incarnation, status=-9), now)
+    chronicle.running("partition/orders-0", 10.75)
+    # A leader that comes back after another node has led has no gap here.
+    chronicle.exited(m.ActorExited(actor="partition/orders-0", incarnation=3, status=-9), 20.0)
+    chronicle.record(image(), replace(STATE, leader=2, leader_epoch=1))
+    chronicle.running("partition/orders-0", 50.0)
+    assert {
+        'logeion_actor_failures_total{kind="partition"} 3',
+        'logeion_actor_gap_seconds_bucket{kind="partition",le="0.5"} 0',
+        'logeion_actor_gap_seconds_bucket{kind="partition",le="1.0"} 1',
+        'logeion_actor_gap_seconds_sum{kind="partition"} 0.75',
+    } <= set(render(event_metrics(chronicle)).splitlines())
+
+
+def test_a_total_grows_over_a_missed_answer_and_a_restart() -> None:
+    totals = Totals()
+    answers = ({"worker/1": 5}, {}, {"worker/1": 6}, {"worker/1": 2})
+    assert [totals.add(one, whole=bool(one))["worker"] for one in answers] == [5, 5, 6, 8]
+
+
+def test_only_a_transaction_that_is_idle_for_too_long_hangs() -> None:
+    logs = [
+        m.LogEnds("t", number, 0, 9, 1, held, idle) for number, (held, idle) in enumerate([(0, 0), (2, 9), (2, 11)])
+    ]
+    assert "partitionswithlatetransactionscount 1\n" in render(log_metrics({"t": "orders"}, logs, late_ms=10))
+
+
+def test_a_burst_of_events_is_logged_later_and_in_order(caplog: pytest.LogCaptureFixture) -> None:
+    async def run() -> None:
+        log = event_log.EventLog(asyncio.get_running_loop())
+        for number in range(150):
+            log.write(Event(1000, 1, "info", "partition.leader", f"{number} %s", {}))
+        assert len(caplog.records) < 150
+        while len(caplog.records) < 150:
+            await asyncio.sleep(0.01)
+
+    with caplog.at_level(logging.INFO, event_log.log.name):
+        asyncio.run(run())
+    assert caplog.messages == [f"{number} %s" for number in range(150)] and caplog.records[-1].created == 1

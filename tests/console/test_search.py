@@ -1,0 +1,68 @@
+"""The search for records in segment files, also in files with the gaps that compaction leaves."""
+
+from __future__ import annotations
+
+import tempfile
+from contextlib import closing
+from functools import partial
+from pathlib import Path
+
+from hypothesis import given
+from hypothesis import strategies as st
+from msgspec.structs import replace
+
+from logeion.console.search import search, shown
+from logeion.console.shapes import Found, Search, Shown
+from logeion.log.view import LogView
+from logeion.wire.records import Record, build_batch
+
+
+def pages(data: bytes, wanted: Search) -> list[Found]:
+    """The results of searches that continue each other in a log with this content."""
+    found = []
+    with tempfile.TemporaryDirectory() as folder, closing(LogView(folder)) as view:
+        Path(folder, f"{0:020}.log").write_bytes(data)
+        batch_at = partial(view.slice, max_bytes=0, end_segment=0, end_position=len(data))
+        while wanted.low < wanted.high:
+            found.append(search(batch_at, lambda batch, header: "", wanted))
+            assert found[-1].high - found[-1].low < wanted.high - wanted.low
+            wanted = replace(wanted, low=found[-1].low, high=found[-1].high)
+    return found
+
+
+def batch_of(*offsets: int) -> bytes:
+    return build_batch([Record(offset, 0, None, b"%d" % offset) for offset in offsets])
+
+
+@given(
+    offsets=st.sets(st.integers(0, 60)).map(sorted),
+    size=st.integers(1, 5),
+    wanted=st.builds(
+        Search,
+        partition=st.just(0),
+        low=st.integers(0, 30),
+        high=st.integers(20, 90),
+        backward=st.booleans(),
+        contains=st.sampled_from(["", "1"]),
+        limit=st.integers(1, 9),
+        cut=st.just(9),
+        share=st.sampled_from([1e-9, 1.0]),
+    ),
+)
+def test_searches_that_continue_each_other_find_each_match_once(offsets: list[int], size: int, wanted: Search) -> None:
+    found = pages(b"".join(batch_of(*offsets[at : at + size]) for at in range(0, len(offsets), size)), wanted)
+    matches = [one for one in offsets if wanted.low <= one < wanted.high and wanted.contains in str(one)]
+    assert [record.offset for page in found for record in page.records] == sorted(matches, reverse=wanted.backward)
+    assert all(len(page.records) <= wanted.limit and (wanted.share == 1 or page.searched <= size) for page in found)
+
+
+def test_a_damaged_batch_and_a_huge_one_are_named_and_passed() -> None:
+    huge = build_batch([Record(2, 0, None, bytes(33 * 2**20))], codec=4)
+    found = pages(batch_of(0, 1)[:-1] + b"\7" + huge + batch_of(3), Search(partition=0, high=4))
+    notes = [record.note.partition(":")[0] for page in found for record in page.records]
+    assert notes == ["offsets 0 to 1 cannot be shown", "offsets 2 to 2 cannot be shown", ""]
+
+
+def test_text_that_is_cut_inside_a_character_stays_text() -> None:
+    assert shown("aä".encode(), 2) == Shown("a", 3, False, True)
+    assert shown(b"a\xc3", 2) == Shown("61 c3", 2, True, False)

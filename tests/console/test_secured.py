@@ -1,0 +1,46 @@
+"""The console of a node whose only Kafka listener needs a password, with ACLs, HTTPS and ``http.private``."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import httpx
+
+import logeion
+from logeion.console import tokens
+from tests.authentication.secured import PASSWORDS, Secrets
+from tests.cluster.broker import running_broker
+
+
+def test_each_token_opens_only_its_part(tmp_path: Path) -> None:
+    files = Secrets(tmp_path)
+    (tmp_path / "node.toml").write_text(
+        f'[listeners]\nprotocol = "SASL_PLAINTEXT"\n[sasl]\nusers_file = "{tmp_path}/users"\n'
+        f'[acls]\nenabled = true\nsuper_users = ["User:alice"]\n[http]\nprivate = true\n{files.pair("node")}'
+    )
+    with running_broker(tmp_path / "broker", "--config", str(tmp_path / "node.toml")) as broker:
+        with (
+            logeion.connect(
+                broker.bootstrap,
+                security_protocol="SASL_PLAINTEXT",
+                sasl_mechanism="SCRAM-SHA-256",
+                sasl_plain_username="alice",
+                sasl_plain_password=PASSWORDS["alice"],
+            ) as client,
+            client.producer() as producer,
+        ):
+            producer.send("salaries", b"a secret")
+        node = broker.details["nodes"][0]
+        with httpx.Client(base_url=node["console"], verify=files.context()) as http:
+            paths = set(http.get("/nothing").json()["try"])
+
+            def refused() -> set[str]:
+                return {path for path in paths if http.get(path).status_code == 401}
+
+            assert paths - refused() == {"/", "/livez", "/readyz", "/api/access"}
+            http.headers["authorization"] = f"Bearer {tokens.read(Path(node['token_file']).with_name(tokens.READ))}"
+            assert refused() >= {"/api/records", "/api/record", "/api/actor/log", "/api/actor/trace"}
+            assert not refused() & {"/metrics", "/metrics/cluster", "/api/overview", "/api/groups", "/api/events"}
+            assert http.post("/api/chaos", json={"verb": "heal"}).status_code == 401
+            http.headers["authorization"] = f"Bearer {tokens.read(Path(node['token_file']))}"
+            assert http.get("/api/records?topic=salaries").json()["records"][0]["value"]["text"] == "a secret"
