@@ -9,6 +9,8 @@ from .lazy import LazyGroup
 # Command -> (module, what --help says).
 COMMANDS: dict[str, tuple[str, str]] = {
     "certs": ("logeion.cli.certs", "Make authorities, and certificates for nodes and clients."),
+    "grafana": ("logeion.cli.grafana", "Print a dashboard for Grafana."),
+    "prometheus": ("logeion.cli.prometheus", "Print alerting rules for Prometheus, or its configuration."),
 }
 
 

@@ -1,0 +1,140 @@
+"""``logeion generate prometheus``: alerting rules, or the configuration that scrapes a cluster."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Sequence
+
+import click
+
+RULES_FILE = "logeion-rules.yml"
+_MANAGER, _CONTROLLER = "kafka_server_replicamanager", "kafka_controller_kafkacontroller"
+_NODE = "{{ $labels.instance }}"
+
+# By severity: the alert, its condition, how long the condition must hold, and what a person is told.
+ALERTS: dict[str, list[tuple[str, str, str, str]]] = {
+    "critical": [
+        (
+            "NoController",
+            f"sum by (job) ({_CONTROLLER}_activecontrollercount) < 1",
+            "1m",
+            "The metadata quorum has no leader. Start the voters that are down.",
+        ),
+        (
+            "PartitionsOffline",
+            f"{_CONTROLLER}_offlinepartitionscount > 0",
+            "1m",
+            "{{ $value }} partitions have no leader. Run: logeion cluster health",
+        ),
+        (
+            "UnderMinIsr",
+            f"{_MANAGER}_underminisrpartitioncount > 0",
+            "1m",
+            "{{ $value }} partitions refuse acks=all. Run: logeion cluster health",
+        ),
+        (
+            "UncleanElection",
+            "increase(kafka_controller_controllerstats_uncleanleaderelections_total[15m]) > 0",
+            "0m",
+            f"{_NODE} leads a partition that may have lost records. The console's events name it.",
+        ),
+        (
+            "DiskAlmostFull",
+            "logeion_disk_free_bytes / logeion_disk_size_bytes < 0.1",
+            "5m",
+            f"{_NODE} has under 10 % of its disk left. Add space, or shorten the retention.",
+        ),
+    ],
+    "warning": [
+        ("NodeDown", 'up{job=~"logeion.*"} == 0', "1m", f"Prometheus cannot scrape {_NODE}."),
+        ("NodeFenced", f"{_CONTROLLER}_fencedbrokercount > 0", "2m", "A node is fenced. Run: logeion cluster health"),
+        (
+            "UnderReplicated",
+            f"{_MANAGER}_underreplicatedpartitions > 0",
+            "5m",
+            "{{ $value }} partitions lack a copy. Run: logeion cluster health",
+        ),
+        (
+            "TransactionHangs",
+            f"{_MANAGER}_partitionswithlatetransactionscount > 0",
+            "1m",
+            "A hanging transaction blocks read_committed consumers. Run: logeion cluster health",
+        ),
+        (
+            "GroupStuck",
+            "min_over_time(kafka_consumergroup_lag[5m]) > 1 and changes(kafka_consumergroup_current_offset[5m]) == 0 "
+            "and on (job, consumergroup) kafka_consumergroup_members > 0",
+            "5m",
+            "Group {{ $labels.consumergroup }} commits nothing in {{ $labels.topic }}-{{ $labels.partition }}.",
+        ),
+        (
+            "ActorKeepsCrashing",
+            "increase(logeion_actor_restarts_total[10m]) > 3",
+            "0m",
+            f"An actor of {_NODE} keeps crashing. Run: logeion actor show {{{{ $labels.actor }}}}",
+        ),
+        (
+            "FilesAlmostUsedUp",
+            "process_open_fds / process_max_fds > 0.9 and logeion_memory_bytes",
+            "5m",
+            f"A process of {_NODE} is near its limit of open files. Raise the limit.",
+        ),
+    ],
+}
+
+
+@click.command()
+@click.option(
+    "--scrape",
+    "nodes",
+    multiple=True,
+    metavar="[https://]HOST:PORT",
+    help="Print the configuration that scrapes this admin HTTP, in place of the rules. Once for each node.",
+)
+@click.option("--token-file", default="", metavar="FILE", help="Where Prometheus finds read.token (for http.private).")
+@click.option("--ca-file", default="", metavar="FILE", help="Where Prometheus finds the nodes' authority (for HTTPS).")
+def prometheus(nodes: tuple[str, ...], token_file: str, ca_file: str) -> None:
+    """Print alerting rules for Prometheus, or its configuration.
+
+    \b
+    Examples:
+      logeion generate prometheus > logeion-rules.yml
+      logeion generate prometheus --scrape kafka1:9644 --scrape kafka2:9644 > prometheus.yml
+    """
+    if (token_file or ca_file) and not nodes:
+        raise click.UsageError("--token-file and --ca-file need --scrape")
+    for node in nodes:
+        if not re.fullmatch(r"(https?://)?[^/\s,]+:\d{1,5}", node):
+            raise click.UsageError(f"--scrape {node!r} is not HOST:PORT, such as 127.0.0.1:9644")
+    click.echo(configuration(nodes, token_file, ca_file) if nodes else rules())
+
+
+def rules() -> str:
+    """The rules as YAML. A string in JSON is also one in YAML."""
+    lines = ["groups:", "  - name: logeion", "    rules:"]
+    for severity, alerts in ALERTS.items():
+        for name, condition, duration, summary in alerts:
+            lines += (
+                f"      - alert: Logeion{name}",
+                f"        expr: {json.dumps(condition)}",
+                f"        for: {duration}",
+                f"        labels: {{severity: {severity}}}",
+                f"        annotations: {{summary: {json.dumps(summary)}}}",
+            )
+    return "\n".join(lines)
+
+
+def configuration(nodes: Sequence[str], token_file: str = "", ca_file: str = "") -> str:
+    """A whole prometheus.yml. The first node tells the cluster's metrics, which dashboards must get only once."""
+    lines = ["global:", "  scrape_interval: 15s", f"rule_files: [{RULES_FILE}]", "scrape_configs:"]
+    for job, path, targets in (("logeion", "/metrics", nodes), ("logeion-cluster", "/metrics/cluster", nodes[:1])):
+        lines += (f"  - job_name: {job}", f"    metrics_path: {path}")
+        if ca_file or any(node.startswith("https://") for node in nodes):
+            lines.append("    scheme: https")
+        if ca_file:
+            lines.append(f"    tls_config: {{ca_file: {json.dumps(ca_file)}}}")
+        if token_file:
+            lines.append(f"    authorization: {{credentials_file: {json.dumps(token_file)}}}")
+        lines += ("    static_configs:", f"      - targets: {json.dumps([one.rpartition('/')[2] for one in targets])}")
+    return "\n".join(lines)
