@@ -1,0 +1,155 @@
+"""What metrics and the console cost a cluster of three nodes, and how soon the console shows things.
+
+python -m bench.console --topics 1000 --groups 10000
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import statistics
+import tempfile
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
+from urllib.request import ProxyHandler, build_opener
+
+from playwright.sync_api import Browser, Page
+
+import logeion.aio
+from bench import report
+from bench.processes import cpu_seconds
+from logeion.client.background import background
+from logeion.testing.clusters import Cluster
+from tests.console.browser import address, chromium, running
+from tests.console.traffic import commit
+
+SCRAPE_EVERY_S, SCRAPES, KILLS, WATCH_S, FLOOD_CLIENTS = 15, 15, 5, 4, 30
+# Coordinators end soon, so that they make room for those of the next groups.
+SETTINGS = {"groups.idle_exit_ms": "200"}
+HTTP = build_opener(ProxyHandler({}))
+
+Figures = Iterator[tuple[str, float]]
+
+
+def ask_ms(cluster: Cluster, path: str, node: int = 1) -> float:
+    began = time.monotonic()
+    with HTTP.open(address(cluster, node) + path, timeout=30) as answer:
+        answer.read()
+    return (time.monotonic() - began) * 1000
+
+
+def shown(page: Page, selector: str, text: str) -> None:
+    probe = "([selector, text]) => new RegExp(text).test(document.querySelector(selector)?.textContent ?? '')"
+    deadline = time.monotonic() + 30
+    while not page.evaluate(probe, [selector, text]):
+        assert time.monotonic() < deadline, f"{selector} does not show {text}"
+        time.sleep(0.02)
+
+
+def kills(cluster: Cluster, browser: Browser) -> Figures:
+    """From a kill until the page shows it: the new epoch of a leader, or the bad health of a cluster."""
+    topic = cluster.topic()
+    page = browser.new_page()
+    leader, times = cluster.leader(topic), []
+    page.goto(f"{address(cluster, leader % 3 + 1)}/#/topic?name={topic}")
+    for _ in range(KILLS):
+        cluster.produce(topic, "the leader serves")
+        epoch, actor = page.locator("td.epoch").text_content(), cluster.actor(f"partition/{topic}-0")
+        began = time.monotonic()
+        cluster.kill(actor)
+        shown(page, "td.epoch", f"^(?!{epoch}$)")
+        times.append(time.monotonic() - began)
+    yield f"killed leader shown, slowest of {KILLS}, ms", max(times) * 1000
+    shown(page, "#health", "Healthy")
+    began = time.monotonic()
+    cluster.kill(leader)
+    shown(page, "#health", "Degraded|Outage")
+    yield "killed node shown, ms", (time.monotonic() - began) * 1000
+    page.close()
+    cluster.heal()
+    cluster.delete_topics([topic])
+
+
+async def fill(bootstrap: str, topics: int) -> None:
+    """Topics of one partition with three replicas, each with a record."""
+    async with logeion.aio.connect(bootstrap) as client, client.producer() as producer:
+        for first in range(0, topics, 100):
+            names = [f"topic-{number}" for number in range(first, min(first + 100, topics))]
+            await asyncio.gather(*map(client.admin.create_topic, names))
+            await asyncio.gather(*[producer.send(name, b"one") for name in names])
+
+
+def cores(cluster: Cluster) -> float:
+    before = cpu_seconds(cluster.details["pid"])
+    time.sleep(WATCH_S)
+    return (cpu_seconds(cluster.details["pid"]) - before) / WATCH_S
+
+
+def scrapes(cluster: Cluster) -> Figures:
+    """A round is /metrics of each node and /metrics/cluster of one. The cluster's idle CPU time is not subtracted."""
+    targets = [("/metrics/cluster", 1), *(("/metrics", node) for node in cluster.nodes)]
+    yield "first scrape of a node, slowest, ms", max(ask_ms(cluster, *target) for target in targets)
+    before = cpu_seconds(cluster.details["pid"])
+    rounds = [[ask_ms(cluster, *target) for target in targets] for _ in range(SCRAPES)]
+    used_s = (cpu_seconds(cluster.details["pid"]) - before) / SCRAPES
+    yield f"all scrapes of all nodes every {SCRAPE_EVERY_S} s, % of a core", used_s / SCRAPE_EVERY_S * 100
+    for path, times in (
+        ("/metrics/cluster", [one[0] for one in rounds]),
+        ("/metrics", [ms for one in rounds for ms in one[1:]]),
+    ):
+        yield f"{path}, median ms", statistics.median(times)
+        yield f"{path}, slowest ms", max(times)
+
+
+def paints(cluster: Cluster, browser: Browser) -> Figures:
+    """From the navigation in a new tab until the first row of data is drawn."""
+    for name in ("", "topics", "actors", "groups"):
+        page = browser.new_page()
+        page.goto(f"{address(cluster)}/#/{name}", wait_until="commit")
+        shown(page, "tbody tr", ".")
+        drawn = "new Promise((done) => requestAnimationFrame(() => setTimeout(() => done(performance.now()))))"
+        yield f"first paint of {name or 'overview'}, ms", float(page.evaluate(drawn))
+        if name == "groups":
+            yield "cluster with groups open, % of a core", cores(cluster) * 100
+        page.close()
+    yield "cluster with the console closed, % of a core", cores(cluster) * 100
+
+
+def flood(cluster: Cluster) -> Figures:
+    """Many clients ask one node for its largest answers. That must not delay its heartbeats."""
+    paths = ["/metrics", "/metrics/cluster", "/api/groups?limit=1000", "/api/topics?limit=1000", "/api/tree"]
+    paths.append("/api/records?topic=__consumer_offsets&contains=nothing")
+    before = cluster.log.read_text().count(" is fenced")
+    with ThreadPoolExecutor(FLOOD_CLIENTS) as pool:
+        list(pool.map(partial(ask_ms, cluster), paths * 8))
+    yield f"nodes fenced under {FLOOD_CLIENTS} clients", cluster.log.read_text().count(" is fenced") - before
+
+
+def figures(cluster: Cluster, browser: Browser, topics: int, groups: int) -> Figures:
+    yield from kills(cluster, browser)
+    background().run(fill(cluster.bootstrap, topics), 600)
+    cluster.wait_healthy()
+    yield from scrapes(cluster)
+    commit(cluster.bootstrap, ((f"group-{number}", f"topic-{number % topics}", 0) for number in range(groups)))
+    yield from paints(cluster, browser)
+    yield "/metrics/cluster with the groups, ms", ask_ms(cluster, "/metrics/cluster")
+    yield from flood(cluster)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--topics", type=int, default=1000)
+    parser.add_argument("--groups", type=int, default=10_000)
+    arguments, result = parser.parse_args(), {}
+    with tempfile.TemporaryDirectory() as folder, running(Path(folder), 3, SETTINGS) as cluster, chromium() as browser:
+        for name, value in figures(cluster, browser, arguments.topics, arguments.groups):
+            result[name] = value
+            print(f"{report.show(value):>8}  {name}", flush=True)
+    report.append("console", vars(arguments), result)
+
+
+if __name__ == "__main__":
+    main()

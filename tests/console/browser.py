@@ -1,0 +1,51 @@
+"""Headless Chromium, which can reach only 127.0.0.1, and the admin HTTP of a cluster of the fixtures."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+
+from playwright.sync_api import Browser, sync_playwright
+
+from logeion.console import tokens
+from logeion.testing.clusters import Cluster
+from logeion.testing.running import Running
+from tests.tools import require_tool
+
+FLAGS = [
+    "--disable-gpu",
+    "--disable-quic",
+    "--no-first-run",
+    "--disable-background-networking",
+    "--disable-component-update",
+    "--disable-sync",
+    "--no-proxy-server",
+    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+]
+PHONE = {"width": 375, "height": 740}
+
+
+@contextmanager
+def chromium() -> Iterator[Browser]:
+    path = require_tool("chromium", "apt-get install chromium")
+    with sync_playwright() as driver, closing(driver.chromium.launch(executable_path=path, args=FLAGS)) as browser:
+        yield browser
+
+
+def address(cluster: Running, node: int = 1) -> str:
+    return str(cluster.details["nodes"][node - 1]["console"])
+
+
+def token(cluster: Running) -> str:
+    return tokens.read(Path(cluster.details["nodes"][0]["token_file"]))
+
+
+@contextmanager
+def running(folder: Path, nodes: int = 3, settings: dict[str, str] | None = None) -> Iterator[Cluster]:
+    cluster = Cluster(folder, settings, nodes=nodes)
+    cluster.start()
+    try:
+        yield cluster
+    finally:
+        cluster.stop()

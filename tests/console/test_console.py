@@ -1,0 +1,292 @@
+"""The console in Chromium, its routes, and Prometheus, against three real nodes."""
+
+from __future__ import annotations
+
+import json
+import re
+import subprocess
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import httpx
+import pytest
+from playwright.sync_api import Browser, Locator, Page, expect
+from prometheus_client.parser import text_string_to_metric_families
+
+import logeion
+from logeion.cli import grafana, prometheus
+from logeion.testing.clusters import Cluster
+from tests.console import dashboards
+from tests.console.browser import PHONE, address, chromium, running, token
+from tests.console.traffic import commit
+from tests.tools import ROOT, require_tool
+
+pytestmark = pytest.mark.timeout(120)
+expect.set_options(timeout=30_000)
+
+MARKUP = """"><img src=x onerror=alert(1)><script>alert(1)</script>&amp;?#%"""
+
+
+@pytest.fixture(scope="module")
+def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    with running(tmp_path_factory.mktemp("console"), settings={"log.format": "json"}) as cluster:
+        cluster.topic(3, name="orders")
+        with logeion.connect(cluster.bootstrap) as client, client.producer() as producer:
+            for number in range(300):
+                producer.send("orders", b"order %d." % number, partition=number % 3, timestamp_ms=minute(number))
+        commit(cluster.bootstrap, [("billing", "orders", 40), ("audit", "orders", 100)])
+        yield cluster
+
+
+def minute(number: int, first_ms: int = (int(time.time()) // 60 - 400) * 60_000) -> int:
+    return first_ms + number * 60_000
+
+
+@pytest.fixture(scope="module")
+def browser() -> Iterator[Browser]:
+    with chromium() as started:
+        yield started
+
+
+@pytest.fixture
+def page(browser: Browser, nodes: Cluster) -> Iterator[Page]:
+    """A page without the token. A script error, an alert or a violation of the security policy fails the test."""
+    faults: list[object] = []
+    opened = browser.new_page(base_url=address(nodes), timezone_id="UTC")
+    opened.on("pageerror", lambda error: faults.append(error))
+    opened.on("dialog", lambda dialog: (faults.append(dialog.message), dialog.dismiss()))
+    opened.on("console", lambda line: "Failed to load resource" in line.text or faults.append(line.text))
+    yield opened
+    opened.close()
+    nodes.heal()
+    assert not faults
+
+
+def row(page: Page, text: str) -> Locator:
+    return page.locator("tbody tr", has_text=text).first
+
+
+def click(page: Page, *names: str) -> None:
+    for name in names:
+        page.get_by_role("link", name=name, exact=True).or_(
+            page.get_by_role("button", name=name, exact=True)
+        ).first.click()
+
+
+def test_the_files_are_under_150_kb() -> None:
+    assert sum(file.stat().st_size for file in (ROOT / "logeion/console/static").iterdir()) < 150_000
+
+
+def test_every_page_shows_the_cluster_and_fits_a_phone(page: Page) -> None:
+    page.set_viewport_size(PHONE)
+    for place, text in {
+        "": "3 of 3",
+        "topics?match=ord": "300",
+        "topic?name=orders": "Partition 2",
+        "records?topic=orders": "order 299.",
+        "groups": "billing",
+        "group?name=billing": "orders-0",
+        "transactions": "Transactional ids",
+        "actors": "gateway/3",
+        "events?match=topic.": "topic orders is created",
+        "chaos": "What followed",
+        "topic?name=nothing": "There is no topic nothing.",
+    }.items():
+        page.goto(f"/#/{place}")
+        expect(page.locator("main")).to_contain_text(text)
+        assert page.evaluate("document.documentElement.scrollWidth") == PHONE["width"], place
+
+
+def test_the_keyboard_finds_a_topic_and_switches_the_theme(page: Page) -> None:
+    page.goto("/")
+    page.keyboard.press("2")
+    expect(row(page, "__consumer_offsets")).to_be_visible()
+    page.keyboard.type("/orders")
+    expect(page.locator("tbody tr")).to_have_count(1)
+    page.keyboard.press("Escape")
+    page.keyboard.press("j")
+    # The focus outlives a refresh.
+    for _ in range(2):
+        page.wait_for_event("requestfinished", lambda request: "api/topics" in request.url)
+    page.keyboard.press("Enter")
+    expect(page.locator("h1")).to_have_text("Topics / orders")
+    page.locator("#theme").press("Enter")
+    expect(page.locator("body")).to_have_css("background-color", "rgb(16, 19, 24)")
+
+
+def test_records_are_found_by_offset_time_and_text(page: Page) -> None:
+    values = page.locator("td.value")
+    page.goto("/#/records?topic=orders&limit=2")
+    expect(values).to_have_text(["order 299.", "order 298."])
+    click(page, "Continue")
+    expect(values).to_have_text(["order 297.", "order 296."])
+    for start, field, text, wanted in (
+        ("offset", "offset", "10", [30, 31]),
+        ("time", "time", time.strftime("%Y-%m-%dT%H:%M", time.gmtime(minute(200) / 1000)), [200, 201]),
+        ("oldest", "contains", "77.", [77, 177]),
+    ):
+        page.select_option("[name=from]", start)
+        page.fill(f"[name={field}]", text)
+        click(page, "Search")
+        expect(values).to_have_text([f"order {number}." for number in wanted])
+
+
+def test_markup_and_a_megabyte_arrive_live_and_stay_text(page: Page, nodes: Cluster) -> None:
+    topic = nodes.topic()
+    page.goto(f"/#/records?topic={topic}&from=live")
+    expect(page.locator("main")).to_contain_text("No records.")
+    nodes.produce(topic, MARKUP, MARKUP, headers=[(MARKUP, MARKUP.encode())])
+    nodes.produce(topic, "x" * 999_997 + "end", b"\xff\x00")
+    expect(page.locator("td.key code")).to_have_text(["ff 00", MARKUP])
+    click(page, "0")
+    expect(page.locator("dialog pre")).to_have_text([MARKUP, MARKUP, f"{MARKUP}: {MARKUP}"])
+    click(page, "Close", "1", "Show the rest")
+    assert page.locator("dialog pre").last.text_content() == "x" * 999_997 + "end"
+    commit(nodes.bootstrap, [(MARKUP, topic, 0)])
+    click(page, "Close", "Groups", MARKUP)
+    expect(page.locator("h1")).to_have_text(f"Groups / {MARKUP}")
+    expect(row(page, f"{topic}-0")).to_be_visible()
+    page.goto("/#/events?level=debug&match=script")
+    expect(page.locator("main")).to_contain_text(MARKUP)
+    expect(page.locator("body script, main img, dialog img")).to_have_count(0)
+
+
+def test_transactions_are_shown_with_what_they_hold_back(page: Page, nodes: Cluster) -> None:
+    topic = nodes.topic()
+    with logeion.connect(nodes.bootstrap) as client, client.producer(transactional_id=MARKUP) as producer:
+        with producer.transaction():
+            producer.send(topic, b"kept")
+        with pytest.raises(ZeroDivisionError), producer.transaction():
+            producer.send(topic, b"dropped")
+            producer.flush()
+            page.goto("/#/transactions")
+            expect(row(page, MARKUP)).to_contain_text("Ongoing")
+            expect(row(page, f"{topic}-0")).to_contain_text("open")
+            assert total(nodes, "kafka_cluster_partition_laststableoffsetlag", topic) == 1
+            assert total(nodes, "logeion_transaction_idle_seconds", topic) > 0
+            raise ZeroDivisionError
+    expect(row(page, MARKUP)).to_contain_text("CompleteAbort")
+    page.goto(f"/#/records?topic={topic}")
+    expect(page.locator("td.value")).to_contain_text(["aborts its", "aborteddropped", "commits its", "committedkept"])
+
+
+def test_two_clicks_find_the_consumer_that_is_stuck(page: Page, nodes: Cluster) -> None:
+    commit(nodes.bootstrap, [("slow", "orders", 7)])
+    with logeion.connect(nodes.bootstrap, client_id="sleeper") as client:
+        with client.consume("orders", group="slow", enable_auto_commit=False) as consumer:
+            next(iter(consumer))
+            page.goto("/")
+            click(page, "Groups")
+            expect(page.locator("tbody tr").first).to_contain_text(re.compile("slow.*stuck for"))
+            click(page, "slow")
+            expect(row(page, "orders-0")).to_contain_text(re.compile("sleeper at 127.0.0.1.*93"))
+    page.goto("/#/events?match=group slow")
+    expect(page.locator("li")).to_contain_text(["group slow is Empty", "group slow is Stable"])
+
+
+def test_one_click_finds_the_actor_that_keeps_crashing(page: Page, nodes: Cluster) -> None:
+    topic = nodes.topic(replication_factor=1)
+    page.goto(f"/#token={token(nodes)}")
+    assert token(nodes) not in page.url
+    for _ in range(3):
+        nodes.kill(nodes.actor(f"partition/{topic}-0"))
+        nodes.produce(topic, "it runs again")
+    click(page, "Actors")
+    expect(page.locator("tbody tr").first).to_contain_text(re.compile(f"partition/{topic}-0.3.*kill"))
+    click(page, f"partition/{topic}-0", "Show log")
+    expect(page.locator("dialog pre")).to_contain_text("kill")
+    lines = [
+        json.loads(line) for line in nodes.log.read_text().splitlines() if '"actor.failed"' in line and topic in line
+    ]
+    assert lines[0]["fields"] == {"actor": f"partition/{topic}-0", "status": -9}
+
+
+def test_a_fault_needs_the_token_and_gets_a_timeline(page: Page, nodes: Cluster) -> None:
+    page.goto("/")
+    click(page, "Chaos")
+    page.get_by_label("Actor, worker or node").fill("partition/orders-1")
+    click(page, "Kill")
+    page.fill("dialog input", "wrong")
+    click(page, "Use token")
+    expect(page.locator("dialog")).to_contain_text("not a token")
+    page.fill("dialog input", token(nodes))
+    click(page, "Use token", "Yes, kill")
+    expect(page.locator("article").first).to_contain_text(re.compile("orders-1 was killed.*leads orders-1 in epoch"))
+
+
+@pytest.mark.parametrize("order", ["newest", "oldest"])
+def test_pages_of_records_miss_and_repeat_nothing(nodes: Cluster, order: str) -> None:
+    seen, answer = [], {"more": True, "cursor": ""}
+    while answer["more"]:
+        query = {"topic": "orders", "order": order, "limit": 70, "cursor": answer["cursor"]}
+        answer = httpx.get(f"{address(nodes, 2)}/api/records", params=query).json()
+        seen += [record["timestamp"] for record in answer["records"]]
+    assert seen == sorted(map(minute, range(300)), reverse=order == "newest")
+
+
+def test_a_bad_request_is_told_what_is_wrong(nodes: Cluster) -> None:
+    with httpx.Client(base_url=f"{address(nodes)}/api") as client:
+        for path, (status, word) in {
+            "records": (400, "topic"),
+            "records?topic=orders&limit=501": (400, "limit"),
+            "records?topic=orders&cursor=0:x": (400, "cursor"),
+            f"records?topic=orders&offset={2**64}": (400, "offset"),
+            "records?topic=orders&partition=3": (404, "0 to 2"),
+            "records?topic=../node-2/orders": (404, "no topic"),
+            "record?topic=orders&partition=0&offset=100": (404, "no record"),
+            "group?name=%ff%00": (404, "no group"),
+            "events?level=loud": (400, "level"),
+            "topics?sort=size": (400, "sort"),
+        }.items():
+            answer = client.get(path)
+            assert answer.status_code == status and word in answer.json()["error"], path
+        for path in ("overview", "events", "tree", "records?topic=orders"):
+            assert client.get(path, headers={"host": "rebound.test"}).status_code == 401
+
+
+def total(nodes: Cluster, name: str, topic: str) -> float:
+    pages = (httpx.get(f"{address(nodes, node)}/metrics").text for node in nodes.nodes)
+    samples = (one for page in pages for family in text_string_to_metric_families(page) for one in family.samples)
+    return sum(one.value for one in samples if one.name == name and one.labels["topic"] == topic)
+
+
+def test_the_counters_of_a_topic_agree_with_its_log(nodes: Cluster) -> None:
+    topic = nodes.topic(replication_factor=1, configs={"max.message.bytes": "1000"})
+    with logeion.connect(nodes.bootstrap) as client, client.producer() as producer:
+        for _ in range(7):
+            producer.send(topic, b"seven")
+    with pytest.raises(logeion.errors.MessageTooLargeError):
+        nodes.produce(topic, "x" * 2000)
+    nodes.records(topic)
+    names = ("messagesin", "bytesin", "bytesout", "failedproducerequests")
+    *counted, failed = (total(nodes, f"kafka_server_brokertopicmetrics_{name}_total", topic) for name in names)
+    size = total(nodes, "kafka_log_log_size", topic)
+    assert counted == [7, size, size] and size > 0 and failed >= 1
+
+
+def test_prometheus_has_data_for_every_panel_and_rule(nodes: Cluster, tmp_path: Path) -> None:
+    panels = [query for _, query in dashboards.queries(grafana.dashboard())]
+    in_rules = re.findall(r"\b(?:kafka|logeion|process)_\w+", prometheus.rules())
+    with dashboards.scraping(nodes, tmp_path) as evaluate:
+        dashboards.use(nodes, evaluate)
+        assert dashboards.without_data(evaluate, [*panels, *in_rules]) == []
+    subprocess.run(
+        [require_tool("promtool", "apt-get install prometheus"), "check", "config", "prometheus.yml"],
+        cwd=tmp_path,
+        check=True,
+    )
+
+
+def test_one_click_finds_the_partition_that_lacks_a_copy(page: Page, nodes: Cluster) -> None:
+    page.goto("/")
+    expect(page.locator("#health")).to_have_text("Healthy")
+    nodes.kill(3)
+    expect(page.locator("main")).to_contain_text("Node 3 is fenced.")
+    click(page, "orders-0")
+    expect(row(page, "Partition 0").get_by_title("node 3 is not in sync")).to_be_visible()
+    nodes.kill(1)
+    expect(page.locator("#trouble")).to_contain_text("does not answer")
+    nodes.heal()
+    expect(page.locator("#health")).to_have_text("Healthy")
+    expect(page.locator("#trouble")).to_be_hidden()
