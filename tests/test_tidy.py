@@ -22,7 +22,7 @@ MAX_LINES = 650  # a file past 500 is asked why; past this it is two files
 MAY_CATCH_ALL = re.compile(
     r"actors/(runtime/(shell|actor_loop|shared_threads)|tree/supervisor)\.py|logeion/cli/(main|up)\.py"
     r"|actors/gateway/access/throttle\.py"  # passes every error on to the handler that it times
-    r"|client/(deliveries|sender|sync_producer)\.py"
+    r"|client/(authentication|deliveries|sender|sync_producer)\.py"
 )
 
 
