@@ -30,7 +30,11 @@ from tests.cluster.transaction_load import COPIERS, OUTPUT, Load
 
 NODES = 3
 PROGRESS_S = 90.0
-ENVIRONMENT = {"LOGEION_TRANSACTIONS__STATE_PARTITIONS": "2", "LOGEION_GROUPS__OFFSETS_PARTITIONS": "2"}
+ENVIRONMENT = {
+    "LOGEION_NODE__WORKERS": "2",
+    "LOGEION_TRANSACTIONS__STATE_PARTITIONS": "2",
+    "LOGEION_GROUPS__OFFSETS_PARTITIONS": "2",
+}
 # The victim -> (its share of the kills, the kind of actor, the starts of the actor's name).
 VICTIMS = {
     "partition": (5, "partition", OUTPUT),
