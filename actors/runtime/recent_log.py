@@ -51,7 +51,7 @@ class RecentLog(logging.Handler):
 
     def of(self, actor: str, after_us: int) -> list[Line]:
         """The newer lines that this actor has logged, and the lines of the process that name the actor."""
-        named = re.compile(rf"(?:^|[ =]){re.escape(actor)}(?:$|[ :,])")
+        named = re.compile(rf"(?:^|[ =]){re.escape(actor)}(?:$|[\s:,])")
         return [
             line
             for speaker, line in list(self._lines)

@@ -23,6 +23,7 @@ COMMANDS = {
     "group": ("logeion.cli.group", "List, describe, watch, reset and delete consumer groups."),
     "transaction": ("logeion.cli.transaction", "List, describe and abort transactions."),
     "shell": ("logeion.cli.shell", "Run commands at a prompt, with completion from the live cluster."),
+    "top": ("logeion.cli.top", "Show rates, lag and restarts on one screen."),
     "tree": ("logeion.cli.tree", "Show the actor tree of all nodes, with restarts and last errors."),
     "actor": ("logeion.cli.actor", "Show one actor or its log; restart, kill, pause or resume it."),
     "trace": ("logeion.cli.trace", "Show live what an actor is told and what it answers."),

@@ -1,0 +1,47 @@
+"""The picture of ``logeion top``. test_shell_in_tmux.py runs the command."""
+
+import re
+
+from logeion.cli.top_lines import Top
+from logeion.console.steering import Tree
+
+NONE = {"total": 0}
+OVERVIEW = {
+    "healthy": True,
+    "controller": 1,
+    "topics": 0,
+    "partitions": 0,
+    "nodes": [],
+    "offline": NONE,
+    "under_replicated": NONE,
+}
+
+
+def shown(top, second, written, groups=()):
+    topics = [
+        {"name": name, "written": end, "size": 0, "problem": "", "internal": False} for name, end in written.items()
+    ]
+    lagging = [{"name": name, "members": 1, "committed": at, "lag": lag} for name, at, lag in groups]
+    answers = ({"rows": rows, "total": len(rows), "at_ms": second * 1000} for rows in (topics, lagging))
+    picture = top.picture(OVERVIEW, *answers, Tree(chaos=False, nodes=[], faults=[]))
+    return "\n".join(" ".join(line.plain.split()) for line in picture(80, 20))
+
+
+def test_the_busiest_topic_comes_first_and_the_picture_fits():
+    top, idle = Top(), dict.fromkeys(map(str, range(99)), 7)
+    shown(top, 0, idle | {"busy": 0})
+    text = shown(top, 2, idle | {"busy": 5000})
+    assert "of 100) SIZE RECORDS/S\nbusy 0 B 2,500" in text and text.count("\n") == 19
+
+
+def test_a_silent_leader_or_a_topic_that_begins_anew_gives_no_rate():
+    top = Top()
+    rates = [re.search(r"t 0 B (\S+)", shown(top, at, {"t": end}))[1] for at, end in enumerate([50, None, 90, 3, 5])]
+    assert rates == ["-", "-", "-", "-", "2"]
+
+
+def test_a_group_is_stuck_if_it_has_lagged_for_long_without_a_commit():
+    top = Top()
+    for second in range(16):
+        text = shown(top, second, {}, [("hung", 4, 9), ("slow", second // 5, 9), ("woken", 4, int(second > 12))])
+        assert re.findall(r"(\w+) .* stuck", text) == (["hung"] if second == 15 else [])

@@ -1,0 +1,65 @@
+"""The three walks of docs/operating.md: the test causes the trouble, and types the commands as they stand there."""
+
+import re
+
+import pytest
+from confluent_kafka.admin import AdminClient, NewTopic
+
+import logeion
+from tests.steering.conftest import eventually
+from tests.tools import ROOT
+
+pytestmark = pytest.mark.timeout(180)
+
+
+def walk(run, title):
+    """Each command must print the lines that the page shows. There … stands for any text."""
+    section = (ROOT / "docs/operating.md").read_text(encoding="utf-8").partition(f"### {title}\n")[2]
+    steps = re.search(r"```console\n(.*?)```", section, re.DOTALL)[1].split("$ logeion ")[1:]
+    assert 1 <= len(steps) <= 3
+    for step in steps:
+        must_print(run, *step.splitlines())
+
+
+def must_print(run, command, *lines):
+    wanted = [".*".join(map(re.escape, " ".join(line.split()).split("…"))) for line in lines]
+
+    def printed():
+        shown = [" ".join(line.split()) for line in run.attempt(command)[1].splitlines()]
+        return all(any(re.fullmatch(one, line) for line in shown) for one in wanted)
+
+    eventually(printed, lambda: "".join(run.attempt(command)[1:]))
+
+
+def test_find_the_consumer_that_is_stuck(cluster, run):
+    cluster.topic(name="orders")
+    with logeion.connect(cluster.bootstrap, client_id="billing-7") as client, client.producer() as producer:
+        for _ in range(500):
+            producer.send("orders", b"order")
+        producer.flush()
+        client.admin.commit_group_offsets("shipping", {logeion.TopicPartition("orders", 0): 500})
+        with client.consume("orders", group="billing", auto_offset_reset="earliest") as records:
+            for _ in range(42):
+                assert records.poll(30)
+            records.commit()
+            walk(run, "The consumer that is stuck")
+
+
+def test_find_the_partition_that_lacks_a_copy(cluster, run):
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap, "log_level": 0})
+    admin.create_topics([NewTopic("payments", 1, replica_assignment=[[1, 2, 3]])])["payments"].result(30)
+    run.actor("replica/payments-0@3")
+    run("actor pause replica/payments-0@3 --for 5m --yes")
+    with logeion.connect(cluster.bootstrap) as client, client.producer() as producer:
+        producer.send("payments", b"payment").result(30)
+    walk(run, "The partition that lacks a copy")
+
+
+def test_find_the_actor_that_keeps_crashing(cluster, run):
+    cluster.topic(name="clicks", replication_factor=1)
+    for before in range(3):
+        run.actor(
+            "partition/clicks-0", lambda row, before=before: (row["restarts"], row["state"]) == (before, "running")
+        )
+        cluster.crash(cluster.actor("partition/clicks-0"))
+    walk(run, "The actor that keeps crashing")
