@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import signal
 from collections import deque
@@ -33,6 +34,8 @@ FENCED_WITHIN_S = 3.0
 # A fault that strikes Node itself waits this long, so that Node can answer first.
 ANSWER_FIRST_S = 0.02
 AGAIN_S = 1.0
+# A file in the run directory with the pids of the paused processes. The next Node resumes them.
+PAUSED = "paused"
 ALLOW = "set chaos.enabled = true on all nodes, and start them again; `logeion up` allows faults"
 
 
@@ -48,6 +51,11 @@ class Injector:
         self._timers: dict[str, asyncio.TimerHandle] = {}
         self._keys: dict[str, bytes] = {}
         self._hindrances: list[Fault] = []
+        self._paused = shell.spec.run_dir / PAUSED
+        if shell.attendant is not None:
+            with contextlib.suppress(OSError, ValueError):
+                signals.send(map(int, self._paused.read_text().split()), signal.SIGCONT)
+                self._paused.unlink()
 
     def check(self, *, chaos: bool, lasts: bool) -> None:
         """Raises ``HttpError`` if this node does not take such a fault."""
@@ -136,9 +144,14 @@ class Injector:
         elif actor in (shell.spec.actor, f"supervisor/{self._node}"):
             shell.loop.call_later(ANSWER_FIRST_S, signals.send, [pid], SIGNALS[verb])
         else:
-            signals.send([pid], SIGNALS[verb])
             if verb == "pause":
-                self._inspector.stopped.add(pid)
+                self._note_stopped(self._inspector.stopped | {pid})
+            signals.send([pid], SIGNALS[verb])
+
+    def _note_stopped(self, pids: set[int]) -> None:
+        self._inspector.stopped = pids
+        with contextlib.suppress(OSError):
+            self._paused.write_text(" ".join(map(str, pids)))
 
     # The end of a fault
 
@@ -191,7 +204,7 @@ class Injector:
             return
         others = {inspector.pid(one) for one in inspector.processes() if one != target.actor}
         signals.send(inspector.stopped & {inspector.pid(target.actor)}, signal.SIGCONT)
-        inspector.stopped &= others
+        self._note_stopped(inspector.stopped & others)
 
     def _hinder(self) -> None:
         faults = [one for one in self.active.values() if one.verb in ON_LANES]
