@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 
 from rich.console import Console, Group
+from rich.control import Control
 from rich.text import Text
 
 from .common import CliError
@@ -77,6 +78,7 @@ def watch(title: str, fetch: Callable[[], Picture], interval_s: float) -> None:
     with contextlib.suppress(KeyboardInterrupt), _single_keys(), console.screen() as screen:
         while True:
             lines, top = _frame(picture, status, top, *console.size)
+            console.control(Control.home())
             screen.update(Group(*lines))
             keys = _wait(console, due)
             if b"q" in keys:

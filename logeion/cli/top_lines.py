@@ -20,7 +20,7 @@ from .tree_lines import fault_lines, state_cell, trouble
 Answer = dict[str, Any]
 
 BARS = "▁▂▃▄▅▆▇█"
-CHART, SAMPLES, ROWS_MAX = 20, 40, 100
+CHART, SAMPLES, ROWS_MAX = 16, 40, 100
 # Consumers commit every five seconds by default.
 STUCK_MS = 15_000
 
