@@ -106,6 +106,15 @@ exactly-once: install ## kill Kafka Streams, Connect and Flink inside transactio
 	$(PY) -m tests.interop.peers run kafka -- $(PY) -m pytest -rP tests/interop/exactly_once.py
 	$(PY) -m pytest -rP tests/interop/exactly_once.py
 
+.PHONY: acl-peer
+acl-peer: tools ## record what a real Apache Kafka denies, and compare Logeion with it on 10,000 sets of rules too
+	$(PY) -m tests.access.table
+	LOGEION_EVERY_CASE=1 $(PY) -m pytest -s tests/access/test_table.py tests/access/test_decisions.py
+
+.PHONY: securing
+securing: install ## secure a running cluster of three nodes under load
+	$(PY) -m tests.access.securing
+
 .PHONY: client-peer
 client-peer: tools ## run the client's integration tests against a real Apache Kafka instead of Logeion
 	$(PY) -m tests.interop.peers run kafka -- $(PY) -m pytest tests/client/test_broker.py tests/client/test_sync.py \

@@ -36,9 +36,9 @@ WITHIN_S = 30.0
 class WireClient:
     """Requests and answers, one after the other."""
 
-    def __init__(self, bootstrap: str) -> None:
+    def __init__(self, bootstrap: str, source: str = "") -> None:
         host, _, port = bootstrap.rpartition(":")
-        self.socket = socket.create_connection((host, int(port)), timeout=WITHIN_S)
+        self.socket = socket.create_connection((host, int(port)), WITHIN_S, (source, 0) if source else None)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._number = 0
 

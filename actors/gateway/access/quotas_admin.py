@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from logeion.wire import apis
-from logeion.wire.errors import InvalidRequestError, KafkaError
+from logeion.wire.errors import InvalidRequestError, KafkaError, UnsupportedVersionError
 
 from ...resources import ip_of
 from ...security_metadata import Entity, QuotaChanged, SecurityRecord
@@ -25,10 +25,10 @@ if TYPE_CHECKING:
 EXACT, DEFAULT, ANY = 0, 1, 2
 
 
-def _check_types(types: Sequence[str]) -> None:
+def _check_types(types: Sequence[str], unknown: type[KafkaError] = InvalidRequestError) -> None:
     for kind in types:
         if kind not in (USER, CLIENT_ID, IP):
-            raise InvalidRequestError(f"{kind!r} is no type of entity; the types are {USER}, {CLIENT_ID} and {IP}")
+            raise unknown(f"{kind!r} is no type of entity; the types are {USER}, {CLIENT_ID} and {IP}")
     if len(set(types)) < len(types):
         raise InvalidRequestError("a type of entity is listed more than once")
     if IP in types and len(types) > 1:
@@ -102,7 +102,7 @@ async def describe_client_quotas(
 ) -> apis.DescribeClientQuotasResponse:
     """Handler of DescribeClientQuotas. A strict filter leaves out entities with further types."""
     try:
-        _check_types([one.entity_type for one in request.components])
+        _check_types([one.entity_type for one in request.components], UnsupportedVersionError)
         for one in request.components:
             if one.match_type not in ((DEFAULT, ANY) if one.match is None else (EXACT,)):
                 raise InvalidRequestError("a filter must have the match type 0 and a name, or 1 or 2 and no name")

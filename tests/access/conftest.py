@@ -1,0 +1,19 @@
+"""A broker with an authorizer."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+from tests.cluster.broker import Broker, running_broker
+
+
+@pytest.fixture(scope="module")
+def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Broker]:
+    """Resources without ACLs are open, so a test needs no password, and its ACLs close only its own resources."""
+    folder = tmp_path_factory.mktemp("guarded")
+    (folder / "node.toml").write_text("[acls]\nenabled = true\nallow_if_no_acl = true\n")
+    with running_broker(folder, "--config", str(folder / "node.toml"), shared=True) as broker:
+        yield broker
+        assert "Traceback" not in broker.log.read_text(), broker.tail()

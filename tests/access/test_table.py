@@ -1,0 +1,37 @@
+"""Every API checks what Apache Kafka checks. `make acl-peer` records Kafka's answers again."""
+
+from __future__ import annotations
+
+import json
+import sys
+
+import pytest
+
+from logeion.actors.gateway.access import rules
+from logeion.actors.gateway.dispatch import HANDLERS
+from logeion.wire.apis import APIS
+from tests.access.table import RECORD, administration, table
+from tests.cluster.broker import Broker
+
+KAFKA = json.loads(RECORD.read_text())
+
+
+def test_every_api_has_a_rule_and_a_row_in_the_table() -> None:
+    assert rules.guarded(HANDLERS).keys() == HANDLERS.keys(), "add a rule to actors/gateway/access/rules.py"
+    asked = {question.split()[0] for question in KAFKA["table"]}
+    assert asked == {api.name for api in APIS.values() if api.advertised}, "add a request to questions.py"
+
+
+def test_an_api_without_a_rule_is_not_served(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delitem(rules.RULES, "DeleteTopics")
+    assert HANDLERS.keys() - rules.guarded(HANDLERS).keys() == {20}
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has all of 127.0.0.0/8")
+@pytest.mark.timeout(240)
+def test_each_client_is_denied_and_shown_the_same_as_by_kafka(guarded: Broker) -> None:
+    assert table(guarded.bootstrap) == KAFKA["table"]
+
+
+def test_acls_users_and_quotas_are_changed_and_refused_as_by_kafka(guarded: Broker) -> None:
+    assert administration(guarded.bootstrap) == KAFKA["administration"]
