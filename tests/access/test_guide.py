@@ -1,0 +1,47 @@
+"""The walk of docs/security.md as it stands there. Three loopback addresses stand for the hosts."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from tests.cluster.broker import until
+from tests.interop.peers import stop
+from tests.tools import ROOT
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has all of 127.0.0.0/8")
+@pytest.mark.timeout(300)
+def test_the_walk_secures_three_hosts(tmp_path: Path) -> None:
+    network = f"127.{10 + os.getpid() // 256 % 200}.{os.getpid() % 256}."
+    page = (ROOT / "docs/security.md").read_text().replace("10.0.0.", network)
+    certificates, folders, serve, connect, use, program = re.findall(r"^```(?:sh|python)\n(.*?)^```", page, re.S | re.M)
+    environment = os.environ | {"PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"}
+
+    def run(script: str) -> str:
+        done = subprocess.run(
+            ["sh", "-ec", script], cwd=tmp_path, env=environment, input="", capture_output=True, text=True, timeout=200
+        )
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout + done.stderr
+
+    run(certificates + folders)
+    hosts = sorted(tmp_path.glob("host-*"))
+    with ExitStack() as nodes:
+        for host in hosts:
+            command = ["sh", "-c", f"exec {serve.strip()} --ready-file ready > log 2>&1"]
+            nodes.callback(stop, subprocess.Popen(command, cwd=host, env=environment, start_new_session=True))
+        until(lambda: all((host / "ready").exists() for host in hosts), 90, f"three ready nodes in {tmp_path}")
+        shown = run(connect + use)
+        for words in ("first order", "exit code 6", "User:shop lacks the right DELETE on this topic"):
+            assert words in shown and words.removeprefix("exit ") in page
+        lines = (tmp_path / "admin.properties").read_text().splitlines()
+        exec(program, {"properties": dict(line.split("=", 1) for line in lines[:-1])})
+    password = (tmp_path / "shop.password").read_bytes().strip()
+    assert not [path for path in tmp_path.glob("host-*/**/*") if path.is_file() and password in path.read_bytes()]
