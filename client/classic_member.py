@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import contextlib
 from typing import Any, cast
 
 from logeion.wire.apis import HeartbeatResponse, JoinGroupResponse, SyncGroupResponse
-from logeion.wire.errors import KafkaError, for_code
+from logeion.wire.errors import KafkaError, TopicAuthorizationFailedError, for_code
 
 from . import clock
 from .classic_membership import ClassicMembership
@@ -59,6 +58,8 @@ class ClassicMember(GroupMember):
     async def _join(self) -> None:
         member = self._membership
         limit_s = member.rebalance_timeout_ms / 1000 + 5
+        for topic in member.topics:
+            await self._count(topic, fresh=False)
         while True:
             answer = cast(JoinGroupResponse, await self._ask(JOIN_GROUP, member.join(), limit_s))
             if member.joined(answer):
@@ -94,11 +95,17 @@ class ClassicMember(GroupMember):
         """Seconds until the next look for new partitions; fewer while a topic does not exist yet."""
         return METADATA_AGE_S if all(self._counts.values()) else MISSING_AGE_S
 
-    async def _count(self, topic: str) -> int:
-        """The topic's number of partitions; 0 if the topic does not exist yet."""
-        with contextlib.suppress(KafkaError):
-            return len((await self._cluster.topic(topic, fresh=True)).partitions)
-        return 0
+    async def _count(self, topic: str, *, fresh: bool = True) -> int:
+        """The topic's number of partitions; 0 if the topic does not exist yet.
+
+        Raises TopicAuthorizationFailedError for one of this member's topics: the member would wait for it in vain.
+        """
+        try:
+            return len((await self._cluster.topic(topic, fresh=fresh)).partitions)
+        except KafkaError as error:
+            if isinstance(error, TopicAuthorizationFailedError) and topic in self._membership.topics:
+                raise
+            return 0
 
     async def _grown(self) -> bool:
         for topic, count in self._counts.items():

@@ -63,6 +63,8 @@ async def examine(cluster: Cluster, older_than_s: float = OLDER_THAN_S) -> Healt
         controller = leader if leader >= 0 else None
         adding = {(one.topic, one.partition): len(one.adding) for one in await operations.reassignments()}
     except KafkaError as error:
+        if error.name == "CLUSTER_AUTHORIZATION_FAILED":
+            raise
         # A broker without these APIs still has a controller. Any other error means that there is none.
         if error.name != "UNSUPPORTED_VERSION":
             controller = None

@@ -207,6 +207,23 @@ def command(broker: Broker, line: str, code: int = 0, stdin: str = "") -> Any:
     return json.loads(done.stdout) if "-o json" in line else done.output
 
 
+@pytest.mark.parametrize("protocol", ["classic", "consumer"])
+def test_a_subscription_to_a_denied_topic_raises(guarded: Broker, admin: logeion.Admin, protocol: str) -> None:
+    admin.create_acls([Acl("*", "all", "topic", "hidden", deny=True)])
+    with logeion.connect(guarded.bootstrap) as client, pytest.raises(logeion.errors.TopicAuthorizationFailedError):
+        with client.consume("hidden", group=protocol, group_protocol=protocol) as records:
+            records.poll(20)
+
+
+def test_a_missing_right_is_not_an_unhealthy_cluster(guarded: Broker, admin: logeion.Admin) -> None:
+    acls = [Acl("*", "all", "cluster"), Acl("*", "describe", "cluster", deny=True)]
+    admin.create_acls(acls)
+    try:
+        assert "DESCRIBE" in command(guarded, "cluster health", 6)
+    finally:
+        admin.delete_acls(acls)
+
+
 def test_a_new_password_ends_the_old_one_for_every_mechanism(guarded: Broker, admin: logeion.Admin) -> None:
     command(guarded, "user password ada", 3, "first\n")
     admin.set_user("ada", "first")
