@@ -42,8 +42,8 @@ REQUESTS: dict[str, Callable[[WireClient], object]] = {
 
 
 @contextlib.contextmanager
-def broker_with(acls: bool) -> Iterator[tuple[WireClient, list[Path]]]:
-    """A connection, and the files that count the CPU time of each process's main thread in nanoseconds."""
+def broker_with(acls: bool) -> Iterator[tuple[WireClient, list[int]]]:
+    """A connection, and the CPU clocks of the broker's processes, numbered as by Linux's clock_getcpuclockid."""
     with tempfile.TemporaryDirectory(prefix="logeion-bench-") as folder:
         settings = Path(folder, "node.toml")
         settings.write_text('[storage]\nflush = "os"\n' + acls * "[acls]\nenabled = true\nallow_if_no_acl = true\n")
@@ -52,14 +52,14 @@ def broker_with(acls: bool) -> Iterator[tuple[WireClient, list[Path]]]:
                 admin.create_acls(ACLS if acls else ())
                 client.create(NAME, 2)
                 client.produce(NAME, 1)
-                yield client, [Path(f"/proc/{pid}/schedstat") for pid in tree(broker.pid)]
+                yield client, [~pid << 3 | 2 for pid in tree(broker.pid)]
 
 
-def turn(request: Callable[[WireClient], object], client: WireClient, clocks: list[Path]) -> float:
+def turn(request: Callable[[WireClient], object], client: WireClient, clocks: list[int]) -> float:
     """The broker's CPU time for one request, in µs."""
 
     def used_ns() -> int:
-        return sum(int(clock.read_text().split()[0]) for clock in clocks)
+        return sum(map(time.clock_gettime_ns, clocks))
 
     before = used_ns()
     for _ in range(TURN):
