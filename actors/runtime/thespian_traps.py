@@ -256,6 +256,13 @@ def install(node: int) -> None:
     host.raise_descriptor_limit()
 
 
-def newest_child(actor: Actor) -> Any:
-    """The ``multiprocessing.Process`` of the child that this actor created last."""
-    return actor._myRef._child_procs[-1].childProc
+def create_child(parent: Actor, kind: type, requirements: dict[str, Any]) -> tuple[Any, Any]:
+    """Create an actor. Returns its ``multiprocessing.Process`` and its address, or raises ``OSError``.
+
+    Thespian hides a fork that failed, and returns an address all the same.
+    """
+    address = parent.createActor(kind, targetActorRequirements=requirements)
+    for child in getattr(parent._myRef, "_child_procs", ()):
+        if child.childAddr is address:
+            return child.childProc, address
+    raise OSError("no process can be forked: the host is out of open files, processes or memory")

@@ -38,7 +38,7 @@ from ..messages import (
 )
 from ..runtime.shell import FAILURE, ActorBase, ActorSpec
 from ..runtime.supervisor_lane import Life, NodeEnd
-from ..runtime.thespian_traps import inherited, newest_child, own_logging, restore_fault_signals
+from ..runtime.thespian_traps import create_child, inherited, own_logging, restore_fault_signals
 from ..runtime.thespian_types import Actor
 from .hangs import look
 from .restarts import Policy, Restarts
@@ -210,8 +210,8 @@ class Supervisor(Actor):
         self._create(spec)
 
     def _create(self, spec: ActorSpec) -> Child:
-        address = self.createActor(actor_class(spec.kind), targetActorRequirements={"spec": spec.encode()})
-        child = Child(spec.actor, spec.kind, spec.incarnation, newest_child(self), address)
+        process, address = create_child(self, actor_class(spec.kind), {"spec": spec.encode()})
+        child = Child(spec.actor, spec.kind, spec.incarnation, process, address)
         self._children[spec.actor] = child
         return child
 
@@ -235,19 +235,23 @@ class Supervisor(Actor):
             self._incarnation += 1
             actor = f"{SPARE}/{self._spec.node}.{self._incarnation}"
             spec = msgspec.structs.replace(self._spec, actor=actor, kind=SPARE, incarnation=self._incarnation)
-            reading, orders = os.pipe()
             try:
-                with inherited(reading):
-                    address = self.createActor(
-                        Spare, targetActorRequirements={"spec": spec.encode(), "orders": reading}
-                    )
+                self._children[actor] = self._fork_spare(spec)
             except OSError as error:
                 log.warning("cannot fork a spare error=%s", error)
-                os.close(orders)
                 return
-            finally:
-                os.close(reading)
-            self._children[actor] = Child(actor, SPARE, spec.incarnation, newest_child(self), address, orders)
+
+    def _fork_spare(self, spec: ActorSpec) -> Child:
+        reading, orders = os.pipe()
+        try:
+            with inherited(reading):
+                process, address = create_child(self, Spare, {"spec": spec.encode(), "orders": reading})
+        except OSError:
+            os.close(orders)
+            raise
+        finally:
+            os.close(reading)
+        return Child(spec.actor, SPARE, spec.incarnation, process, address, orders)
 
     def _spares(self) -> list[Child]:
         return [child for child in self._children.values() if child.kind == SPARE]
@@ -370,15 +374,19 @@ class Supervisor(Actor):
             return
         if code == EXIT_CONFIG:
             self._give_up("")
-        restarts_of = self._fixed[child.actor]
+        self._restart(child.actor)
+
+    def _restart(self, actor: str) -> None:
+        """Start a fixed actor again, at once or after a pause, or give up."""
+        restarts_of = self._fixed[actor]
         now = time.monotonic()
         pause = restarts_of.exited(now)
         if pause is None:
-            self._give_up(restarts_of.cause(child.actor))
+            self._give_up(restarts_of.cause(actor))
         elif pause == 0:
-            self._start_again(child.actor)
+            self._start_again(actor)
         else:
-            self._due[child.actor] = now + pause
+            self._due[actor] = now + pause
             self.wakeupAfter(timedelta(seconds=pause))
 
     def _start_due(self) -> None:
@@ -390,7 +398,12 @@ class Supervisor(Actor):
                 self._start_again(actor)
 
     def _start_again(self, actor: str) -> None:
-        self._start_fixed(actor)
+        try:
+            self._start_fixed(actor)
+        except OSError as error:
+            log.error("cannot start actor=%s error=%s", actor, error)
+            self._restart(actor)
+            return
         if actor != self._node:
             self._node_end.tell(self._listed())
 

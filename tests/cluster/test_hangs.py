@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import contextlib
+import resource
 import time
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -66,4 +68,17 @@ def test_topics_are_created_again_soon_when_the_leading_controller_hangs(cluster
         until(lambda node=node: creates(cluster, node, f"made-{node}"), deadline, f"{node} creates\n{cluster.tail()}")
         print(f"node {node}: {time.monotonic() - began:.2f} s")
     assert not hung.alive()
+    cluster.wait_healthy()
+
+
+def test_an_actor_that_cannot_be_forked_is_started_once_there_are_open_files_again(cluster: Cluster) -> None:
+    cluster.wait_healthy()
+    supervisor = cluster.actor("supervisor", node=cluster.nodes[0]).pid
+    limits = resource.prlimit(supervisor, resource.RLIMIT_NOFILE)
+    # The gateway's end frees a few descriptors.
+    fewer = len(list(Path(f"/proc/{supervisor}/fd").iterdir())) - 4
+    resource.prlimit(supervisor, resource.RLIMIT_NOFILE, (fewer, limits[1]))
+    cluster.kill(cluster.actor("gateway", node=cluster.nodes[0]))
+    until(lambda: "cannot start actor=gateway" in cluster.tail(), SLACK_S, "the Supervisor reports the failed fork")
+    resource.prlimit(supervisor, resource.RLIMIT_NOFILE, limits)
     cluster.wait_healthy()
