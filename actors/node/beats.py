@@ -40,6 +40,7 @@ class Beats:
         # 0 is this host's own Controller, the others follow in their order.
         self._route = 0
         self._home_at = 0.0
+        self._only_home = False
         self._drains: dict[int, float] = {}
         self.know(())
 
@@ -96,7 +97,16 @@ class Beats:
         voter = self.voters[self._route - 1] if self._route else None
         self._emit(Beat(attempt=self._attempt, message=message, voter=voter))
 
+    def stay_home(self) -> None:
+        """Take no detour until a heartbeat is answered: a replica is down, and waits for this host's own Controller.
+
+        If that Controller stays away, as on a broken disk, this node is fenced, and other nodes lead its partitions.
+        """
+        self._route, self._only_home = 0, True
+
     def _detour(self, now: float) -> None:
+        if self._only_home:
+            return
         self._route = (self._route + 1) % (len(self.voters) + 1)
         self._home_at = now + DETOUR_S
 
@@ -104,7 +114,7 @@ class Beats:
         """An answer to any attempt since the last answer will do."""
         if not self._waiting or attempt < self._first:
             return
-        self._waiting = False
+        self._waiting = self._only_home = False
         self.due = max(now, self._began + self.interval_s)
         if may_stop:
             for request in list(self._drains):

@@ -335,6 +335,8 @@ class NodeMachine:
             self.emit(Register())
         match event:
             case GrantFailed() | DownFailed():
+                if not event.code:
+                    self.beats.stay_home()
                 for key in self.starts.refused(event, now):
                     self.reconcile(key, now)
             case BeatFailed():

@@ -72,6 +72,15 @@ def test_unanswered_they_go_by_another_voter_and_come_home_later() -> None:
     assert ways[:40] == [2] * 40 and ways[-1] is None, "a way that works is kept for a while"
 
 
+def test_a_node_that_needs_its_own_controller_takes_no_detour_until_that_answers() -> None:
+    sender = Sender(1, 2, 3)
+    assert [beat.voter for beat in sender.elapse(PATIENCE_S)] == [None, 2]
+    sender.beats.stay_home()
+    assert {beat.voter for beat in sender.elapse(10 * PATIENCE_S)} == {None}
+    sender.answer()
+    assert 2 in {beat.voter for beat in sender.elapse(3 * PATIENCE_S)}
+
+
 def test_a_refusal_is_answered_by_another_way_at_once() -> None:
     sender = Sender(1, 2)
     [first] = sender.elapse(0)
