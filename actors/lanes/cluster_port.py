@@ -41,7 +41,8 @@ HANDSHAKE_S = 5.0
 CONNECT_S = 2.0
 # A peer that acknowledges nothing for so long is gone; an idle peer is probed after KEEP_IDLE_S.
 USER_TIMEOUT_MS = 2_000
-KEEP_IDLE_S, KEEP_INTERVAL_S, KEEP_PROBES = 5, 1, 3
+# A follower that waits for records learns only by a keepalive that the leader's host has given up their connection.
+KEEP_IDLE_S, KEEP_INTERVAL_S, KEEP_PROBES = 1, 1, 3
 # Limits for connections that have not proved themselves yet, and for connections that their actor has not taken yet.
 STRANGERS_MAX, STRANGERS_PER_ADDRESS, PASSING_MAX = 1024, 512, 1024
 # How long a connection is kept for a leader that does not listen yet: followers dial before their leader has started.
