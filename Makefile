@@ -15,6 +15,7 @@ SEED ?= 0
 SEEDS ?= 10000
 FRAMES ?= 1000000
 MINUTES ?= 10
+HOSTS ?= 3
 KILLS ?= 500
 
 .PHONY: help
@@ -85,7 +86,11 @@ fuzz: install ## damaged frames: FRAMES=1000000 into the decoders, 20,000 into a
 	$(PY) -m tests.cluster.fuzz_live --frames 20000 --seed $(SEED)
 
 .PHONY: chaos
-chaos: install ## MINUTES=10 of kill -9, SIGSTOP and restarts on three nodes under load, judged: SEED=0
+chaos: install ## MINUTES=10 of faults of power, network, disks, clocks and processes, judged: HOSTS=3 SEED=0
+	$(PY) -m tests.hosts.chaos --minutes $(MINUTES) --hosts $(HOSTS) --seed $(SEED) --or-processes
+
+.PHONY: process-chaos
+process-chaos: install ## MINUTES=10 of kill -9, SIGSTOP and restarts on three nodes, judged; needs no root: SEED=0
 	$(PY) -m tests.cluster.chaos --minutes $(MINUTES) --seed $(SEED)
 
 .PHONY: transaction-kills

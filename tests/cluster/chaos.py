@@ -104,7 +104,7 @@ class Chaos:
     def one(self, name: str, *, heal: bool = True) -> None:
         """One fault, and quiet after it."""
         self._doing = name
-        struck = FAULTS[name](self.faults)
+        struck = getattr(self.faults, name)()
         self._doing = f"{name} ({struck.note})"
         if heal:
             self.cluster.wait_healthy(HEAL_S)
@@ -115,8 +115,12 @@ class Chaos:
         if struck.control_s is not None:
             self.outcome.controls.setdefault(name, []).append(_ms(struck.control_s))
         if heal:
-            long = self.chance.random() < LONG
-            time.sleep(self.chance.uniform(*(LONG_QUIET_S if long else QUIET_S)))
+            self.rest()
+
+    def rest(self) -> None:
+        """The quiet between two faults."""
+        long = self.chance.random() < LONG
+        time.sleep(self.chance.uniform(*(LONG_QUIET_S if long else QUIET_S)))
 
     def judge(self) -> tuple[Outcome, Judgement]:
         """What it all came to, once ``run`` has finished, or was salvaged."""

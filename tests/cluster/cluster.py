@@ -218,11 +218,15 @@ class Cluster:
         root = self.data / f"node-{node}" if (self.data / f"node-{node}").is_dir() else self.data
         return root / key if key else root
 
+    def root(self) -> int:
+        """The process of which all nodes are descendants."""
+        assert self.process is not None
+        return self.process.pid
+
     def actors(self, kind: str = "", *, node: int = 0, name: str = "") -> list[Actor]:
         """The actors that live now, of this kind, node and name where given."""
-        assert self.process is not None
         processes = Processes()
-        pids = processes.below(self.process.pid)
+        pids = processes.below(self.root())
         self._seen |= {pid: processes.started(pid) for pid in pids}
         found = processes.actors(pids)
         if kind in ("", *SHARED):
@@ -328,7 +332,7 @@ class Cluster:
         deadline = time.monotonic() + seconds
         while not self.healthy():
             assert time.monotonic() < deadline, f"not healthy within {seconds} s:\n{self.complaint()}\n{self.tail()}"
-            time.sleep(0.02)
+            time.sleep(0.05)
 
     def complaint(self) -> str:
         """What is not as it should be, by node."""

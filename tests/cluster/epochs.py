@@ -23,7 +23,6 @@ from logeion.wire.errors import LogeionError
 from logeion.wire.records import batch_records
 from tests.cluster.loads.common import read_value
 
-TICK_S = 0.03
 # A truncation goes back to the watermark: what lies so many batches behind the end is out of its reach.
 KEPT = 4_000
 METADATA = "__cluster_metadata-0"
@@ -67,6 +66,7 @@ class Segment:
         except FileNotFoundError:
             vanished = [batch for _, batch in self.held]
             self.held.clear()
+            self._end = 0
             return vanished
         with file:
             stat = os.fstat(file.fileno())
@@ -123,6 +123,10 @@ def values(batch: memoryview, header: BatchHeader) -> Records:
 class Tail(threading.Thread):
     """Follows the logs of some partitions on all nodes; ``folders`` are (node, key, folder)."""
 
+    tick_s = 0.03
+    # How many segments of each log are followed; 0: all.
+    newest = 0
+
     def __init__(self, folders: Iterable[tuple[int, str, Path]]) -> None:
         super().__init__(daemon=True, name="tail")
         self._segments: list[tuple[int, str, Path, dict[str, Segment]]] = [
@@ -135,7 +139,7 @@ class Tail(threading.Thread):
 
     def run(self) -> None:
         try:
-            while not self._ended.wait(TICK_S):
+            while not self._ended.wait(self.tick_s):
                 self.look()
         except Exception as error:
             # Nobody waits for this thread: whoever takes the result is told.
@@ -144,16 +148,20 @@ class Tail(threading.Thread):
     def look(self) -> None:
         """One pass over all files."""
         for node, key, folder, segments in self._segments:
-            with contextlib.suppress(FileNotFoundError):
-                for entry in os.scandir(folder):
-                    if entry.name.endswith(".log") and entry.name not in segments:
-                        segments[entry.name] = Segment(folder / entry.name)
-            known = self._values.setdefault(key, OrderedDict())
-            for name in sorted(segments):
-                for batch in segments[name].follow(known):
-                    self.gone[key] += [Gone(*one, batch, node) for one in known.get(batch, ())]
-            while len(known) > KEPT:
-                known.popitem(last=False)
+            self.look_at(node, key, folder, segments)
+
+    def look_at(self, node: int, key: str, folder: Path, segments: dict[str, Segment]) -> None:
+        """One pass over the files of one replica."""
+        with contextlib.suppress(FileNotFoundError):
+            for entry in os.scandir(folder):
+                if entry.name.endswith(".log") and entry.name not in segments:
+                    segments[entry.name] = Segment(folder / entry.name)
+        known = self._values.setdefault(key, OrderedDict())
+        for name in sorted(segments)[-self.newest :]:
+            for batch in segments[name].follow(known):
+                self.gone[key] += [Gone(*one, batch, node) for one in known.get(batch, ())]
+        while len(known) > KEPT:
+            known.popitem(last=False)
 
     def end(self) -> None:
         """No more of it; the files were seen as they are now."""

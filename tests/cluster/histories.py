@@ -215,7 +215,7 @@ class Run:
         for load in self.loads:
             load.until("stopped")
         self.cluster.wait_healthy(60.0)
-        for node in self.cluster.nodes:
+        for node in self.readers():
             ends = self.read_all(node)
         for load in self.loads:
             load.tell("drain " + json.dumps(ends))
@@ -226,6 +226,10 @@ class Run:
         self.read_committed()
         self.read_replicas(ends)
         self._close()
+
+    def readers(self) -> list[int]:
+        """The nodes through which everything is read in the end."""
+        return self.cluster.nodes
 
     def _close(self) -> None:
         if not self._closed:
@@ -266,7 +270,7 @@ class Run:
             while at < end:
                 assert time.monotonic() < deadline, f"{key}: read to {at} of {end}"
                 asked = time.monotonic()
-                got = [one for one in consumer.consume(1000, 1.0) if one.error() is None]
+                got = [one for one in consumer.consume(1000, 0.1) if one.error() is None]
                 if got:
                     records = [[one.offset(), read_value(one.value())] for one in got]
                     self.history.write("poll", "ok", proc, asked, [["poll", {key: records}]])

@@ -21,7 +21,7 @@ from aiokafka.errors import (
     UnsupportedForMessageFormatError,
 )
 
-from tests.cluster.loads.common import COMMIT_S, FUTURE_MS, History, Told, Value, options, read_value, say
+from tests.cluster.loads.common import FUTURE_MS, History, Told, Value, options, read_value, say
 
 OPTIONS = options()
 HISTORY = History(Path(OPTIONS.history), OPTIONS.first)
@@ -48,7 +48,7 @@ class Sender:
         self._number = number
 
     async def run(self) -> None:
-        pause = OPTIONS.producers / OPTIONS.per_second
+        pause = OPTIONS.burst * OPTIONS.producers / OPTIONS.per_second
         at = self._number
         while not TOLD.stop.is_set():
             self._doubt = False
@@ -59,7 +59,8 @@ class Sender:
                 continue
             due = time.monotonic()
             while not TOLD.stop.is_set() and not self._doubt:
-                await self._send(producer, at % OPTIONS.partitions, *values.make())
+                for _ in range(OPTIONS.burst):
+                    await self._send(producer, at % OPTIONS.partitions, *values.make())
                 at += 1
                 due = max(due + pause, time.monotonic() - 1.0)
                 await asyncio.sleep(max(0.0, due - time.monotonic()))
@@ -68,7 +69,8 @@ class Sender:
     def _producer(self, idempotent: bool = True) -> AIOKafkaProducer:
         acks: Any = OPTIONS.acks if OPTIONS.acks == "all" else int(OPTIONS.acks)
         servers = OPTIONS.bootstrap.split(",")
-        return AIOKafkaProducer(bootstrap_servers=servers, acks=acks, enable_idempotence=idempotent and acks == "all")
+        settings = {"acks": acks, "enable_idempotence": idempotent and acks == "all", **(OPTIONS.aiokafka or {})}
+        return AIOKafkaProducer(bootstrap_servers=servers, **settings)
 
     async def _started(self, producer: AIOKafkaProducer) -> bool:
         try:
@@ -243,7 +245,7 @@ class Member(Reader, ConsumerRebalanceListener):  # type: ignore[misc]
                 self._uncommitted |= polled
                 if time.monotonic() >= due:
                     await self._commit()
-                    due = time.monotonic() + COMMIT_S
+                    due = time.monotonic() + OPTIONS.commit_s
             self._disown(self._owned)
 
     def write(self, f: str, kind: str, began: float, value: Any, **more: Any) -> None:

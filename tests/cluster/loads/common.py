@@ -20,8 +20,6 @@ ENCODE = msgspec.json.Encoder().encode
 HEAD = struct.Struct(">QI")
 # What a broker refuses: a timestamp this far in the future. Its configuration allows an hour.
 FUTURE_MS = 10 * 3600 * 1000
-# How often a member commits what it has read: a commit is a record of three replicas, too.
-COMMIT_S = 0.1
 
 
 class Options(NamedTuple):
@@ -49,6 +47,13 @@ class Options(NamedTuple):
     session_ms: int = 6_000
     # After how long the last member of the group leaves it, and another joins; 0: never.
     churn_s: float = 0.0
+    # How often a member commits what it has read: a commit is a record of three replicas, too.
+    commit_s: float = 0.1
+    # How many records a producer sends to one partition at a time.
+    burst: int = 1
+    # More settings for the producers and readers of confluent-kafka, and for the producers of aiokafka.
+    librdkafka: dict[str, Any] | None = None
+    aiokafka: dict[str, Any] | None = None
 
 
 def options() -> Options:

@@ -11,7 +11,7 @@ from typing import Any
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
 
-from tests.cluster.loads.common import COMMIT_S, FUTURE_MS, History, Told, Value, options, read_value, say
+from tests.cluster.loads.common import FUTURE_MS, History, Told, Value, options, read_value, say
 
 OPTIONS = options()
 HISTORY = History(Path(OPTIONS.history), OPTIONS.first)
@@ -62,14 +62,15 @@ class Sender(threading.Thread):
         if OPTIONS.request_ms:
             # The first is the broker's patience with its followers, the second the client's with the broker.
             settings |= {"request.timeout.ms": OPTIONS.request_ms, "socket.timeout.ms": OPTIONS.request_ms}
-        return settings
+        return settings | (OPTIONS.librdkafka or {})
 
     def run(self) -> None:
-        pause = OPTIONS.producers / OPTIONS.per_second
+        pause = OPTIONS.burst * OPTIONS.producers / OPTIONS.per_second
         due = time.monotonic()
         at = self._number
         while not TOLD.stop.is_set():
-            self._send(at % OPTIONS.partitions)
+            for _ in range(OPTIONS.burst):
+                self._send(at % OPTIONS.partitions)
             at += 1
             due = max(due + pause, time.monotonic() - 1.0)
             while (left := due - time.monotonic()) > 0 and not TOLD.stop.is_set():
@@ -144,6 +145,7 @@ class Reader(threading.Thread):
             "group.id": OPTIONS.group or "nobody",
             "enable.auto.commit": False,
             "auto.offset.reset": "earliest",
+            **(OPTIONS.librdkafka or {}),
         }
 
     def poll(self, consumer: Consumer) -> None:
@@ -225,7 +227,7 @@ class Member(Reader):
             self._uncommitted |= {n for n, at in self.positions.items() if before.get(n) != at} & self._owned
             if time.monotonic() >= due:
                 self._commit(consumer)
-                due = time.monotonic() + COMMIT_S
+                due = time.monotonic() + OPTIONS.commit_s
         consumer.close()
         if self._owned:
             self._lost(consumer, [TopicPartition(OPTIONS.topic, number) for number in self._owned])

@@ -1,0 +1,193 @@
+"""Faults of hosts and of processes on test hosts under load, judged by the strict checker. Needs root.
+
+    python -m tests.hosts.chaos --minutes 60 --seed 7                     all faults on three hosts
+    python -m tests.hosts.chaos --hosts 5 --faults split_ring --count 20  twenty of one (or of several, by commas)
+    python -m tests.hosts.results                                         all runs together
+
+A run has one cluster and several rounds. Each round loads a topic of its own, and is judged and appended to
+bench/results/hosts.jsonl when it ends, also if it fails. Exits with 1 if anything was found or left behind.
+"""
+
+from __future__ import annotations
+
+import argparse
+import itertools
+import os
+import random
+import shutil
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import msgspec
+from confluent_kafka.admin import AdminClient
+
+from tests.checker.report import report
+from tests.cluster.chaos import HEAL_S, Chaos
+from tests.cluster.faults import FAULTS
+from tests.cluster.histories import create_topic
+from tests.hosts import results, sandbox
+from tests.hosts.cluster import HostCluster
+from tests.hosts.faults import CARDS, HostFaults
+from tests.hosts.host import Rack
+from tests.hosts.load import HostRun
+from tests.tools import ROOT
+
+DECK = dict.fromkeys(FAULTS, 1) | CARDS
+PARTITIONS = 3
+ROUND_S, SAMPLE_S = 300.0, 10.0
+# Segments close often. A false clock must neither delete records nor refuse them, as it would by Kafka's defaults.
+TOPIC = {"segment.ms": "4000", "retention.ms": "-1", "message.timestamp.after.max.ms": str(2**63 - 1)}
+
+
+class Round(Chaos):
+    """One topic under load and faults. Each fault begins when the cluster is whole and acknowledges records."""
+
+    cluster: HostCluster
+    run: HostRun
+    faults: HostFaults
+
+    def __init__(self, cluster: HostCluster, number: int, seed: int) -> None:
+        folder = cluster.folder / f"round-{number}"
+        folder.mkdir()
+        super().__init__(cluster, HostRun(cluster, folder, f"load{number}", PARTITIONS), seed * 1000 + number)
+        self.faults = HostFaults(cluster, self.run, self.chance)
+        self.samples: list[results.Sample] = []
+        self.interrupted = False
+
+    def play(self, names: Iterator[str], seconds: float, per_second: float) -> None:
+        """Inflict these faults for at most so long, and judge. The result is ``outcome``."""
+        try:
+            create_topic(self.cluster.bootstrap, self.run.topic, PARTITIONS, 3, TOPIC)
+            self.run.start(per_second=per_second, members=1, followers=0, ends=1.0)
+            self.cluster.wait_healthy(HEAL_S)
+            self._strike(names, seconds)
+            self.run.finish()
+            verdict = report(self.judge()[1], self.run.paths, self.outcome.seconds)
+            (self.run.folder / "verdict.json").write_bytes(msgspec.json.encode(verdict))
+            self.outcome.notes.clear()
+        except (Exception, KeyboardInterrupt) as error:
+            self.interrupted = isinstance(error, KeyboardInterrupt)
+            self.run.end()
+            del self.failed(error).notes[1:]
+        if broken := +self.faults.broken:
+            self.outcome.anomalies |= broken
+            self.outcome.valid = False
+
+    def _strike(self, names: Iterator[str], seconds: float) -> None:
+        began = time.monotonic()
+        for name in names:
+            self.cluster.note(name)
+            self.one(name)
+            # The pause is the longest of all partitions, also of those that the victim only followed.
+            self.keys[-1] = (name, None)
+            if time.monotonic() > began + seconds:
+                break
+        self.outcome.seconds = round(time.monotonic() - began, 1)
+        self._doing = "the end"
+
+    def rest(self) -> None:
+        assert self.run.goes_on(HEAL_S), "the cluster is whole, but acknowledges nothing"
+        # The nodes may have noticed the fault only now.
+        self.cluster.wait_healthy(HEAL_S)
+        if not self.samples or time.monotonic() > self.samples[-1].at_s + SAMPLE_S:
+            memory = sum(host.memory() for host in self.cluster.rack.hosts.values()) // self.cluster.count
+            self.samples.append(results.Sample(round(time.monotonic()), memory, round(os.getloadavg()[0], 1)))
+
+    def clear(self) -> None:
+        """Make room for the next round. After a failure that takes a reset of all hosts, and the histories stay."""
+        if self.outcome.valid is True:
+            shutil.rmtree(self.run.folder)
+        elif self.outcome.notes:
+            rack = self.cluster.rack
+            rack.network.heal()
+            rack.power_off(*rack.running())
+            rack.power_on(*rack.hosts)
+        admin = AdminClient({"bootstrap.servers": self.cluster.bootstrap, "log_level": 0})
+        admin.delete_topics([self.run.topic])[self.run.topic].exception(2 * HEAL_S)
+        self.cluster.wait_healthy(HEAL_S)
+
+
+def drawn(chosen: list[str], seed: int) -> Iterator[str]:
+    """The chosen faults in turn. Without a choice, the whole deck in a new order each time."""
+    yield from itertools.cycle(chosen)
+    chance = random.Random(seed)
+    while True:
+        yield from chance.sample(list(DECK), sum(DECK.values()), counts=DECK.values())
+
+
+def play(wanted: argparse.Namespace) -> bool:
+    """All rounds, inside the sandbox. Returns whether all were clean."""
+    rack = Rack(sandbox.prepare(), wanted.hosts, wanted.seed)
+    for host in rack.hosts.values():
+        host.source = wanted.source
+    cluster = HostCluster(rack)
+    cluster.start()
+    names = itertools.islice(drawn(wanted.faults, wanted.seed), wanted.count or None)
+    end, clean = time.monotonic() + wanted.minutes * 60, True
+    for number in itertools.count(1):
+        one = Round(cluster, number, wanted.seed)
+        one.play(names, float("inf") if wanted.count else min(ROUND_S, end - time.monotonic()), wanted.per_second)
+        entry = results.Round(rack.folder.name, wanted.hosts, one.outcome, +one.faults.effects, one.samples)
+        results.append(wanted.results, entry)
+        print(f"round {number}: {results.headline([entry])}", *one.outcome.notes, sep="\n")
+        clean &= one.outcome.valid is True
+        if wanted.count or one.interrupted or time.monotonic() > end:
+            break
+        one.clear()
+    rack.close()
+    return clean
+
+
+def options(arguments: list[str]) -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--minutes", type=float, default=10.0)
+    parser.add_argument("--count", type=int, default=0, help="so many faults in one round, instead of minutes")
+    parser.add_argument("--faults", type=lambda text: text.split(","), default=[], help=f"of {', '.join(DECK)}")
+    parser.add_argument("--seed", type=int, default=0)
+    parser.add_argument("--hosts", type=int, choices=(3, 5), default=3)
+    parser.add_argument("--per-second", type=float, default=700.0, help="records (default 700)")
+    parser.add_argument("--source", type=Path, default=ROOT, help="the checkout that the hosts run")
+    parser.add_argument("--results", type=Path, default=results.FILE)
+    parser.add_argument("--keep", action="store_true", help="keep the hosts' logs after a clean run too")
+    parser.add_argument("--or-processes", action="store_true", help="without test hosts, run tests.cluster.chaos")
+    wanted = parser.parse_args(arguments)
+    if unknown := set(wanted.faults) - DECK.keys():
+        parser.error(f"no such fault: {', '.join(sorted(unknown))}")
+    return wanted
+
+
+def run(folder: Path, *arguments: str) -> tuple[list[results.Round], results.End]:
+    """One run in a sandbox with this folder: its rounds, and how it ended."""
+    file, began = options(list(arguments)).results, time.monotonic()
+    code = sandbox.enter(folder, "tests.hosts.chaos", *arguments)
+    end = results.End(folder.name, round(time.monotonic() - began), code, sandbox.left_behind(folder))
+    results.append(file, end)
+    return results.read(file)[folder.name][0], end
+
+
+def main() -> int:
+    wanted = options(sys.argv[1:])
+    if sandbox.inside():
+        return 0 if play(wanted) else 1
+    if obstacle := sandbox.obstacle():
+        if not wanted.or_processes:
+            sys.exit(obstacle)
+        print(f"{obstacle}\nSo this run has only the faults of processes.", flush=True)
+        same = (f"--minutes={wanted.minutes}", f"--nodes={wanted.hosts}", f"--seed={wanted.seed}")
+        os.execv(sys.executable, [sys.executable, "-m", "tests.cluster.chaos", *same])
+    folder = Path(tempfile.mkdtemp(prefix="logeion-hosts-"))
+    rounds, end = run(folder, *sys.argv[1:])
+    print(results.shown([(rounds, end)]))
+    failed = bool(end.code or end.left_behind)
+    if failed or wanted.keep:
+        print(f"logs and histories: {folder}")
+    else:
+        shutil.rmtree(folder)
+    return int(failed)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

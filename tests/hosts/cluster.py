@@ -1,0 +1,84 @@
+"""``logeion serve`` on every host of a rack. It is a ``Cluster``, so the faults of processes work on it too."""
+
+from __future__ import annotations
+
+import json
+import os
+import secrets
+import sys
+import time
+from pathlib import Path
+from typing import Any
+
+from tests.cluster.actors import Processes
+from tests.cluster.broker import until
+from tests.cluster.cluster import FIXED, Cluster
+from tests.hosts.host import Rack, proc_number
+
+# All time-outs are the defaults.
+CONFIG = """
+node = {{ id = {host.number}, data_dir = "{host.disk.path}/data" }}
+listeners = {{ bind = ["{host.address}"] }}
+http = {{ bind = ["{host.address}"] }}
+cluster = {{ voters = {voters}, bind = "{host.address}", secret_file = "{secret}" }}
+topics = {{ auto_create = false, configs = {{ "min.insync.replicas" = "2" }} }}
+storage = {{ flush = "ack" }}
+chaos = {{ enabled = true }}
+"""
+
+
+class HostCluster(Cluster):
+    """Every node is a voter."""
+
+    def __init__(self, rack: Rack) -> None:
+        super().__init__(rack.folder, len(rack.hosts))
+        self.rack = rack
+        secret = rack.folder / "secret"
+        secret.touch(0o600)
+        secret.write_text(secrets.token_hex(32))
+        voters = json.dumps([f"{number}@{host.address}:9645" for number, host in rack.hosts.items()])
+        for number, host in rack.hosts.items():
+            config = host.folder / "node.toml"
+            config.write_text(CONFIG.format(host=host, voters=voters, secret=secret))
+            host.service = [sys.executable, "-m", "logeion", "serve", "--config", str(config)]
+            self.details[number] = {"listeners": [f"{host.address}:9092"], "admin": [f"{host.address}:9644"]}
+
+    def start(self, seconds: float = 60.0) -> None:
+        for host in self.rack.hosts.values():
+            host.boot()
+        self.wait_healthy(seconds)
+
+    def root(self) -> int:
+        return os.getpid()
+
+    def command(self, node: int) -> int:
+        return int(until(self.rack.hosts[node].pids, 10.0, f"a process on host {node}")[0])
+
+    def folder_of(self, node: int, key: str = "") -> Path:
+        return self.rack.hosts[node].disk.path / "data" / key
+
+    def rows(self, node: int) -> list[dict[str, Any]]:
+        """The actors of a node, with their pids as the sandbox sees them."""
+        outer = {proc_number(pid, "status", "NSpid"): pid for pid in self.rack.hosts[node].pids()}
+        return [row | {"pid": outer.get(row["pid"])} for row in super().rows(node)]
+
+    def tail(self, lines: int = 60) -> str:
+        return f"the hosts' logs are {self.folder}/host-*/log"
+
+    def healthy(self) -> bool:
+        """Whether every node has its processes, and sees all nodes and all replicas in sync."""
+        try:
+            return all(self.view(node).whole(self.count) for node in self.nodes) and self._complete()
+        except OSError:
+            return False
+
+    def _complete(self) -> bool:
+        processes = Processes()
+        running = {(actor.node, actor.kind) for actor in processes.actors(processes.below(self.root()))}
+        return all((node, kind) in running for node in self.nodes for kind in FIXED)
+
+    def note(self, text: str) -> None:
+        """Write a line into every host's log, whose own times may be false."""
+        for host in self.rack.hosts.values():
+            with host.log.open("a") as log:
+                log.write(f"== {time.strftime('%T')} ({time.monotonic():.3f}) {text}\n")

@@ -1,0 +1,269 @@
+"""The faults of hosts. Each is over when its method returns, except that a clock stays false."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import math
+import random
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+
+from tests.cluster.broker import until
+from tests.cluster.faults import Faults, Struck
+from tests.hosts.clock import NOTICED_S
+from tests.hosts.cluster import HostCluster
+from tests.hosts.disk import cut_short, flip_bit
+from tests.hosts.host import Host
+from tests.hosts.load import HostRun
+from tests.hosts.network import Link, between
+
+# How long a fault lasts: longer than a node's session, so that the cluster must act.
+LASTS_S = (1.2, 2.4)
+# How long a lost host stays away if the others do not take over.
+TAKEN_OVER_S = 15.0
+JUMP_S = (1.0, 12 * 3600.0)
+SLOW_S, SLOWER = 5.0, 5
+DAMAGED_AT_ONCE, MENDED_S = 12, 60.0
+
+
+def halves(order: Sequence[int]) -> set[Link]:
+    return between(order[: len(order) // 2], order[len(order) // 2 :])
+
+
+def bridge(order: Sequence[int]) -> set[Link]:
+    """Two halves, and one host that reaches both."""
+    return halves(order[:-1])
+
+
+def ring(order: Sequence[int]) -> set[Link]:
+    """Each host reaches only its two neighbours. Three hosts are all neighbours, so there each reaches the next."""
+    kept = set(itertools.pairwise([*order, order[0]]))
+    if len(order) > 3:
+        kept |= {(target, source) for source, target in kept}
+    return between(order, order) - kept
+
+
+def mute(order: Sequence[int]) -> set[Link]:
+    return {(order[0], other) for other in order[1:]}
+
+
+def deaf(order: Sequence[int]) -> set[Link]:
+    return {(other, order[0]) for other in order[1:]}
+
+
+class HostFaults(Faults):
+    """``effects`` counts what the faults did, and ``broken`` the promises that the cluster did not keep."""
+
+    def __init__(self, cluster: HostCluster, run: HostRun, chance: random.Random) -> None:
+        super().__init__(cluster, run.keys, chance, run.crash)
+        self.rack = cluster.rack
+        self.network = cluster.rack.network
+        self.run = run
+        self.effects: Counter[str] = Counter()
+        self.broken: Counter[str] = Counter()
+
+    # Power
+
+    def power_one(self) -> Struck:
+        host, struck = self._victim()
+        self._power_off(host.number)
+        self._taken_over("power_one")
+        self._power_on(host.number)
+        return struck
+
+    def power_all(self) -> Struck:
+        order, began = self._shuffled(), time.monotonic()
+        self._power_off(*order)
+        self._power_on(*order)
+        return Struck(began, majority=False)
+
+    def _power_off(self, *numbers: int) -> None:
+        # The drives falter first. Otherwise few cuts would meet a write that is not synced yet.
+        for number in numbers:
+            self.rack.hosts[number].disk.slow(0.05)
+        self._wait(0.0, 0.1)
+        self.rack.power_off(*numbers)
+
+    def _power_on(self, *numbers: int) -> None:
+        self.effects["torn writes"] += self.rack.power_on(*numbers)
+
+    # Network
+
+    def unplug(self) -> Struck:
+        host, struck = self._victim()
+        self.network.unplug(host.number)
+        self._taken_over("unplug")
+        self.network.plug(host.number)
+        return struck
+
+    def split_halves(self) -> Struck:
+        return self._split(halves)
+
+    def split_bridge(self) -> Struck:
+        return self._split(bridge)
+
+    def split_ring(self) -> Struck:
+        return self._split(ring)
+
+    def split_one_way(self) -> Struck:
+        return self._split(self.chance.choice((mute, deaf)))
+
+    def split_flapping(self) -> Struck:
+        order, began = self._shuffled(), time.monotonic()
+        for _ in range(3):
+            self._wait(0.02, 0.2)
+            self.network.cut(halves(order))
+            self._wait(0.1, 1.2)
+            self.network.heal()
+        return Struck(began, note=str(order))
+
+    def _split(self, shape: Callable[[Sequence[int]], set[Link]]) -> Struck:
+        order, began = self._shuffled(), time.monotonic()
+        self.network.cut(shape(order))
+        self._wait(*LASTS_S)
+        self.effects["splits that changed an ISR"] += not self.cluster.healthy()
+        self.network.heal()
+        return Struck(began, note=f"{shape.__name__} {order}")
+
+    def packet_delay(self) -> Struck:
+        return self._worsen(delay_s=self.chance.uniform(0.02, 0.4))
+
+    def packet_loss(self) -> Struck:
+        return self._worsen(loss=self.chance.uniform(0.05, 0.4))
+
+    def _worsen(self, **how: float) -> Struck:
+        host, struck = self._victim()
+        self.network.worsen(between([host.number], self.cluster.nodes), **how)
+        self._wait(*LASTS_S)
+        self.network.heal()
+        return struck
+
+    # Disk
+
+    def disk_full(self) -> Struck:
+        host, struck = self._victim()
+        host.disk.fill()
+        self._wait(*LASTS_S)
+        host.disk.make_room()
+        return struck
+
+    def disk_slow(self) -> Struck:
+        host, struck = self._victim()
+        host.disk.slow(self.chance.uniform(0.05, 1.0))
+        self._wait(*LASTS_S)
+        host.disk.slow(0.0)
+        return struck
+
+    def disk_read_only(self) -> Struck:
+        return self._break_disk("disk_read_only", lambda host: host.disk.make_read_only())
+
+    def disk_write_error(self) -> Struck:
+        return self._break_disk("disk_write_error", lambda host: host.disk.fail("write"))
+
+    def disk_sync_error(self) -> Struck:
+        return self._break_disk("disk_sync_error", lambda host: host.disk.fail("sync"))
+
+    def _break_disk(self, name: str, how: Callable[[Host], None]) -> Struck:
+        """ext4 does not recover from these faults while it is mounted, so the host is reset in the end."""
+        host, struck = self._victim()
+        how(host)
+        self._taken_over(name)
+        self.rack.power_off(host.number)
+        self._power_on(host.number)
+        return struck
+
+    def damage(self) -> Struck:
+        """Closed segments of one running host get a flipped bit or are cut short. The cluster must mend them."""
+        host, struck = self._victim()
+        closed = until(lambda: list(self._closed_segments(host)), MENDED_S, "a closed segment")
+        chosen = self.chance.sample(closed, min(len(closed), DAMAGED_AT_ONCE))
+        good = {path: path.read_bytes() for path in chosen}
+        for path in chosen:
+            name, how = self.chance.choice((("flipped bits", flip_bit), ("cut segments", cut_short)))
+            # The node may have found the first damage already, and put the replica aside.
+            with contextlib.suppress(FileNotFoundError):
+                how(path, self.chance)
+                self.effects[name] += 1
+        for path, data in good.items():
+            until(lambda path=path, data=data: _has(path, data), MENDED_S, f"{path} is mended")
+        return struck
+
+    def _closed_segments(self, host: Host) -> Iterator[Path]:
+        for key in self.keys:
+            segments = sorted(self.cluster.folder_of(host.number, key).glob("*.log"))
+            yield from (path for path in segments[:-2] if path.stat().st_size)
+
+    # Clock, processor and open files
+
+    def clock_jump(self) -> Struck:
+        host, struck = self._victim()
+        host.clock.set(self.chance.choice((-1, 1)) * math.exp(self.chance.uniform(*map(math.log, JUMP_S))))
+        self._wait(NOTICED_S, NOTICED_S)
+        return struck._replace(note=f"{struck.note} to {host.clock.offset_s:+.0f} s")
+
+    def clock_drift(self) -> Struck:
+        host, struck = self._victim()
+        host.clock.drift(self.chance.uniform(-0.5, 0.5), 3)
+        return struck
+
+    def slow_processor(self) -> Struck:
+        host, struck = self._victim()
+        witness = next(node for node in self.cluster.nodes if node != host.number)
+        replaced = False
+        with host.slowed(SLOWER):
+            while time.monotonic() < struck.began + SLOW_S:
+                time.sleep(0.05)
+                replaced |= host.number not in self.cluster.view(witness).brokers
+        self.broken["slow host replaced"] += replaced
+        return struck
+
+    def no_files(self) -> Struck:
+        host, struck = self._victim()
+        with host.out_of_files():
+            self._wait(*LASTS_S)
+        return struck
+
+    # How
+
+    def _shuffled(self) -> list[int]:
+        """All hosts in a random order. The first leads a partition under load."""
+        order = self.chance.sample(self.cluster.nodes, self.cluster.count)
+        partition = self.cluster.partition(self.chance.choice(self.keys))
+        return sorted(order, key=lambda node: partition is None or node != partition.leader)
+
+    def _victim(self) -> tuple[Host, Struck]:
+        number = self._shuffled()[0]
+        return self.rack.hosts[number], Struck(time.monotonic(), note=f"host {number}")
+
+    def _wait(self, least_s: float, most_s: float) -> None:
+        end = time.monotonic() + self.chance.uniform(least_s, most_s)
+        while (left := end - time.monotonic()) > 0:
+            time.sleep(left)
+
+    def _taken_over(self, name: str) -> None:
+        self.broken[f"no failover at {name}"] += not self.run.goes_on(TAKEN_OVER_S)
+
+
+def _has(segment: Path, data: bytes) -> bool:
+    """Whether the segment's replica has these bytes. A restored replica may begin its segments at other offsets."""
+    with contextlib.suppress(FileNotFoundError):
+        paths = sorted(segment.parent.glob("*.log"))
+        first = max(0, sum(path <= segment for path in paths) - 1)
+        return data in b"".join(path.read_bytes() for path in paths[first : first + 10])
+    return False
+
+
+# How many cards each fault has in the deck from which a run draws. A fault of processes has one.
+CARDS = {
+    "power_one": 30,
+    "power_all": 15,
+    **dict.fromkeys(("split_halves", "split_bridge", "split_ring", "split_one_way", "split_flapping"), 8),
+    "clock_jump": 12,
+    "damage": 12,
+    **dict.fromkeys(("unplug", "packet_delay", "packet_loss", "clock_drift", "slow_processor", "no_files"), 1),
+    **dict.fromkeys(("disk_full", "disk_slow", "disk_read_only", "disk_write_error", "disk_sync_error"), 1),
+    **dict.fromkeys(("leader_kill", "worker_kill"), 8),
+}

@@ -1,0 +1,78 @@
+"""The clients of the test hosts: those of tests/cluster, with less work for each record."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import time
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from tests.cluster.epochs import Segment, Tail
+from tests.cluster.histories import Load, Run
+from tests.hosts.cluster import HostCluster
+
+OPTIONS = {
+    "producers": 1,
+    "burst": 16,
+    "commit_s": 0.5,
+    # Those records are refused for their timestamps, which a host with a false clock cannot judge.
+    "refused_per_second": 0,
+    # By default these clients wait 30 s or more for a silent host. A pause would then measure only their patience.
+    "librdkafka": {
+        "socket.connection.setup.timeout.ms": 1_000,
+        "reconnect.backoff.max.ms": 200,
+        "retry.backoff.max.ms": 100,
+        "socket.keepalive.enable": True,
+    },
+    "aiokafka": {"request_timeout_ms": 500},
+}
+# How much of a history's end is searched for acknowledgements.
+RECENT_BYTES = 32 * 1024
+
+
+class HostTail(Tail):
+    """Follows the newest segments, on disks that fail and are unmounted."""
+
+    tick_s = 0.2
+    newest = 3
+
+    def __init__(self, cluster: HostCluster, keys: list[str]) -> None:
+        super().__init__((node, key, cluster.folder_of(node, key)) for node in cluster.nodes for key in keys)
+        self._hosts = cluster.rack.hosts
+
+    def look_at(self, node: int, key: str, folder: Path, segments: dict[str, Segment]) -> None:
+        with self._hosts[node].disk.in_use, contextlib.suppress(OSError):
+            super().look_at(node, key, folder, segments)
+
+
+class HostRun(Run):
+    def __init__(self, cluster: HostCluster, folder: Path, topic: str, partitions: int) -> None:
+        super().__init__(cluster, folder, topic, partitions)
+        self.tail = HostTail(cluster, self.keys)
+
+    def _load(self, module: str, options: Mapping[str, Any]) -> Load:
+        return super()._load(module, {**options, **OPTIONS})
+
+    def readers(self) -> list[int]:
+        return self.cluster.nodes[:1]
+
+    def goes_on(self, seconds: float) -> bool:
+        """Wait until each partition has acknowledged a record that was sent from now on. Returns whether it has."""
+        since, waiting = time.monotonic(), set(self.keys)
+        while waiting and time.monotonic() < since + seconds:
+            time.sleep(0.05)
+            for load in self.loads:
+                waiting -= _acknowledging(load.history, since)
+        return not waiting
+
+
+def _acknowledging(history: Path, since: float) -> set[str]:
+    with history.open("rb") as file:
+        file.seek(max(0, os.fstat(file.fileno()).st_size - RECENT_BYTES))
+        lines = file.read().split(b"\n")[1:-1]
+    sends = [msgspec.json.decode(line) for line in lines if line.startswith(b'{"f":"send","type":"ok"')]
+    return {send["value"][0][1] for send in sends if send["t_inv"] > since}

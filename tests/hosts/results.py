@@ -1,0 +1,121 @@
+"""Adds up the runs on test hosts: ``python -m tests.hosts.results [FILE]``, by default bench/results/hosts.jsonl."""
+
+from __future__ import annotations
+
+import datetime
+import functools
+import math
+import statistics
+import sys
+from collections import Counter
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import msgspec
+
+from bench.report import commit, machine, table
+from tests.checker.gaps import percentiles
+from tests.cluster.chaos import Outcome
+from tests.tools import ROOT
+
+FILE = ROOT / "bench/results/hosts.jsonl"
+WARM_UP_S, SAMPLES_MIN = 600, 20
+MIB = 1 << 20
+
+
+class Sample(NamedTuple):
+    """The mean memory of a node in bytes, and the load average of the machine."""
+
+    at_s: int
+    memory: int
+    load: float
+
+
+class Round(msgspec.Struct, tag="round"):
+    run: str
+    hosts: int
+    outcome: Outcome
+    effects: dict[str, int]
+    samples: list[Sample]
+
+
+class End(msgspec.Struct, tag="end"):
+    run: str
+    seconds: int
+    code: int
+    left_behind: list[str]
+
+
+Run = tuple[list[Round], End | None]
+
+
+@functools.cache
+def _origin() -> dict[str, Any]:
+    return {"commit": commit(), "arguments": " ".join(sys.argv[1:]), "machine": machine()}
+
+
+def append(path: Path, entry: msgspec.Struct) -> None:
+    date = datetime.datetime.now(datetime.UTC).isoformat(timespec="seconds")
+    with path.open("ab") as file:
+        file.write(msgspec.json.encode({"date": date} | _origin() | msgspec.to_builtins(entry)) + b"\n")
+
+
+def read(path: Path) -> dict[str, Run]:
+    """The runs by their names. A run that was killed has no end."""
+    runs: dict[str, Run] = {}
+    for entry in msgspec.json.Decoder(Round | End).decode_lines(path.read_bytes()):
+        rounds, _ = runs.get(entry.run, ([], None))
+        runs[entry.run] = (rounds, entry) if isinstance(entry, End) else ([*rounds, entry], None)
+    return runs
+
+
+def headline(rounds: list[Round]) -> str:
+    outcomes = [one.outcome for one in rounds]
+    seconds, acked = sum(one.seconds for one in outcomes), sum(one.acked for one in outcomes)
+    anomalies = sum((Counter(one.anomalies) for one in outcomes), Counter())
+    load = statistics.median([sample.load for one in rounds for sample in one.samples] or [math.nan])
+    return (
+        f"{sum(sum(one.counts.values()) for one in outcomes)} faults in {seconds:.0f} s, {acked} records acknowledged "
+        f"({acked / max(seconds, 1):.0f}/s), load average {load:.1f}, {sum(one.valid is True for one in outcomes)} of "
+        f"{len(rounds)} rounds clean, anomalies: {dict(anomalies) or 'none'}"
+    )
+
+
+def growth(samples: list[Sample]) -> str:
+    """The slope of a node's memory after the warm-up, with its standard error."""
+    warm = [one for one in samples if one.at_s >= samples[0].at_s + WARM_UP_S]
+    if len(warm) < SAMPLES_MIN:
+        return "the run is too short to tell"
+    hours, sizes = [one.at_s / 3600 for one in warm], [one.memory / MIB for one in warm]
+    slope, start = statistics.linear_regression(hours, sizes)
+    scatter = statistics.stdev(size - start - slope * hour for hour, size in zip(hours, sizes, strict=True))
+    error = scatter / statistics.stdev(hours) / math.sqrt(len(warm) - 2)
+    return f"{statistics.median(sizes):.0f} MiB, {slope:+.1f} ± {error:.1f} MiB an hour"
+
+
+def _row(name: str, rounds: list[Round]) -> list[object]:
+    """Only faults of clean rounds count as passed. The pauses are those of all rounds."""
+    counts: Counter[int | None] = Counter()
+    for one in rounds:
+        counts[one.hosts if one.outcome.valid is True else None] += one.outcome.counts.get(name, 0)
+    pauses = percentiles([gap / 1000 for one in rounds for gap in one.outcome.gaps.get(name, ())])
+    return [name, counts[3], counts[5], counts[None], *(round(pauses.get(p, 0)) for p in ("p50", "p99", "p100"))]
+
+
+def shown(runs: list[Run]) -> str:
+    lines = []
+    for rounds, end in runs:
+        lines.append(f"{rounds[0].hosts} hosts: {headline(rounds)}" if rounds else "a run without a round")
+        lines += [f"  {note.splitlines()[0]}" for one in rounds for note in one.outcome.notes]
+        lines.append(f"  memory of a node: {growth([sample for one in rounds for sample in one.samples])}")
+        lines.append(f"  left behind after {end.seconds} s: {end.left_behind or 'nothing'}" if end else "  no end")
+    every = [one for rounds, _ in runs for one in rounds]
+    names = sorted({name for one in every for name in one.outcome.counts})
+    head = ("fault", "clean, 3 hosts", "clean, 5 hosts", "in other rounds", "pause p50 ms", "p99", "most")
+    effects = sum((Counter(one.effects) for one in every if one.outcome.valid is True), Counter())
+    lines += [table(head, [_row(name, every) for name in names]), f"in clean rounds: {dict(effects)}"]
+    return "\n".join([*lines, f"together: {headline(every)}"])
+
+
+if __name__ == "__main__":
+    print(shown(list(read(Path(sys.argv[1]) if sys.argv[1:] else FILE).values())))
