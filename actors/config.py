@@ -209,6 +209,13 @@ class HttpSection(Section, frozen=True, kw_only=True):
     hosts: list[str] = []
 
 
+class ScrubSection(Section, frozen=True, kw_only=True):
+    """The scrubber reads all logs of the node at this rate, and then pauses for ``interval_ms``; 0 turns it off."""
+
+    bytes_per_s: Bytes = 8 * 1024 * 1024
+    interval_ms: Milliseconds = 86_400_000
+
+
 class ChaosSection(Section, frozen=True, kw_only=True):
     """Whether ``logeion chaos`` may strike this node. ``logeion up`` allows that unless it is told otherwise."""
 
@@ -230,6 +237,7 @@ class Config(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     tls: TlsSection = TlsSection()
     sasl: SaslSection = SaslSection()
     storage: StorageSection = StorageSection()
+    scrub: ScrubSection = ScrubSection()
     cluster: ClusterSection = ClusterSection()
     controller: ControllerSection = ControllerSection()
     replica: ReplicaSection = ReplicaSection()

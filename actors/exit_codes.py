@@ -8,6 +8,8 @@ EXIT_FAILED = 1
 """The command gives up."""
 EXIT_MOVED = 3
 """A leader makes way for its next start in another worker."""
+EXIT_DAMAGED = 65
+"""The log is damaged. Node has it mended."""
 EXIT_CRASH = 70
 """An exception that nothing caught. Another start may help."""
 EXIT_ORPHAN = 71

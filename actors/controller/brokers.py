@@ -135,6 +135,8 @@ def down(image: MetadataImage, request: ReplicasDown) -> list[PartitionChanged]:
     A replica that only waits for its next start stays if no other in-sync replica can lead: the partition would only
     lose its leader. A replica that is lost always raises the partition epoch, even where it is in no ISR. The leader
     may just be proposing to add it to the ISR because of the log that it had, and that proposal must fail.
+
+    A damaged replica is treated as lost, unless it is the last one that can lead. That one leads once it is mended.
     """
     node = request.node
     changed: dict[tuple[str, int], PartitionChanged | None] = {}
@@ -145,7 +147,9 @@ def down(image: MetadataImage, request: ReplicasDown) -> list[PartitionChanged]:
             continue
         rules = elections.rules_of(image, one.topic_id)
         others = [member for member in state.isr if member != node]
-        if one.lost:
+        last = node in (state.isr or state.elr) and not others
+        last = last and not any(image.eligible(member) for member in state.elr if member != node)
+        if one.lost or (one.damaged and not last):
             after = elections.change(image, state, rules, isr=others, barred=[node], lost=[node])
             changed[key] = after or elections.bumped(state)
         elif one.leader_epoch >= state.leader_epoch and node in state.isr and any(map(image.eligible, others)):

@@ -39,7 +39,7 @@ from logeion.wire.errors import (
     for_code,
 )
 
-from ..messages import Advanced
+from ..messages import Advanced, ReadFailed
 from .access.rights import READ, TOPIC
 from .brokers import tell_leader
 from .confirmation import PROMPT_S
@@ -334,7 +334,10 @@ class _Reading:
                 piece, aborted = _committed(link.view, state, offset, max(limit, 0))
             else:
                 piece, aborted = _uncommitted(link.view, state, offset, max(limit, 0)), []
+            if piece is not None and piece.first_offset > offset:
+                _check_gap(link, piece, offset)
         except StorageError as error:
+            link.gateway.suspicion.tell(ReadFailed(topic_id=link.key[0], partition=link.key[1], offset=offset))
             raise KafkaStorageError(str(error)) from error
         if piece is None:
             self.waits.append((link, max(offset, state.high_watermark)))
@@ -389,6 +392,18 @@ def _committed(
                 AbortedTransaction(producer_id=one.producer_id, first_offset=one.first_offset) for one in aborted
             ]
     raise KafkaStorageError(f"the segments of {view.directory} were replaced while they were read")
+
+
+def _check_gap(link: Link, piece: ByteRange, offset: int) -> None:
+    """Only compaction may let a consumer skip offsets. Raises ``StorageError``, and then releases the piece."""
+    image = link.gateway.image
+    topic = image.topic_by_id(link.key[0])
+    try:
+        if topic is not None and "compact" not in str(image.topic_config(topic.name, "cleanup.policy")):
+            link.view.check_gap(offset, piece.first_offset)
+    except StorageError:
+        piece.release()
+        raise
 
 
 def fetch(gateway: GatewayState, exchange: Exchange, request: FetchRequest) -> None:

@@ -18,6 +18,7 @@ from .offsets import *
 from .partition import *
 from .processes import *
 from .quorum import Told as Told
+from .repair import *
 from .replication import *
 from .requests import *
 from .security import *

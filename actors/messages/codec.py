@@ -14,6 +14,7 @@ from .offsets import AnyOffsetMessage
 from .partition import AnyPartitionMessage
 from .processes import AnyProcessMessage
 from .quorum import Told
+from .repair import AnyRepairMessage
 from .replication import AnyReplicationMessage
 from .requests import AnyControllerRequest
 from .security import AnySecurityMessage
@@ -31,6 +32,7 @@ AnyMessage = (
     | AnyReplicationMessage
     | AnyGroupMessage
     | AnyMonitorMessage
+    | AnyRepairMessage
     | AnyOffsetMessage
     | AnyTransactionMessage
     | AnySteeringMessage

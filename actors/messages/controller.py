@@ -108,12 +108,14 @@ class EpochsGranted(Message, frozen=True, kw_only=True):
 
 
 class DownReplica(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """One replica that does not run; ``lost``: its log cannot be used any more (the disk failed)."""
+    """One replica that does not run; ``lost``: its log cannot be used any more (the disk failed). ``damaged``: its log
+    lacks some records until it is mended."""
 
     topic_id: str
     partition: int
     leader_epoch: int
     lost: bool = False
+    damaged: bool = False
 
 
 class ReplicasDown(Message, frozen=True, kw_only=True):

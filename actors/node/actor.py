@@ -44,6 +44,7 @@ from .events import (
     Elapsed,
     Greeted,
     List,
+    Mend,
     Parted,
     Register,
     RemoveDirectory,
@@ -66,6 +67,7 @@ from .monitor.service import Monitor
 from .offset_samples import offset_metrics
 from .pinger import Pinger
 from .port import NodePort
+from .repair.service import Repairs
 from .rows import actor_rows
 from .specs import start_actor, start_worker
 from .steering import NodeSteering
@@ -133,6 +135,7 @@ class NodeShell(Shell):
         self._pinger = Pinger(self.system, self._step)
         self._listener = self.system.listen(socket_path(spec.run_dir, "node"), self._on_lane)
         self.monitor: Monitor = Monitor(self, self.machine, self._lanes)
+        self.repairs: Repairs = Repairs(self, self.monitor, self._step)
         self._hosts: HostPort | None = None
         self._detours: Detours | None = None
         if voters:
@@ -165,6 +168,7 @@ class NodeShell(Shell):
     def open_cluster_port(self) -> HostPort:
         """Let other hosts reach the actors of this one."""
         self.monitor.listen()
+        self.system.listen(socket_path(self.spec.run_dir, m.REPAIR), self.repairs.on_lane)
         self.system.listen(socket_path(self.spec.run_dir, m.STEERING), self.steering.on_lane)
         return NodePort(self.system, self.config.cluster, self.spec.run_dir, self.machine)
 
@@ -182,6 +186,7 @@ class NodeShell(Shell):
             self._hosts.close()
         self._listener.close()
         self.admin.close()
+        self.repairs.close()
         self.monitor.close()
         self._sweeper.close()
         if not self._killed and not self.machine.processes:
@@ -218,7 +223,9 @@ class NodeShell(Shell):
         return cluster_row(self.machine.image, self.machine.quorum_leader)
 
     def metrics(self) -> list[Metric]:
-        return node_metrics(self.machine.image, self.machine.figures, self.machine.quorum_leader)
+        return (
+            node_metrics(self.machine.image, self.machine.figures, self.machine.quorum_leader) + self.repairs.metrics()
+        )
 
     def cluster_metrics(self) -> list[Metric]:
         return cluster_metrics(self.machine.image)
@@ -337,6 +344,8 @@ class NodeShell(Shell):
             case Drained():
                 lane, request = self._draining.pop(effect.request)
                 lane.reply(request, m.Done())
+            case Mend():
+                self.repairs.mend(effect)
             case RemoveDirectory():
                 self._sweeper.remove(effect)
             case _:
@@ -445,6 +454,8 @@ class NodeShell(Shell):
                 self._step(Wanted(actor=peer.actor, wish=message))
             case m.PartitionWanted():
                 self._step(message)
+            case m.ReadFailed():
+                self.repairs.suspect((message.topic_id, message.partition), message.offset)
             case m.AlterPartition():
                 self._alter(lane, request, message)
             case m.Suspect():

@@ -8,22 +8,25 @@ from .. import messages as m
 from ..metadata import Key
 from .grants import TOGETHER_MAX
 
+# What is reported of a replica. The gravest report counts.
+DOWN, DAMAGED, LOST = range(3)
+
 
 class Downs:
     """The reports. ``wish`` is idempotent; ``waits`` says whether a start must wait for the controller's decision."""
 
     def __init__(self) -> None:
-        self._wishes: dict[Key, bool] = {}
-        self._out: dict[Key, bool] = {}
+        self._wishes: dict[Key, int] = {}
+        self._out: dict[Key, int] = {}
         self._committed: int | None = None
         # The earliest time of the next request after a failure.
         self.retry_at: float | None = None
 
-    def wish(self, key: Key, *, lost: bool) -> None:
+    def wish(self, key: Key, *, lost: bool, damaged: bool = False) -> None:
         """Report this replica in the next request."""
-        told = self._out.get(key)
-        if told is None or (lost and not told):
-            self._wishes[key] = self._wishes.get(key, False) or lost
+        how = LOST if lost else DAMAGED if damaged else DOWN
+        if how > self._out.get(key, -1):
+            self._wishes[key] = max(self._wishes.get(key, DOWN), how)
 
     def forget(self, key: Key) -> None:
         """Drop the waiting report of this replica."""
@@ -41,11 +44,15 @@ class Downs:
         for key in list(self._wishes):
             if len(told) == TOGETHER_MAX:
                 break
-            lost = self._wishes.pop(key)
+            how = self._wishes.pop(key)
             epoch = epoch_of(key)
             if epoch is not None:
-                self._out[key] = lost
-                told.append(m.DownReplica(topic_id=key[0], partition=key[1], leader_epoch=epoch, lost=lost))
+                self._out[key] = how
+                told.append(
+                    m.DownReplica(
+                        topic_id=key[0], partition=key[1], leader_epoch=epoch, lost=how == LOST, damaged=how == DAMAGED
+                    )
+                )
         return m.ReplicasDown(node=node, broker_epoch=broker_epoch, replicas=told) if told else None
 
     def answered(self, committed: int) -> None:
@@ -60,13 +67,13 @@ class Downs:
         return keys
 
     def failed(self, retry_at: float) -> list[Key]:
-        """The request has failed. Lost logs are reported again; the keys of the other replicas are returned."""
+        """The request has failed. Lost and damaged logs are reported again; the other keys are returned."""
         out, self._out, self._committed = self._out, {}, None
-        for key, lost in out.items():
-            if lost:
-                self._wishes[key] = True
+        for key, how in out.items():
+            if how != DOWN:
+                self._wishes[key] = max(self._wishes.get(key, DOWN), how)
                 self.retry_at = retry_at
-        return [key for key, lost in out.items() if not lost]
+        return [key for key, how in out.items() if how == DOWN]
 
     def elapsed(self, now: float) -> None:
         """Allow the next request once the pause after a failure is over."""

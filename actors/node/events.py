@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Literal
+
 import msgspec
 
 from .. import messages as m
@@ -127,6 +129,23 @@ class Several(Event, frozen=True, kw_only=True):
     events: list[m.ActorsListed | m.ActorStarted | m.ActorExited]
 
 
+class Damaged(Event, frozen=True, kw_only=True):
+    """The scrubber has found damage in this partition's log."""
+
+    key: tuple[str, int]
+    cause: str
+
+
+class Mended(Event, frozen=True, kw_only=True):
+    """The end of a ``Mend``. ``replace``: the log is still damaged, but the leader's log is sound. ``stuck``: try
+    again, after at least ``pause_s``."""
+
+    key: tuple[str, int]
+    outcome: Literal["mended", "replace", "stuck"]
+    cause: str = ""
+    pause_s: float = 0.0
+
+
 class Elapsed(Event, frozen=True, kw_only=True):
     """The machine's deadline has come."""
 
@@ -157,6 +176,8 @@ AnyEvent = (
     | DrainAsked
     | Wanted
     | Several
+    | Damaged
+    | Mended
     | Elapsed
 )
 
@@ -262,4 +283,14 @@ class RemoveDirectory(Effect, frozen=True, kw_only=True):
     keep: bool = False
 
 
-AnyEffect = Start | Stop | List | Ask | Register | ToGateways | Tell | SendPing | Beat | Drained | RemoveDirectory
+class Mend(Effect, frozen=True, kw_only=True):
+    """Mend this log, which no actor holds, then say ``Mended``. ``hopeless``: earlier repairs have not helped."""
+
+    key: tuple[str, int]
+    cause: str
+    hopeless: bool = False
+
+
+AnyEffect = (
+    Start | Stop | List | Ask | Register | ToGateways | Tell | SendPing | Beat | Drained | RemoveDirectory | Mend
+)

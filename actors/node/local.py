@@ -169,6 +169,10 @@ class Local(Backoff, kw_only=True):
     removing: bool = False
     # The log is unusable. Other replicas have the data, so the log begins afresh once this node has left ISR and ELR.
     lost: bool = False
+    # What is damaged in the log, whether a repair is under way, and how many repairs have failed.
+    damage: str = ""
+    mending: bool = False
+    repairs: int = 0
     # The earliest time at which the directory may be set aside again.
     aside_at: float = 0.0
     # The partition's key, and the name of its directory, which another topic of this name would use too.
@@ -190,7 +194,7 @@ class Local(Backoff, kw_only=True):
 
     def begin_afresh(self) -> None:
         """The directory is out of the way: forget the old log's failures."""
-        self.lost = False
+        self.lost, self.damage = False, ""
         self.note_running()
 
     def stopped(self, epoch: int) -> m.PartitionStopped:

@@ -15,10 +15,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import assert_never
 
-from logeion.wire.errors import KafkaStorageError, StaleBrokerEpochError
+from logeion.wire.errors import CorruptMessageError, KafkaStorageError, StaleBrokerEpochError
 
 from .. import messages as m
-from ..exit_codes import EXIT_MOVED, EXIT_STORAGE
+from ..exit_codes import EXIT_DAMAGED, EXIT_MOVED, EXIT_STORAGE
 from ..metadata import Key, MetadataImage, PartitionChanged
 from .adoption import MANAGED, Processes
 from .beats import Beats
@@ -32,6 +32,7 @@ from .events import (
     BeatAnswered,
     BeatFailed,
     Bound,
+    Damaged,
     DirectoryRemoved,
     DownFailed,
     DrainAsked,
@@ -39,6 +40,7 @@ from .events import (
     GrantFailed,
     Greeted,
     List,
+    Mended,
     Parted,
     Ponged,
     Register,
@@ -55,6 +57,7 @@ from .following import Following
 from .gateways import Gateways
 from .local import FOLLOWER, LEADER, Local, Process
 from .pings import Pings
+from .quarantine import Quarantine
 from .readiness import Readiness
 from .removal import Directories
 from .starts import Starts
@@ -99,6 +102,7 @@ class NodeMachine:
         self._effects: list[AnyEffect] = []
         self.actors: Processes = Processes(self)
         self.directories: Directories = Directories(self)
+        self.quarantine: Quarantine = Quarantine(self)
         self.updates: Updates = Updates(self)
         self.starts: Starts = Starts(self, starts_max)
         self.companions: Companions = Companions(self, coordinators_max)
@@ -145,6 +149,8 @@ class NodeMachine:
                 self._parted(event, now)
             case DirectoryRemoved():
                 self._removed(event, now)
+            case Damaged() | Mended():
+                self.quarantine.take(event, now)
             case Stray():
                 self._found_stray((event.topic_id, event.partition), now)
             case Wanted():
@@ -274,7 +280,7 @@ class NodeMachine:
     def right(self, process: Process, local: Local) -> bool:
         """Whether the metadata log wants this actor for the partition."""
         state = self.image.partition(*local.key)
-        if state is None or process.topic_id != local.topic_id or process.kind != local.role:
+        if state is None or local.damage or process.topic_id != local.topic_id or process.kind != local.role:
             return False
         return process.kind == FOLLOWER or process.epoch == state.leader_epoch
 
@@ -396,7 +402,9 @@ class NodeMachine:
         """The actor has ended by itself: decide on its back-off, its log, and a report to the controller."""
         process.restarts = max(process.restarts, event.restarts)
         local.note_exit(process, now)
-        if event.status == EXIT_STORAGE:
+        if event.status == EXIT_DAMAGED:
+            self.quarantine.admit(local, "its actor has met damage")
+        elif event.status == EXIT_STORAGE:
             self._lose(local, KafkaStorageError.code, now)
         if local.lost or local.retry_at is not None or not process.ran:
             self.starts.report_down(local)
@@ -480,7 +488,9 @@ class NodeMachine:
             return
         if change.state == "failed":
             local.cause = change.cause
-            if change.code:
+            if change.code == CorruptMessageError.code:
+                self.quarantine.admit(local, change.cause)
+            elif change.code:
                 self._lose(local, change.code, now)
         elif process.state == "running" and process.kind == local.role:
             local.note_running()
@@ -508,16 +518,19 @@ class NodeMachine:
             mine = process.topic_id == local.topic_id
             if mine and process.state != "stopping" and not self.right(process, local):
                 hurry = self.actors.crowded and not self.draining and not self.leaving
+                hurry = hurry or bool(local.damage)
                 self.actors.stop(process, now, force=hurry or state is None or process.kind == FOLLOWER)
                 if process.epoch is not None:
                     self.emit(ToGateways(message=local.stopped(process.epoch)))
-        if holders or local.removing:
+        if holders or local.removing or local.mending:
             return
         if local.role is None:
             if self.directories.owned_by(local):
                 self.directories.remove(local)
             elif not self.directories.is_being_freed(local):
                 self._drop(key, now)
+        elif local.damage:
+            self.quarantine.go_on(local)
         elif local.role == FOLLOWER and local.lost:
             if self.directories.set_aside(local, now):
                 self.starts.report_down(local)

@@ -101,7 +101,7 @@ class Starts:
         machine = self.machine
         if not machine.settled or not machine.due(local) or local.removing or self._downs.waits(local.key):
             return False
-        if local.role == FOLLOWER and (local.lost or machine.draining):
+        if local.damage or (local.role == FOLLOWER and (local.lost or machine.draining)):
             return False
         return not machine.actors.at(local.directory) and machine.directories.owned_by(local)
 
@@ -114,8 +114,12 @@ class Starts:
         if state is None or len(state.replicas) < 2:
             return
         others = any(node != self.machine.node and image.eligible(node) for node in (*state.isr, *state.elr))
-        if local.lost or (local.role == LEADER and others):
-            self._downs.wish(local.key, lost=local.lost)
+        if local.lost or local.damage or (local.role == LEADER and others):
+            self._downs.wish(local.key, lost=local.lost, damaged=bool(local.damage))
+
+    def undecided(self, key: Key) -> bool:
+        """Whether the controller has not yet answered a report of this replica."""
+        return self._downs.waits(key)
 
     def recorded(self, committed: int) -> None:
         """What the controller made of the replicas that are down is in the log below ``committed``."""

@@ -2,6 +2,8 @@
 
 A fetch usually begins where the last answer ended, so that position is remembered. The position is looked up only for a
 new follower or in a compacted segment. A thread first reads bytes that are not in the page cache.
+
+The batches for a follower that is new or lags are checked first. The follower could not see all kinds of damage.
 """
 
 from __future__ import annotations
@@ -14,8 +16,11 @@ from logeion.log import index as indexes
 from logeion.log.log import Log
 from logeion.log.names import INDEX, LOG
 from logeion.log.segment import Segment
-from logeion.log.store import failed
+from logeion.log.store import DamageError, failed
+from logeion.log.survey import damage_in_range
+from logeion.log.walk import Walk
 from logeion.wire.buffers import FileRange
+from logeion.wire.errors import StorageError
 
 from ..lanes.lane import Lane
 from ..messages import LogFetched
@@ -39,7 +44,8 @@ class _Place(msgspec.Struct, gc=False):
 class Feeder:
     """Reads one partition's log for its followers' lanes."""
 
-    def __init__(self, log: Log, system: System) -> None:
+    def __init__(self, log: Log, system: System, on_error: Callable[[Lane, StorageError], None]) -> None:
+        self._on_error = on_error
         self._log = log
         self._loop = system.loop
         self._cold = ColdReads(system)
@@ -48,6 +54,7 @@ class Feeder:
 
     def send(self, lane: Lane, offset: int, max_bytes: int, message: LogFetched) -> None:
         """Tell ``message`` with batches from ``offset`` on. Raises ``StorageError``."""
+        old = lane not in self._places or offset < self._log.high_watermark
         segment, position = self._place(lane, offset)
         size = self._size(segment, position, max_bytes)
         if position + size == segment.size and segment is self._log.active:
@@ -58,19 +65,42 @@ class Feeder:
         if not size:
             # Compaction has removed all records up to the log's end, and only a new record will move that end.
             self._loop.call_later(NOTHING_S, lane.tell, message)
-        elif size <= SMALL:
+        elif size <= SMALL and not old:
             lane.tell(message, [segment.read(position, size)])
         else:
-            self._send_range(lane, message, segment, position, size)
+            self._send_range(lane, message, segment, position, size, offset if old else None)
 
-    def _send_range(self, lane: Lane, message: LogFetched, segment: Segment, position: int, size: int) -> None:
+    def _send_range(
+        self, lane: Lane, message: LogFetched, segment: Segment, position: int, size: int, check_from: int | None
+    ) -> None:
+        files = self._log.store.files
         part, close = self._open(segment, position, size)
 
         def tell() -> None:
-            lane.tell(message, [part], close)
+            try:
+                if check_from is not None:
+                    self._check(
+                        segment,
+                        Walk(files, part.fd, position, position + size, next_offset=0, check_from=0),
+                        check_from,
+                    )
+            except StorageError as error:
+                close()
+                self._on_error(lane, error)
+            else:
+                lane.tell(message, [part], close)
 
         if self._cold.warm([part], tell):
             tell()
+
+    def _check(self, segment: Segment, walk: Walk, offset: int) -> None:
+        log, path = self._log, self._log.store.path(segment.name + LOG)
+        try:
+            what = damage_in_range(log.store, walk, offset, log.epochs, compact=log.config.compact)
+        except OSError as error:
+            raise failed(error, "read", path) from error
+        if what:
+            raise DamageError(f"{path} is damaged {what}", path)
 
     def forget(self, lane: Lane) -> None:
         """This lane is closed."""

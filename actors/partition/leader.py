@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from logeion.log.config import LogConfig
 from logeion.log.log import Log
-from logeion.log.store import is_full
+from logeion.log.store import DamageError, is_full
 from logeion.wire.batch import claims_transaction
 from logeion.wire.errors import (
     ConfigError,
@@ -141,7 +141,7 @@ class LeaderService:
             lag_time_max_s=lag_time_max_s,
             now=loop.time(),
         )
-        self.feeder: Feeder = Feeder(log, system)
+        self.feeder: Feeder = Feeder(log, system, self._cannot_feed)
         self.writer: Writer = Writer(log, hello.epoch)
         self.syncer: LogSyncer = LogSyncer(log, system, done=self._synced, fatal=fatal, syncs=syncs)
         self._listener: LaneListener | None = None
@@ -344,6 +344,12 @@ class LeaderService:
         try:
             self.feeder.send(lane, effect.offset, effect.max_bytes, effect.message)
         except StorageError as error:
+            self._cannot_feed(lane, error)
+
+    def _cannot_feed(self, lane: Lane, error: StorageError) -> None:
+        if isinstance(error, DamageError) or isinstance(error.__cause__, FileNotFoundError):
+            self._fatal(DamageError(str(error), error.path))
+        else:
             # Reads for other followers may still succeed, and this follower asks again.
             log.error("%s cannot feed node %d: %s", self.name, lane.peer.node if lane.peer else -1, error)
             lane.close(str(error))

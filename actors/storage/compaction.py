@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator
 
 from logeion.log.compaction import is_due
 from logeion.log.log import Log
+from logeion.log.store import DamageError
 from logeion.wire.errors import StorageError
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -83,7 +84,7 @@ class Compaction:
                     return
         except StorageError as error:
             log.warning("compaction of %s: %s", self._name, error)
-            if self._log.failed is not None:
+            if self._log.failed is not None or isinstance(error, DamageError):
                 self._fatal(error)
         self._steps = None
         if self._log.unsynced and self._log.failed is None:

@@ -12,9 +12,10 @@ from typing import Generic, NoReturn, Protocol, TypeVar
 from logeion.log.config import LogConfig
 from logeion.log.log import Log
 from logeion.log.opening import has_to_be_checked
-from logeion.wire.errors import KafkaStorageError, StorageError
+from logeion.log.store import DamageError
+from logeion.wire.errors import CorruptMessageError, KafkaStorageError, StorageError
 
-from ..exit_codes import EXIT_CRASH, EXIT_STORAGE
+from ..exit_codes import EXIT_CRASH, EXIT_DAMAGED, EXIT_STORAGE
 from ..messages import AnyMessage, Configure, Slice, StateChanged
 from ..runtime.shell import TRANSIENT, Shell
 from .open_logs import OpenLogs
@@ -147,6 +148,7 @@ class LogShell(Shell, Generic[S]):
             files=self.system.files,
             now_ms=self.system.now_ms(),
             topic_id=spec.topic_id,
+            replicated=spec.slice is not None and len(spec.slice.replicas) > 1,
         )
         for warning in found.warnings:
             log.warning("%s: %s", spec.actor, warning)
@@ -228,7 +230,8 @@ class LogShell(Shell, Generic[S]):
         cause = error.__cause__
         passing = isinstance(cause, OSError) and cause.errno in TRANSIENT
         lost = not passing if self.serving is None else self.serving.lost or not passing
+        damaged = isinstance(error, DamageError)
         if self.node_lane is not None:
-            code = KafkaStorageError.code if lost else 0
+            code = CorruptMessageError.code if damaged else KafkaStorageError.code if lost else 0
             self.node_lane.tell(StateChanged(state="failed", cause=str(error), epoch=self.spec.epoch, code=code))
-        self.system.exit(EXIT_STORAGE if lost else EXIT_CRASH)
+        self.system.exit(EXIT_DAMAGED if damaged else EXIT_STORAGE if lost else EXIT_CRASH)

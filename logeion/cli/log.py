@@ -16,10 +16,13 @@ import click
 import msgspec
 
 from logeion.actors.controller.storage import doubt_vote
+from logeion.log import mending
 from logeion.log.config import LogConfig
 from logeion.log.dump import dump as dump_batches
+from logeion.log.files import Files
 from logeion.log.log import Log
-from logeion.log.names import FAILED
+from logeion.log.names import DAMAGED, FAILED
+from logeion.log.store import Store
 from logeion.log.verify import Report
 from logeion.log.verify import verify as verify_directory
 from logeion.wire.errors import StorageError
@@ -125,6 +128,31 @@ def accept_cut(directory: Path, yes: bool, output: str) -> None:
         print_json({"directory": str(directory), "end": end})
     else:
         say(f"the log in {directory} now ends at offset {end}")
+
+
+@log.command("accept-loss")
+@_DIRECTORY
+@yes_option
+@output_option
+def accept_loss(directory: Path, yes: bool, output: str) -> None:
+    """Give up the damaged records in DIR.
+
+    Use it when the event replica.unrestored says that no replica has these records. All other records keep their
+    offsets. The broker may run: it takes the log back at its next attempt to restore it.
+    """
+    _must_exist(directory)
+    if not (directory / DAMAGED).exists():
+        raise CliError(f"no broker has found damage in {directory}", f"`{_verify(directory)}` looks for damage")
+    confirm("Delete the damaged records for good?", yes, unattended=False)
+    try:
+        lost = mending.accept_loss(Store(Files(), str(directory)), LogConfig())
+    except StorageError as error:
+        raise CliError(str(error), "try again, or stop the broker first") from error
+    if output == "json":
+        print_json({"directory": str(directory), "lost": [{"start": one.start, "end": one.end} for one in lost]})
+    else:
+        offsets = ", ".join(f"{one.start} to {one.end - 1}" for one in lost if one.end > one.start)
+        say(f"the log in {directory} can be used again; lost offsets: {offsets or 'none'}")
 
 
 def _must_exist(directory: Path) -> None:

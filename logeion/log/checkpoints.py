@@ -103,7 +103,7 @@ def decode_recovery_point(data: bytes) -> RecoveryPoint:
     """The recovery point from its file's bytes; raises ``MalformedError``."""
     try:
         return msgspec.json.decode(data, type=RecoveryPoint)
-    except msgspec.DecodeError as error:
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise MalformedError(f"not a recovery point: {error}") from None
 
 
@@ -111,7 +111,7 @@ def decode_clean_shutdown(data: bytes) -> CleanShutdown:
     """The clean-shutdown marker from its file's bytes; raises ``MalformedError``."""
     try:
         return msgspec.json.decode(data, type=CleanShutdown)
-    except msgspec.DecodeError as error:
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise MalformedError(f"not a clean shutdown marker: {error}") from None
 
 

@@ -23,7 +23,7 @@ from logeion.wire.batch import BatchHeader, read_header
 from logeion.wire.errors import CorruptMessageError, MalformedError, StorageError
 from logeion.wire.records import Record, build_batch
 
-from . import checkpoints, names
+from . import checkpoints, gaps, names
 from . import index as indexes
 from .compacted_transactions import CompactedTransactions
 from .config import LONG_MAX
@@ -87,6 +87,7 @@ def compaction(log: Log, now_ms: int) -> Iterator[None]:
             break
     done = dirty[:mapped]
     stop = log.segment_files.end_of(done[-1], log.end_offset)
+    gaps.allow(log.store, stop, log.end_offset)
     for group in _groups(log, [segment for segment in candidates if segment.base < stop]):
         cleaner = _Cleaner(log, group, latest, transactions, now_ms)
         try:

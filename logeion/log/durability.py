@@ -123,6 +123,10 @@ class Durability:
         self.recovery_point = min(self.recovery_point, end)
         if self.doubt is not None:
             self.doubt = (self.doubt[0], min(self.doubt[1], end)) if self.doubt[0] < end else None
+        self.lower_told_end(end)
+
+    def lower_told_end(self, end: int) -> None:
+        """To be called before a cut: a log that ends below ``synced-end`` is damaged. Raises ``StorageError``."""
         if self.told_end > end:
             self._tell(end)
 
@@ -138,10 +142,12 @@ class Durability:
             self._store.warn(str(error))
 
     def _tell(self, end: int) -> None:
-        # In place and without sync, like the state file: the file is used after process crashes only.
+        # In place, like the state file. A power cut may bring back a lower offset, but must not bring back a higher.
         fd = self._store.open_write(names.SYNCED_END, create=self.told_end < 0)
         try:
             self._store.write(fd, names.SYNCED_END, [checkpoints.encode_synced_end(end)], 0)
+            if end < self.told_end:
+                self._store.sync(fd, names.SYNCED_END)
         finally:
             self._store.files.close(fd)
         self.told_end = end

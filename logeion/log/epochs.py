@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from itertools import pairwise
+from operator import itemgetter
 
 from logeion.wire.errors import MalformedError
 
@@ -59,11 +60,8 @@ class EpochCache:
 
     def epoch_at(self, offset: int) -> int:
         """The epoch of the record at ``offset``; -1 if the offset lies before the first known epoch."""
-        found = UNKNOWN
-        for epoch, start in reversed(self.entries):
-            if start <= offset:
-                return epoch
-        return found
+        number = bisect_right(self.entries, offset, key=itemgetter(1))
+        return self.entries[number - 1][0] if number else UNKNOWN
 
     def truncate_end(self, end: int) -> bool:
         """Forget epochs that begin at ``end`` or later; returns whether anything changed."""

@@ -111,15 +111,26 @@ class Log:
         topic_id: str | None = None,
         create: bool = True,
         accept_cut: bool = False,
+        replicated: bool = False,
     ) -> Log:
         """Take the directory's lock, recover, and be ready to append.
 
         ``topic_id`` (32 hex digits) is written into a new directory and compared with that of an old one.
-        ``accept_cut``: the operator allows a log whose sync failed to go on from its last synced offset. Raises
+        ``accept_cut``: the operator allows a log whose sync failed to go on from its last synced offset.
+        ``replicated``: a log that has lost its first or last records is refused, for peers can restore them. Raises
         ``StorageError`` that names the file: locked, damaged, foreign, of another topic, or failed before.
         """
         store = Store(files or Files(), str(directory))
-        log = open_log(cls, store, config, now_ms=now_ms, topic_id=topic_id, create=create, accept_cut=accept_cut)
+        log = open_log(
+            cls,
+            store,
+            config,
+            now_ms=now_ms,
+            topic_id=topic_id,
+            create=create,
+            accept_cut=accept_cut,
+            replicated=replicated,
+        )
         assert isinstance(log, cls)
         return log
 

@@ -8,13 +8,14 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from logeion.wire.batch import BatchHeader, verify_crc
-from logeion.wire.errors import CorruptMessageError, OffsetOutOfRangeError, StorageError, WireError
+from logeion.wire.errors import CorruptMessageError, OffsetOutOfRangeError, WireError
 from logeion.wire.records import Record, batch_records
 
 from . import index as indexes
 from .config import LogConfig
 from .names import LOG, TIME_INDEX
 from .segment import Segment
+from .store import DamageError
 
 if TYPE_CHECKING:
     from .log import Log
@@ -139,7 +140,7 @@ def read_batch(segment: Segment, position: int, header: BatchHeader, config: Log
         verify_crc(data, header)
     except CorruptMessageError as error:
         path = segment.store.path(segment.name + LOG)
-        raise StorageError(f"{path} is damaged at byte {position}: {error}", path) from error
+        raise DamageError(f"{path} is damaged at byte {position}: {error}", path) from error
     try:
         return batch_records(
             data, header, max_bytes=config.max_decompressed_bytes, max_records=config.max_decoded_records

@@ -27,6 +27,8 @@ STATE = "partition-state"
 SYNCED_END = "synced-end"
 LEADER_STATE = "leader-state"
 FAILED = "storage-failed"
+DAMAGED = "damaged"
+GAPS_END = "gaps-end"
 LOCK = ".lock"
 QUORUM_STATE = "quorum-state"
 TEMPORARY = ".tmp"
@@ -43,6 +45,8 @@ SINGLE = frozenset(
         SYNCED_END,
         LEADER_STATE,
         FAILED,
+        DAMAGED,
+        GAPS_END,
         LOCK,
         QUORUM_STATE,
     )

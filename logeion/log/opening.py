@@ -10,7 +10,8 @@ from . import checkpoints, names, truncation
 from .config import LogConfig
 from .files import Files
 from .recovery import Recovery
-from .store import Store, failed
+from .store import DamageError, Store, failed
+from .survey import damage_at_start
 
 if TYPE_CHECKING:
     from .log import Log
@@ -25,6 +26,7 @@ def open_log(
     topic_id: str | None,
     create: bool,
     accept_cut: bool,
+    replicated: bool,
 ) -> Log:
     """See ``Log.open``."""
     _make_directory(store, create)
@@ -48,6 +50,7 @@ def open_log(
             boot_id = store.files.boot_id()
         except OSError as error:
             raise failed(error, "read the boot id for", store.directory) from error
+        _refuse_damage(store, config, look=replicated and failure is None and not store.is_blank)
         found = Recovery(store, config, boot_id=boot_id, now_ms=now_ms).run()
         if not found.synced and found.told_end <= 0 and not found.clean:
             # No sync is known. The process that made this log may have crashed before its first one.
@@ -133,6 +136,15 @@ def take_lock(store: Store) -> int:
         raise StorageError(f"{store.directory} is in use by another process, which has locked {path}", path) from error
     except OSError as error:
         raise failed(error, "lock", path) from error
+
+
+def _refuse_damage(store: Store, config: LogConfig, *, look: bool) -> None:
+    mark = store.read(names.DAMAGED, checkpoints.LIMIT)
+    if mark is not None:
+        cause = mark.decode(errors="replace").strip()
+        raise DamageError(f"{store.directory} waits for its repair: {cause}", store.path(names.DAMAGED))
+    if look and (hole := damage_at_start(store, config)) is not None:
+        raise DamageError(store.path(str(hole)), store.path(names.stem(hole.segment) + names.LOG))
 
 
 def _failure(store: Store) -> checkpoints.Failure | None:

@@ -29,7 +29,7 @@ from .config import LogConfig
 from .epochs import EpochCache
 from .replay import Replayed, replay
 from .segment import Segment
-from .store import Store, failed
+from .store import DamageError, Store, failed
 from .walk import Walk
 
 
@@ -209,7 +209,7 @@ class Recovery:
             return checkpoints.decode_offset(data)
         except MalformedError as error:
             path = self._store.path(names.LOG_START)
-            raise StorageError(
+            raise DamageError(
                 f"{path}: {error}; only this file says which records were deleted: replace this replica", path
             ) from None
 
@@ -283,7 +283,7 @@ class Recovery:
             if walk.fault or walk.position < segment.size:
                 if end < trusted:
                     path = self._store.path(segment.name + names.LOG)
-                    raise StorageError(
+                    raise DamageError(
                         f"{path} is damaged at byte {walk.position}, below the recovery point {trusted}: {walk.fault}; "
                         "restore the file from a replica",
                         path,
@@ -303,7 +303,7 @@ class Recovery:
             self._store.warn(f"{self._store.path(segment.name)} had no index; the index was written again")
             if base != segments.peekitem(-1)[0] and (walk.fault or walk.position < segment.size):
                 path = self._store.path(segment.name + names.LOG)
-                raise StorageError(
+                raise DamageError(
                     f"{path} is damaged at byte {walk.position}: {walk.fault or 'cut short'}; restore the file from "
                     "a replica, or move it out of the log directory if it does not belong there",
                     path,
@@ -324,7 +324,7 @@ class Recovery:
             walk = last.rebuild_indexes(self._config.index_interval_bytes, on_batch=self._note_epoch)
         if walk.fault and walk.fault != "torn":
             path = self._store.path(last.name + names.LOG)
-            raise StorageError(
+            raise DamageError(
                 f"{path} is damaged at byte {walk.position}: {walk.fault}; a crash cannot cause this, so nothing was "
                 "deleted: restore the file from a replica",
                 path,

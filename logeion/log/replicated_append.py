@@ -8,7 +8,7 @@ from logeion.wire.batch import CONTROL, iter_headers, verify_crc
 from logeion.wire.errors import CorruptMessageError, StorageError
 from logeion.wire.markers import Marker, read_marker
 
-from . import truncation
+from . import gaps, truncation
 from .files import Data
 from .run import MAX_RELATIVE, Run, must_roll
 
@@ -29,7 +29,7 @@ def append_fetched(log: Log, view: Data, now_ms: int) -> int:
         # start stay deleted.
         truncation.reset(log, headers[0][1].base_offset)
         run = Run(0, log.end_offset)
-    expected = log.end_offset
+    expected, gaps_end = log.end_offset, 0
     markers: dict[int, Marker | None] = {}
     for at, header in headers:
         verify_crc(whole, header, at)
@@ -38,9 +38,13 @@ def append_fetched(log: Log, view: Data, now_ms: int) -> int:
                 f"the leader sent offset {header.base_offset} of epoch {header.leader_epoch} "
                 f"after offset {expected - 1} of epoch {latest}"
             )
+        if header.base_offset > expected:
+            gaps_end = header.base_offset
         expected, latest = header.next_offset, header.leader_epoch
         if header.attributes & CONTROL and header.producer_id >= 0:
             markers[at] = read_marker(whole[at:], header)
+    if gaps_end:
+        gaps.allow(log.store, gaps_end, log.end_offset)
     try:
         for at, header in headers:
             if must_roll(log, run, header, now_ms):

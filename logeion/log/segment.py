@@ -18,7 +18,7 @@ from logeion.wire.markers import Marker, read_marker
 from . import index as indexes
 from .files import Data
 from .names import INDEX, LOG, SEGMENT_FILES, TIME_INDEX, stem
-from .store import Store, failed
+from .store import DamageError, Store, failed
 from .walk import Walk
 
 
@@ -257,7 +257,7 @@ class Segment:
             except OSError as error:
                 raise failed(error, "read", path) from error
             if walk.fault:
-                raise StorageError(f"{path} is damaged at byte {walk.position}: {walk.fault}", path)
+                raise DamageError(f"{path} is damaged at byte {walk.position}: {walk.fault}", path)
 
     def locate(self, offset: int) -> tuple[int, BatchHeader] | None:
         """Position and header of the batch that holds ``offset``, or of the first one after it; None past the end."""
@@ -296,7 +296,7 @@ class Segment:
             return read_marker(data, header)
         except CorruptMessageError as error:
             path = self.store.path(self.name + LOG)
-            raise StorageError(f"{path} is damaged at byte {position}: {error}", path) from error
+            raise DamageError(f"{path} is damaged at byte {position}: {error}", path) from error
 
     def _pread(self, fd: int, suffix: str, size: int, at: int) -> bytes:
         try:

@@ -4,13 +4,20 @@ from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from typing import TypeVar
 
-from logeion.wire.errors import StorageError
+from logeion.wire.errors import MalformedError, StorageError
 
 from .files import Data, Entry, Files
 
 FULL = frozenset((errno.ENOSPC, errno.EDQUOT))
+
+T = TypeVar("T")
+
+
+class DamageError(StorageError):
+    """The disk works, but a file does not hold what was written to it."""
 
 
 def is_full(error: StorageError) -> bool:
@@ -101,6 +108,14 @@ class Store:
             return None
         except OSError as error:
             raise failed(error, "read", self.path(name)) from error
+
+    def decoded(self, name: str, decode: Callable[[bytes], T], limit: int = 1 << 20) -> T | None:
+        """What a small file says; None when there is none, or when it is malformed."""
+        data = self.read(name, limit)
+        try:
+            return None if data is None else decode(data)
+        except MalformedError:
+            return None
 
     def replace(self, name: str, data: bytes, *, durable: bool) -> None:
         """Put a small file in place of the old one, in one step."""

@@ -18,11 +18,11 @@ from sortedcontainers import SortedList
 
 from logeion.wire.errors import KafkaStorageError, OffsetOutOfRangeError, StorageError
 
+from . import gaps, txn_index
 from . import index as indexes
-from . import txn_index
 from .files import Files
 from .names import INDEX, LOG, TXN_INDEX, parse, stem
-from .store import failed
+from .store import Store, failed
 from .txn_index import Ended
 from .walk import Walk
 
@@ -190,6 +190,12 @@ class LogView:
         except OSError as error:
             raise failed(error, "read the aborted transactions of", path) from error
         return sorted(found, key=lambda entry: entry.first_offset)
+
+    def check_gap(self, start: int, end: int) -> None:
+        """Raises ``StorageError``, unless a compaction may have removed the records from ``start`` to ``end``."""
+        if end > gaps.end(Store(self._files, self.directory), compact=False):
+            self._refresh()  # a repair may have brought a segment back
+            raise StorageError(f"{self.directory} is damaged: offset {start} is missing", self.directory)
 
     def _end_of(self, piece: ByteRange, otherwise: int) -> int:
         """The offset of the batch or the segment that follows a slice."""

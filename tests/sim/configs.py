@@ -12,6 +12,7 @@ from logeion.actors.config import (
     GroupsSection,
     NodeSection,
     ReplicaSection,
+    ScrubSection,
     StorageSection,
     TopicsSection,
 )
@@ -54,6 +55,7 @@ def config_of(on: Host) -> Config:
             fetch_wait_ms=settings.wait_ms,
             fetch_max_bytes=settings.fetch_bytes,
         ),
+        scrub=ScrubSection(interval_ms=settings.scrub_ms, bytes_per_s=1 << 28),
         storage=StorageSection(metadata_snapshot_bytes=settings.snapshot_bytes),
         topics=TopicsSection(configs=dict(settings.topic_defaults)),
         gateway=GatewaySection(failover_wait_ms=settings.failover_wait_ms),

@@ -41,6 +41,10 @@ class _Node(NodeShell):
         self.host.serves_hosts = True
         return NoPort(f"host-{self.spec.node}:9093")
 
+    def _on_lane(self, lane: Any) -> None:
+        """A simulated process has one socket. Other Nodes dial it only for repairs."""
+        (self.repairs.on_lane if lane.peer.kind == "node" else super()._on_lane)(lane)
+
 
 class NodeProcess(ShellProcess):
     """``step`` hands its machine an event from outside."""

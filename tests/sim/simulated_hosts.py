@@ -89,7 +89,7 @@ class Host:
 
     def reached(self, name: str) -> Process | None:
         """The same, for another host."""
-        return self.listening(name) if self.serves_hosts else None
+        return self.listening("node" if name == m.REPAIR else name) if self.serves_hosts else None
 
     # The tree
 

@@ -65,6 +65,7 @@ class Settings(msgspec.Struct, kw_only=True):
     fetch_bytes: int = 16_384
     slow_disk: float = 0.003
     raft_bytes: int = 1_048_576
+    scrub_ms: int = 0
     snapshot_bytes: int = 1_048_576
     assigned: list[int] = []
     # For how long a follower's shell still reads the lanes that its machine has given up.

@@ -20,7 +20,7 @@ from ...security_metadata import AclChanged, CredentialChanged, QuotaChanged
 # The events that are kept of each kind. So a storm of one kind does not push out its cause.
 KEPT = 500
 # The kinds that only this node knows.
-OWN = ("actor.", "group.")
+OWN = ("actor.", "group.", "replica.")
 # The upper bounds of the histogram of gaps, in seconds.
 GAPS = (0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0)
 FAILED_MAX = 20_000
@@ -164,6 +164,12 @@ class Chronicle:
         self.gaps_s[kind] += gap_s
         text = f"{actor} runs again on node {self._node} after {gap_s * 1000:.0f} ms"
         self._note("info", "actor.recovered", text, actor=actor, gap_ms=round(gap_s * 1000))
+
+    def replica(self, level: Level, kind: str, name: str, text: str) -> None:
+        """News of a damaged replica of this node, whose directory has this name."""
+        topic, _, partition = name.rpartition("-")
+        text = f"the replica of {name} on node {self._node} {text}"
+        self._note(level, f"replica.{kind}", text, topic=topic, partition=int(partition))
 
     def group(self, change: m.GroupChanged) -> None:
         """A group has a new state."""

@@ -1,0 +1,70 @@
+"""The logs of this host as the scrubber and the repairs reach them: in a thread, in small steps."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from concurrent.futures import Executor
+from typing import NamedTuple, TypeVar
+
+from logeion.log.config import LogConfig
+from logeion.log.scrub import Scrub
+from logeion.log.store import Store
+from logeion.log.survey import Survey
+
+from ...metadata import Key
+from ...runtime.system import System
+from ..machine import NodeMachine
+
+T = TypeVar("T")
+
+
+class Copy(NamedTuple):
+    """This host's log of one partition. ``peers`` have the other replicas."""
+
+    key: Key
+    name: str
+    store: Store
+    config: LogConfig
+    peers: list[int]
+
+
+class Copies:
+    """``bytes`` counts what the scrubs have read."""
+
+    def __init__(self, system: System, data_dir: str, machine: NodeMachine) -> None:
+        self.system: System = system
+        self.machine: NodeMachine = machine
+        self.bytes: int = 0
+        self._data_dir = data_dir
+        self._threads: Executor | None = None
+
+    def find(self, key: Key) -> Copy | None:
+        """None if this host has no replica of the partition."""
+        machine = self.machine
+        local, state = machine.locals.get(key), machine.image.partition(*key)
+        if local is None or state is None or local.role is None:
+            return None
+        store = Store(self.system.files, f"{self._data_dir}/{local.directory}")
+        config = LogConfig.from_topic(machine.image.topic_configs(local.topic))
+        peers = sorted(set(state.replicas) - {machine.node}, key=lambda node: (node not in state.isr, node))
+        return Copy(key, local.directory, store, config, peers)
+
+    async def run(self, work: Callable[..., T], *arguments: object) -> T:
+        """The result of a call that blocks."""
+        self._threads = self._threads or self.system.threads(3, "scrub")
+        return await self.system.loop.run_in_executor(self._threads, work, *arguments)
+
+    async def survey(self, copy: Copy) -> Survey:
+        """Raises ``StorageError``."""
+        return await self.run(Survey, copy.store, copy.config)
+
+    async def scrub(self, copy: Copy, survey: Survey, rate: int = 0, offset: int | None = None) -> Scrub:
+        """Read the log at ``rate`` bytes a second, or at full speed. Raises ``StorageError``."""
+        scrub = Scrub(survey, replicated=bool(copy.peers))
+        steps = scrub.steps(offset)
+        while (cost := await self.run(lambda: next(steps, None))) is not None:
+            if rate:
+                await asyncio.sleep(cost / rate)
+        self.bytes += scrub.bytes
+        return scrub

@@ -1,0 +1,147 @@
+"""One attempt to mend a damaged log with the batches of the other replicas (docs/replication.md, D3 to D5)."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from logeion.log import checkpoints, mending, names
+from logeion.log.config import LONG_MAX
+from logeion.log.opening import take_lock
+from logeion.log.scrub import Scrub
+from logeion.log.survey import Hole, Survey
+from logeion.wire.errors import StorageError
+
+from ... import messages as m
+from ...features import SETTINGS, supports
+from ...lanes.lane import LaneError
+from ...runtime.shell import TRANSIENT
+from ..events import Mend, Mended
+from ..monitor.peers import Peers
+from .copies import Copies, Copy
+from .scrubber import has_topic_id
+
+ASK_S = 10.0
+# A log that has holes after so many rounds of patches is on a disk that goes on damaging it.
+ROUNDS = 4
+# The pause after a failed attempt is so many times as long as its scrub, which runs at full speed.
+PAUSES = 10
+
+
+class Mender:
+    """``fetched`` counts the bytes that peers have sent."""
+
+    def __init__(self, copies: Copies, peers: Peers, copy: Copy) -> None:
+        self._copies, self._peers, self._copy = copies, peers, copy
+        self._machine = copies.machine
+        self._silent: set[int] = set()
+        self._scrub_s = 0.0
+        self.fetched: int = 0
+
+    async def run(self, order: Mend) -> Mended:
+        """Mend the log. If that fails, find out whether the leader's log can replace it."""
+        key, passing = order.key, False
+        try:
+            cause = await self._locked(order.cause)
+        except StorageError as error:
+            cause, passing = str(error), isinstance(error.__cause__, OSError) and error.__cause__.errno in TRANSIENT
+        if (cause or order.hopeless) and not passing and await self._leader_is_sound():
+            return Mended(key=key, outcome="replace")
+        return Mended(key=key, outcome="stuck" if cause else "mended", cause=cause, pause_s=self._scrub_s * PAUSES)
+
+    async def _locked(self, cause: str) -> str:
+        copy, store, run = self._copy, self._copy.store, self._copies.run
+        lock = await run(take_lock, store)
+        try:
+            await run(mending.begin, store, copy.config, cause)
+            if not await run(has_topic_id, copy):
+                await run(
+                    partial(store.replace, durable=True), names.METADATA, checkpoints.encode_topic_id(copy.key[0])
+                )
+            return await self._mend()
+        finally:
+            store.files.close(lock)
+
+    async def _mend(self) -> str:
+        """Returns why the log is still damaged, or nothing."""
+        copies, copy, clock = self._copies, self._copy, self._copies.system.loop.time
+        for _ in range(ROUNDS):
+            began = clock()
+            scrub = await copies.scrub(copy, await copies.survey(copy))
+            self._scrub_s = clock() - began
+            if not scrub.holes:
+                await copies.run(mending.finish, scrub)
+                return ""
+            if (hole := await self._fill_all(scrub)) is not None:
+                directory = copy.store.directory
+                return (
+                    f"{directory}/{hole}; no replica that answers has these damaged records: start the other replicas, "
+                    f"restore the file from a backup, or give the records up: logeion log accept-loss {directory}"
+                )
+        return f"{copy.store.directory} is damaged again after each repair: replace the disk"
+
+    async def _fill_all(self, scrub: Scrub) -> Hole | None:
+        """Returns the first hole that stays. The last hole is filled first, so the others keep their positions."""
+        survey, run = scrub.survey, self._copies.run
+        left = [hole for hole in reversed(scrub.holes) if not await self._fill(survey, hole)]
+        if left:
+            hole = left[-1]
+            # Records that no other replica has were never acknowledged with acks=all.
+            if hole.start < survey.certain or (self._silent and not await self._leader_is_sound()):
+                return hole
+            if len(left) == len(scrub.holes):
+                await run(mending.cut, survey, hole)
+        await run(mending.index_anew, survey.store, survey.config, [hole.segment for hole in scrub.holes])
+        return None
+
+    async def _fill(self, survey: Survey, hole: Hole) -> bool:
+        patch, run = mending.Patch(survey, hole), self._copies.run
+        try:
+            while patch.offset < hole.end and await self._extend(survey, patch, hole):
+                if hole.end == LONG_MAX and patch.offset >= survey.certain and self._is_spare():
+                    break  # a follower fetches the rest
+            whole = patch.offset >= (hole.end if hole.end < LONG_MAX else max(survey.certain, hole.start + 1))
+            if whole:
+                await run(patch.commit)
+        except StorageError:
+            await run(patch.discard)
+            raise
+        await run(patch.discard)
+        return whole
+
+    async def _extend(self, survey: Survey, patch: mending.Patch, hole: Hole) -> bool:
+        """Whether a peer had the next batches."""
+        topic_id, partition = self._copy.key
+        asked = m.ReadCopy(topic_id=topic_id, partition=partition, offset=patch.offset, end=hole.end)
+        for node in [one for one in self._copy.peers if one not in self._silent]:
+            answer = None
+            if node not in self._machine.image.fenced:
+                answer = await self._peers.try_ask(node, m.REPAIR, asked, m.CopyRead, ASK_S)
+            if answer is None:
+                self._silent.add(node)
+                continue
+            # Replicas compact at different times. A mix of two may have a value whose tombstone is gone.
+            if (answer.compacted or survey.is_compacted(patch.offset)) and self._is_spare():
+                continue
+            sparse = answer.compacted or survey.config.compact
+            if await self._copies.run(partial(patch.add, answer.batches, committed=answer.committed, sparse=sparse)):
+                self.fetched += len(answer.batches)
+                return True
+        return False
+
+    def _is_spare(self) -> bool:
+        return self._machine.quarantine.is_spare(self._machine.locals[self._copy.key])
+
+    async def _leader_is_sound(self) -> bool:
+        """Whether another replica leads, and has just read its whole log. An older release cannot, and is believed."""
+        topic_id, partition = self._copy.key
+        asked = m.CheckCopy(topic_id=topic_id, partition=partition)
+        while self._is_spare() and (state := self._machine.image.partition(topic_id, partition)) is not None:
+            if not supports(self._machine.image.brokers[state.leader].features, SETTINGS, 1):
+                return True
+            try:
+                answer = await self._peers.ask(state.leader, m.REPAIR, asked, m.CopyChecked, ASK_S)
+            except LaneError as error:
+                return f"no {m.REPAIR} here" in str(error)
+            if answer.sound is not None:
+                return answer.sound
+        return False

@@ -1,0 +1,85 @@
+"""The scrubber: one task that reads the logs of this host one after another. A log at rest stays at rest."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import logging
+from collections.abc import Callable
+
+from logeion.log import checkpoints, names
+from logeion.wire.errors import StorageError
+
+from ...config import ScrubSection
+from ...metadata import Key
+from ..events import Damaged
+from .copies import Copies, Copy
+
+log: logging.Logger = logging.getLogger(__name__)
+
+# The first round begins so soon, or a node that is restarted every day would never be scrubbed.
+FIRST_S = 600.0
+# The listing and the small files of a log count as this many bytes.
+LOG_BYTES = 262_144
+# The time for a writer to finish a change that has looked like damage.
+SETTLE_S = 0.2
+
+
+class Scrubber:
+    """``found`` is told of damage that two scrubs in a row have seen."""
+
+    def __init__(self, copies: Copies, settings: ScrubSection, found: Callable[[Damaged], None]) -> None:
+        self._copies, self._settings, self._found = copies, settings, found
+        self.rounds: int = 0
+
+    async def run(self) -> None:
+        """Scrub all logs, again and again."""
+        pause_s, rate = self._settings.interval_ms / 1000, self._settings.bytes_per_s
+        await asyncio.sleep(min(pause_s, FIRST_S))
+        while True:
+            keys = list(self._copies.machine.locals)
+            self._copies.system.chance.shuffle(keys)
+            for key in keys:
+                await self.check(key, rate)
+                await asyncio.sleep(LOG_BYTES / rate)
+            self.rounds += 1
+            await asyncio.sleep(pause_s)
+
+    async def check(self, key: Key, rate: int = 0, offset: int | None = None) -> bool:
+        """Whether the log, or its segment with this offset, was read and is sound."""
+        first, where = await self._look(key, rate, offset)
+        if not first:
+            return first is not None
+        await asyncio.sleep(SETTLE_S)
+        second, _ = await self._look(key, rate if where is None else 0, where)
+        if second == first:
+            self._found(Damaged(key=key, cause=first))
+        return False
+
+    def _serves(self, key: Key) -> bool:
+        machine = self._copies.machine
+        return key in machine.locals and machine.serving(machine.locals[key])
+
+    async def _look(self, key: Key, rate: int, offset: int | None) -> tuple[str | None, int | None]:
+        """The first damage, and its segment. "" for a sound log; None for a log that cannot be judged now."""
+        copies, copy = self._copies, self._copies.find(key)
+        if copy is None or not self._serves(key):
+            return None, None
+        try:
+            survey = await copies.survey(copy)
+            # The only replica of a partition serves before its log is recovered.
+            if survey.swaps or (survey.crashed and not copy.peers):
+                return None, None
+            if copy.peers and not await copies.run(has_topic_id, copy):
+                return f"{names.METADATA} does not name the topic", offset
+            scrub = await copies.scrub(copy, survey, rate, offset)
+        except StorageError as error:
+            log.debug("%s is not scrubbed: %s", copy.name, error)
+            gone = isinstance(error.__cause__, OSError) and error.__cause__.errno in (errno.ENOENT, errno.EIO)
+            return str(error) if gone and copy.peers and self._serves(key) else None, offset
+        return scrub.finding if self._serves(key) else None, scrub.losses[0].segment if scrub.losses else offset
+
+
+def has_topic_id(copy: Copy) -> bool:
+    """Whether the directory is this topic's, and not that of an earlier topic of its name. Blocks."""
+    return copy.store.decoded(names.METADATA, checkpoints.decode_topic_id) == copy.key[0]

@@ -1,0 +1,150 @@
+"""The part of Node that finds and mends damage, and lends batches to the repairs of other Nodes."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Callable, Coroutine
+from typing import Any, TypeVar
+
+from logeion.console.metrics import counter, gauge
+from logeion.console.view import Metric
+from logeion.log.scrub import sound_batches
+from logeion.log.survey import Survey
+from logeion.wire.errors import KafkaStorageError, StorageError
+
+from ... import messages as m
+from ...lanes.kept_lane import raise_errors
+from ...lanes.lane import Lane
+from ...lanes.stream import Frame
+from ...metadata import Key
+from ...runtime.shell import Shell
+from ..events import AnyEvent, Mend, Mended
+from ..monitor.service import Monitor
+from .copies import Copies, Copy
+from .mender import ASK_S, Mender
+from .scrubber import Scrubber, has_topic_id
+
+T = TypeVar("T")
+
+REPAIRS_MAX = 2
+# So many logs are read at a time because a read has failed, each at most once in this time.
+SUSPECTS_MAX, SUSPECT_AGAIN_S = 4, 5.0
+
+
+class Repairs:
+    """``step`` gives an event to the node's machine."""
+
+    def __init__(self, shell: Shell, monitor: Monitor, step: Callable[[AnyEvent], None]) -> None:
+        self._shell, self._monitor, self._step = shell, monitor, step
+        self._copies = Copies(shell.system, shell.spec.data_dir, monitor.machine)
+        self.scrubber: Scrubber = Scrubber(self._copies, shell.config.scrub, step)
+        self._tasks: dict[asyncio.Task[Any], None] = {}
+        self._turns = asyncio.Semaphore(REPAIRS_MAX)
+        self._suspects: set[Key] = set()
+        self._checks: dict[Key, asyncio.Task[bool]] = {}
+        self._counts: Counter[str] = monitor.chronicle.counts
+        self._fetched = 0
+        if shell.config.scrub.interval_ms:
+            self._spawn(self.scrubber.run())
+
+    def close(self) -> None:
+        """Stop. The next Node takes up a repair that is under way."""
+        for task in self._tasks:
+            task.cancel()
+
+    def metrics(self) -> list[Metric]:
+        """The figures since this Node has started."""
+        counts, damaged = self._counts, sum(bool(one.damage) for one in self._copies.machine.locals.values())
+        restored = counts["replica.restored"] + counts["replica.replaced"]
+        return [
+            gauge("logeion_replicas_damaged", "replicas here that wait for their repair", damaged),
+            counter("logeion_damage_found_total", "times that a replica here was damaged", counts["replica.damaged"]),
+            counter("logeion_replicas_restored_total", "damaged replicas that were mended or replaced", restored),
+            counter("logeion_repair_bytes_total", "bytes that repairs took from other replicas", self._fetched),
+            counter("logeion_scrub_bytes_total", "bytes of segments that were checked", self._copies.bytes),
+            counter("logeion_scrub_rounds_total", "rounds of the scrubber over all logs", self.scrubber.rounds),
+        ]
+
+    def _spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+        task = self._shell.loop.create_task(work)
+        self._tasks[task] = None
+        task.add_done_callback(self._tasks.pop)
+        task.add_done_callback(raise_errors)
+        return task
+
+    # The logs of this host
+
+    def suspect(self, key: Key, offset: int | None) -> None:
+        """Scrub the segment of this offset, or the whole log, now."""
+
+        async def check() -> None:
+            if await self.scrubber.check(key, offset=offset):
+                await asyncio.sleep(SUSPECT_AGAIN_S)
+            self._suspects.discard(key)
+
+        if key not in self._suspects and len(self._suspects) < SUSPECTS_MAX:
+            self._suspects.add(key)
+            self._spawn(check())
+
+    def mend(self, order: Mend) -> None:
+        """Try to mend this log, and tell the machine ``Mended``."""
+        self._spawn(self._mend(order))
+
+    async def _mend(self, order: Mend) -> None:
+        local, note = self._copies.machine.locals[order.key], self._monitor.chronicle.replica
+        if not local.repairs:
+            note("error", "damaged", local.directory, f"is damaged: {order.cause}")
+        result, fetched = Mended(key=order.key, outcome="stuck"), 0
+        async with self._turns:
+            if (copy := self._copies.find(order.key)) is not None:
+                mender = Mender(self._copies, self._monitor.peers, copy)
+                result, fetched = await mender.run(order), mender.fetched
+        self._fetched += fetched
+        if result.outcome == "mended":
+            note("info", "restored", local.directory, f"is restored, with {fetched} bytes from other replicas")
+        elif result.outcome == "replace":
+            note("warning", "replaced", local.directory, "is set aside, and copied anew from its leader")
+        elif result.cause and result.cause != local.cause:
+            note("error", "unrestored", local.directory, f"cannot be restored yet: {result.cause}")
+        self._step(result)
+
+    # For other Nodes
+
+    def on_lane(self, lane: Lane) -> None:
+        """The Node of another host has dialled."""
+        lane.on_message = self._on_message
+
+    def _on_message(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
+        if isinstance(message, m.ReadCopy | m.CheckCopy):
+            self._spawn(self._answer(lane, request, message))
+        else:
+            lane.close(f"{m.REPAIR} does not answer {type(message).__name__}")
+
+    async def _answer(self, lane: Lane, request: int, message: m.ReadCopy | m.CheckCopy) -> None:
+        copy = self._copies.find((message.topic_id, message.partition))
+        try:
+            if copy is None:
+                raise StorageError("this node does not know of such a replica")
+            if isinstance(message, m.CheckCopy):
+                lane.reply(request, m.CopyChecked(sound=await self._check(copy.key)))
+            else:
+                lane.reply(request, await self._copies.run(_lend, copy, message))
+        except StorageError as error:
+            lane.reply(request, m.Refused(code=KafkaStorageError.code, reason=str(error)))
+
+    async def _check(self, key: Key) -> bool | None:
+        task = self._checks.get(key)
+        if task is None:
+            task = self._checks[key] = self._spawn(self.scrubber.check(key))
+            task.add_done_callback(lambda _: self._checks.pop(key))
+        await asyncio.wait([task], timeout=ASK_S / 2)
+        return task.result() if task.done() else None
+
+
+def _lend(copy: Copy, asked: m.ReadCopy) -> m.CopyRead:
+    if not has_topic_id(copy):
+        return m.CopyRead()
+    survey = Survey(copy.store, copy.config)
+    batches = sound_batches(survey, asked.offset, asked.end)
+    return m.CopyRead(batches=batches, committed=survey.committed, compacted=survey.is_compacted(asked.offset))

@@ -1,0 +1,212 @@
+"""The repair of a damaged log that no actor has open. All functions block, and raise ``StorageError``.
+
+The file ``damaged`` keeps the log from being opened until the repair is complete. A segment is replaced by a rename,
+and the new file has all sound batches of the old one. So a repair may be interrupted anywhere.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from logeion.wire.batch import BatchHeader, iter_headers, verify_crc
+from logeion.wire.errors import CorruptMessageError
+
+from . import checkpoints, gaps, names
+from .compaction import finish_swap
+from .config import LONG_MAX, LogConfig
+from .epochs import UNKNOWN
+from .files import Data
+from .opening import take_lock
+from .scrub import STEP_BYTES, Scrub
+from .segment import Segment
+from .store import Store
+from .survey import Hole, Survey
+
+
+class Patch:
+    """The segment of a hole, written anew with other batches in the hole. ``offset`` is the next one that it needs."""
+
+    def __init__(self, survey: Survey, hole: Hole) -> None:
+        self._survey, self._store, self._hole = survey, survey.store, hole
+        self.offset: int = hole.start
+        # A hole may be many segments long.
+        self.bases: list[int] = []
+        self._fd, self._size = -1, 0
+        self._sparse = self._other_epochs = False
+
+    def add(self, data: bytes, *, committed: int, sparse: bool) -> bool:
+        """Take those of a peer's batches that this log has had. Returns whether the hole is smaller now.
+
+        ``committed`` is the peer's high watermark. ``sparse`` allows the gaps of the peer's compaction.
+        """
+        before, view, end = self.offset, memoryview(data), self._hole.end
+        try:
+            for at, header in iter_headers(view):
+                verify_crc(view, header, at)
+                first = header.base_offset
+                if first < self.offset or (first > self.offset and not sparse):
+                    break
+                if first < end and (header.next_offset > end or not self._belongs(header, committed)):
+                    break
+                self._sparse |= first > self.offset
+                self.offset = min(header.next_offset, end)
+                if first >= end:
+                    break
+                self._append(view[at : at + header.size], first)
+        except CorruptMessageError:
+            pass  # another peer may have the rest
+        return self.offset > before
+
+    def _belongs(self, header: BatchHeader, committed: int) -> bool:
+        """An offset has one content in each leader epoch (docs/replication.md, L1). A peer may have another epoch's."""
+        survey, offset = self._survey, header.base_offset
+        named = survey.epoch_at(offset)
+        if header.leader_epoch == named:
+            return True
+        if offset >= committed:
+            return False
+        if (offset, header.leader_epoch) == (self._hole.start, self._hole.epoch):
+            self._other_epochs = True
+            return True
+        return offset < survey.committed and (named == UNKNOWN or survey.epochs_wrong)
+
+    def _append(self, batch: Data, offset: int) -> None:
+        self._begin()
+        at_end = self._hole.stop >= self._survey.size(self._hole.segment)
+        if at_end and self._size and self._size + len(batch) > self._survey.config.segment_bytes:
+            self._close()
+            self._open(offset)
+        self._write(batch)
+
+    def _begin(self) -> None:
+        if not self.bases:
+            self._open(self._hole.segment)
+            self._copy(0, self._hole.position)
+
+    def _open(self, base: int) -> None:
+        self.bases.append(base)
+        self._fd, self._size = self._store.open_write(_draft(base), create=True, empty=True), 0
+
+    def _write(self, data: Data) -> None:
+        self._size += self._store.write(self._fd, _draft(self.bases[-1]), [data], self._size)
+
+    def _copy(self, position: int, stop: int) -> None:
+        old = Segment(self._store, self._hole.segment)
+        while position < stop and (data := old.read(position, min(STEP_BYTES, stop - position))):
+            self._write(data)
+            position += len(data)
+
+    def _close(self) -> None:
+        self._store.sync(self._fd, _draft(self.bases[-1]))
+        self._store.files.close(self._fd)
+        self._fd = -1
+
+    def commit(self) -> None:
+        """Put the new files in place. Later holes of the segment must have been filled before, or never."""
+        store, hole = self._store, self._hole
+        self._begin()
+        if hole.stop < self._survey.size(hole.segment):
+            self._copy(hole.stop, LONG_MAX)
+        self._close()
+        if self._sparse:
+            gaps.allow(store, self.offset, self._survey.certain)
+        for base in reversed(self.bases):
+            store.rename(_draft(base), names.stem(base) + names.LOG)
+        if self._other_epochs:
+            store.unlink(names.EPOCHS)  # the next start reads them from the batches
+        store.sync_names()
+
+    def discard(self) -> None:
+        """Remove what was not put in place."""
+        if self._fd >= 0:
+            self._store.files.close(self._fd)
+            self._fd = -1
+        for base in self.bases:
+            self._store.unlink(_draft(base))
+
+
+def _draft(base: int) -> str:
+    return names.stem(base) + names.LOG + names.CLEANED
+
+
+def begin(store: Store, config: LogConfig, cause: str) -> None:
+    """Mark the log as damaged, and undo what would mislead a scrub. The caller has the lock."""
+    if not store.files.exists(store.path(names.DAMAGED)):
+        store.replace(names.DAMAGED, cause.encode() + b"\n", durable=True)
+        store.sync_names()
+    survey = Survey(store, config)
+    for base in survey.swaps:
+        finish_swap(store, base)
+    if survey.start_wrong and survey.state is not None:
+        store.replace(names.LOG_START, checkpoints.encode_offset(survey.state.log_start), durable=True)
+
+
+def cut(survey: Survey, hole: Hole) -> None:
+    """Let the log end where this hole begins."""
+    store = survey.store
+    for base in reversed([one for one in survey.bases if one > hole.segment]):
+        for suffix in names.ALL_SEGMENT_FILES:
+            store.unlink(names.stem(base) + suffix)
+    _leave_out(survey, hole._replace(stop=LONG_MAX))
+
+
+def _leave_out(survey: Survey, hole: Hole) -> None:
+    patch = Patch(survey, hole)
+    try:
+        patch.commit()
+    finally:
+        patch.discard()
+
+
+def index_anew(store: Store, config: LogConfig, bases: Iterable[int]) -> None:
+    """Write the indexes of these segments from their batches."""
+    survey = Survey(store, config)
+    for base in sorted(set(bases) & set(survey.bases)):
+        Segment(store, base, size=survey.size(base)).rebuild_indexes(config.index_interval_bytes)
+
+
+def finish(scrub: Scrub) -> None:
+    """Write the stale files of a log without holes again, and let the log be opened."""
+    survey, store = scrub.survey, scrub.survey.store
+    stale = [one for one in map(names.parse, scrub.stale) if one is not None]
+    index_anew(store, survey.config, (one.base for one in stale if one.kind in names.SEGMENT_FILES))
+    aborts = [one.base for one in stale if one.kind == names.TXN_INDEX]
+    for offset in survey.snapshots:
+        # A start writes the indexes of aborted transactions again, from the newest snapshot on.
+        if offset > min(aborts, default=LONG_MAX) or names.stem(offset) + names.SNAPSHOT in scrub.stale:
+            store.unlink(names.stem(offset) + names.SNAPSHOT)
+    for base in aborts:
+        store.replace(names.stem(base) + names.TXN_INDEX, b"", durable=True)
+    if survey.epochs_wrong:
+        store.replace(names.EPOCHS, scrub.epochs.encode(), durable=True)
+    store.sync_names()
+    store.unlink(names.DAMAGED)
+    store.sync_names()
+
+
+def scrubbed(store: Store, config: LogConfig, *, replicated: bool = False) -> Scrub:
+    """A scrub of the whole log, at full speed."""
+    scrub = Scrub(Survey(store, config), replicated=replicated)
+    for _ in scrub.steps():
+        pass
+    return scrub
+
+
+def accept_loss(store: Store, config: LogConfig) -> list[Hole]:
+    """Remove the damaged batches, and keep all others at their offsets. Returns what is lost."""
+    lock = take_lock(store)
+    try:
+        begin(store, config, "an operator removes damaged batches")
+        scrub = scrubbed(store, config)
+        survey = scrub.survey
+        lost = [one._replace(end=max(survey.certain, one.start)) if one.end == LONG_MAX else one for one in scrub.holes]
+        for hole in reversed(lost):
+            gaps.allow(store, hole.end, survey.certain)
+            if hole.end > hole.start and hole._replace(end=LONG_MAX) in scrub.holes:
+                # Consumers have seen the lost offsets, so new records get later ones.
+                store.replace(names.stem(hole.end) + names.LOG, b"", durable=True)
+            _leave_out(survey, hole)
+        finish(scrubbed(store, config))
+        return lost
+    finally:
+        store.files.close(lock)

@@ -1,0 +1,90 @@
+"""Damaged files under real nodes: the scrubber or a read finds the damage, and the other replicas mend it."""
+
+from __future__ import annotations
+
+import re
+import urllib.request
+from pathlib import Path
+
+from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient, NewTopic
+
+from logeion.log.verify import verify
+
+from .broker import until
+from .cluster import Cluster, running_cluster
+
+KEY = "orders-0"
+VALUES = [b"%04d" % number * 5_000 for number in range(200)]
+QUICK = {"LOGEION_SCRUB__INTERVAL_MS": "200", "LOGEION_SCRUB__BYTES_PER_S": "100000000"}
+
+
+def fill(cluster: Cluster) -> bytes:
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
+    config = {"segment.bytes": "1048576", "min.insync.replicas": "2"}
+    admin.create_topics([NewTopic("orders", 1, 3, config=config)])["orders"].result(20)
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "enable.idempotence": True, "batch.num.messages": 2})
+    for value in VALUES:
+        producer.produce("orders", value, partition=0)
+    assert producer.flush(30) == 0
+    sound = max((content(cluster, node) for node in cluster.nodes), key=len)
+    restored(cluster, sound)
+    return sound
+
+
+def segments(cluster: Cluster, node: int) -> list[Path]:
+    return sorted(cluster.folder_of(node, KEY).glob("*.log"))
+
+
+def content(cluster: Cluster, node: int) -> bytes:
+    return b"".join(path.read_bytes() for path in segments(cluster, node))
+
+
+def flip(path: Path, at: int) -> None:
+    with path.open("r+b") as file:
+        file.seek(at)
+        file.write(bytes([path.read_bytes()[at] ^ 4]))
+
+
+def metric(cluster: Cluster, node: int, name: str) -> float:
+    with urllib.request.urlopen(f"http://{cluster.admin(node)}/metrics", timeout=20) as answer:
+        return float(re.findall(rf"^logeion_{name} (\S+)", answer.read().decode(), re.MULTILINE)[0])
+
+
+def restored(cluster: Cluster, sound: bytes) -> None:
+    until(lambda: all(content(cluster, node) == sound for node in cluster.nodes), seconds=30, what="equal replicas")
+    cluster.wait_healthy()
+
+
+def read(cluster: Cluster) -> list[bytes | None]:
+    consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "none", "enable.auto.commit": False})
+    consumer.assign([TopicPartition("orders", 0, 0)])
+    try:
+        return [message.value() for message in consumer.consume(len(VALUES), 30)]
+    finally:
+        consumer.close()
+
+
+def test_three_replicas_that_are_damaged_in_different_places_mend_each_other(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, environment=QUICK) as cluster:
+        sound = fill(cluster)
+        flip(segments(cluster, 1)[0], 6)
+        flip(segments(cluster, 2)[0], 500_000)
+        flip(segments(cluster, 2)[2].with_suffix(".index"), 6)
+        segments(cluster, 3)[1].write_bytes(segments(cluster, 3)[1].read_bytes()[:100_000])
+        segments(cluster, 3)[2].unlink()
+        restored(cluster, sound)
+        assert read(cluster) == VALUES
+        for node in cluster.nodes:
+            assert verify(cluster.folder_of(node, KEY)).problems == []
+            assert f"the replica of {KEY} on node {node} is damaged" in cluster.tail(5_000)
+        assert metric(cluster, 1, "damage_found_total") == metric(cluster, 1, "replicas_restored_total") == 1
+        assert 0 < metric(cluster, 1, "repair_bytes_total") < 50_000
+
+
+def test_a_consumer_does_not_skip_a_missing_segment_but_waits_for_another_leader(tmp_path: Path) -> None:
+    with running_cluster(tmp_path) as cluster:
+        sound = fill(cluster)
+        segments(cluster, cluster.leader(KEY).node)[1].unlink()
+        assert read(cluster) == VALUES
+        restored(cluster, sound)
