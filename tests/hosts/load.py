@@ -19,6 +19,7 @@ OPTIONS = {
     "producers": 1,
     "burst": 16,
     "commit_s": 0.5,
+    "reaches_ends": False,
     # Those records are refused for their timestamps, which a host with a false clock cannot judge.
     "refused_per_second": 0,
     # By default these clients wait 30 s or more for a silent host. A pause would then measure only their patience.
@@ -27,6 +28,8 @@ OPTIONS = {
         "reconnect.backoff.max.ms": 200,
         "retry.backoff.max.ms": 100,
         "socket.keepalive.enable": True,
+        # A leader sends old records from its file unchecked, until the scrubber has found their damage.
+        "check.crcs": True,
     },
     "aiokafka": {"request_timeout_ms": 500},
 }

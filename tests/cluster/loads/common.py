@@ -41,6 +41,8 @@ class Options(NamedTuple):
     request_ms: int = 0
     # Ends of partitions asked for per second.
     ends_per_second: float = 0.0
+    # Whether a reader also fetches up to the ends, which takes a quarter of a core.
+    reaches_ends: bool = True
     # Records per second that the broker must refuse.
     refused_per_second: float = 0.0
     # After what silence a member of the group is taken for dead: the brokers' least, as clients are killed, too.

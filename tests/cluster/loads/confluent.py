@@ -359,7 +359,8 @@ def main() -> int:
     readers += [Member() for _ in range(OPTIONS.members - 1)]
     # One alone has nobody to leave its partitions to.
     readers += [Member(OPTIONS.churn_s if OPTIONS.members > 1 else 0.0)] * bool(OPTIONS.members)
-    askers: list[threading.Thread] = [Asker(daemon=True), Arriver(daemon=True)] if OPTIONS.ends_per_second else []
+    askers: list[threading.Thread] = [Asker(daemon=True)] if OPTIONS.ends_per_second else []
+    askers += [Arriver(daemon=True)] if OPTIONS.ends_per_second and OPTIONS.reaches_ends else []
     askers += [Refused(0)] if OPTIONS.refused_per_second else []
     for thread in (*senders, *readers, *askers):
         thread.start()

@@ -1,0 +1,126 @@
+"""Bugs planted in a copy of the product, to show that the runs on test hosts can see them. Needs root.
+
+    python -m tests.hosts.plants [NAME ...]
+
+A bug is caught only if a run names an anomaly: a run that merely breaks off does not count. Each attempt is appended
+to bench/results/host_plants.jsonl. Exits with 1 if a bug is not caught.
+"""
+
+from __future__ import annotations
+
+import shutil
+import sys
+import tempfile
+from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
+
+from tests.hosts import chaos, results, sandbox
+from tests.tools import ROOT
+
+FILE = ROOT / "bench/results/host_plants.jsonl"
+# The number of faults in each attempt.
+ATTEMPTS = (2, 6, 18)
+LEADER, FOLLOWER = "actors/partition/machine.py", "actors/replica/machine.py"
+
+
+class Plant(NamedTuple):
+    """``right`` becomes ``wrong`` in each of the files. ``faults`` should bring the bug to light."""
+
+    faults: str
+    files: tuple[str, ...]
+    right: str
+    wrong: str
+
+
+PLANTS = {
+    "acknowledges_before_the_sync": Plant(
+        "power_all", (LEADER, FOLLOWER), "return self.synced_end if self.durable else self.end", "return self.end"
+    ),
+    "acknowledges_before_the_followers": Plant(
+        "split_halves", (LEADER,), "self._committing if item.acks == ACKS_ALL else self._persisting", "self._persisting"
+    ),
+    "acknowledges_at_the_time_out": Plant(
+        "split_halves", (LEADER,), "refusal(error, self.epoch)) for waiter in late", "waiter.answer) for waiter in late"
+    ),
+    "shrinks_the_isr_without_the_controller": Plant(
+        "split_halves", ("actors/partition/isr.py",), "self.maximal = self.committed | wanted", "self.maximal = wanted"
+    ),
+    "overlooks_that_two_logs_differ": Plant(
+        "split_halves",
+        ("actors/partition/replication.py",),
+        "if epoch < fetch.last_epoch or end < fetch.offset:",
+        "if self.end < fetch.offset:",
+    ),
+    "appends_a_repeated_batch": Plant(
+        "disk_slow,power_one",
+        ("logeion/log/producers.py",),
+        "known = self._producers.get(header.producer_id)\n        if known is None:",
+        "known = None\n        if known is None:",
+    ),
+    "forgets_the_producers_at_a_start": Plant(
+        "power_all,all_kill", ("logeion/log/replay.py",), "Replayed(producers,", "Replayed(ProducerStates(),"
+    ),
+    "cuts_to_the_high_watermark_at_a_start": Plant(
+        "power_all",
+        ("logeion/log/opening.py",),
+        "_settle(log, found.log_start, failure)",
+        "_settle(log, found.log_start, failure); '/__' in store.directory or log.truncate(log.high_watermark)",
+    ),
+    "serves_records_above_the_high_watermark": Plant(
+        "split_halves,power_all",
+        ("logeion/log/view.py",),
+        "self._slice(offset, max_bytes, end_segment, end_position)",
+        "self._slice(offset, max_bytes, end_segment, 1 << 40)",
+    ),
+    "never_fences_a_silent_host": Plant(
+        "power_one", ("actors/controller/sessions.py",), "return gone + due", "return gone"
+    ),
+}
+
+
+class Attempt(msgspec.Struct):
+    plant: str
+    faults: dict[str, int]
+    anomalies: dict[str, int]
+    notes: list[str]
+
+
+def patched(plant: Plant) -> dict[str, str]:
+    """The texts of the files with the bug."""
+    texts = {name: (ROOT / name).read_text() for name in plant.files}
+    for name, text in texts.items():
+        assert text.count(plant.right) == 1, f"{name} must have this once; renew the plant: {plant.right}"
+    return {name: text.replace(plant.right, plant.wrong) for name, text in texts.items()}
+
+
+def attempt(name: str, count: int) -> bool:
+    """Whether so many faults catch this bug."""
+    with tempfile.TemporaryDirectory(prefix="logeion-plant-") as folder:
+        source = Path(folder, "source")
+        shutil.copytree(ROOT / "logeion", source / "logeion")
+        for file, text in patched(PLANTS[name]).items():
+            (source / "logeion" / file.removeprefix("logeion/")).write_text(text)
+        faults = (f"--faults={PLANTS[name].faults}", f"--count={count}", f"--seed={count}")
+        (only,), _ = chaos.run(Path(folder), *faults, f"--source={source}", f"--results={folder}/results")
+    results.append(FILE, Attempt(name, only.outcome.counts, only.outcome.anomalies, only.outcome.notes))
+    return bool(only.outcome.anomalies)
+
+
+def main() -> int:
+    names = sys.argv[1:] or list(PLANTS)
+    if set(names) - PLANTS.keys():
+        sys.exit(f"{__doc__}\nThe names: {', '.join(PLANTS)}")
+    if obstacle := sandbox.obstacle():
+        sys.exit(obstacle)
+    missed = 0
+    for name in names:
+        caught = any(attempt(name, count) for count in ATTEMPTS)
+        print(f"{name}: {'caught' if caught else 'NOT CAUGHT'}", flush=True)
+        missed += not caught
+    return int(missed > 0)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,28 @@
+"""What can be checked of the runs on test hosts without making a host."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.cluster.chaos import Outcome
+from tests.hosts import plants, results
+
+
+@pytest.mark.parametrize("name", plants.PLANTS)
+def test_each_planted_bug_still_fits_the_product(name: str) -> None:
+    for file, text in plants.patched(plants.PLANTS[name]).items():
+        compile(text, file, "exec")
+
+
+def test_only_the_faults_of_clean_rounds_count_as_passed() -> None:
+    rounds = [
+        results.Round("run", hosts, Outcome(seed=1, seconds=1.0, counts={"unplug": count}, valid=valid), {}, [])
+        for hosts, count, valid in ((3, 1, True), (3, 2, True), (5, 4, True), (3, 8, "unknown"), (5, 16, False))
+    ]
+    assert "|unplug|3|4|24|" in results.shown([(rounds, None)]).replace(" ", "")
+
+
+def test_the_growth_of_memory_leaves_out_the_warm_up() -> None:
+    cold = [results.Sample(0, 0, 1.0)]
+    warm = [results.Sample(at, 2 * results.MIB * at // 3600, 1.0) for at in range(results.WARM_UP_S, 3600, 10)]
+    assert results.growth(cold + warm).endswith("+2.0 ± 0.0 MiB an hour")
