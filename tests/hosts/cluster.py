@@ -15,7 +15,7 @@ from tests.cluster.broker import until
 from tests.cluster.cluster import FIXED, Cluster
 from tests.hosts.host import Rack, proc_number
 
-# All time-outs are the defaults.
+# All time-outs are the defaults. The scrubber comes every few seconds instead of every day.
 CONFIG = """
 node = {{ id = {host.number}, data_dir = "{host.disk.path}/data" }}
 listeners = {{ bind = ["{host.address}"] }}
@@ -23,6 +23,7 @@ http = {{ bind = ["{host.address}"] }}
 cluster = {{ voters = {voters}, bind = "{host.address}", secret_file = "{secret}" }}
 topics = {{ auto_create = false, configs = {{ "min.insync.replicas" = "2" }} }}
 storage = {{ flush = "ack" }}
+scrub = {{ interval_ms = 4_000, bytes_per_s = 200_000_000 }}
 chaos = {{ enabled = true }}
 """
 

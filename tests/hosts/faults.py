@@ -26,7 +26,7 @@ LASTS_S = (1.2, 2.4)
 TAKEN_OVER_S = 15.0
 JUMP_S = (1.0, 12 * 3600.0)
 SLOW_S, SLOWER = 5.0, 5
-DAMAGED_AT_ONCE, MENDED_S = 24, 60.0
+DAMAGED_AT_ONCE, MENDED_S = 48, 60.0
 
 
 def halves(order: Sequence[int]) -> set[Link]:
@@ -262,7 +262,7 @@ CARDS = {
     "power_all": 17,
     **dict.fromkeys(("split_halves", "split_bridge", "split_ring", "split_one_way", "split_flapping"), 5),
     "clock_jump": 6,
-    "damage": 8,
+    "damage": 6,
     **dict.fromkeys(("unplug", "packet_delay", "packet_loss", "clock_drift", "slow_processor", "no_files"), 1),
     **dict.fromkeys(("disk_full", "disk_slow", "disk_read_only", "disk_write_error", "disk_sync_error"), 1),
     **dict.fromkeys(("leader_kill", "worker_kill"), 8),
