@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 from logeion.wire.errors import ConfigError
 
 from ..config import show_address
+from .https import HttpsDoor
 
 if TYPE_CHECKING:
     import uvicorn
@@ -41,6 +42,7 @@ class AdminPort:
 
     def __init__(self, addresses: list[str], port: int, tls: ssl.SSLContext | None = None) -> None:
         self._tls = tls
+        self._door: HttpsDoor | None = None
         self._sockets: list[socket.socket] = []
         self._server: uvicorn.Server | None = None
         for address in addresses:
@@ -85,6 +87,7 @@ class AdminPort:
         for module in ("uvicorn.protocols.http.h11_impl", f"{__package__}.http_routes"):
             await asyncio.to_thread(importlib.import_module, module)
         import uvicorn
+        from uvicorn.protocols.http.h11_impl import H11Protocol
 
         from .http_routes import application
 
@@ -103,14 +106,23 @@ class AdminPort:
             timeout_keep_alive=KEEP_ALIVE_S,
         )
         config.load()
-        config.ssl = self._tls
         server = self._server = uvicorn.Server(config)
         server.lifespan = config.lifespan_class(config)
         # Not serve(): its main loop wakes ten times a second for signals and dates, neither of which is wanted here.
-        await server.startup(sockets=self._sockets)
+        await server.startup(sockets=self._sockets if self._tls is None else [])
+        if self._tls is not None:
+            state = server.server_state
+            self._door = HttpsDoor(
+                self._sockets,
+                self._tls,
+                lambda: H11Protocol(config, state, {}),
+                lambda: len(state.connections) >= CONNECTIONS_MAX,
+            )
 
     def close(self) -> None:
         """End all connections and give the sockets back."""
+        if self._door is not None:
+            self._door.close()
         if self._server is not None:
             for server in self._server.servers:
                 server.close()

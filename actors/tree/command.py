@@ -494,6 +494,7 @@ def _ask_ready(run_dir: Path, nodes: int, waits: Iterator[float]) -> Any:
 def _announce(details: dict[str, Any], took: float, directory: Path, *, token: bool) -> None:
     """Print the addresses. A service's output goes to a journal, so only ``up`` asks for the ``token``."""
     console, file = details["console"], details["token_file"]
+    scheme = "https://" if details["console"].startswith("https") else "http://"
     lines = (
         f"logeion: node {details['node']} ready in {took:.2f} s (Ctrl-C stops, data is kept)",
         f"  Kafka  {', '.join(details['listeners'])}",
@@ -502,7 +503,7 @@ def _announce(details: dict[str, Any], took: float, directory: Path, *, token: b
             for name, one in details["endpoints"].items()
             if list(details["endpoints"]) != ["PLAINTEXT"]
         ),
-        f"  Admin  {', '.join('http://' + address for address in details['admin'])}",
+        f"  Admin  {', '.join(scheme + address for address in details['admin'])}",
         f"  Data   {directory}",
         f"  Open the console: {with_token(console, file) if token else f'{console} (the token is in {file})'}",
     )

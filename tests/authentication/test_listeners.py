@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from logeion.actors.gateway.entrance import REQUESTS_MAX
+from logeion.actors.node.https import HANDSHAKES_MAX
 from logeion.certificates import LOOPBACK
 from logeion.wire.apis import (
     APIS,
@@ -232,3 +233,16 @@ def test_the_log_says_why_a_token_is_refused_if_the_client_overlooks_it(tmp_path
         client.send(3, 12, NO_TOPICS)
         assert client.is_closed()
         logged(broker, "the token has expired")
+
+
+def test_the_admin_http_limits_its_handshakes_too(broker: Broker, files: Secrets) -> None:
+    with contextlib.ExitStack() as stack:
+        silent = [stack.enter_context(SecuredClient(broker.admin)).socket for _ in range(HANDSHAKES_MAX + 5)]
+        silent.pop().sendall(b"GET /metrics HTTP/1.0\r\n\r\n")
+        silent.pop().close()
+        admin = stack.enter_context(
+            contextlib.closing(http.client.HTTPSConnection(broker.admin, context=files.context()))
+        )
+        admin.request("GET", "/metrics")
+        assert admin.getresponse().status == 200
+        assert len(select.select(silent, [], [], 0)[0]) >= 4

@@ -1,0 +1,67 @@
+"""Accepts the admin HTTP's connections when it has TLS.
+
+asyncio calculates a handshake in Node's loop and takes 256 KB for it. uvicorn would begin any number of handshakes at
+once, which could hold up Node's heartbeats. Here their rate and their number have limits.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+import ssl
+from collections.abc import Callable
+
+PAUSE_S = 0.01
+HANDSHAKES_MAX, HANDSHAKE_S = 64, 10.0
+
+
+class HttpsDoor:
+    """Gives each connection a ``protocol``. While the server is ``full``, new connections are closed."""
+
+    def __init__(
+        self,
+        sockets: list[socket.socket],
+        context: ssl.SSLContext,
+        protocol: Callable[[], asyncio.Protocol],
+        full: Callable[[], bool],
+    ) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._sockets, self._context, self._protocol, self._full = sockets, context, protocol, full
+        # The oldest handshake is the first, and gives way at the limit.
+        self._handshakes: list[asyncio.Task[None]] = []
+        for bound in sockets:
+            bound.setblocking(False)
+            self._listen(bound)
+
+    def _listen(self, bound: socket.socket) -> None:
+        if bound.fileno() >= 0:
+            self._loop.add_reader(bound, self._accept, bound)
+
+    def _accept(self, bound: socket.socket) -> None:
+        self._loop.remove_reader(bound)
+        self._loop.call_later(PAUSE_S, self._listen, bound)
+        try:
+            sock, _ = bound.accept()
+        except OSError:
+            return
+        if self._full():
+            sock.close()
+            return
+        self._handshakes = [task for task in self._handshakes if not task.done()]
+        if len(self._handshakes) >= HANDSHAKES_MAX:
+            self._handshakes.pop(0).cancel()
+        self._handshakes.append(self._loop.create_task(self._secure(sock)))
+
+    async def _secure(self, sock: socket.socket) -> None:
+        with contextlib.suppress(OSError):
+            await self._loop.connect_accepted_socket(
+                self._protocol, sock, ssl=self._context, ssl_handshake_timeout=HANDSHAKE_S
+            )
+
+    def close(self) -> None:
+        """End the handshakes. The caller closes the listening sockets right afterwards."""
+        for bound in self._sockets:
+            self._loop.remove_reader(bound)
+        for task in self._handshakes:
+            task.cancel()
