@@ -21,6 +21,8 @@ log: logging.Logger = logging.getLogger(__name__)
 
 # The most connections accepted in one turn of the loop, so that many new ones do not hold up the existing ones.
 ACCEPTS = 64
+# The same at a listener with handshakes, whose connections cost more.
+SECURED_ACCEPTS = 4
 
 # The pause before new connections are accepted again after an error, such as too many open files.
 REST_S = 1.0
@@ -59,7 +61,7 @@ class Port:
 
     def _accept(self, listener: socket.socket) -> None:
         settings = self._gateway.config.listeners.at(listener.getsockname()[1])
-        for _ in range(ACCEPTS):
+        for _ in range(ACCEPTS if settings.protocol == "PLAINTEXT" else SECURED_ACCEPTS):
             try:
                 sock, peer = listener.accept()
             except (BlockingIOError, InterruptedError, ConnectionAbortedError):

@@ -14,13 +14,15 @@ import socket
 import ssl
 from typing import Any
 
-from logeion.host import cork, kernel_encrypts
+from logeion.host import cork, kernel_encrypts, wake_at
 from logeion.wire.buffers import FileRange
 
 from .stream import FrameStream
 
 # The most bytes in a TLS record.
 RECORD = 16_384
+# Inside a large frame the loop wakes only for so many bytes: librdkafka sends records of about 2 KB one by one.
+PORTION = 65_536
 
 _gathered = memoryview(bytearray(16 * RECORD))
 
@@ -39,10 +41,19 @@ class TlsStream(FrameStream):
         self._tls = sock
         self._in_kernel = kernel_encrypts(sock)
         self._reads_soon = False
+        self._wakes_at = 1
         super().__init__(loop, sock, **options)
         self._receive = self._decrypt
 
     # In
+
+    def _on_readable(self) -> None:
+        super()._on_readable()
+        # OpenSSL may have taken a record of the missing bytes from the socket already.
+        size = PORTION if self.unfinished > PORTION + 2 * RECORD else 1
+        if size != self._wakes_at and self._tcp and not self.closed:
+            self._wakes_at = size
+            wake_at(self._tls, size)
 
     def _decrypt(self, room: Any) -> int:
         read: Any = self._tls.read

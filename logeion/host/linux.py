@@ -274,6 +274,11 @@ def cork(sock: socket.socket, corked: bool) -> None:
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, corked)
 
 
+def wake_at(sock: socket.socket, size: int) -> None:
+    """Let a TCP socket count as readable only with so many bytes, with a full buffer, or at its end."""
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, size)
+
+
 def kernel_encrypts(sock: socket.socket) -> bool:
     """Whether OpenSSL has given the kernel the keys for what this socket sends (kernel TLS)."""
     sol_tls, tls_tx, header_size = 282, 1, 4

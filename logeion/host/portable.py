@@ -356,6 +356,10 @@ def cork(sock: socket.socket, corked: bool) -> None:
     """Nothing: the TCP_NOPUSH of macOS does not send the rest when it is taken back."""
 
 
+def wake_at(sock: socket.socket, size: int) -> None:
+    """Nothing: the socket is readable with every byte, which only costs more turns."""
+
+
 def kernel_encrypts(sock: socket.socket) -> bool:
     """Never: macOS has no kernel TLS."""
     return False

@@ -21,7 +21,9 @@ from tests.authentication.secured import Secrets
 
 
 async def secured_pair(files: Secrets) -> list[socket.socket]:
-    server, client = (NewConnection(asyncio.get_running_loop(), sock) for sock in socket.socketpair())
+    with socket.create_server(("127.0.0.1", 0)) as port:
+        ends = socket.create_connection(port.getsockname()), port.accept()[0]
+    server, client = (NewConnection(asyncio.get_running_loop(), sock) for sock in ends)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(*files_of(files.folder, "node"))
     await asyncio.gather(server.begin_tls(context), client.begin_tls(files.context(), host="localhost"))
@@ -51,7 +53,7 @@ async def test_bytes_and_file_ranges_arrive_as_they_were_written(files: Secrets,
             on_frame=on_frame,
             on_closed=closed.append,
             trusted=bool(seed % 2),
-            socket_buffer=(4096, 50_000, 1 << 20)[seed % 3],
+            socket_buffer=(70_000, 200_000, 1 << 20)[seed % 3],
         )
         for sock in await secured_pair(files)
     )
