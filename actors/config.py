@@ -505,6 +505,11 @@ def _check_meaning(config: Config, origins: Mapping[str, str]) -> None:
             raise ConfigError(
                 f"{origins[setting]}: {setting} is empty; to listen for clients of this host only, write 127.0.0.1"
             )
+    if set(config.sasl.jwks_url) & set("?@#"):
+        raise ConfigError(
+            f"{origins['sasl.jwks_url']}: sasl.jwks_url may have neither a query nor a password, because settings are "
+            "shown and logged; download such an address into sasl.jwks_file"
+        )
     if config.limits.first_frame_bytes > config.limits.frame_bytes:
         raise ConfigError(
             f"{origins['limits.first_frame_bytes']}: limits.first_frame_bytes is above limits.frame_bytes"

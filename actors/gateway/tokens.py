@@ -193,9 +193,7 @@ class FetchedKeys:
             else http.client.HTTPConnection(url.netloc, timeout=FETCH_S)
         )
         with contextlib.closing(connection):
-            connection.request(
-                "GET", f"{url.path or '/'}?{url.query}".removesuffix("?"), headers={"User-Agent": "logeion"}
-            )
+            connection.request("GET", url.path or "/", headers={"User-Agent": "logeion"})
             with connection.getresponse() as response:
                 if response.status != http.client.OK:
                     raise ConnectionError(f"the answer has status {response.status}")
@@ -211,7 +209,7 @@ def _checked(address: str) -> SplitResult:
     with contextlib.suppress(ValueError):
         url = urlsplit(address)
         safe = url.scheme == "https" or (url.scheme == "http" and is_loopback(url.hostname or ""))
-        if safe and url.hostname and url.port != 0 and url.username is None:
+        if safe and url.hostname and url.port != 0:
             return url
     raise ConfigError("sasl.jwks_url must be https://HOST[:PORT]/PATH; http is allowed for loopback addresses only")
 

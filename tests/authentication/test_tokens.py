@@ -108,7 +108,7 @@ class Provider(http.server.BaseHTTPRequestHandler):
 
     def do_GET(self) -> None:
         self.server.asked += 1
-        self.send_response(200 if self.server.jwks and self.path == "/keys?a=b" else 503)
+        self.send_response(200 if self.server.jwks and self.path == "/keys" else 503)
         self.send_header("Content-Length", str(len(self.server.jwks)))
         self.end_headers()
         self.wfile.write(self.server.jwks)
@@ -121,7 +121,7 @@ def provider(files: Secrets) -> Iterator[Any]:
     with http.server.HTTPServer(("127.0.0.1", 0), Provider) as server:
         server.socket = context.wrap_socket(server.socket, server_side=True)
         server.jwks, server.asked = SIGNER.jwks, 0
-        address = f"https://127.0.0.1:{server.server_port}/keys?a=b"
+        address = f"https://127.0.0.1:{server.server_port}/keys"
         server.settings = replace(SETTINGS, jwks_url=address, jwks_ca_file=str(files.authority.cert_file))
         threading.Thread(target=server.serve_forever, args=(0.01,)).start()
         yield server

@@ -1,4 +1,4 @@
-"""Each foreign client at a secured listener: it writes a value and returns what it reads back, or its error as text."""
+"""Each client at a secured listener: it writes a value and returns what it reads back, or its error as text."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ import time
 import uuid
 from collections.abc import Callable
 from functools import partial
+from types import SimpleNamespace
 from typing import Any
 
 import aiokafka
@@ -22,6 +23,8 @@ import kafka
 import msgspec
 from kafka.net.sasl.oauth import AbstractTokenProvider
 
+import logeion
+from logeion.errors import LogeionError
 from tests.interop.peers import NODE_MODULES, NODE_PACKAGE, java_program
 
 WITHIN_S = 30
@@ -52,6 +55,18 @@ def python_settings(login: Login) -> dict[str, Any]:
     settings = {"bootstrap_servers": login.address, "security_protocol": login.protocol, "ssl_context": context}
     sasl = {"sasl_mechanism": login.mechanism, "sasl_plain_username": login.user, "sasl_plain_password": login.password}
     return settings | sasl if login.mechanism else settings
+
+
+def with_logeion(login: Login) -> str:
+    settings = python_settings(login) | {"sasl_oauth_token_provider": SimpleNamespace(token=lambda: login.password)}
+    if not login.mechanism:
+        del settings["sasl_oauth_token_provider"]
+    with logeion.Producer(**settings) as producer:
+        for pause in login.pauses_ms:
+            time.sleep(pause / 1000)
+            offset = producer.send(login.topic, login.value.encode()).get(WITHIN_S).offset
+    with logeion.Consumer(login.topic, **settings, auto_offset_reset="earliest") as consumer:
+        return next(record.value.decode() for record in consumer if record.offset == offset)
 
 
 def with_kafka_python(login: Login) -> str:
@@ -131,7 +146,7 @@ def one_by_one(attempt: Callable[[Login], str], logins: list[Login]) -> list[str
         logging.root.addHandler(handler)
         try:
             outcomes.append(attempt(login))
-        except (kafka.errors.KafkaError, aiokafka.errors.KafkaError) as error:
+        except (LogeionError, kafka.errors.KafkaError, aiokafka.errors.KafkaError) as error:
             outcomes.append(f"{error!r} / {handler.stream.getvalue()}")
         finally:
             logging.root.removeHandler(handler)
@@ -146,6 +161,7 @@ def in_program(command: list[str], logins: list[Login]) -> list[str]:
 
 
 ATTEMPTS: dict[str, Callable[[list[Login]], list[str]]] = {
+    "logeion": partial(one_by_one, with_logeion),
     "kafka-python": partial(one_by_one, with_kafka_python),
     "aiokafka": partial(one_by_one, lambda login: asyncio.run(with_aiokafka(login))),
     "confluent-kafka": partial(one_by_one, with_confluent),

@@ -1,4 +1,4 @@
-"""Every foreign client with every protocol and mechanism, and the errors that it gets.
+"""Every client with every protocol and mechanism, and the errors that it gets.
 
 With KAFKA_PEER=kafka (`make kafka-peer`) the same expectations are tried on Apache Kafka.
 """
@@ -81,6 +81,11 @@ def place(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Place]:
         yield Place(files, addresses)
 
 
+def need(name: str) -> None:
+    if name in CLIENTS:
+        CLIENTS[name][1]()
+
+
 def refused_logins(place: Place) -> dict[str, Login]:
     logins = {
         "PLAIN password": place.login("SASL_SSL", "PLAIN", password="wrong"),
@@ -121,6 +126,7 @@ OWN = {
     },
     "confluent-kafka": {},
     "kcat": {},
+    "logeion": {},
     "java": {
         "broker's authority": "SslAuthenticationException.*unable to find valid certification path",
         "broker expired": "SslAuthenticationException.*validity check failed",
@@ -128,9 +134,9 @@ OWN = {
 }
 
 
-@pytest.mark.parametrize("name", CLIENTS)
+@pytest.mark.parametrize("name", ATTEMPTS)
 def test_a_client_gets_in_by_every_way_and_gets_kafkas_errors(place: Place, name: str) -> None:
-    CLIENTS[name][1]()
+    need(name)
     ways = [("SSL", None), *((listener, one) for listener in ("SASL_PLAINTEXT", "SASL_SSL") for one in MECHANISMS)]
     logins = {f"{listener} {one}": place.login(listener, one) for listener, one in ways} | refused_logins(place)
     if name == "kcat":
@@ -146,9 +152,9 @@ def test_a_client_gets_in_by_every_way_and_gets_kafkas_errors(place: Place, name
 
 def test_clients_renew_their_sessions_in_time(tmp_path: Path) -> None:
     """aiokafka and Debian's kcat cannot do that: they connect again."""
-    names, files = ["kafka-python", "confluent-kafka", "kafkajs", "java"], Secrets(tmp_path)
+    names, files = ["logeion", "kafka-python", "confluent-kafka", "kafkajs", "java"], Secrets(tmp_path)
     for name in names:
-        CLIENTS[name][1]()
+        need(name)
     with secured_broker(files, "max_reauth_ms = 6000\n") as broker, ThreadPoolExecutor(len(names)) as threads:
         place = Place(files, addresses_of(broker))
         login = place.login("SASL_SSL", "SCRAM-SHA-256", pauses_ms=(0, *[2000] * 4))
