@@ -9,12 +9,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 import socket
 import ssl
 from typing import Any
 
-from logeion.host import cork, kernel_encrypts, wake_at
+from logeion.host import cork, kernel_encrypts, read_into, wake_at
 from logeion.wire.buffers import FileRange
 
 from .stream import FrameStream
@@ -121,7 +120,7 @@ class TlsStream(FrameStream):
                 room[:] = memoryview(part)[: len(room)]
             elif self._in_kernel:
                 break
-            elif os.preadv(part.fd, [room], part.position) < len(room):
+            elif read_into(part.fd, room, part.position) < len(room):
                 raise OSError(0, "the file ended before the end of a range")
             have += len(room)
             if have == len(_gathered):

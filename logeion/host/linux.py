@@ -264,6 +264,11 @@ def send_descriptor(inbox: socket.socket, descriptor: int, data: bytes) -> None:
 MORE: int = socket.MSG_MORE
 
 
+def read_into(source: int, room: memoryview, position: int) -> int:
+    """Fill ``room`` from this position of a file. Returns the bytes read, which are fewer at the end of the file."""
+    return os.preadv(source, [room], position)
+
+
 def send_file(target: int, source: int, position: int, size: int) -> int:
     """Send a part of a file to a socket that does not wait. Returns the bytes sent; 0 at the end of the file."""
     return os.sendfile(target, source, position, size)

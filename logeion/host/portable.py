@@ -346,6 +346,13 @@ def send_descriptor(inbox: socket.socket, descriptor: int, data: bytes) -> None:
 MORE: int = 0
 
 
+def read_into(source: int, room: memoryview, position: int) -> int:
+    """With one more copy."""
+    data = os.pread(source, len(room), position)
+    room[: len(data)] = data
+    return len(data)
+
+
 def send_file(target: int, source: int, position: int, size: int) -> int:
     """Through this process's memory: the ``sendfile`` of each system counts and fails in its own way."""
     data = os.pread(source, min(size, PIECE), position)

@@ -126,7 +126,7 @@ OWN = {
     },
     "confluent-kafka": {},
     "kcat": {},
-    "logeion": {},
+    "logeion": {"broker's authority": "unable to get local issuer", "broker expired": "certificate has expired"},
     "java": {
         "broker's authority": "SslAuthenticationException.*unable to find valid certification path",
         "broker expired": "SslAuthenticationException.*validity check failed",
