@@ -26,6 +26,8 @@ from tests.authentication.secured import Secrets, SecuredClient, addresses_of, s
 from tests.cluster.broker import Broker
 
 MECHANISM = "SCRAM-SHA-256"
+# The handshakes stay open for the whole measurement, also on a slow machine.
+SETTINGS = '[storage]\nflush = "os"\n[limits]\nhandshake_ms = 300000\n'
 FIGURES = ("ack p50 ms", "ack p99 ms", "ack max ms", "new login ms", "gateway MiB")
 
 
@@ -66,7 +68,7 @@ def measure(
 
 
 def one_round(files: Secrets, count: int) -> dict[str, dict[str, float]]:
-    with secured_broker(files, '[storage]\nflush = "os"\n', "--fresh") as broker, logged_in(broker, files) as client:
+    with secured_broker(files, SETTINGS, "--fresh") as broker, logged_in(broker, files) as client:
         client.create("acks", 1)
         phases = {"before": measure(broker, files, client)}
         ours, theirs = multiprocessing.Pipe()
