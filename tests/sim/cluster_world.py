@@ -394,11 +394,8 @@ def chunks(start: int, seeds: int, step: int = 1) -> list[tuple[int, int, int]]:
 
 @contextlib.contextmanager
 def workers(jobs: int) -> Iterator[object]:
-    """``map`` over so many processes."""
-    if jobs == 1:
-        yield map
-        return
-    with multiprocessing.get_context("fork").Pool(jobs) as pool:
+    """``map`` over so many processes. They are replaced now and then, because each world leaves memory behind."""
+    with multiprocessing.get_context("fork").Pool(jobs, maxtasksperchild=8) as pool:
         yield pool.imap
 
 

@@ -201,6 +201,7 @@ class Producer(Caller):
         partitions = self.chance.sample(self.world.partitions(TOPIC), self.chance.choice((1, 2, 2)))
         if not self.bumps:
             await self._add(partitions)
+            transaction.may_reopen = self.unsure
         for truth in partitions:
             bodies = [self._produce(transaction, truth) for _ in range(self.chance.choice((1, 1, 2)))]
             if plan == "give up" and truth is partitions[-1]:

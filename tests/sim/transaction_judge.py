@@ -50,6 +50,9 @@ class Transaction:
     transactional_id: str
     batches: dict[str, list[bytes]] = field(default_factory=dict)
     has_offset: bool = False
+    # In the old protocol a late copy of AddPartitionsToTxn begins a transaction anew, and a late batch may join that.
+    # No broker can tell. The batch must still be aborted (T2, T6).
+    may_reopen: bool = False
     # Why it must not commit; empty once it may.
     forbidden: str = "its producer has not asked to commit"
     # The outcome and its first witness.
@@ -126,7 +129,7 @@ class TransactionJudge:
     def _enter(self, ledger: Ledger, batch: Batch, where: str) -> None:
         commit = decision_of(batch)
         if commit is None:
-            if self._owners.get(batch.body) in ledger.ended:
+            if self._owners.get(batch.body) in ledger.ended and not self._owners[batch.body].may_reopen:
                 raise Violated(f"T5: {where} belongs to {self._owners[batch.body]}, whose marker came before")
             ledger.open.setdefault(batch.producer, []).append(batch)
             return
