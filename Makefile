@@ -93,6 +93,10 @@ chaos: install ## MINUTES=10 of faults of power, network, disks, clocks and proc
 process-chaos: install ## MINUTES=10 of kill -9, SIGSTOP and restarts on three nodes, judged; needs no root: SEED=0
 	$(PY) -m tests.cluster.chaos --minutes $(MINUTES) --seed $(SEED)
 
+.PHONY: rolling
+rolling: install ## one rolling upgrade and ten rolling restarts under load
+	$(PY) -m tests.cluster.rolling
+
 .PHONY: transaction-kills
 transaction-kills: install ## KILLS=500 of partitions, coordinators and nodes under transactions, judged: SEED=0
 	$(PY) -m tests.cluster.transaction_kills --kills $(KILLS) --seed $(SEED)

@@ -18,6 +18,7 @@ from .metadata_entry import MetadataEntry
 from .security_metadata import AclChanged, CredentialChanged, QuotaChanged, SecurityImage, SecurityRecord
 
 METADATA_VERSION = "metadata.version"
+CORDONED = "cordoned.log.dirs"
 QUORUM, ADDRESS = "quorum", "address"
 # The topic configs that name its throttled replicas (KIP-73).
 THROTTLED = frozenset(("leader.replication.throttled.replicas", "follower.replication.throttled.replicas"))
@@ -347,6 +348,10 @@ class MetadataImage:
         first = records[0] if records else None
         same = isinstance(first, ClusterCreated) and first.cluster_id == self.cluster_id
         return bool(self.cluster_id) and not same
+
+    def cordoned(self, node: int) -> bool:
+        """Whether this node takes no new replicas."""
+        return "*" in self.configs_of("broker", str(node)).get(CORDONED, "")
 
     def eligible(self, node: int) -> bool:
         """Whether this node may lead and be in an ISR: registered, not fenced, not shutting down."""

@@ -32,6 +32,7 @@ from logeion.log.config import (
 )
 
 from .log_levels import LEVELS, LOGGERS
+from .metadata import CORDONED
 from .patterns import compiled
 
 TOPIC, BROKER, LOGGER, GROUP, CLIENT_METRICS = "topic", "broker", "broker-logger", "group", "client-metrics"
@@ -102,6 +103,15 @@ CONNECTIONS: dict[str, TopicConfig] = _table(
     ("max.connections.per.ip.overrides", STRING, "", _overrides, "the limits of single addresses, as ADDRESS:COUNT,…"),
 )
 
+
+def _all_or_none(value: Value) -> str:
+    return "" if value in ([], ["*"]) else "a broker has one log directory: write * for it"
+
+
+PLACEMENT: dict[str, TopicConfig] = _table(
+    (CORDONED, LIST, "", _all_or_none, "* keeps new replicas off this broker (KIP-1066)")
+)
+
 # The broker keys that the first release knows.
 FIRST_OF_BROKERS = frozenset(THROTTLES)
 
@@ -109,6 +119,7 @@ _DEFAULTS = TOPIC_CONFIGS | BROKER_ONLY
 BROKER_CONFIGS: dict[str, TopicConfig] = {
     **{name: msgspec.structs.replace(_DEFAULTS[key], name=name) for name, key in BROKER_NAMES.items()},
     **CONNECTIONS,
+    **PLACEMENT,
     **THROTTLES,
 }
 

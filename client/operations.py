@@ -143,10 +143,14 @@ class Feature(msgspec.Struct, frozen=True):
 
 
 class Operations:
-    """Operations on a cluster. Each call raises the broker's error as a KafkaError, or a ClientError."""
+    """Operations on a cluster. Each call raises the broker's error as a KafkaError, or a ClientError.
 
-    def __init__(self, cluster: Cluster) -> None:
+    With ``node``, that broker answers all calls.
+    """
+
+    def __init__(self, cluster: Cluster, node: int | None = None) -> None:
         self._cluster = cluster
+        self._node = node
 
     # Describing
 
@@ -433,7 +437,7 @@ class Operations:
         return int(self._cluster.request_timeout_s * 1000)
 
     async def _any(self, api_key: int, request: Struct) -> Struct:
-        return await self._cluster.call(api_key, request)
+        return await self._cluster.call(api_key, request, node=self._node)
 
     async def _change(self, api_key: int, request: Struct, kind: type[R]) -> R:
         """Sends a request to the controller, or to any broker if metadata has no address of the controller.
@@ -444,6 +448,7 @@ class Operations:
         async def ask() -> R:
             known = self._cluster.metadata
             node = known.controller_id if known.controller_id in known.brokers else None
+            node = node if self._node is None else self._node
             timeout_s = self._cluster.request_timeout_s + 1.0
             return cast(R, await self._cluster.call(api_key, request, node=node, timeout_s=timeout_s))
 

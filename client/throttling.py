@@ -77,7 +77,7 @@ class Throttling:
         if changes:
             known = self._cluster.metadata
             node = known.controller_id if known.controller_id in known.brokers else None
-            await self._alter([_resource(TOPIC_RESOURCE, *one) for one in changes.items()], node)
+            await _alter(self._cluster, [_resource(TOPIC_RESOURCE, *one) for one in changes.items()], node)
 
     async def _brokers(self, nodes: Iterable[int], changes: list[Change]) -> None:
         """Changes settings of these brokers, each by a request to the broker itself, as Kafka requires.
@@ -86,21 +86,28 @@ class Throttling:
         """
         for node in nodes:
             if node in self._cluster.metadata.brokers:
-                await self._alter([_resource(BROKER_RESOURCE, str(node), changes)], node)
+                await alter_broker(self._cluster, node, changes)
 
-    async def _alter(self, resources: list[IncrementalAlterConfigsResource], node: int | None) -> None:
-        request = IncrementalAlterConfigsRequest(resources=resources)
 
-        async def ask() -> None:
-            answer = cast(
-                IncrementalAlterConfigsResponse,
-                await self._cluster.call(INCREMENTAL_ALTER_CONFIGS, request, node=node),
-            )
-            for one in answer.responses:
-                if one.error_code:
-                    raise for_code(one.error_code)(one.error_message or f"the throttle of {one.resource_name!r}")
+async def alter_broker(cluster: Cluster, node: int, changes: list[Change]) -> None:
+    """Changes settings of one broker. If that broker is down, another one is asked, which only Logeion allows."""
+    asked = node if node in cluster.metadata.brokers else None
+    await _alter(cluster, [_resource(BROKER_RESOURCE, str(node), changes)], asked)
 
-        await self._cluster.retrying(ask, what="a change of throttles")
+
+async def _alter(cluster: Cluster, resources: list[IncrementalAlterConfigsResource], node: int | None) -> None:
+    request = IncrementalAlterConfigsRequest(resources=resources)
+
+    async def ask() -> None:
+        answer = cast(
+            IncrementalAlterConfigsResponse,
+            await cluster.call(INCREMENTAL_ALTER_CONFIGS, request, node=node),
+        )
+        for one in answer.responses:
+            if one.error_code:
+                raise for_code(one.error_code)(one.error_message or f"the settings of {one.resource_name!r}")
+
+    await cluster.retrying(ask, what="a change of settings")
 
 
 def _resource(kind: int, name: str, changes: list[Change]) -> IncrementalAlterConfigsResource:

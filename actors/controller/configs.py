@@ -21,7 +21,7 @@ from logeion.wire.errors import (
 )
 
 from ..messages import AlterConfigs, ConfigChange
-from ..metadata import THROTTLED, ConfigChanged, MetadataImage, MetadataRecord, PartitionChanged, Topic
+from ..metadata import CORDONED, THROTTLED, ConfigChanged, MetadataImage, MetadataRecord, PartitionChanged, Topic
 from ..resources import BROKER, CLIENT_METRICS, GROUP, LOGGER, TABLES, TOPIC
 from . import elections, features
 
@@ -97,6 +97,8 @@ def _alter_broker(image: MetadataImage, request: AlterConfigs) -> list[MetadataR
         )
     if request.name and any(change.key == MIN_ISR for change in request.changes):
         raise InvalidConfigError(f"{MIN_ISR} is one for all brokers: leave out the broker's number")
+    if not request.name and any(change.key == CORDONED for change in request.changes):
+        raise InvalidConfigError(f"{CORDONED} is a setting of one broker: give the broker's number")
     changes = _changes(image, request, image.configs_of(BROKER, request.name))
     records: list[MetadataRecord] = [*changes]
     defaults = image.defaults_with(changes)

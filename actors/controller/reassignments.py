@@ -23,6 +23,7 @@ from ..messages import PartitionToReassign
 from ..metadata import MetadataImage, PartitionChanged
 from . import elections
 from .elections import Assignment, Rules, RulesByTopic
+from .topics import check_not_cordoned
 
 
 def partition(image: MetadataImage, topic: str, number: int) -> PartitionChanged:
@@ -46,6 +47,7 @@ def reassign(
     targets = list(wanted.replicas)
     before = [node for node in state.replicas if node not in state.adding]
     _check_targets(image, targets, where)
+    check_not_cordoned(image, [node for node in targets if node not in state.replicas], where)
     if not allow_factor_change and len(targets) != len(before):
         raise InvalidReplicationFactorError(f"{where} has {len(before)} replicas; {len(targets)} would be a change")
     adding = [node for node in targets if node not in before]

@@ -163,18 +163,33 @@ def _checked_assignments(image: MetadataImage, assignments: Mapping[int, Sequenc
         unknown = [broker for broker in replicas if broker not in image.brokers]
         if unknown:
             raise InvalidReplicaAssignmentError(f"partition {partition} is assigned to unknown broker {unknown[0]}")
+        check_not_cordoned(image, replicas, f"partition {partition}")
     return found
+
+
+def check_not_cordoned(image: MetadataImage, nodes: Sequence[int], where: str) -> None:
+    """Raises ``InvalidReplicaAssignmentError`` if one of these nodes takes no new replicas."""
+    for node in filter(image.cordoned, nodes):
+        raise InvalidReplicaAssignmentError(f"{where}: {_drained(node)}")
+
+
+def _drained(node: int) -> str:
+    return f"broker {node} is drained, and takes no new replicas until `logeion cluster undrain {node}`"
 
 
 def _place(image: MetadataImage, partitions: int, factor: int) -> list[list[int]]:
     """Replicas on live nodes, and on others only if the factor needs them (they follow once they are back)."""
     _check_factor(image, factor)
-    live = [node for node in image.brokers if image.eligible(node)]
+    takers = [node for node in image.brokers if not image.cordoned(node)]
+    live = [node for node in takers if image.eligible(node)]
+    if factor > len(takers) or not live:
+        drained = min(image.brokers.keys() - set(takers))
+        raise InvalidReplicationFactorError(f"too few brokers for replication factor {factor}: {_drained(drained)}")
     racks = {node: broker.rack for node, broker in image.brokers.items()}
     placed = image.partition_count
     replicas = place(live, partitions, min(factor, len(live)), placed, racks)
     if factor > len(live):
-        away = sorted(image.brokers.keys() - set(live))
+        away = sorted(set(takers) - set(live))
         for at, nodes in enumerate(replicas, placed):
             nodes += (away[at % len(away) :] + away[: at % len(away)])[: factor - len(live)]
     return replicas

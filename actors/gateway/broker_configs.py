@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from .state import GatewayState
 
 ADMIN_LISTENER = "logeion.admin.listener"
+BROKER_EPOCH = "logeion.broker.epoch"
 
 
 def broker_rows(gateway: GatewayState, local: tuple[str, int]) -> list[Row]:
@@ -36,7 +37,14 @@ def broker_rows(gateway: GatewayState, local: tuple[str, int]) -> list[Row]:
             TYPES["string"],
             "where this node's admin HTTP listens, host:port",
             True,
-        )
+        ),
+        Row(
+            BROKER_EPOCH,
+            [Layer(BROKER_EPOCH, str(mine.broker_epoch if mine else -1), Source.STATIC_BROKER)],
+            TYPES["long"],
+            "the epoch of this node's registration, which grows with each start",
+            True,
+        ),
     ]
     rows += _own(gateway.config)
     rows += _kafkas(gateway, local)

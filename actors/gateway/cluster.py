@@ -132,6 +132,7 @@ async def describe_log_dirs(
         topics=list(topics.values()),
         total_bytes=disk.f_blocks * disk.f_frsize,
         usable_bytes=disk.f_bavail * disk.f_frsize,
+        is_cordoned=image.cordoned(gateway.node),
     )
     return DescribeLogDirsResponse(results=[result])
 

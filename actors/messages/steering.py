@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from logeion.console.steering import Fault, Line, NodeTree, Order
+from logeion.console.steering import Fault, Line, NodeOrder, NodeTree, Order
 
 from .base import Message
 
@@ -37,6 +37,12 @@ class Inflict(Message, frozen=True, kw_only=True):
 
     fault: Fault
     key: bytes
+
+
+class StopNode(Message, frozen=True, kw_only=True):
+    """Node to Node: have your command stop or restart the whole node. The answer is Done."""
+
+    order: NodeOrder
 
 
 class Hinder(Message, frozen=True, kw_only=True):
@@ -91,6 +97,7 @@ AnySteeringMessage = (
     | DescribeActors
     | ActorsDescribed
     | Inflict
+    | StopNode
     | Hinder
     | Inspect
     | Inspected

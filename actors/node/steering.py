@@ -10,15 +10,16 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from logeion.console.routes import HttpError
-from logeion.console.steering import ActorDetail, Chaos, Fault, Lines, NodeTree, Order, Target, Tree
+from logeion.console.steering import ActorDetail, Chaos, Fault, Lines, NodeOrder, NodeTree, Order, Target, Tree
 from logeion.wire.errors import InvalidRequestError
 
 from .. import messages as m
 from ..lanes.kept_lane import raise_errors
 from ..lanes.lane import Lane, LaneError, RefusedError
 from ..lanes.stream import Frame
+from ..runtime import outages
 from . import targets
-from .injector import ON_LANES, Injector
+from .injector import ANSWER_FIRST_S, ON_LANES, Injector
 from .inspector import Inspector
 
 if TYPE_CHECKING:
@@ -147,6 +148,20 @@ class NodeSteering:
         if last:
             await self.injector.inflict(fault, message.key)
 
+    async def stop_node(self, order: NodeOrder) -> None:
+        await self._find(str(order.node))
+        await self._ask(order.node, m.StopNode(order=order), INFLICT_S)
+
+    def _stop_here(self, order: NodeOrder) -> None:
+        try:
+            command = outages.reach_command(self._shell.spec.run_dir)
+        except OSError as error:
+            raise HttpError(503, f"node {self._node} is still starting, or is stopping", "try again") from error
+        if order.dry_run:
+            command.close()
+        else:
+            self._shell.loop.call_later(ANSWER_FIRST_S, outages.order, command, outages.Stop(order.restart))
+
     # Between Nodes
 
     async def _ask(self, node: int, message: m.AnyMessage, timeout_s: float = 0.0) -> m.AnyMessage:
@@ -202,6 +217,8 @@ class NodeSteering:
                 return m.LinesRead(lines=await self.inspector.lines(message))
             case m.Inflict():
                 await self.injector.inflict(message.fault, message.key)
+            case m.StopNode():
+                self._stop_here(message.order)
             case m.Steer():
                 await self.act(message.order, chaos=True)
             case m.Disturb():

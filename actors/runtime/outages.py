@@ -1,4 +1,4 @@
-"""A whole node is killed or paused on purpose. The node's command does that, and outlives it.
+"""A whole node is stopped, restarted, killed or paused on purpose. The node's command does that, and outlives it.
 
 Node gives the order by a datagram. During the outage no actor can hear ``heal``. So the command waits for a datagram
 from another node, at the UDP port with the number of the cluster port.
@@ -29,7 +29,13 @@ DATAGRAM_MAX = 256
 LOOK_S = 0.1
 
 
-class Outage(msgspec.Struct, frozen=True):
+class Stop(msgspec.Struct, frozen=True, tag=True):
+    """The node stops as after SIGTERM, and starts again if ``restart``."""
+
+    restart: bool
+
+
+class Outage(msgspec.Struct, frozen=True, tag=True):
     """The node's processes stand still for this long if ``paused``; otherwise they are dead for this long."""
 
     paused: bool
@@ -51,7 +57,7 @@ def reach_command(run_dir: Path) -> socket.socket:
     return sock
 
 
-def order(command: socket.socket, outage: Outage) -> None:
+def order(command: socket.socket, outage: Outage | Stop) -> None:
     """Send the order, and close the socket. A command that has stopped listening ends the node anyway."""
     with command, contextlib.suppress(OSError):
         command.send(msgspec.msgpack.encode(outage))
@@ -66,21 +72,21 @@ def end(host: str, port: int, key: bytes) -> None:
 
 
 class Orders:
-    """The command's end. It listens only where faults are allowed."""
+    """The command's end. It takes outages only where faults are allowed."""
 
     def __init__(self, config: Config, run_dir: Path, poll: select.poll) -> None:
         self._sock = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
         self._sock.setblocking(False)
-        if config.chaos.enabled:
-            # A node on a full disk runs without this socket.
-            with contextlib.suppress(OSError):
-                bind_path(self._sock, run_dir / SOCKET)
-                poll.register(self._sock, select.POLLIN)
+        self._decoder = msgspec.msgpack.Decoder(Outage | Stop if config.chaos.enabled else Stop)
+        # A node on a full disk runs without this socket.
+        with contextlib.suppress(OSError):
+            bind_path(self._sock, run_dir / SOCKET)
+            poll.register(self._sock, select.POLLIN)
 
-    def take(self) -> Outage | None:
+    def take(self) -> Outage | Stop | None:
         """The order that has come, if any."""
         try:
-            return msgspec.msgpack.decode(self._sock.recv(DATAGRAM_MAX), type=Outage)
+            return self._decoder.decode(self._sock.recv(DATAGRAM_MAX))
         except (OSError, msgspec.DecodeError):
             return None
 

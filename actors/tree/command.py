@@ -38,6 +38,7 @@ from ..runtime.thespian_traps import install as install_traps
 from .claim import Claim, StartError, claim, clear_run, erase
 from .options import Options, check_cluster, check_guarded, check_kind, check_tie, held_by, located, settings
 from .ports import Ports
+from .reloading import can_reload, reload
 from .restarts import Policy, Restarts
 from .secured import check_listeners
 from .vigil import DISK_MAX_S
@@ -55,8 +56,8 @@ STOP_S, STOP_MAX_S = 15.0, DISK_MAX_S + 15.0
 DRAIN_S = 10.0
 # If the tree ends more often than this, another one would not help, and the command gives up.
 TREES = Policy(intensity=10, period_s=30.0)
-# The cause of a tree's end that does not count towards that limit.
-ON_PURPOSE = "killed on purpose"
+# The causes of a tree's end that do not count towards that limit.
+ON_PURPOSE, RESTART = "killed on purpose", "restarted by an operator"
 
 
 OnReady = Callable[[dict[str, Any], float], None]
@@ -64,8 +65,15 @@ OnReady = Callable[[dict[str, Any], float], None]
 the seconds since the command's start."""
 
 
-def run(options: Options, defaults: Mapping[str, object] | None = None) -> int:
-    """Run a node until it is told to stop; returns the exit code. ``defaults`` are this command's default settings."""
+def run(
+    options: Options,
+    defaults: Mapping[str, object] | None = None,
+    then: Callable[[Path, dict[str, Any]], None] | None = None,
+) -> int:
+    """Run a node until it is told to stop; returns the exit code. ``defaults`` are this command's default settings.
+
+    ``then`` gets the data directory and the details whenever a tree has become ready.
+    """
     outlets.install()
     try:
         check_tie(options.tied_to_fd)
@@ -103,9 +111,12 @@ def run(options: Options, defaults: Mapping[str, object] | None = None) -> int:
             _announce(details, took, directory, token=not options.guarded)
         if options.ready_file is not None:
             write_ready(options.ready_file, details.pop("cluster_id"), [details])
+        if then is not None:
+            then(directory, details)
 
+    reloaded = options.config_file if options.guarded else None
     try:
-        return Command(config, directory, held, ports, on_ready, options.tied_to_fd).run()
+        return Command(config, directory, held, ports, on_ready, options.tied_to_fd).run(reloaded)
     finally:
         held.release()
 
@@ -166,7 +177,8 @@ class Command:
         keep_open(held.tree)
         self._wake_in, self._wake_out = host.wake_pipe()
 
-    def run(self) -> int:
+    def run(self, reloaded: Path | None = None) -> int:
+        """Returns the exit code. ``reloaded`` is the file of settings, if an operator's restart reads it again."""
         host.lead_tree()
         install_traps(self.config.node.id)
         for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
@@ -182,11 +194,15 @@ class Command:
                 cause = self._await_ready()
                 served = served or not cause
             if not cause:
-                cause = self._watch_tree()
-            if not cause:
+                cause = self._watch_tree(reloaded)
+            if cause in ("", RESTART):
                 self._drain()
                 self._stop_tree()
-                return 0
+                if not cause or self._stopped():
+                    shutil.rmtree(self.directory / "run", ignore_errors=True)
+                    return 0
+                if reloaded is not None:
+                    reload()
             self._kill_tree()
             # The other nodes may be down by now.
             self._nodes = 1
@@ -195,7 +211,7 @@ class Command:
             lost = self._held.lost()
             if lost is not None:
                 return complain(lost, self._say)
-            if cause == ON_PURPOSE:
+            if cause in (ON_PURPOSE, RESTART):
                 clear_run(self.directory / "run")
                 continue
             cause, hint = self._explained(cause)
@@ -345,7 +361,7 @@ class Command:
         readable = select.select(list(self._watch), [], [], 0)[0]
         return self._watch[readable[0]] if readable else ""
 
-    def _watch_tree(self) -> str:
+    def _watch_tree(self, reloaded: Path | None) -> str:
         """Watch the tree until the command must stop, or the tree must be ended.
 
         Returns an empty text in the first case. In the second it returns the cause: the admin or the Supervisor has
@@ -367,7 +383,12 @@ class Command:
                 reap()
                 if self._stopped():
                     return ""
-                if (outage := orders.take()) is not None:
+                if isinstance(outage := orders.take(), outages.Stop):
+                    if outage.restart and reloaded is not None and not can_reload(reloaded):
+                        continue
+                    log.warning("an operator %s this node", "restarts" if outage.restart else "stops")
+                    return RESTART if outage.restart else ""
+                if outage is not None:
                     self._endure(outage)
                     if not outage.paused:
                         return ON_PURPOSE
@@ -438,7 +459,6 @@ class Command:
             now = time.monotonic()
         hangs.close()
         self._kill_tree()
-        shutil.rmtree(self.directory / "run", ignore_errors=True)
 
     def _kill_tree(self) -> None:
         """End every process below this one, however deep, and wait for them."""

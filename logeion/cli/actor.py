@@ -9,6 +9,7 @@ from logeion.console.steering import ActorDetail, Lines, Order
 
 from . import actor_lines
 from .common import connection_options, output_option, print_json, size_text, yes_option
+from .lifecycle.commands import move
 from .steering import AnyNode, Duration, act, time_text
 from .terminal import note, say
 
@@ -18,11 +19,14 @@ _id_argument = click.argument("actor", metavar="ID")
 
 @click.group()
 def actor() -> None:
-    """Show one actor or its log; restart, kill, pause or resume it.
+    """Show one actor or its log; move, restart, kill or pause it.
 
     ID is as `logeion tree` shows it, such as partition/orders-0 or worker/2.1. For a follower add its node:
     replica/orders-0@3.
     """
+
+
+actor.add_command(move)
 
 
 @actor.command()

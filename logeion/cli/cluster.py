@@ -22,6 +22,7 @@ from .common import (
     yes_option,
 )
 from .hints import again
+from .lifecycle.commands import OF_CLUSTER
 from .reassign import reassign, tell
 from .terminal import note, person_at_stderr, say
 from .transaction import OLDER_THAN_S, hanging_object, older_than_option
@@ -41,14 +42,17 @@ SHOWN = 20
 
 @click.group()
 def cluster() -> None:
-    """Show health and nodes; move replicas, leaders and voters."""
+    """Show health and nodes; rebalance, drain, restart, upgrade."""
 
 
 # Health -----------------------------------------------------------------------------------------------------------
 
 
-async def examine(cluster: Cluster, older_than_s: float = OLDER_THAN_S) -> Health:
-    """The cluster's health, from the brokers' answers to ordinary client requests."""
+async def examine(cluster: Cluster, older_than_s: float | None = OLDER_THAN_S) -> Health:
+    """The cluster's health, from the brokers' answers to ordinary client requests.
+
+    If ``older_than_s`` is None, transactions are not checked.
+    """
     from logeion.client.health import judge
     from logeion.client.operations import Operations
     from logeion.errors import KafkaError
@@ -73,14 +77,14 @@ async def examine(cluster: Cluster, older_than_s: float = OLDER_THAN_S) -> Healt
     return await _with_hanging(cluster, judge(state, controller, partitions, least, adding, silent), older_than_s)
 
 
-async def _with_hanging(cluster: Cluster, found: Health, older_than_s: float) -> Health:
+async def _with_hanging(cluster: Cluster, found: Health, older_than_s: float | None) -> Health:
     """Adds the hanging transactions, if all leaders and coordinators can be asked."""
     from msgspec.structs import replace
 
     from logeion.client.transaction_admin import TransactionAdmin
     from logeion.errors import TopicAuthorizationFailedError, UnsupportedVersionError
 
-    if found.controller is None or found.silent or found.offline:
+    if older_than_s is None or found.controller is None or found.silent or found.offline:
         return found
     try:
         hanging = await TransactionAdmin(cluster).hanging_transactions(older_than_s=older_than_s)
@@ -201,24 +205,33 @@ def nodes(output: str, bootstrap: str, timeout_s: float) -> None:
 async def _node_rows(cluster: Cluster) -> list[dict[str, Any]]:
     from logeion.client.operations import Operations
 
+    from .lifecycle.survey import known_as_cordoned
+
     operations = Operations(cluster)
     state = await operations.describe()
     partitions = await operations.partitions()
     quorum = await _quorum(operations)
     voters = set() if quorum is None else {one.node for one in quorum.voters}
     leader = state.controller_id if quorum is None else quorum.leader
+    cordoned = await known_as_cordoned(cluster)
     return [
         {
             "node": one.node,
             "address": f"{one.host}:{one.port}",
             "rack": one.rack,
-            "state": "fenced" if one.fenced else "running",
+            "state": "fenced" if one.fenced else _running_state(one.node in cordoned, one.node, partitions),
             "role": "controller" if one.node == leader else "voter" if one.node in voters else "broker",
             "leads": sum(partition.leader == one.node for partition in partitions),
             "replicas": sum(one.node in partition.replicas for partition in partitions),
         }
         for one in state.nodes
     ]
+
+
+def _running_state(cordoned: bool, node: int, partitions: list[PartitionState]) -> str:
+    if not cordoned:
+        return "running"
+    return "draining" if any(node in one.replicas for one in partitions) else "drained"
 
 
 async def _quorum(operations: Operations) -> QuorumState | None:
@@ -300,7 +313,8 @@ def _needless(error: KafkaError | None) -> bool:
     return error is not None and error.name == "ELECTION_NOT_NEEDED"
 
 
-cluster.add_command(reassign)
+for _command in (reassign, *OF_CLUSTER):
+    cluster.add_command(_command)
 
 
 @cluster.command()

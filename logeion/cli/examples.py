@@ -15,6 +15,7 @@ EXAMPLES = r"""
 up -n 3  # a cluster on this machine
 up --data /tmp/try --fresh  # begin without old data
 serve --config node.toml
+serve --config node.toml --join  # a new host takes its share
 topic create orders -p 6 -r 3  # six partitions, three copies of each
 topic create prices -c cleanup.policy=compact
 topic ls
@@ -31,6 +32,13 @@ consume orders -f '%k %v %o\n'  # key, value and offset
 consume orders -g billing -n 100  # the next hundred of a group
 cluster health --wait 60  # wait until all is well
 cluster reassign orders --to 2,3,4 --wait
+cluster rebalance --dry-run  # show what would move
+cluster drain 3 --throttle 50MB/s
+cluster undrain 3
+cluster decommission 3  # node 3 leaves for good
+cluster replace 3 4  # node 4 takes over from node 3
+cluster restart  # all nodes, one at a time
+cluster upgrade --run 'ssh {host} ./upgrade.sh'
 cluster elect  # the preferred replicas lead again
 cluster voters --add 4
 cluster features --set metadata.version=2
@@ -46,6 +54,8 @@ tree --problems  # only the actors with trouble
 actor show partition/orders-0
 actor log partition/orders-0 --follow
 actor restart partition/orders-0
+actor move partition/orders-0 2  # node 2 leads
+actor move replica/orders-0@3 4  # from node 3 to node 4
 trace partition/orders-0
 chaos crash partition/orders-0  # crash a leader
 chaos kill 2 --for 30s  # node 2 is gone for so long

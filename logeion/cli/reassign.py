@@ -73,7 +73,7 @@ def reassign(
         run_client(bootstrap, timeout_s, _unthrottle)
         _say_lifted(output)
         return
-    limit = None if rate is None else _rate(rate)
+    limit = None if rate is None else rate_of(rate)
     if nodes is None and not cancel:
         if partitions:
             raise click.UsageError(
@@ -114,7 +114,7 @@ def _key(one: PartitionState) -> tuple[str, int]:
     return one.topic, one.partition
 
 
-def _rate(text: str) -> int:
+def rate_of(text: str) -> int:
     """Bytes a second from a text such as ``10MB/s``, or from a plain number as for Kafka's own tool."""
     found = RATE.fullmatch(text.strip())
     rate = int(float(found[1]) * UNITS[found[2].lower()]) if found else 0

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
 import click
 
-from .common import check_system
+from . import profiles
+from .common import check_system, profile_option
 
 # Defaults for a cluster that differ from those of a single node.
 DEFAULTS = {"groups.offsets_partitions": 8, "transactions.state_partitions": 8}
@@ -26,7 +29,12 @@ DEFAULTS = {"groups.offsets_partitions": 8, "transactions.state_partitions": 8}
     help="Write this file once the node is ready: host:port on each line. FILE.json gets the details.",
 )  # fmt: skip
 @click.option("--tied-to-fd", type=click.IntRange(0), hidden=True, help="Stop at the end of file of this pipe.")
-def serve(config_file: Path, data: Path | None, ready_file: Path | None, tied_to_fd: int | None) -> None:
+@click.option("--join", is_flag=True, help="For a new node: take a share of the existing partitions, once.")
+@click.option("--throttle", "rate", metavar="RATE", help="With --join: the most that each node copies, such as 10MB/s.")
+@profile_option
+def serve(
+    config_file: Path, data: Path | None, ready_file: Path | None, tied_to_fd: int | None, join: bool, rate: str | None
+) -> None:
     """Run one node of a cluster until SIGTERM. Before the node stops, other nodes take over its partitions.
 
     All nodes have the same cluster.voters and the same secret in cluster.secret_file. Each node has its own node.id and
@@ -34,8 +42,20 @@ def serve(config_file: Path, data: Path | None, ready_file: Path | None, tied_to
     ID@HOST:PORT with their cluster ports. The nodes may start in any order.
     """
     check_system()
+    if rate is not None and not join:
+        raise click.UsageError("--throttle needs --join")
     from logeion.actors.tree.command import run
     from logeion.actors.tree.options import Options
 
     options = Options(data=data, ready_file=ready_file, tied_to_fd=tied_to_fd, config_file=config_file, guarded=True)
-    sys.exit(run(options, DEFAULTS))
+    sys.exit(run(options, DEFAULTS, _joining(rate) if join else None))
+
+
+def _joining(rate: str | None) -> Callable[[Path, dict[str, Any]], None]:
+    from .lifecycle.joining import Joining
+    from .reassign import rate_of
+
+    options = [] if rate is None else [f"--throttle={rate_of(rate)}"]
+    if source := profiles.current().source:
+        options.append(f"--profile={source}")
+    return Joining(options).begin

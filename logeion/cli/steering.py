@@ -41,7 +41,11 @@ class AnyNode:
 
     def order(self, path: str, order: Order) -> Fault:
         """Have the order carried out. An order is never sent twice."""
-        return _decoded(self._running().request(path, msgspec.to_builtins(order)), Fault)
+        return _decoded(self.post(path, order), Fault)
+
+    def post(self, path: str, body: msgspec.Struct) -> bytes:
+        """Send the body once, and return the answer."""
+        return self._running().request(path, msgspec.to_builtins(body))
 
     def _running(self) -> AdminNode:
         if not self._probe():

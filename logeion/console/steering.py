@@ -85,6 +85,14 @@ class Order(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     dry_run: bool = False
 
 
+class NodeOrder(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Stop a whole node as SIGTERM does, and start it again if ``restart``. ``dry_run`` only reaches the node."""
+
+    node: Annotated[int, Meta(ge=0, lt=2**31)]
+    restart: bool
+    dry_run: bool = False
+
+
 class Fault(msgspec.Struct, frozen=True, kw_only=True):
     """An order with its targets found. ``seconds`` is 0 for an act that does not last.
 
@@ -150,6 +158,9 @@ class Steering(Protocol):
 
     async def act(self, order: Order, *, chaos: bool) -> Fault:
         """Carry out the order."""
+
+    async def stop_node(self, order: NodeOrder) -> None:
+        """Pass the order to its node. Does not wait for the node's end."""
 
     def chaos(self) -> Chaos:
         """The faults that this node knows."""

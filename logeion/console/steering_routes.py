@@ -9,7 +9,7 @@ import msgspec
 
 from .access import Need
 from .routes import Call, HttpError, Route
-from .steering import ACTOR_VERBS, ACTORS_MAX, CHAOS_VERBS, Order, Steering
+from .steering import ACTOR_VERBS, ACTORS_MAX, CHAOS_VERBS, NodeOrder, Order, Steering
 
 
 class _TreeQuery(msgspec.Struct):
@@ -45,7 +45,13 @@ def steering_routes(steering: Steering) -> list[Route]:
             raise HttpError(400, f"this route cannot {order.verb}", f"its verbs are {', '.join(verbs)}")
         return await steering.act(order, chaos=chaos)
 
+    async def stop_node(call: Call) -> object:
+        order = call.body(NodeOrder)
+        await steering.stop_node(order)
+        return order
+
     return [
+        Route("/api/node", Need.WRITE, stop_node),
         Route("/api/tree", Need.READ, tree),
         Route("/api/actor", Need.READ, show),
         Route("/api/actor", Need.WRITE, partial(act, chaos=False)),

@@ -71,7 +71,7 @@ class Served:
         for node in nodes:
             until((self.folder / f"ready-{node}").exists, READY_S, f"node {node} ready\n{self.tail(node)}")
 
-    def launch(self, node: int) -> None:
+    def launch(self, node: int, *options: str) -> None:
         """Start it, whatever becomes of it."""
         ready = self.folder / f"ready-{node}"
         ready.unlink(missing_ok=True)
@@ -79,7 +79,11 @@ class Served:
         command = [*start, "serve", "--config", str(self.folder / f"node-{node}.toml"), "--ready-file", str(ready)]
         with (self.folder / f"log-{node}").open("ab") as log:
             self._running[node] = subprocess.Popen(
-                command, stdin=subprocess.DEVNULL, stdout=log, stderr=subprocess.STDOUT, cwd=self.sources.get(node)
+                [*command, *options],
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=subprocess.STDOUT,
+                cwd=self.sources.get(node),
             )
 
     def kill(self, node: int, *, lose: bool = False) -> None:
@@ -99,6 +103,10 @@ class Served:
         """In order, as an operator would."""
         for node in nodes:
             self._running[node].send_signal(signal.SIGTERM)
+        self.ended(*nodes)
+
+    def ended(self, *nodes: int) -> None:
+        """Wait until these nodes have ended with exit code 0."""
         for node in nodes:
             assert self._running.pop(node).wait(STOP_S) == 0, self.tail(node)
 

@@ -1,0 +1,1 @@
+"""The life of a cluster: nodes join, leave, restart and upgrade. See docs/lifecycle.md."""

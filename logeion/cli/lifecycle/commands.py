@@ -1,0 +1,197 @@
+"""The options and help of the commands. Each command imports its work when it runs, to keep ``--help`` quick."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import click
+
+from ..common import F, connection_options, output_option, print_json, run_client, yes_option
+from ..hints import again
+from ..reassign import rate_of
+from ..steering import Duration
+from ..terminal import say
+from .job import Job, Pace
+
+NODE = click.IntRange(0, 2**31 - 1)
+WEEK_S = 7 * 86_400
+
+
+def _options(*options: Callable[[Any], Any]) -> Callable[[F], F]:
+    def add(command: F) -> F:
+        for option in reversed(options):
+            command = option(command)
+        return command
+
+    return add
+
+
+def _nodes(*, required: bool) -> Callable[[F], F]:
+    return click.argument(
+        "nodes", nargs=-1, type=NODE, required=required, metavar="NODE…" if required else "[NODE]…",
+        callback=lambda context, argument, nodes: list(dict.fromkeys(nodes)),
+    )  # fmt: skip
+
+
+def _job_options(wait: str, step: str) -> Callable[[F], F]:
+    return _options(
+        click.option(
+            "--wait", "wait_s", type=Duration(most_s=WEEK_S), default=wait, show_default=True,
+            help=f"How long {step} may take. Here --timeout limits only single requests.",
+        ),
+        click.option("--dry-run", is_flag=True, help="Only show the plan."),
+        yes_option, output_option, connection_options,
+    )  # fmt: skip
+
+
+def _run_option(verb: str) -> Callable[[F], F]:
+    text = f"A shell command that {verb} one node. {{node}} and {{host}} are filled in."
+    return click.option("--run", "command", metavar="COMMAND", help=text)
+
+
+_throttle_option = click.option(
+    "--throttle", "rate", metavar="RATE", help="The most that each node copies, such as 10MB/s.",
+    callback=lambda context, option, text: None if text is None else rate_of(text),
+)  # fmt: skip
+_move_options = _options(
+    _throttle_option,
+    click.option(
+        "--parallel", type=click.IntRange(1, 50), default=10, show_default=True, metavar="N",
+        help="How many partitions move at once.",
+    ),
+    _job_options("1h", "one partition's move"),
+)  # fmt: skip
+_roll_options = _options(
+    click.option(
+        "--pause", "pause_s", type=Duration(0), default="3s", show_default=True,
+        help="The time between two nodes, in which clients reconnect.",
+    ),
+    _job_options("15m", "one node's restart"),
+)  # fmt: skip
+
+
+@click.command()
+@click.option("--onto", type=NODE, metavar="NODE", help="Only give this node its share.")
+@_move_options
+def rebalance(onto: int | None, rate: int | None, parallel: int, **job: Any) -> None:
+    """Spread replicas and leaders evenly over the nodes and racks."""
+    from . import moving
+
+    moving.rebalance(Job(**job), Pace(parallel, rate), onto)
+
+
+@click.command()
+@_nodes(required=True)
+@_move_options
+def drain(nodes: list[int], rate: int | None, parallel: int, **job: Any) -> None:
+    """Move all replicas and the vote off NODE.
+
+    The node keeps running, and gets no new partitions until `cluster undrain`. After an interruption, run the same
+    command again.
+    """
+    from . import moving
+
+    moving.empty(Job(**job), Pace(parallel, rate), nodes)
+
+
+@click.command()
+@_nodes(required=True)
+@output_option
+@connection_options
+def undrain(nodes: list[int], output: str, bootstrap: str, timeout_s: float) -> None:
+    """Let a drained NODE take partitions again."""
+    from . import moving
+    from .survey import named
+
+    run_client(bootstrap, timeout_s, lambda cluster: moving.undrain(cluster, nodes))
+    if output == "json":
+        print_json({"undrained": nodes})
+    else:
+        say(f"undrained {named(nodes)}; `{again('cluster rebalance')}` moves partitions back")
+
+
+@click.command()
+@_nodes(required=True)
+@_run_option("stops")
+@_move_options
+def decommission(nodes: list[int], command: str | None, rate: int | None, parallel: int, **job: Any) -> None:
+    """Drain NODE, stop it and unregister it.
+
+    The node may be down already. After an interruption, run the same command again.
+    """
+    from . import moving
+    from .switch import Switch
+
+    moving.empty(Job(**job), Pace(parallel, rate), nodes, stop=Switch(command, job["wait_s"], restart=False))
+
+
+@click.command()
+@click.argument("old", type=NODE)
+@click.argument("new", type=NODE)
+@_run_option("stops")
+@_move_options
+def replace(old: int, new: int, command: str | None, rate: int | None, parallel: int, **job: Any) -> None:
+    """Give NEW the replicas and the vote of OLD, and decommission OLD.
+
+    NEW must run. OLD may be down. After an interruption, run the same command again.
+    """
+    from . import moving
+    from .switch import Switch
+
+    if old == new:
+        raise click.UsageError("OLD and NEW are the same node; a node with a new disk only needs to be started")
+    moving.empty(Job(**job), Pace(parallel, rate), [old], new, Switch(command, job["wait_s"], restart=False))
+
+
+@click.command()
+@_nodes(required=False)
+@_run_option("restarts")
+@_roll_options
+def restart(nodes: list[int], command: str | None, pause_s: float, **job: Any) -> None:
+    """Restart nodes one at a time, and wait for health in between.
+
+    The default is all nodes. A node of `logeion serve` reads its file again.
+    """
+    from . import rolling
+    from .switch import Switch
+
+    rolling.restart(Job(**job), nodes, Switch(command, job["wait_s"], restart=True), pause_s)
+
+
+@click.command()
+@_nodes(required=False)
+@_run_option("upgrades and restarts")
+@click.option(
+    "--finalise/--no-finalise", default=None,
+    help="Raise the feature levels at the end, which bars the older release. By default a terminal asks.",
+)  # fmt: skip
+@_roll_options
+def upgrade(nodes: list[int], command: str | None, finalise: bool | None, pause_s: float, **job: Any) -> None:
+    """Upgrade nodes one at a time, then offer to finalise the features.
+
+    The default is all nodes. Without --run, each node restarts into the release that is installed on its host.
+    """
+    from . import rolling
+    from .switch import Switch
+
+    rolling.upgrade(Job(**job), nodes, Switch(command, job["wait_s"], restart=True), pause_s, finalise)
+
+
+@click.command()
+@click.argument("actor", metavar="ID")
+@click.argument("node", type=NODE)
+@_throttle_option
+@_job_options("1h", "the move")
+def move(actor: str, node: int, rate: int | None, **job: Any) -> None:
+    """Move a leader, a follower or a coordinator to NODE.
+
+    If NODE has no replica of the partition, the records are copied first. A group's coordinator moves with its
+    partition of __consumer_offsets, and so do the other groups of that partition.
+    """
+    from . import moving
+
+    moving.move_actor(Job(**job), Pace(1, rate), actor, node)
+
+
+OF_CLUSTER: tuple[click.Command, ...] = (rebalance, drain, undrain, decommission, replace, restart, upgrade)

@@ -1,0 +1,60 @@
+"""What the commands of this package share: their common options, the confirmation, and the last line."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Coroutine, Iterator, Mapping
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+
+from ..common import confirm, print_json, run_client
+from ..terminal import note, say
+
+if TYPE_CHECKING:
+    from logeion.client.cluster import Cluster
+
+T = TypeVar("T")
+
+
+class Pace(NamedTuple):
+    """How many partitions move at once, and how many bytes a second each node copies."""
+
+    parallel: int
+    rate: int | None
+
+
+class Job(NamedTuple):
+    """The values of the common options. ``wait_s`` is the limit for one step."""
+
+    bootstrap: str
+    timeout_s: float
+    wait_s: float
+    output: str
+    yes: bool
+    dry_run: bool
+
+    def ask(self, work: Callable[[Cluster], Coroutine[Any, Any, T]]) -> T:
+        """Runs ``work`` with a connected Cluster."""
+        return run_client(self.bootstrap, self.timeout_s, work)
+
+    def agreed(self, question: str) -> bool:
+        """False for a dry run. Otherwise asks the question, if there is one, and raises unless the user agrees."""
+        if question and not self.dry_run:
+            confirm(question, self.yes, unattended=False)
+        return not self.dry_run
+
+    def report(self, text: str, result: Mapping[str, object]) -> None:
+        """Prints the result."""
+        if self.output == "json":
+            print_json({"done": not self.dry_run, **result})
+        else:
+            say("dry run: nothing was changed" if self.dry_run else text)
+
+
+@contextlib.contextmanager
+def resumable(how: Callable[[], str]) -> Iterator[None]:
+    """Says how to go on after an error or Ctrl-C."""
+    try:
+        yield
+    except BaseException:
+        note(f"stopped: {how()}")
+        raise

@@ -1,0 +1,58 @@
+"""``serve --join``: a child process runs ``cluster rebalance --onto`` for the new node, once."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import threading
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from ..terminal import note
+
+# This file in the data directory says that the node has got its share.
+JOINED = "joined"
+
+
+class Joining:
+    """``options`` are those of ``cluster rebalance``."""
+
+    def __init__(self, options: Sequence[str]) -> None:
+        self._options = options
+        self._child: subprocess.Popen[bytes] | None = None
+
+    def begin(self, directory: Path, details: Mapping[str, Any]) -> None:
+        """Called whenever the node's tree has become ready. An earlier child has ended with the earlier tree."""
+        if (directory / JOINED).exists():
+            return
+        command = [sys.executable, "-m", __name__, str(directory / JOINED), f"--onto={details['node']}", *self._options]
+        # The address of a profile counts before this one.
+        environment = {**os.environ, "LOGEION_BOOTSTRAP": details["advertises"]}
+        try:
+            self._child = subprocess.Popen(command, stdin=subprocess.PIPE, env=environment)
+        except OSError as error:
+            note(f"warning: the node runs without its share of partitions: {error}")
+
+
+def _end_with_node() -> None:
+    os.read(0, 1)
+    os._exit(1)
+
+
+def _join(joined: str, *options: str) -> None:
+    from ..main import main
+
+    threading.Thread(target=_end_with_node, daemon=True).start()
+    try:
+        main(["cluster", "rebalance", "--yes", *options])
+    except SystemExit as end:
+        if end.code:
+            note("warning: the node lacks its share of partitions; run `logeion cluster rebalance`, or restart it")
+        else:
+            Path(joined).touch()
+
+
+if __name__ == "__main__":
+    _join(*sys.argv[1:])

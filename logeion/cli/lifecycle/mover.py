@@ -1,0 +1,132 @@
+"""Carries out plans by Kafka's reassignments. The controller drops an old replica only after the new one is in sync."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections import deque
+from collections.abc import Iterable, Sequence
+
+from logeion.client.cluster import Cluster
+from logeion.client.operations import Operations
+from logeion.client.positions import TopicPartition
+from logeion.client.throttling import Moves, Throttling
+from logeion.errors import DuplicateVoterError, UnknownTopicOrPartitionError, VoterNotFoundError
+
+from ..common import CliError, count
+from ..hints import again
+from ..progress import Progress
+from ..terminal import note, person_at_stderr
+from .goals import Goal
+from .job import Pace
+from .planner import Move
+from .survey import as_moves, listed, survey
+from .waiting import until
+
+# How often a plan is made at most. A second plan finds work only if the cluster has changed meanwhile.
+PLANS_MAX = 10
+# Without a terminal, the progress is a line at most this often.
+LINE_S = 2.0
+
+
+class Mover:
+    """Brings a cluster to a goal."""
+
+    def __init__(self, cluster: Cluster, pace: Pace, wait_s: float) -> None:
+        self._cluster, self._pace, self._wait_s = cluster, pace, wait_s
+        self._operations, self._throttling = Operations(cluster), Throttling(cluster)
+        self._moving: list[Move] = []
+
+    async def reach(self, goal: Goal) -> None:
+        """Plans and works until a new survey shows that nothing is left. Raises CliError."""
+        for _ in range(PLANS_MAX):
+            seen = await survey(self._cluster)
+            plan = goal(seen)
+            if not plan.moves and not plan.votes:
+                if self._pace.rate and not seen.under_way:
+                    await self._throttling.lift_all({where.topic for where in seen.partitions}, seen.running)
+                return
+            for node, gains in plan.votes:
+                await self._vote(node, gains)
+            await self._move(plan.moves)
+        hint = f"`{again('cluster health')}` shows replicas that are out of sync; or another command moves partitions"
+        raise CliError(f"the partitions are not in place after {PLANS_MAX} attempts", hint)
+
+    async def _vote(self, node: int, gains: bool) -> None:
+        async def missing() -> str:
+            # An earlier attempt may have succeeded without an answer.
+            with contextlib.suppress(DuplicateVoterError, VoterNotFoundError):
+                await (self._operations.add_voter if gains else self._operations.remove_voter)(node)
+            quorum = await self._operations.quorum()
+            return "" if any(one.node == node for one in quorum.voters) == gains else "the voters have not changed"
+
+        await until(missing, self._wait_s)
+        note(f"node {node} {'votes now' if gains else 'no longer votes'}")
+
+    async def _move(self, moves: Sequence[Move]) -> None:
+        left, told = deque(moves), time.monotonic()
+        with Progress(len(moves)) as progress:
+
+            async def missing() -> str:
+                nonlocal told
+                trouble = await self._collect()
+                done = len(moves) - len(left) - len(self._moving)
+                text = f"{done} of {count(len(moves), 'partition')} moved"
+                progress.at(done, text)
+                if not trouble and not person_at_stderr() and (done == len(moves) or time.monotonic() > told + LINE_S):
+                    told = time.monotonic()
+                    note(text)
+                return trouble
+
+            while left or self._moving:
+                room = min(len(left), self._pace.parallel - len(self._moving))
+                await self._begin([left.popleft() for _ in range(room)])
+                await until(missing, self._wait_s)
+
+    async def _begin(self, moves: list[Move]) -> None:
+        moves = moves and await self._cluster.retrying(lambda: self._still_valid(moves), what="the replicas")
+        if not moves:
+            return
+        if self._pace.rate:
+            await self._throttling.limit(_sides(moves), self._pace.rate)
+        wanted = {one.where: one.after for one in moves}
+
+        async def ask() -> None:
+            for error in (await self._operations.reassign(wanted)).values():
+                if error is not None and not isinstance(error, UnknownTopicOrPartitionError):
+                    raise error
+
+        await self._cluster.retrying(ask, what="a reassignment")
+        self._moving += moves
+
+    async def _still_valid(self, moves: Sequence[Move]) -> list[Move]:
+        """Leaves out the partitions that were deleted or reassigned since the plan was made."""
+        topics = {one.where.topic for one in moves}
+        await self._cluster.refresh(topics)
+        known = self._cluster.metadata.topics
+        now = {
+            TopicPartition(topic, one.index): tuple(one.replicas)
+            for topic in topics & known.keys()
+            for one in known[topic].partitions
+        }
+        now |= {where: one.after for where, one in as_moves(await self._operations.reassignments()).items()}
+        return [one for one in moves if set(now.get(one.where, ())) in (set(one.before), set(one.after))]
+
+    async def _collect(self) -> str:
+        """Finishes the moves that have ended. If none has, returns what is still copied."""
+        under_way = as_moves(await self._operations.reassignments())
+        ended = [one for one in self._moving if one.where not in under_way]
+        if self._moving and not ended:
+            where, _, after = self._moving[0]
+            return f"{where.topic}-{where.partition} is not in sync on all of the nodes {listed(after)}"
+        if ended:
+            await self._operations.elect(one.where for one in ended)
+        if self._pace.rate:
+            with contextlib.suppress(UnknownTopicOrPartitionError):
+                await self._throttling.lift(_sides(ended), rates=False)
+        self._moving = [one for one in self._moving if one.where in under_way]
+        return ""
+
+
+def _sides(moves: Iterable[Move]) -> Moves:
+    return {one.where: (one.before, one.after) for one in moves}

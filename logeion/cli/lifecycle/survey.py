@@ -1,0 +1,145 @@
+"""What a plan is made from. All of it is read from the cluster, so an interrupted command needs no file to resume."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Iterable
+from typing import NamedTuple, cast
+
+from logeion.client.admin import Admin
+from logeion.client.cluster import Cluster
+from logeion.client.operations import TOPIC_RESOURCE, NodeState, Operations, PartitionState, Reassignment
+from logeion.client.positions import TopicPartition
+from logeion.errors import UnsupportedVersionError
+from logeion.wire.apis import ListConfigResourcesRequest, ListConfigResourcesResponse
+from logeion.wire.errors import for_code
+
+from ..common import NOT_AUTHORISED, NOT_FOUND, CliError, count
+from ..hints import again
+from .planner import Layout, Move, Racks
+
+CORDONED = "cordoned.log.dirs"
+LIST_CONFIG_RESOURCES = 74
+SILENT_S = 2.0
+
+
+class Survey(NamedTuple):
+    """The cluster at one moment. ``under_way`` are the reassignments that have begun."""
+
+    nodes: dict[int, NodeState]
+    cordoned: set[int]
+    partitions: dict[TopicPartition, PartitionState]
+    under_way: dict[TopicPartition, Move]
+    voters: list[int]
+    controller: int
+
+    @property
+    def layout(self) -> Layout:
+        """The replicas after the reassignments under way."""
+        moving = self.under_way
+        return {at: moving[at].after if at in moving else one.replicas for at, one in self.partitions.items()}
+
+    @property
+    def racks(self) -> Racks:
+        """The rack of each node."""
+        return {node: one.rack for node, one in self.nodes.items()}
+
+    @property
+    def running(self) -> set[int]:
+        """The nodes that are not fenced."""
+        return {node for node, one in self.nodes.items() if not one.fenced}
+
+    @property
+    def takers(self) -> set[int]:
+        """The nodes that may get replicas."""
+        return self.running - self.cordoned
+
+    def check_known(self, nodes: Iterable[int]) -> None:
+        """Raises CliError for a node that has no registration, no vote and no replica."""
+        for node in set(nodes) - {*self.nodes, *self.voters}:
+            if not any(node in one.replicas for one in self.partitions.values()):
+                raise CliError(f"there is no node {node}", f"the nodes are {listed(self.nodes)}", NOT_FOUND)
+
+    def check_running(self, node: int) -> None:
+        """Raises CliError unless the node runs."""
+        self.check_known([node])
+        if node not in self.running:
+            raise CliError(f"node {node} does not run", "start the node first")
+
+    def check_taker(self, node: int) -> None:
+        """Raises CliError unless the node may get replicas."""
+        self.check_running(node)
+        if node in self.cordoned:
+            raise CliError(f"node {node} is drained", f"`{again(f'cluster undrain {node}')}` lets it take replicas")
+
+
+def listed(nodes: Iterable[int]) -> str:
+    """``1,2,3``."""
+    return ",".join(map(str, nodes))
+
+
+def named(nodes: Collection[int]) -> str:
+    """``node 1``, ``nodes 1,2``."""
+    return f"{'node' if len(nodes) == 1 else 'nodes'} {listed(nodes)}"
+
+
+def as_moves(reassignments: Iterable[Reassignment]) -> dict[TopicPartition, Move]:
+    """The reassignments by partition."""
+    moves = (
+        Move(
+            TopicPartition(one.topic, one.partition),
+            tuple(node for node in one.replicas if node not in one.adding),
+            tuple(node for node in one.replicas if node not in one.removing),
+        )
+        for one in reassignments
+    )
+    return {one.where: one for one in moves}
+
+
+async def setting(cluster: Cluster, node: int, key: str) -> str:
+    """A running node's setting; empty if the node's release does not have it."""
+    return "".join(one.value or "" for one in await Admin(cluster).broker_configs(node, [key]))
+
+
+async def known_as_cordoned(cluster: Cluster) -> set[int]:
+    """The cordoned nodes, without those that are silent or refuse to tell. This is for showing, not for plans."""
+    nodes = list(cluster.metadata.brokers)
+    asked = (asyncio.wait_for(setting(cluster, node, CORDONED), SILENT_S) for node in nodes)
+    marks = await asyncio.gather(*asked, return_exceptions=True)
+    return {node for node, mark in zip(nodes, marks, strict=True) if isinstance(mark, str) and mark}
+
+
+async def survey(cluster: Cluster) -> Survey:
+    """Raises CliError if the user may not see all topics: a plan would leave their replicas behind."""
+    quorum = await cluster.retrying(Operations(cluster).quorum, what="the metadata quorum")
+    await cluster.refresh(())
+    # One node answers everything. Two nodes could disagree about whether a reassignment has ended.
+    asked = min(cluster.metadata.brokers, key=lambda node: node != quorum.leader, default=None)
+    operations = Operations(cluster, asked)
+    nodes = {one.node: one for one in (await operations.describe()).nodes}
+    topics = await _all_topics(cluster, asked)
+    under_way = as_moves(await operations.reassignments())
+    partitions = {TopicPartition(one.topic, one.partition): one for one in await operations.partitions()}
+    under_way |= as_moves(await operations.reassignments())
+    if hidden := (topics - {where.topic for where in partitions}) & await _all_topics(cluster, asked):
+        hint = "ask an administrator for `logeion acl allow USER describe --topic '*'`"
+        raise CliError(f"this user may not describe {count(len(hidden), 'topic')}", hint, NOT_AUTHORISED)
+    running = [node for node, one in nodes.items() if not one.fenced]
+    marks = await asyncio.gather(*(setting(cluster, node, CORDONED) for node in running))
+    cordoned = {node for node, mark in zip(running, marks, strict=True) if mark}
+    under_way = {where: one for where, one in under_way.items() if where in partitions}
+    return Survey(nodes, cordoned, partitions, under_way, sorted(one.node for one in quorum.voters), quorum.leader)
+
+
+async def _all_topics(cluster: Cluster, node: int | None) -> set[str]:
+    """The topics, also those that ACLs hide from Metadata."""
+    request = ListConfigResourcesRequest(resource_types=[TOPIC_RESOURCE])
+    try:
+        if node is None or not (await cluster.connection(node)).version_of(LIST_CONFIG_RESOURCES):
+            return set()
+    except UnsupportedVersionError:
+        return set()
+    answer = cast(ListConfigResourcesResponse, await cluster.call(LIST_CONFIG_RESOURCES, request, node=node))
+    if answer.error_code:
+        raise for_code(answer.error_code)("the cluster refuses to list all topics")
+    return {one.resource_name for one in answer.config_resources}

@@ -1,0 +1,75 @@
+"""Stops or restarts one node: through the admin HTTP of any node, or by a command of the user."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import re
+import sys
+
+import click
+
+from logeion.client.cluster import Cluster
+from logeion.client.operations import NodeState
+from logeion.console.steering import NodeOrder
+
+from ..common import NOT_FOUND, TIMEOUT, CliError
+from ..steering import AnyNode
+
+
+class Switch:
+    """``command`` is a line for the shell, with ``{node}`` and ``{host}``. The methods raise CliError."""
+
+    def __init__(self, command: str | None, wait_s: float, *, restart: bool) -> None:
+        self._command, self._wait_s, self._restart = command, wait_s, restart
+
+    async def check(self, cluster: Cluster, node: NodeState) -> None:
+        """Finds out early whether the node would take the order."""
+        if self._command is None:
+            await self._order(cluster, NodeOrder(node=node.node, restart=self._restart, dry_run=True))
+
+    async def press(self, cluster: Cluster, node: NodeState) -> None:
+        """Gives the order. The node may still run afterwards."""
+        if self._command is None:
+            await self._order(cluster, NodeOrder(node=node.node, restart=self._restart))
+        else:
+            await self._run(filled_in(self._command, node))
+
+    async def _order(self, cluster: Cluster, order: NodeOrder) -> None:
+        context = click.get_current_context()
+        await cluster.refresh(())
+        brokers = AnyNode(",".join(map(str, cluster.metadata.brokers.values())), cluster.deadline_s)
+
+        def post() -> None:
+            with context.scope(cleanup=False):
+                brokers.post("/api/node", order)
+
+        try:
+            await asyncio.to_thread(post)
+        except CliError as error:
+            verb = "restart" if self._restart else "stop"
+            own = f"give your own command: --run 'ssh {{host}} sudo systemctl {verb} logeion'"
+            hint = f"{error.hint}; or {own}" if error.hint and error.exit_code != NOT_FOUND else own
+            raise CliError(f"cannot {verb} node {order.node}: {error.message}", hint, error.exit_code) from error
+
+    async def _run(self, line: str) -> None:
+        # Standard output is kept for the result, which may be JSON.
+        process = await asyncio.create_subprocess_shell(line, stdout=sys.__stderr__)
+        try:
+            code = await asyncio.wait_for(process.wait(), self._wait_s)
+        except TimeoutError:
+            hint = "the command must end by itself; --wait TIME waits longer"
+            raise CliError(f"`{line}` has not ended after {self._wait_s:g} s", hint, TIMEOUT) from None
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                process.kill()
+            await process.wait()
+        if code:
+            raise CliError(f"`{line}` ended with exit code {code}", "correct the cause, and check that the node runs")
+
+
+def filled_in(command: str, node: NodeState) -> str:
+    """The command for this node. The host's name comes from the network, so it must mean nothing to a shell."""
+    if "{host}" in command and not re.fullmatch(r"[\w:][\w.:%-]*", node.host, re.ASCII):
+        raise CliError(f"node {node.node} advertises {node.host!r}, which is no host name", "use {node} in --run")
+    return command.replace("{node}", str(node.node)).replace("{host}", node.host)

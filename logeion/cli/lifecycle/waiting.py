@@ -1,0 +1,41 @@
+"""Waits for one step of a long command, and says what the step waits for."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable
+
+from logeion.client.errors import said
+from logeion.client.retries import advise
+from logeion.errors import LogeionError
+
+from ..common import TIMEOUT, CliError
+from ..hints import again
+from ..terminal import note
+
+LOOK_S, TELL_S = 0.2, 10.0
+
+
+async def until(missing: Callable[[], Awaitable[str]], wait_s: float) -> None:
+    """Calls ``missing`` until it returns an empty text. Raises CliError with the last text after ``wait_s``."""
+    began = told = time.monotonic()
+    while True:
+        asked = time.monotonic()
+        try:
+            trouble = await missing()
+        except LogeionError as error:
+            if not advise(error).retry:
+                raise
+            trouble = said(error)
+        now = time.monotonic()
+        if not trouble:
+            return
+        if now - began > wait_s:
+            hint = f"`{again('cluster health')}` says whether all is well; --wait TIME waits longer"
+            raise CliError(f"after {wait_s:g} s, {trouble}", hint, TIMEOUT)
+        if now - told > TELL_S:
+            told = now
+            note(f"waiting for {now - began:.0f} s: {trouble}")
+        # A large cluster answers slowly, and is asked less often.
+        await asyncio.sleep(min(max(LOOK_S, now - asked), 2.0))
