@@ -131,6 +131,9 @@ def serve(drive: Drive, fuse: int) -> None:
 def main() -> None:
     fuse, size, seed = map(int, sys.argv[1:])
     drive = Drive(size, seed)
+    # A real drive waits for no processor. On a busy machine this one would, several times in each sync.
+    with contextlib.suppress(PermissionError):
+        os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(1))
     threading.Thread(target=serve, args=(drive, fuse), daemon=True).start()
     for line in sys.stdin:
         drive.obey(*line.split())
