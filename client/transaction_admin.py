@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import secrets
 import time
 from collections.abc import Iterable
 from typing import cast
@@ -13,6 +14,7 @@ from logeion.wire.apis import (
     DescribeProducersResponse,
     DescribeProducersTopic,
     DescribeTransactionsRequest,
+    DescribeTransactionsResponse,
     InitProducerIdRequest,
     ListTransactionsRequest,
     ListTransactionsResponse,
@@ -21,8 +23,15 @@ from logeion.wire.apis import (
     WriteTxnMarkersRequest,
     WriteTxnMarkersResponse,
 )
-from logeion.wire.errors import ConfigError, TransactionalIdNotFoundError
+from logeion.wire.errors import (
+    ConfigError,
+    SecurityDisabledError,
+    TransactionalIdAuthorizationFailedError,
+    TransactionalIdNotFoundError,
+    UnknownTopicOrPartitionError,
+)
 
+from .access import AccessAdmin
 from .cluster import Cluster
 from .coordinators import TRANSACTION, Coordinator, raise_first
 from .positions import TopicPartition, by_topic
@@ -94,7 +103,8 @@ class TransactionAdmin:
     async def hanging_transactions(self, *, older_than_s: float = HANGING_AFTER_S) -> list[HangingTransaction]:
         """The transactions that block a partition's ``read_committed`` readers, and that no timeout will end.
 
-        Looks at the open transactions whose last record is older than ``older_than_s``.
+        Looks at the open transactions whose last record is older than ``older_than_s``. Raises an authorization
+        error if the user's rights hide what the search needs.
         """
         return await self._cluster.retrying(lambda: self._hanging(older_than_s), what="the hanging transactions")
 
@@ -113,6 +123,8 @@ class TransactionAdmin:
         await self._cluster.refresh()
         topics = self._cluster.metadata.topics
         if STATE_TOPIC not in topics:
+            with contextlib.suppress(UnknownTopicOrPartitionError):
+                await self._cluster.topic(STATE_TOPIC)  # raises if ACLs hide the topic
             return []
         # This raises while a partition has no leader, so no coordinator is missing from the list below.
         known = await self._producers((name, one.index) for name, info in topics.items() for one in info.partitions)
@@ -128,7 +140,30 @@ class TransactionAdmin:
                     coordinated.append(await self.transaction(entry.transactional_id))
         # A transaction that has ended between the two questions does not hang.
         unchanged = set(await self._producers({one.tp for one in old}))
-        return hanging([one for one in old if one in unchanged], coordinated, now_ms)
+        found = hanging([one for one in old if one in unchanged], coordinated, now_ms)
+        if any(one.transactional_id is None for one in found):
+            await self._check_no_id_is_hidden()
+        return found
+
+    async def _check_no_id_is_hidden(self) -> None:
+        """Brokers list only the ids that the user may describe. The abort of a hidden transaction would tear it.
+
+        The user's rights can differ only where an ACL begins to apply. So one name for each ACL is tried.
+        """
+        try:
+            acls = await AccessAdmin(self._cluster).acls(resource="transactional_id")
+        except SecurityDisabledError:
+            return
+        other = f"~{secrets.token_hex(8)}"
+        names = {other, *(acl.name + other if acl.prefixed else acl.name for acl in acls)}
+        answer = await self._cluster.call(
+            DESCRIBE_TRANSACTIONS, DescribeTransactionsRequest(transactional_ids=[*names])
+        )
+        for one in cast(DescribeTransactionsResponse, answer).transaction_states:
+            if one.error_code == TransactionalIdAuthorizationFailedError.code:
+                raise TransactionalIdAuthorizationFailedError(
+                    "only a user with the right DESCRIBE on all transactional ids can tell whether a transaction hangs"
+                )
 
     async def _producers(self, partitions: Iterable[tuple[str, int]]) -> list[ProducerInfo]:
         by_leader: dict[int, list[tuple[str, int]]] = {}

@@ -82,14 +82,18 @@ async def _with_hanging(cluster: Cluster, found: Health, older_than_s: float | N
     from msgspec.structs import replace
 
     from logeion.client.transaction_admin import TransactionAdmin
-    from logeion.errors import TopicAuthorizationFailedError, UnsupportedVersionError
+    from logeion.errors import (
+        TopicAuthorizationFailedError,
+        TransactionalIdAuthorizationFailedError,
+        UnsupportedVersionError,
+    )
 
     if older_than_s is None or found.controller is None or found.silent or found.offline:
         return found
     try:
         hanging = await TransactionAdmin(cluster).hanging_transactions(older_than_s=older_than_s)
         return replace(found, hanging=tuple(hanging))
-    except (TopicAuthorizationFailedError, UnsupportedVersionError) as error:
+    except (TopicAuthorizationFailedError, TransactionalIdAuthorizationFailedError, UnsupportedVersionError) as error:
         note(f"warning: hanging transactions are not checked: {error}")
         return found
 

@@ -15,12 +15,22 @@ from logeion.actors.config import Config, load
 from logeion.client.cluster import Cluster
 from logeion.client.operations import Feature, Operations
 from logeion.console.host_facts import HostFacts, host_facts
-from logeion.errors import ConfigError
+from logeion.errors import ClusterAuthorizationFailedError, ConfigError, TopicAuthorizationFailedError
 
 from . import diagnosis
 from .admin_http import AdminNode, find_nodes
 from .cluster import examine
-from .common import OK, UNHEALTHY, CliError, connection_options, count, output_option, print_json, run_client
+from .common import (
+    OK,
+    UNHEALTHY,
+    CliError,
+    as_cli_error,
+    connection_options,
+    count,
+    output_option,
+    print_json,
+    run_client,
+)
 from .diagnosis import Finding
 from .terminal import in_line, say, writing
 
@@ -76,7 +86,7 @@ def _of_cluster(bootstrap: str, timeout_s: float, versions: dict[str, str]) -> I
         found = list(diagnosis.of_addresses(nodes, silent, [address.host for address in cluster.bootstrap]))
         if nodes and len(silent) == len(nodes):
             return found, None  # the other checks would wait for these addresses
-        return [diagnosis.of_health(await examine(cluster)), *found], await operations.features()
+        return [await _of_health(cluster), *found], await operations.features()
 
     try:
         found, features = run_client(bootstrap, timeout_s, work)
@@ -91,6 +101,14 @@ def _of_cluster(bootstrap: str, timeout_s: float, versions: dict[str, str]) -> I
     except CliError as error:
         yield Finding("cluster", "hosts", "warning", f"not checked: {error.message}", error.hint)
     yield from diagnosis.of_versions(versions, features)
+
+
+async def _of_health(cluster: Cluster) -> Finding:
+    try:
+        return diagnosis.of_health(await examine(cluster))
+    except (ClusterAuthorizationFailedError, TopicAuthorizationFailedError) as error:
+        refusal = as_cli_error(error)
+        return Finding("cluster", "health", "warning", f"not checked: {refusal.message}", refusal.hint)
 
 
 def _of_node(node: AdminNode, versions: dict[str, str]) -> Iterator[Finding]:

@@ -32,6 +32,9 @@ HINTS: dict[str, str | tuple[str, str]] = {
     "POLICY_VIOLATION": ("cluster nodes", "lists the nodes"),
     "REQUEST_TIMED_OUT": "check whether the change was made; if not, try again with a longer --timeout",
     "TOPIC_ALREADY_EXISTS": ("topic ls", "lists the topics"),
+    "TRANSACTIONAL_ID_AUTHORIZATION_FAILED": (
+        "ask an administrator for `logeion acl allow USER OPERATION --transactional-id ID`"
+    ),
     "TRANSACTIONAL_ID_NOT_FOUND": ("transaction ls", "lists the transactional ids"),
     "TOPIC_AUTHORIZATION_FAILED": "ask an administrator for `logeion acl allow USER OPERATION --topic TOPIC`",
     "UNKNOWN_TOPIC_OR_PARTITION": ("topic ls", "lists the topics and how many partitions each has"),
