@@ -58,6 +58,7 @@ class AdminNode:
     def request(self, path: str, body: object = None, *, timeout_s: float | None = None) -> bytes:
         """GET this path, or POST ``body`` as JSON. Raises CliError unless the status is 200."""
         import http.client
+        import ssl
 
         token = self._token()
         headers = {"content-type": "application/json"} | ({"authorization": f"Bearer {token}"} if token else {})
@@ -67,6 +68,10 @@ class AdminNode:
                 connection.request(method, path, data, headers)
                 answer = connection.getresponse()
                 text = answer.read(ANSWER_MAX)
+        except ssl.SSLCertVerificationError as cause:
+            message = f"the certificate of the admin HTTP at {self.url} is not trusted: {cause.verify_message}"
+            hint = "check ssl.ca.location in the profile, and the names and dates of the node's http.cert_file"
+            raise CliError(message, hint, NO_CONNECTION) from cause
         except (OSError, http.client.HTTPException) as cause:
             code = TIMEOUT if isinstance(cause, TimeoutError) else NO_CONNECTION
             hint = "check that the node runs, and that its setting http.bind lets this host connect"
@@ -77,7 +82,6 @@ class AdminNode:
 
     def _connection(self, timeout_s: float) -> http.client.HTTPConnection:
         import http.client
-        import ssl
 
         if self._broker_host and is_loopback(self._host) and not _is_here(self._broker_host):
             # Another cluster may listen at this port of our own host.
@@ -85,7 +89,7 @@ class AdminNode:
             raise CliError(message, _ON_LOOPBACK, NO_CONNECTION)
         if not self.url.startswith("https:"):
             return http.client.HTTPConnection(self._host, self._port, timeout=timeout_s)
-        context = ssl.create_default_context(cafile=self._profile.ca_file or None)
+        context = self._profile.security(security_protocol="SSL").tls
         return http.client.HTTPSConnection(self._host, self._port, timeout=timeout_s, context=context)
 
     def _token(self) -> str:

@@ -42,6 +42,7 @@ def set_(name: str, pairs: tuple[str, ...], file: str | None, ask: tuple[str, ..
     profiles.Profile(name, typed).settings(strict=True)
     properties = dict(profiles.load(name).properties) if name in profiles.names() else {}
     for key, value in {**(profiles.load(file).properties if file else {}), **typed}.items():
+        properties.pop(key, None)  # a setting has several names, and the last line counts
         properties[key] = os.path.abspath(os.path.expanduser(value)) if value and PATH.search(key) else value
     path = profiles.path_of(name)
     try:

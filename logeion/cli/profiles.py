@@ -18,6 +18,8 @@ SUFFIX = ".properties"
 FILE_MAX = 1 << 20
 ADMIN_TOKEN, TOKEN_FILE = "admin.token", "sasl.oauthbearer.token.file"
 _CHOSEN = "logeion.profile"
+# The profiles that cannot be read a second time, by their source.
+_piped: dict[str, Profile] = {}
 
 
 class Profile:
@@ -28,11 +30,6 @@ class Profile:
         self.properties = properties
         self.bootstrap: str = properties.get("bootstrap.servers", "")
         self.admin_token: str = properties.get(ADMIN_TOKEN, "")
-
-    @property
-    def ca_file(self) -> str:
-        """The file of the trusted authorities; empty for those of the system."""
-        return str(self.settings().get("ssl_cafile", "")) if self.properties else ""
 
     def settings(self, *, strict: bool = False) -> dict[str, Any]:
         """The settings of the client's connections.
@@ -55,13 +52,13 @@ class Profile:
         except ConfigError as error:
             raise click.UsageError(f"profile {self.source}: {error}") from None
 
-    def security(self) -> Security:
-        """TLS and SASL as the properties ask for them."""
+    def security(self, **changes: str) -> Security:
+        """TLS and SASL as the properties ask for them. ``changes`` replace single settings."""
         from logeion.client.security import security_of
         from logeion.errors import ConfigError
 
         try:
-            return security_of(self.settings())
+            return security_of(self.settings() | changes)
         except ConfigError as error:
             raise click.UsageError(f"profile {self.source}: {error}") from None
 
@@ -131,6 +128,13 @@ def choose(context: click.Context, option: click.Parameter, source: str | None) 
         context.meta[_CHOSEN] = source
 
 
+def keep(profile: Profile) -> None:
+    """Makes this profile the default of all later commands of this process, in all threads."""
+    os.environ["LOGEION_PROFILE"] = profile.source
+    if profile.source and not path_of(profile.source).is_file():
+        _piped[profile.source] = profile
+
+
 def current() -> Profile:
     """The profile of the running command: from ``--profile``, else from LOGEION_PROFILE, else an empty one."""
     context = click.get_current_context(silent=True)
@@ -138,5 +142,5 @@ def current() -> Profile:
     chosen: Profile | str | None = meta.get(_CHOSEN) or os.environ.get("LOGEION_PROFILE")
     if not isinstance(chosen, Profile):
         # The file is read once, because it may be a pipe.
-        chosen = meta[_CHOSEN] = load(chosen) if chosen else Profile("", {})
+        chosen = meta[_CHOSEN] = (_piped.get(chosen) or load(chosen)) if chosen else Profile("", {})
     return chosen

@@ -1,6 +1,8 @@
 """Profiles and Kafka's ``client.properties``."""
 
+import io
 import json
+import os
 
 import pytest
 from hypothesis import given
@@ -75,3 +77,20 @@ def test_a_profile_keeps_its_secrets_to_its_owner(capsys):
 def test_a_mistake_is_named(command, said, capsys):
     code, _, err = run(*command.split(), capsys=capsys)
     assert code == 2 and said in err
+
+
+def test_the_password_that_was_set_last_counts_under_any_of_its_names(capsys):
+    for pair in ("sasl.password=first", "sasl.jaas.config=a.Module required password=second;", "sasl.password=third"):
+        run("profile", "set", "prod", pair, capsys=capsys)
+    assert profiles.load("prod").settings()["sasl_plain_password"] == "third"
+
+
+def test_a_shell_keeps_a_profile_that_came_through_a_pipe(capsys, monkeypatch):
+    for name in ("LOGEION_PROFILE", "LOGEION_BOOTSTRAP"):
+        monkeypatch.setenv(name, "")
+    monkeypatch.setattr("sys.stdin", io.StringIO("topic ls\n"))
+    reader, writer = os.pipe()
+    os.write(writer, b"bootstrap.servers=127.0.0.1:1\nsecurity.protocol=SASL_SSL\n")
+    os.close(writer)
+    with open(reader):
+        assert "SASL needs sasl_mechanism" in run("shell", "--profile", f"/dev/fd/{reader}", capsys=capsys)[2]

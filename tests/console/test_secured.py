@@ -5,8 +5,11 @@ from __future__ import annotations
 from pathlib import Path
 
 import httpx
+import pytest
 
 import logeion
+from logeion.cli.admin_http import AdminNode
+from logeion.cli.common import CliError
 from logeion.console import tokens
 from tests.authentication.secured import PASSWORDS, Secrets
 from tests.cluster.broker import running_broker
@@ -44,3 +47,18 @@ def test_each_token_opens_only_its_part(tmp_path: Path) -> None:
             assert http.post("/api/chaos", json={"verb": "heal"}).status_code == 401
             http.headers["authorization"] = f"Bearer {tokens.read(Path(node['token_file']))}"
             assert http.get("/api/records?topic=salaries").json()["records"][0]["value"]["text"] == "a secret"
+
+
+def test_the_commands_trust_https_as_their_profile_says(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    files, profile = Secrets(tmp_path), tmp_path / "client.properties"
+    files.authority.issue("elsewhere", hosts=["127.0.0.2"])
+    (tmp_path / "node.toml").write_text(f"[http]\n{files.pair('elsewhere')}")
+    trust = "ssl.truststore.certificates=" + files.authority.cert_file.read_text().replace("\n", " ")
+    with running_broker(tmp_path / "broker", "--config", str(tmp_path / "node.toml")) as broker:
+        url = broker.details["nodes"][0]["console"]
+        monkeypatch.setenv("LOGEION_PROFILE", str(profile))
+        profile.write_text(trust)
+        with pytest.raises(CliError, match=r"not trusted: .* mismatch"):
+            AdminNode(url, 30).request("/livez")
+        profile.write_text(f"{trust}\nssl.endpoint.identification.algorithm=")
+        assert AdminNode(url, 30).request("/livez")

@@ -63,7 +63,7 @@ class Session:
         self.ended: bool = False
         self.profile: profiles.Profile = profiles.current()
         self._timeout_s = timeout_s
-        os.environ["LOGEION_PROFILE"] = self.profile.source
+        profiles.keep(self.profile)
 
     def run(self, line: str) -> int:
         """Run one line, and return its exit code."""
