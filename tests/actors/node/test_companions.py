@@ -9,7 +9,7 @@ from hypothesis import settings
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
 from logeion.actors import messages as m
-from logeion.actors.node.events import Wanted
+from logeion.actors.node.events import Stop, Wanted
 from logeion.actors.offsets_topic import OFFSETS_TOPIC, coordinator_socket, partition_of
 
 from .host_world import GATEWAY, Host
@@ -70,6 +70,25 @@ def test_a_transaction_coordinator_returns_after_its_own_death_and_after_its_lea
         host.settle()
         start = host.processes[coordinator]
         assert (start.topic, start.epoch) == (name, host.processes[leader].epoch) and start.incarnation > before
+
+
+def test_an_index_returns_if_the_leadership_is_back_before_the_old_index_has_ended() -> None:
+    host = Host()
+    host.connect()
+    create_offsets(host)
+    host.join(2)
+    host.change(OFFSETS_TOPIC, replicas=[1, 2], isr=[1, 2])
+    host.settle()
+    before = host.processes[INDEX].incarnation
+    for leader in (2, 1):
+        host.elect(OFFSETS_TOPIC, leader)
+        host.catch_up()
+    (stop,) = [one for one in host.to_supervisor if isinstance(one, Stop) and one.actor == INDEX]
+    host.to_supervisor.remove(stop)
+    host.settle()
+    host.kill(INDEX)
+    host.settle()
+    assert host.processes[INDEX].incarnation > before
 
 
 def test_a_killed_coordinator_is_back_at_once_and_an_idle_one_when_wanted() -> None:
