@@ -185,6 +185,9 @@ class ReplicaMachine:
         effects: list[Effect] = []
         before = self._leader()
         self.slice = slice
+        if old.throttle and slice.throttle and self._free_at > now:
+            # The bytes that were fetched ahead count at the new rate.
+            self._free_at = now + (self._free_at - now) * old.throttle / slice.throttle
         moved = slice.leader_epoch != old.leader_epoch or self._address(self._leader()) != self._address(before)
         # Under the old broker epoch this replica cannot be in the ISR, and its parked fetch carries that.
         if moved or slice.broker_epoch != old.broker_epoch:

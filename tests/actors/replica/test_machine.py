@@ -389,6 +389,15 @@ def test_a_throttled_replica_out_of_the_isr_fetches_no_more_than_it_may() -> Non
     assert machine.deadline == now and only(machine.tick(now), Fetch)
 
 
+def test_a_higher_throttle_shortens_the_pause_that_has_begun() -> None:
+    machine = follower(slice=part(isr=[1], throttle=1_000), durable=False)
+    fetching(machine)
+    machine.answered(1, answer(), 1_000_000, 0.0)
+    machine.written(10, 0.0)
+    machine.slice_changed(part(isr=[1], throttle=1_000_000, applied=99), 0.0)
+    assert not only(machine.tick(0.5), Fetch) and only(machine.tick(1.0), Fetch)
+
+
 def test_a_topic_that_begins_to_sync_says_less_until_it_has() -> None:
     machine = follower(durable=False)
     fetching(machine)
