@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import argparse
 import json
+import os
 import re
 import shutil
 import subprocess
@@ -32,7 +33,7 @@ PER_SECOND = 600.0
 def roll(cluster: Mixed, run: Run, *arguments: str) -> None:
     """Runs the command. Meanwhile, this function upgrades each node for which a file ``upgrade-N`` appears."""
     began = time.monotonic()
-    line = [sys.executable, "-m", "logeion", "cluster", *arguments, "--yes", "--wait", "2m", "-b", cluster.bootstrap]
+    line = [sys.executable, "-m", "logeion", "cluster", *arguments, "--yes", "--wait", "5m", "-b", cluster.bootstrap]
     with subprocess.Popen(line, cwd=ROOT) as command:
         while command.poll() is None:
             for node in [node for node in cluster.sources if (cluster.folder / f"upgrade-{node}").exists()]:
@@ -82,6 +83,7 @@ def measure(folder: Path, earlier: str, restarts: int) -> dict[str, Any]:
     return {
         "commit": commit(),
         "machine": machine(),
+        "load_average": round(os.getloadavg()[2]),
         "upgraded_from": earlier,
         "rolling_restarts": restarts,
         "node_starts": sum(

@@ -45,6 +45,7 @@ def test_each_token_opens_only_its_part(tmp_path: Path) -> None:
             assert refused() >= {"/api/records", "/api/record", "/api/actor/log", "/api/actor/trace"}
             assert not refused() & {"/metrics", "/metrics/cluster", "/api/overview", "/api/groups", "/api/events"}
             assert http.post("/api/chaos", json={"verb": "heal"}).status_code == 401
+            assert http.post("/api/node", json={"node": 1, "restart": False}).status_code == 401
             http.headers["authorization"] = f"Bearer {tokens.read(Path(node['token_file']))}"
             assert http.get("/api/records?topic=salaries").json()["records"][0]["value"]["text"] == "a secret"
 

@@ -119,6 +119,8 @@ async def _restart(cluster: Cluster, node: NodeState, switch: Switch, wait_s: fl
 
     async def missing() -> str:
         await cluster.refresh(())
+        if node.node not in cluster.metadata.brokers:
+            return f"node {node.node} is not back"
         await cluster.connection(node.node)
         now = await setting(cluster, node.node, BROKER_EPOCH)
         # An older release tells no epoch. There, only the end of the connection shows the restart.
