@@ -38,7 +38,8 @@ def test_each_token_opens_only_its_part(tmp_path: Path) -> None:
             paths = set(http.get("/nothing").json()["try"])
 
             def refused() -> set[str]:
-                return {path for path in paths if http.get(path).status_code == 401}
+                methods = {"/api/node": "POST"}
+                return {path for path in paths if http.request(methods.get(path, "GET"), path).status_code == 401}
 
             assert paths - refused() == {"/", "/livez", "/readyz", "/api/access"}
             http.headers["authorization"] = f"Bearer {tokens.read(Path(node['token_file']).with_name(tokens.READ))}"
