@@ -109,7 +109,7 @@ def comparison(name: str) -> Figure:
 
 
 def gaps() -> Figure:
-    """The newest run of `make chaos` with at least ten kinds of faults."""
+    """The newest run of `make process-chaos` with at least ten kinds of faults."""
     run = next(run for run in runs("chaos") if len(run["outcome"].get("gaps", ())) >= 10)
     found = [(fault, values) for fault, values in run["outcome"]["gaps"].items() if values]
     figure = sheet(

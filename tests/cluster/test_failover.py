@@ -1,4 +1,4 @@
-"""Three real nodes: short slices of the long runs of ``make chaos``, judged by the same checker."""
+"""Three real nodes: short slices of the long runs of ``make process-chaos``, judged by the same checker."""
 
 from __future__ import annotations
 
