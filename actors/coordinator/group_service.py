@@ -129,7 +129,7 @@ class GroupService:
         self.leaving: bool = False
         # Is told each new state of the group.
         self.on_state: Callable[[str], None] = lambda state: None
-        self._state = machine.entry().state
+        self._state = machine.entry().state if machine.exists else "Empty"
         self._system = system
         self._loop: asyncio.AbstractEventLoop = system.loop
         self._partition, self._index, self._store = partition, index, store
@@ -200,9 +200,9 @@ class GroupService:
             self._touched = -math.inf
             self._look_idle()
 
-    def _note_state(self) -> None:
+    def _note_state(self, *, written: bool = False) -> None:
         state = self.machine.entry().state
-        if state != self._state:
+        if state != self._state and (self.machine.exists or written):
             self._state = state
             self.on_state(state)
 
@@ -216,7 +216,7 @@ class GroupService:
         """Append the records of this step, and send its answers once they are committed."""
         if step.records:
             if type(step.records[-1].key) is not OffsetKey:
-                self._note_state()
+                self._note_state(written=True)
             self._queue(self._stored(step.records))
         if step.pending is not None:
             # A transaction shows that the feature is finalised. No tombstone of the migration may abort with it.

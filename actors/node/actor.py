@@ -201,9 +201,10 @@ class NodeShell(Shell):
             self._carry_out()
 
     def _note_killed(self, event: m.ActorsListed | m.ActorStarted | m.ActorExited) -> None:
-        """A stop is clean only if nothing has to be killed."""
+        """Note an actor's end as an event. A stop is clean only if nothing has to be killed."""
         if isinstance(event, m.ActorExited):
-            self.monitor.chronicle.exited(event, self.loop.time())
+            wanted = self.steering.inspector.is_stopping(event.actor)
+            self.monitor.chronicle.exited(event, self.loop.time(), wanted=wanted)
         if isinstance(event, m.ActorExited) and self.machine.leaving:
             self._killed = self._killed or event.status != 0
 

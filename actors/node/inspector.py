@@ -47,18 +47,19 @@ class Inspector:
 
     def stopping(self, effect: Stop) -> None:
         """The machine has an actor ended. Only a hung actor is ended without being marked as stopping."""
-        if effect.force and not self._is_stopping(effect.actor):
+        if effect.force and not self.is_stopping(effect.actor):
             self.errors.note(effect.actor, "killed because it gave no sign of life", self._shell.system.now_ms())
 
     def exited(self, event: m.ActorExited) -> None:
         """An actor has ended, and the machine does not know yet."""
         now_ms, worker = self._shell.system.now_ms(), self._shell.workers.all.get(event.actor)
-        if not self._is_stopping(event.actor):
+        if not self.is_stopping(event.actor):
             self.errors.exited(event.actor, event.status, now_ms)
         for actor in worker.actors if worker is not None and event.status else ():
             self.errors.note(actor, f"ended with {event.actor}", now_ms)
 
-    def _is_stopping(self, actor: str) -> bool:
+    def is_stopping(self, actor: str) -> bool:
+        """Whether Node has asked for this actor's end, as it does when a follower becomes the leader."""
         machine = self._shell.machine
         process = machine.processes.get(actor) or machine.companions.processes.all.get(actor)
         return process is not None and process.state == "stopping"

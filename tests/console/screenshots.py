@@ -17,7 +17,7 @@ import logeion
 from logeion.testing.clusters import Cluster
 from tests.console.browser import PHONE, address, chromium, running, token
 
-DESK = {"width": 1100, "height": 690}
+DESK = {"width": 1100, "height": 626}
 PLACES = ["topics", "topic?name=orders", "records?topic=orders&limit=9", "groups", "group?name=billing"]
 PLACES += ["transactions", "actors", "events", "chaos", ""]
 
@@ -62,6 +62,10 @@ def photograph(page: Page, cluster: Cluster, out: Path) -> None:
         )
         for place in PLACES[:-1]:
             shoot("healthy", place, 3)
+        shoot("healthy", PLACES[2])
+        page.locator("tbody button").first.click()
+        page.locator("dialog pre").first.wait_for()
+        page.screenshot(path=out / "healthy-record.png")
         cluster.kill(3)
         page.emulate_media(color_scheme="dark")
         shoot("down", wait_s=5)

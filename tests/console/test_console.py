@@ -279,12 +279,17 @@ def test_prometheus_has_data_for_every_panel_and_rule(nodes: Cluster, tmp_path: 
 
 
 def test_one_click_finds_the_partition_that_lacks_a_copy(page: Page, nodes: Cluster) -> None:
+    nodes.topic(3)
     page.goto("/")
     expect(page.locator("#health")).to_have_text("Healthy")
+    since_ms = int(time.time() * 1000)
     nodes.kill(3)
     expect(page.locator("main")).to_contain_text("Node 3 is fenced.")
     click(page, "orders-0")
     expect(row(page, "Partition 0").get_by_title("node 3 is not in sync")).to_be_visible()
+    # A follower that makes way for a leader has not failed.
+    events = httpx.get(f"{address(nodes)}/api/events?since_ms={since_ms}&level=debug&match=replica/").json()["events"]
+    assert {event["kind"] for event in events} & {"actor.ended", "actor.failed"} == {"actor.ended"}
     nodes.kill(1)
     expect(page.locator("#trouble")).to_contain_text("does not answer")
     nodes.heal()

@@ -102,7 +102,8 @@ class Chronicle:
                 self._note("info", "topic.deleted", f"topic {name} is deleted", logged, topic=name)
             case md.ConfigChanged(resource=resource, name=name, key=key):
                 text = f"{key} of {resource} {name or '(default)'} is {'reset' if record.value is None else 'set'}"
-                self._note("info", "config.changed", text, logged, resource=resource, name=name, key=key)
+                loudness: Level = "debug" if name.startswith("__") else "info"
+                self._note(loudness, "config.changed", text, logged, resource=resource, name=name, key=key)
             case md.BrokerRegistered(node=node):
                 self._note("info", "node.registered", f"node {node} has registered", logged, node=node)
             case md.BrokerChanged(node=node, shutting_down=True, fenced=False):
@@ -138,10 +139,10 @@ class Chronicle:
 
     # The actors of this node
 
-    def exited(self, exit: m.ActorExited, now: float) -> None:
-        """An actor has ended. The same end may be reported twice."""
+    def exited(self, exit: m.ActorExited, now: float, *, wanted: bool = False) -> None:
+        """An actor has ended; ``wanted``: Node has asked for that. The same end may be reported twice."""
         actor, status = exit.actor, exit.status
-        if status in (0, EXIT_MOVED):
+        if wanted or status in (0, EXIT_MOVED):
             self._note("debug", "actor.ended", f"{actor} has ended on node {self._node}", actor=actor)
             return
         incarnation, since = self._failed.get(actor, (-1, now))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import heapq
 from typing import Any
 
 import msgspec
@@ -11,7 +12,7 @@ from logeion.console.access import Need
 from logeion.console.routes import Call, Route
 from logeion.console.shapes import Level
 from logeion.console.turns import Recent, mapped, next_turn
-from logeion.console.view import ClusterRow
+from logeion.console.view import ClusterRow, PartitionRow
 
 from ... import messages as m
 from ...metadata import Key, PartitionChanged, Topic
@@ -67,7 +68,7 @@ class ClusterApi:
             self._cluster = (version, cluster_row(machine.image, machine.quorum_leader))
         cluster = msgspec.structs.asdict(self._cluster[1])
         nodes = [_with_clients(msgspec.structs.asdict(row), answers) for row in cluster["nodes"]]
-        problems = {name: {"total": len(cluster[name]), "rows": cluster[name][:NAMED]} for name in PROBLEMS}
+        problems = {name: {"total": len(cluster[name]), "rows": _named(cluster[name])} for name in PROBLEMS}
         healthy = cluster["healthy"] and all(node["state"] != "unreachable" for node in nodes)
         return {**cluster, **problems, "nodes": nodes, "healthy": healthy, "node": machine.node, "at_ms": at_ms}
 
@@ -128,6 +129,11 @@ class ClusterApi:
         events = [event for answer in answers.values() if answer for event in answer.events]
         events = sorted(events + self._monitor.chronicle.events(question), key=lambda event: event.at_ms)
         return {"events": events[-question.limit :], "silent": [node for node in others if answers[node] is None]}
+
+
+def _named(rows: list[PartitionRow]) -> list[PartitionRow]:
+    """The first few partitions, with those of internal topics last."""
+    return heapq.nsmallest(NAMED, rows, key=lambda row: row.topic.startswith("__"))
 
 
 def _with_clients(node: dict[str, Any], answers: dict[int, m.LogsDescribed | None]) -> dict[str, Any]:

@@ -33,7 +33,7 @@ export function chaosPage() {
     if (!chaos.enabled) return card("", empty("This cluster does not allow faults. The setting is:", "chaos.enabled"));
     const heal = button("Heal all", () => attempt(() => post("chaos", { verb: "heal" })), "primary");
     const nodes = table(cluster.nodes, (node) => node.node, [
-      ["Node", (node) => h("b", node.node)],
+      ["Node", (node) => [h("b", node.node), node.node === cluster.node && h("span.muted.wide", " this page")]],
       ["State", (node) => stateBadge(node.state)],
       ["Fault", (node) => buttons(["Kill", "Pause", "Partition"], () => String(node.node))],
     ]);

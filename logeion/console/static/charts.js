@@ -3,9 +3,9 @@
 import { h } from "./dom.js";
 import { duration, short } from "./format.js";
 
-const SPANS_MS = [15_000, 30_000, 60_000, 120_000, 300_000];
+const HISTORY_MS = 300_000;
 const RATE_MS = 2_000;
-// Two samples that are further apart have no line between them.
+// A series begins again after so long without a sample.
 const GAP_MS = 8_000;
 const SERIES_MAX = 1_000;
 
@@ -14,8 +14,9 @@ class Series {
 
   /** Adds a sample; null is a gap. */
   add(at, value) {
+    if (at - this.points.at(-1)?.at > GAP_MS) this.points = [];
     if (at !== this.points.at(-1)?.at) this.points.push({ at, value });
-    while (at - this.points[0].at > SPANS_MS.at(-1)) this.points.shift();
+    while (at - this.points[0].at > HISTORY_MS) this.points.shift();
     return this;
   }
 
@@ -24,9 +25,9 @@ class Series {
   }
 
   /** The growth of a counter in a second; null if the counter is unknown or has begun again. */
-  get rate() {
+  rate(over = RATE_MS) {
     const last = this.points.at(-1);
-    const first = this.points.findLast((point) => point.at <= last.at - RATE_MS) ?? this.points[0];
+    const first = this.points.findLast((point) => point.at <= last.at - over) ?? this.points[0];
     if (first === last || first.value === null || last.value === null || last.value < first.value) return null;
     return ((last.value - first.value) * 1000) / (last.at - first.at);
   }
@@ -50,27 +51,27 @@ export function series(name) {
 }
 
 /** Adds a sample of a counter, and returns the series of its rates. */
-export function rates(name, at, total) {
-  return series(`rate of ${name}`).add(at, series(name).add(at, total).rate);
+export function rates(name, at, total, over) {
+  return series(`rate of ${name}`).add(at, series(name).add(at, total).rate(over));
 }
 
 function scaleOf(lines) {
   const points = lines.flatMap((line) => line.points);
   const end = Math.max(...points.map((point) => point.at));
-  const start = Math.min(...points.map((point) => point.at));
+  const start = Math.min(...points.filter((point) => point.value !== null).map((point) => point.at));
   const highest = Math.max(1, ...points.map((point) => point.value));
   const unit = 10 ** Math.floor(Math.log10(highest));
   const top = unit * [2, 3, 4, 6, 8, 10].find((step) => step * unit > highest);
-  return { end, top, span: SPANS_MS.find((span) => span >= end - start) ?? SPANS_MS.at(-1) };
+  return { end, top, span: Math.max(end - start, 1000) };
 }
 
 /** The unbroken stretches of a series, as [x, y] from 0 to 100. */
 function stretches({ points }, { end, top, span }) {
   const found = [[]];
-  points.forEach(({ at, value }, index) => {
-    if (value === null || at - points[index - 1]?.at > GAP_MS) found.push([]);
-    if (value !== null) found.at(-1).push([(end - at) / span, value / top].map((far) => (100 - far * 100).toFixed(1)));
-  });
+  for (const { at, value } of points) {
+    if (value === null) found.push([]);
+    else found.at(-1).push([(end - at) / span, value / top].map((far) => (100 - far * 100).toFixed(1)));
+  }
   return found.filter((stretch) => stretch.length > 1);
 }
 

@@ -14,7 +14,7 @@ function joined(events) {
   const rows = [];
   for (const event of events) {
     const first = latest.get(event.kind);
-    if (first && event.at_ms - first.at_ms < TOGETHER_MS) {
+    if (first && event.kind !== "group.state" && event.at_ms - first.at_ms < TOGETHER_MS) {
       first.more += 1;
     } else {
       rows.push({ ...event, more: 0 });
@@ -46,7 +46,7 @@ export function eventsPage(visit) {
       card("", eventList(events)),
     ];
   }
-  const levels = { info: "Changes", warning: "Only problems", debug: "With starts and stops" };
+  const levels = { info: "Changes", warning: "Problems", debug: "Everything" };
   const onchange = (event) => visit.change({ level: event.target.value });
   const level = choice({ "aria-label": "Level", onchange }, levels, visit.parameters.level);
   return { title: "Events", tools: h("div.row", level, filter(visit, "Filter events")), draw };

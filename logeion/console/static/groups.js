@@ -11,7 +11,7 @@ const STUCK_MS = 10_000;
 const TOPICS_NAMED = 3;
 
 const lags = (group, at) => series(`lag ${group.name}`).add(at, group.lag);
-const commits = (group, at) => rates(`committed ${group.name}`, at, group.committed);
+const commits = (group, at) => rates(`committed ${group.name}`, at, group.committed, STUCK_MS);
 
 /** Whether a group, or its reader of one partition, gets on. */
 function progress(name, { lag, committed, worst = lag }, hasMember, at) {
@@ -22,7 +22,7 @@ function progress(name, { lag, committed, worst = lag }, hasMember, at) {
   if (lag === null) return badge(committed === null ? "no commit" : "unknown");
   if (lag === 0) return badge("caught up", "good");
   if (!hasMember) return badge("no member", "warn");
-  return stuck >= STUCK_MS ? badge(`stuck for ${duration(stuck)}`, "bad") : badge("behind");
+  return stuck >= STUCK_MS ? badge(`stuck for ${duration(stuck)}`, "bad") : badge("active");
 }
 
 export function groupsPage(visit) {

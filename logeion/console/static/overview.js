@@ -8,12 +8,18 @@ import { bytes, count, plural, short } from "./format.js";
 import { badge, card, empty, link, notice, stateBadge, table, tiles } from "./parts.js";
 import { PROBLEMS } from "./topics.js";
 
+const MEANINGS = {
+  fenced: "It is down, cut off or still starting, and leads nothing.",
+  unreachable: "It does not answer the node that serves this page.",
+  stopping: "It hands its partitions to other nodes.",
+};
+
 /** Asks for the overview, and feeds the charts of traffic. The header does so on every page. */
 export async function loadOverview() {
   const cluster = await get("overview");
   for (const counter of ["records_in", "bytes_in", "bytes_out"]) {
     const known = cluster.nodes
-      .map((node) => series(`${counter} ${node.node}`).add(cluster.at_ms, node[counter]).rate)
+      .map((node) => series(`${counter} ${node.node}`).add(cluster.at_ms, node[counter]).rate())
       .filter((rate) => rate !== null);
     series(counter).add(cluster.at_ms, known.length ? known.reduce((sum, rate) => sum + rate) : null);
   }
@@ -66,7 +72,7 @@ function problems(cluster) {
   });
   return [
     cluster.controller === null && notice("bad", "The metadata quorum has no leader. This page may be out of date."),
-    away.map((node) => notice("bad", `Node ${node.node} is ${node.state}.`)),
+    away.map((node) => notice("bad", `Node ${node.node} is ${node.state}. ${MEANINGS[node.state]}`)),
     partitions,
   ];
 }
@@ -80,6 +86,6 @@ function nodeTable(cluster) {
     ["Leads", (node) => count(node.leads), "number"],
     ["Replicas", (node) => count(node.replicas), "number.wide"],
     ["Connections", (node) => count(node.connections), "number.wide"],
-    ["Records/s", (node) => short(series(`records_in ${node.node}`).rate), "number"],
+    ["Records/s", (node) => short(series(`records_in ${node.node}`).rate()), "number"],
   ]);
 }

@@ -34,7 +34,8 @@ export function recordsPage(visit) {
 function queryOf({ topic, partition, from = "newest", offset, time, contains, limit, cursor }) {
   const order = from === "newest" || from === "live" ? "newest" : "oldest";
   const time_ms = from === "time" && time ? new Date(time).getTime() : "";
-  return { topic, partition, order, offset: from === "offset" ? offset : "", time_ms, contains, limit: limit || 50, cursor };
+  const start = { order, time_ms, offset: from === "offset" ? offset : "" };
+  return { topic, partition, ...start, contains, limit: limit || 50, cursor };
 }
 
 async function withNews(found, query) {
@@ -65,13 +66,15 @@ function form(parameters, searchFor) {
     time,
     field("Partition", "partition", { type: "number", min: 0, placeholder: "all", class: "narrow" }),
     field("Limit", "limit", { type: "number", min: 1, max: 500, placeholder: "50", class: "narrow" }),
-    field("Key, value or header contains", "contains", { type: "search" }, "grow"),
+    field("Contains", "contains", { type: "search", placeholder: "key, value or header" }, "grow"),
     h("button.primary", "Search"),
   );
 }
 
 function results(found, topic, live, goOn) {
-  const open = ({ partition, offset }) => attempt(async () => openRecord(topic, await get("record", { topic, partition, offset })));
+  const open = ({ partition, offset }) => attempt(async () => {
+    openRecord(topic, await get("record", { topic, partition, offset }));
+  });
   const rows = table(found.records, (record) => `${record.partition} ${record.offset}`, [
     ["Partition", (record) => record.partition, "number.wide"],
     ["Offset", (record) => button(String(record.offset), () => open(record), "link"), "number"],

@@ -56,7 +56,7 @@ export function topicPage(visit) {
     ];
   }
   const tools = h("div.row",
-    h("a.button", { href: address("groups", { topic: name }) }, "Its groups"),
+    h("a.button", { href: address("groups", { topic: name }) }, "Show groups"),
     h("a.button.primary", { href: address("records", { topic: name }) }, "Browse records"),
   );
   return { title: name, trail: [["Topics", "topics"]], tools, draw };
