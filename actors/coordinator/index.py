@@ -40,6 +40,8 @@ class GroupIndex:
         # The groups that have, or once had, a record about the whole group.
         self._heads: set[str] = set()
         self._pending = Pending()
+        # The decoded positions of the groups that have not changed since the last listing.
+        self._listed: dict[str, GroupPositions] = {}
 
     def take(self, batch: memoryview, header: BatchHeader) -> list[str]:
         """Take over one batch. Returns a message for each record that was skipped.
@@ -72,6 +74,7 @@ class GroupIndex:
             group = key.group
             if type(key) is GroupKey:
                 self._heads.add(group)
+        self._listed.pop(group, None)
         records = self.groups.setdefault(group, {})
         if producer_id is not None:
             self._pending.add(producer_id, group, record)
@@ -91,6 +94,7 @@ class GroupIndex:
             if record is not None:
                 self.groups[group][record.key] = record
         for group in dict(ended):
+            self._listed.pop(group, None)
             self._drop_if_empty(group)
 
     def _drop_if_empty(self, group: str) -> None:
@@ -139,7 +143,7 @@ class GroupIndex:
         for group in self.groups.irange(after, inclusive=(False, False)):
             if records >= PAGE_RECORDS:
                 return PositionsListed(groups=found, more=True)
-            found.append(self._positions(group))
+            found.append(self._listed.get(group) or self._listed.setdefault(group, self._positions(group)))
             records += len(self.groups[group])
         return PositionsListed(groups=found)
 

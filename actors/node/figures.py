@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterable
 
-from logeion.console.metrics import counter, gauge
+from logeion.console.metrics import counter, gauge, of_partition
 from logeion.console.view import ClusterRow, Metric, NodeRow, PartitionRow
 
 from ..metadata import MetadataImage, MetadataRecord, PartitionChanged
@@ -142,7 +142,7 @@ def node_metrics(image: MetadataImage, figures: Figures, quorum_leader: int) -> 
             ((name, len(state.replicas)) for name, state in named),
         ),
         gauge(f"{controller}_activecontrollercount", "1 on the node that leads the metadata quorum", active),
-        gauge(f"{controller}_offlinepartitionscount", "partitions without a leader", len(image.offline()) * active),
+        gauge(f"{controller}_offlinepartitionscount", "partitions without a leader", active and len(image.offline())),
         gauge(f"{controller}_globaltopiccount", "topics", len(image.topics) * active),
         gauge(f"{controller}_globalpartitioncount", "partitions", image.partition_count * active),
         gauge(f"{controller}_activebrokercount", "nodes that are not fenced", len(brokers.keys() - image.fenced)),
@@ -173,7 +173,7 @@ def cluster_metrics(image: MetadataImage) -> list[Metric]:
             "kafka_topic_partitions",
             "gauge",
             "partitions of a topic",
-            [({"topic": topic.name}, len(topic.partitions)) for topic in image.topics.values()],
+            [(f'{{topic="{topic.name}"}}', len(topic.partitions)) for topic in image.topics.values()],
         ),
         Metric(f"{prefix}_leader", "gauge", "the leader's node", ((name, state.leader) for name, state in states)),
         Metric(f"{prefix}_replicas", "gauge", "replicas", ((name, len(state.replicas)) for name, state in states)),
@@ -193,5 +193,5 @@ def cluster_metrics(image: MetadataImage) -> list[Metric]:
     ]
 
 
-def _named(image: MetadataImage, state: PartitionChanged) -> dict[str, str]:
-    return {"topic": image.topics[state.topic_id].name, "partition": str(state.partition)}
+def _named(image: MetadataImage, state: PartitionChanged) -> str:
+    return of_partition(image.topics[state.topic_id].name, state.partition)

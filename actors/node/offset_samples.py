@@ -9,6 +9,7 @@ from collections.abc import Iterator
 
 import msgspec
 
+from logeion.console.metrics import of_partition, quoted
 from logeion.console.view import Metric, Sample
 
 from ..messages import GroupPositions, LogEnds
@@ -33,36 +34,36 @@ def offset_metrics(image: MetadataImage, offsets: Offsets) -> list[Metric]:
     # The image goes on changing while the page is written.
     names = {topic.topic_id: topic.name for topic in image.topics.values()}
     logs = offsets.logs
-    shown = [(_labels(names[one.topic_id], one.partition), one) for one in logs.values() if one.topic_id in names]
+    shown = [(of_partition(names[one.topic_id], one.partition), one) for one in logs.values() if one.topic_id in names]
 
     def topics() -> Iterator[tuple[str, str, list[tuple[int, int]]]]:
-        """Where each group stands in the topics that still exist."""
+        """Where each group stands in the topics that still exist, after the labels of group and topic."""
         for group in offsets.groups:
             for topic_id, positions in group.topics.items():
                 if topic_id in names:
-                    yield group.group, topic_id, positions
+                    yield f'consumergroup={quoted(group.group)},topic="{names[topic_id]}"', topic_id, positions
 
     def positions() -> Iterator[Sample]:
-        for group, topic_id, found in topics():
+        for labels, _, found in topics():
             for partition, offset in found:
-                yield _labels(names[topic_id], partition, group), offset
+                yield f'{{{labels},partition="{partition}"}}', offset
 
     def lags() -> Iterator[Sample]:
-        for group, topic_id, found in topics():
+        for labels, topic_id, found in topics():
             for partition, offset in found:
                 log = logs.get((topic_id, partition))
                 if log is not None:
-                    yield _labels(names[topic_id], partition, group), lag(log, offset)
+                    yield f'{{{labels},partition="{partition}"}}', lag(log, offset)
 
     def position_sums() -> Iterator[Sample]:
-        for group, topic_id, found in topics():
-            yield {"consumergroup": group, "topic": names[topic_id]}, sum(offset for _, offset in found)
+        for labels, _, found in topics():
+            yield f"{{{labels}}}", sum(offset for _, offset in found)
 
     def lag_sums() -> Iterator[Sample]:
-        for group, topic_id, found in topics():
+        for labels, topic_id, found in topics():
             if all((topic_id, partition) in logs for partition, _ in found):
                 total = sum(lag(logs[topic_id, partition], offset) for partition, offset in found)
-                yield {"consumergroup": group, "topic": names[topic_id]}, total
+                yield f"{{{labels}}}", total
 
     def members() -> Iterator[Sample]:
         for group in offsets.groups:
@@ -80,8 +81,3 @@ def offset_metrics(image: MetadataImage, offsets: Offsets) -> list[Metric]:
         Metric(f"{group}_lag_sum", "gauge", "sum of a group's lags in a topic", lag_sums()),
         Metric(f"{group}_members", "gauge", "members of a group", members()),
     ]
-
-
-def _labels(topic: str, partition: int, group: str | None = None) -> dict[str, str]:
-    labels = {"topic": topic, "partition": str(partition)}
-    return labels if group is None else {"consumergroup": group, **labels}

@@ -15,7 +15,8 @@ def usage() -> Usage:
     """The figures of this process since its start."""
     used = resource.getrusage(resource.RUSAGE_SELF)
     try:
-        files = len(os.listdir("/dev/fd"))
+        # Since Linux 6.2 the size of this directory is the number of its entries.
+        files = os.stat("/dev/fd").st_size or len(os.listdir("/dev/fd"))
     except OSError:
         # The listing needs a descriptor too.
         files = resource.getrlimit(resource.RLIMIT_NOFILE)[0]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from functools import lru_cache
 from itertools import islice
 
 from .view import Metric
@@ -13,7 +12,6 @@ CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
 # Samples written in one turn of the event loop; they take about a millisecond.
 PIECE = 500
-LABELS_KEPT = 8_192
 
 
 def gauge(name: str, doc: str, value: float) -> Metric:
@@ -39,21 +37,31 @@ def render(metrics: Iterable[Metric]) -> str:
 
 def pieces(metrics: Iterable[Metric]) -> Iterator[str]:
     """The page in pieces of at most ``PIECE`` samples."""
-    # Most metrics of a page have the same sets of labels.
-    written = lru_cache(LABELS_KEPT)(_labels)
     for metric in metrics:
-        head = f"# HELP {metric.name} {_escaped(metric.doc)}\n# TYPE {metric.name} {metric.kind}\n"
-        samples = iter(metric.samples)
-        while part := list(islice(samples, PIECE)):
-            yield head + "".join([f"{metric.name}{written(**labels)} {_number(value)}\n" for labels, value in part])
+        name, samples = metric.name, iter(metric.samples)
+        head = f"# HELP {name} {_escaped(metric.doc)}\n# TYPE {name} {metric.kind}\n"
+        while lines := [
+            f"{name}{labels if isinstance(labels, str) else written(labels)} "
+            f"{+value if isinstance(value, int) else _number(value)}\n"
+            for labels, value in islice(samples, PIECE)
+        ]:
+            yield head + "".join(lines)
             head = ""
 
 
-def _labels(**labels: str) -> str:
-    suffix = labels.pop("", "")
-    if not labels:
-        return suffix
-    return suffix + "{" + ",".join(f'{name}="{_escaped(value, quote=True)}"' for name, value in labels.items()) + "}"
+def written(labels: dict[str, str]) -> str:
+    """Labels as text."""
+    return "{" + ",".join([f"{name}={quoted(value)}" for name, value in labels.items()]) + "}" if labels else ""
+
+
+def of_partition(topic: str, partition: int) -> str:
+    """The labels of a partition as text. A topic's name has no character that needs an escape."""
+    return f'{{topic="{topic}",partition="{partition}"}}'
+
+
+def quoted(value: str) -> str:
+    """The value of a label as text."""
+    return f'"{_escaped(value, quote=True)}"'
 
 
 def _escaped(text: str, *, quote: bool = False) -> str:

@@ -68,8 +68,8 @@ class ClusterRow(msgspec.Struct, frozen=True, kw_only=True):
     reassigning: list[PartitionRow]
 
 
-Sample = tuple[dict[str, str], float]
-"""Labels and value. The label with the empty name is a suffix of a histogram's name, such as ``_bucket``."""
+Sample = tuple[dict[str, str] | str, float]
+"""Labels and value. Labels as text stand behind the metric's name as they are, which is quicker."""
 
 
 class Metric(msgspec.Struct, frozen=True):

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 from itertools import accumulate
 
 from logeion import host
-from logeion.console.metrics import by_label, counter, gauge
+from logeion.console.metrics import by_label, counter, gauge, of_partition, written
 from logeion.console.turns import next_turn
 from logeion.console.view import Metric, Sample
 
@@ -152,12 +152,15 @@ class Measured:
 
 def _clients(names: dict[str, str], gateways: dict[str, m.LogsDescribed]) -> Iterator[Metric]:
     """Each Gateway has its own series, because its counters begin again when it restarts."""
+    rows = [
+        (f'{{topic="{names[topic_id]}",gateway="{actor.partition("/")[2]}"}}', traffic)
+        for actor, answer in gateways.items()
+        for topic_id, traffic in answer.traffic.items()
+        if topic_id in names
+    ]
 
     def samples(field: str) -> Iterator[Sample]:
-        for actor, answer in gateways.items():
-            for topic_id, traffic in answer.traffic.items():
-                if topic_id in names:
-                    yield {"topic": names[topic_id], "gateway": actor.partition("/")[2]}, getattr(traffic, field)
+        return ((labels, getattr(traffic, field)) for labels, traffic in rows)
 
     for name, (field, doc) in _TRAFFIC.items():
         yield Metric(f"kafka_server_brokertopicmetrics_{name}_total", "counter", doc, samples(field))
@@ -170,8 +173,8 @@ def _clients(names: dict[str, str], gateways: dict[str, m.LogsDescribed]) -> Ite
 def log_metrics(names: dict[str, str], logs: list[m.LogEnds], late_ms: int) -> list[Metric]:
     """The sizes and open transactions of these logs; ``names`` are those of the topics, by id."""
 
-    def labels(log: m.LogEnds) -> dict[str, str]:
-        return {"topic": names[log.topic_id], "partition": str(log.partition)}
+    def labels(log: m.LogEnds) -> str:
+        return of_partition(names[log.topic_id], log.partition)
 
     held = [log for log in logs if log.held_back]
     return [
@@ -203,8 +206,11 @@ def event_metrics(chronicle: Chronicle) -> list[Metric]:
     for kind in failures:
         counts = list(accumulate(chronicle.gaps[kind]))
         for bound, count in zip((*map(str, GAPS), "+Inf"), counts, strict=True):
-            gaps.append(({"": "_bucket", "kind": kind, "le": bound}, count))
-        gaps += [({"": "_sum", "kind": kind}, chronicle.gaps_s[kind]), ({"": "_count", "kind": kind}, counts[-1])]
+            gaps.append(("_bucket" + written({"kind": kind, "le": bound}), count))
+        gaps += [
+            ("_sum" + written({"kind": kind}), chronicle.gaps_s[kind]),
+            ("_count" + written({"kind": kind}), counts[-1]),
+        ]
     return [
         by_label("logeion_actor_failures_total", "actors that crashed or were killed", "kind", failures),
         Metric("logeion_actor_gap_seconds", "histogram", "time from an actor's failure until it runs again here", gaps),

@@ -56,7 +56,8 @@ function nodeCard(node) {
 }
 
 function openActor(actor) {
-  const act = (text) => button(text, () => confirmOrder("actor", { verb: text.toLowerCase(), targets: [target(actor)] }));
+  const targets = [target(actor)];
+  const act = (text) => button(text, () => confirmOrder("actor", { verb: text.toLowerCase(), targets }));
   async function openLog() {
     const { lines } = await get("actor/log", { target: target(actor) });
     const text = lines.map((line) => `${moment(line.at_us / 1000)} ${line.kind} ${line.text}`).join("\n");

@@ -34,7 +34,8 @@ export function eventList(events, { most, since } = {}) {
     h("span", event.text, event.more > 0 && h("span.muted", ` and ${count(event.more)} more like it`)),
     h("code.wide", event.kind),
   );
-  return rows.length ? h("ol.events", (since ? rows : rows.toReversed()).slice(0, most).map(item)) : empty("No events.");
+  if (!rows.length) return empty("No events.");
+  return h("ol.events", (since ? rows : rows.toReversed()).slice(0, most).map(item));
 }
 
 export function eventsPage(visit) {

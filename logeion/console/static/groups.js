@@ -60,7 +60,12 @@ export function groupPage(visit) {
   async function draw() {
     const group = await get("group", { name, ...listing(visit) });
     return [
-      tiles(["Lag", count(group.lag)], ["State", group.state], ["Members", group.members.length], ["Protocol", group.type]),
+      tiles(
+        ["Lag", count(group.lag)],
+        ["State", group.state],
+        ["Members", group.members.length],
+        ["Protocol", group.type],
+      ),
       h("div.pair",
         chart("Lag", [["records", lags(group, group.at_ms)]]),
         chart("Records per second", [["committed", commits(group, group.at_ms)]]),

@@ -68,7 +68,8 @@ function problems(cluster) {
     const { total, rows } = cluster[name];
     const links = rows.map((row) => link(`${row.topic}-${row.partition}`, "topic", { name: row.topic }));
     const more = total > rows.length && link(`and ${count(total - rows.length)} more`, "topics");
-    return total > 0 && notice(tone, `${plural(total, "partition")} ${total === 1 ? "is" : "are"} ${text}:`, links, more);
+    const verb = total === 1 ? "is" : "are";
+    return total > 0 && notice(tone, `${plural(total, "partition")} ${verb} ${text}:`, links, more);
   });
   return [
     cluster.controller === null && notice("bad", "The metadata quorum has no leader. This page may be out of date."),

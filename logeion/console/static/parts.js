@@ -71,7 +71,8 @@ export function pager(visit, { total }) {
 
 export function filter(visit, label) {
   const oninput = (event) => visit.change({ match: event.target.value, skip: "" });
-  return h("input", { type: "search", placeholder: label, "aria-label": label, value: visit.parameters.match, oninput });
+  const value = visit.parameters.match;
+  return h("input", { type: "search", placeholder: label, "aria-label": label, value, oninput });
 }
 
 /** A list to choose from; `options` maps each value to its text. */

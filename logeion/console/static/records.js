@@ -122,8 +122,9 @@ function whole(title, part) {
     block.textContent = text;
     event.target.remove();
   }
+  const rest = text.length > TEXT_AT_ONCE && button("Show the rest", showAll);
   const about = ` ${bytes(part.size)}${part.hex ? ", as hex" : ""}${part.cut ? ", only its start" : ""}`;
-  return [h("h3", title, h("span.muted", about)), block, text.length > TEXT_AT_ONCE && button("Show the rest", showAll)];
+  return [h("h3", title, h("span.muted", about)), block, rest];
 }
 
 /** JSON with indentation, unless parsing changes it, as it does with a 64-bit number. */
