@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import os
 import statistics
 import tempfile
 import time
@@ -29,6 +30,12 @@ from tests.console.traffic import commit
 SCRAPE_EVERY_S, SCRAPES, KILLS, WATCH_S, FLOOD_CLIENTS = 15, 15, 5, 4, 30
 # Coordinators end soon, so that they make room for those of the next groups.
 SETTINGS = {"groups.idle_exit_ms": "200"}
+WINDOW_S = 2
+DRAWN = """new Promise(function look(done, fail) {
+  if (performance.now() > 30000) return fail(new Error("the page has no rows"));
+  const drawn = () => setTimeout(() => done(performance.now()));
+  requestAnimationFrame(() => (document.querySelector("tbody tr") ? drawn() : look(done, fail)));
+})"""
 HTTP = build_opener(ProxyHandler({}))
 
 Figures = Iterator[tuple[str, float]]
@@ -108,10 +115,10 @@ def paints(cluster: Cluster, browser: Browser) -> Figures:
     """From the navigation in a new tab until the first row of data is drawn."""
     for name in ("", "topics", "actors", "groups"):
         page = browser.new_page()
+        # The browser is busy with a new window for a while.
+        time.sleep(WINDOW_S)
         page.goto(f"{address(cluster)}/#/{name}", wait_until="commit")
-        shown(page, "tbody tr", ".")
-        drawn = "new Promise((done) => requestAnimationFrame(() => setTimeout(() => done(performance.now()))))"
-        yield f"first paint of {name or 'overview'}, ms", float(page.evaluate(drawn))
+        yield f"first paint of {name or 'overview'}, ms", float(page.evaluate(DRAWN))
         if name == "groups":
             yield "cluster with groups open, % of a core", cores(cluster) * 100
         page.close()
@@ -137,6 +144,7 @@ def figures(cluster: Cluster, browser: Browser, topics: int, groups: int) -> Fig
     yield from paints(cluster, browser)
     yield "/metrics/cluster with the groups, ms", ask_ms(cluster, "/metrics/cluster")
     yield from flood(cluster)
+    yield "load average", os.getloadavg()[0]
 
 
 def main() -> None:

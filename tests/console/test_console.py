@@ -115,6 +115,20 @@ def test_the_keyboard_finds_a_topic_and_switches_the_theme(page: Page) -> None:
     expect(page.locator("body")).to_have_css("background-color", "rgb(16, 19, 24)")
 
 
+def test_a_hidden_tab_asks_nothing(page: Page) -> None:
+    page.goto("/")
+    expect(page.locator("main")).to_contain_text("3 of 3")
+    page.evaluate("""() => {
+        Object.defineProperty(document, "hidden", { value: true, configurable: true });
+        const real = fetch;
+        window.asked = 0;
+        window.fetch = (...given) => (window.asked++, real(...given));
+    }""")
+    time.sleep(1.5)  # nothing may happen
+    assert page.evaluate("asked") == 0
+    assert page.evaluate("delete document.hidden, document.dispatchEvent(new Event('visibilitychange')), asked") > 0
+
+
 def test_records_are_found_by_offset_time_and_text(page: Page) -> None:
     values = page.locator("td.value")
     page.goto("/#/records?topic=orders&limit=2")

@@ -17,7 +17,7 @@ export function transactionsPage(visit) {
       list.partitions.length > 0 && card("Partitions with open transactions", partitionTable(list.partitions)),
     ];
   }
-  return { title: "Transactions", tools: filter(visit, "Filter transactional ids"), draw };
+  return { title: "Transactions", tools: filter(visit, "Filter ids"), draw };
 }
 
 function idTable({ rows, at_ms }) {

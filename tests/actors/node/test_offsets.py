@@ -7,6 +7,7 @@ import os
 from collections.abc import Iterator
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from logeion.actors import messages as m
@@ -86,3 +87,10 @@ def test_what_has_come_is_kept_when_the_rest_does_not(tmp_path: Path) -> None:
 def test_without_an_index_there_are_still_logs(tmp_path: Path) -> None:
     found = gathered(tmp_path, {})
     assert found.groups == [] and len(found.logs) == 1
+
+
+def test_a_node_that_knows_only_the_ends_of_logs_reads_ours_and_is_read() -> None:
+    fields = [("topic_id", str), ("partition", int), ("start", int), ("end", int)]
+    older = msgspec.defstruct("LogEnds", fields, array_like=True)
+    read = msgspec.msgpack.decode(msgspec.msgpack.encode(m.LogEnds(ORDERS, 1, 3, 9, 100, 2, 5)), type=older)
+    assert msgspec.msgpack.decode(msgspec.msgpack.encode(read), type=m.LogEnds) == m.LogEnds(ORDERS, 1, 3, 9)
