@@ -130,6 +130,10 @@ client-peer: tools ## run the client's integration tests against a real Apache K
 		tests/client/test_subscriber.py tests/client/test_compat.py tests/client/test_guide.py \
 		tests/client/test_transactions.py
 
+.PHONY: plots
+plots: install ## draw bench/results into docs/images
+	$(PY) -m bench.plots
+
 .PHONY: bench
 bench: tools ## every figure of docs/performance.md (an hour; `python -m bench.compare --help` for parts)
 	$(PY) -m bench.compare
@@ -148,6 +152,7 @@ bench: tools ## every figure of docs/performance.md (an hour; `python -m bench.c
 	$(PY) -m bench.growth
 	$(PY) -m bench.deciding
 	$(PY) -m bench.catchup
+	$(PY) -m bench.console
 
 .PHONY: wheel
 wheel: install ## build the wheel into dist/
