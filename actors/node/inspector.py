@@ -12,6 +12,7 @@ from msgspec.structs import asdict
 
 from logeion import host
 from logeion.console.steering import ActorDetail, Line, NodeTree
+from logeion.console.turns import next_turn
 from logeion.console.view import ActorRow
 
 from .. import messages as m
@@ -120,6 +121,7 @@ class Inspector:
             if isinstance(answer, m.Inspected):
                 work.update(answer.work)
                 owed.update(answer.owed)
+        await next_turn()
         return [self._detail(row, work.get(row.id, _IDLE), owed[row.id], figures) for row in self._shell.actors()]
 
     async def tree(self, asked: m.DescribeActors) -> NodeTree:
