@@ -41,6 +41,8 @@ def translated(config: Mapping[str, Any]) -> dict[str, Any]:
             case "ssl.truststore.type" | "ssl.keystore.type":
                 if str(value).upper() != "PEM":
                     raise ConfigError(f"{name}={value}: only PEM is read; `openssl pkcs12 -in FILE` converts a store")
+            case "ssl.keystore.key" | "ssl.key.pem":
+                raise ConfigError(f"{name}: a key is read only from a PEM file; name it by ssl.keystore.location")
             case _:
                 found[name] = value
     return found

@@ -72,6 +72,7 @@ def test_a_profile_keeps_its_secrets_to_its_owner(capsys):
         ("profile set ../prod", "write letters"),
         ("profile set prod securty.protocol=SSL", "did you mean security"),
         ("profile set prod ssl.truststore.type=JKS", "only PEM"),
+        ("profile set prod ssl.keystore.key=x", "only from a PEM file"),
     ],
 )
 def test_a_mistake_is_named(command, said, capsys):
