@@ -16,6 +16,7 @@ from click.testing import CliRunner
 from logeion.certificates import LOOPBACK, Authority
 from logeion.cli.main import cli
 from tests.cluster.broker import until
+from tests.cluster.cluster import running_cluster
 from tests.cluster.served import Served
 
 RECORDS = sorted(f"{number:04}{'x' * 500}" for number in range(400))
@@ -166,3 +167,12 @@ def decommission_a_lost_node(cluster: Secured) -> None:
     cluster.run("cluster decommission 2 -y")
     cluster.expect("replicas", {3: 9, 4: 9})
     assert cluster.shown("cluster health --wait 30")["healthy"]
+
+
+@pytest.mark.timeout(150)
+def test_a_node_of_one_machine_restarts_within_its_command(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, 2, "--no-restart") as nodes:
+        before = nodes.actors("node")
+        done = CliRunner().invoke(cli, f"cluster restart 1 -y --wait 60s -b {nodes.listener(1)}")
+        assert done.exit_code == 0, done.output
+        assert nodes.actors("node") != before
