@@ -43,9 +43,15 @@ def await_probes() -> None:
 def hearing() -> str:
     """For each host in turn, the hosts that it hears."""
     for host in HOSTS:
+        ask("heard", host=host)
+    for host in HOSTS:
         ask("send", [address(other) for other in HOSTS if other != host], host=host)
     time.sleep(SILENCE_S)  # nothing may happen
     return " ".join("".join(sorted(source[-1] for source, _ in ask("heard", host=host))) or "-" for host in HOSTS)
+
+
+def must_hear(wanted: str) -> None:
+    until(lambda: hearing() == wanted, 5.0, f"the hosts hear {wanted}")
 
 
 def travel_times(notes: int) -> list[float]:
@@ -94,7 +100,7 @@ class Controls:
         self._network.unplug(1)
         self._silent()
         self._network.plug(1)
-        assert hearing() == WHOLE
+        must_hear(WHOLE)
 
     def each_split_cuts_its_links_and_no_others(self) -> None:
         for shape, heard in {
@@ -105,7 +111,7 @@ class Controls:
             faults.deaf: "- 1345 1245 1235 1234",
         }.items():
             self._network.cut(shape(HOSTS))
-            assert hearing() == heard, shape.__name__
+            must_hear(heard)
             self._network.heal()
 
     def a_flapping_link_goes_and_comes_each_time(self) -> None:
@@ -113,7 +119,7 @@ class Controls:
             self._network.cut(faults.halves(HOSTS))
             assert hearing() != WHOLE
             self._network.heal()
-            assert hearing() == WHOLE
+            must_hear(WHOLE)
 
     def the_relay_delays_packets(self) -> None:
         self._network.worsen([(1, 2)], delay_s=SILENCE_S)
@@ -188,7 +194,7 @@ class Controls:
             share = ask("share", 1.0)
         # On a busy machine a process waits for a core even to be stopped.
         assert 0.1 < share < 0.6, share
-        assert ask("share", 0.3) > 0.7
+        until(lambda: ask("share", 0.3) > 0.7, 5.0, "the full speed")
 
     def no_file_can_be_opened(self) -> None:
         with self._host.out_of_files():

@@ -45,6 +45,7 @@ def obstacle() -> str:
     try:
         for device in DEVICES:
             os.close(os.open(device, os.O_RDWR))
+        Path(run("losetup", "--find").strip()).stat()
         run(*UNSHARE, "ip", "-batch", "-", text="link add one type veth peer name two\nrule add iif one blackhole\n")
     except (OSError, AssertionError) as error:
         return f"test hosts need namespaces, veth, routing rules, TUN, FUSE and loop devices: {error}"

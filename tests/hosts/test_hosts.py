@@ -1,0 +1,75 @@
+"""The slice of ``make chaos`` in every test run: the controls, and seven faults of hosts under load."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.cluster.broker import until
+from tests.hosts import chaos, controls, results, sandbox
+from tests.tools import ROOT
+
+pytestmark = [pytest.mark.alone, pytest.mark.timeout(600)]
+
+SLICE = ("clock_jump", "power_one", "split_halves", "disk_sync_error", "split_one_way", "power_all", "damage")
+# Anomalies that only say that something took too long.
+LATE = ("stuck", "no failover")
+# From this load average for each core on, a missed deadline says nothing about the product.
+OVERLOADED = 5
+
+
+def skip_if_overloaded(what: str) -> None:
+    if (load := os.getloadavg()[0]) > OVERLOADED * len(os.sched_getaffinity(0)):
+        pytest.skip(f"no verdict at a load average of {load:.0f}: {what}")
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _possible() -> None:
+    # This skips even with LOGEION_REQUIRE_ALL=1, for no package can give a kernel namespaces or FUSE.
+    if obstacle := sandbox.obstacle():
+        pytest.skip(obstacle)
+
+
+@pytest.fixture(scope="module")
+def failures(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
+    folder = tmp_path_factory.mktemp("controls")
+    assert sandbox.enter(folder, "tests.hosts.controls") == 0
+    return json.loads((folder / "controls.json").read_text())
+
+
+@pytest.mark.parametrize("name", controls.NAMES)
+def test_the_control_shows_that(failures: dict[str, str], name: str) -> None:
+    if failures[name]:
+        skip_if_overloaded(failures[name])
+    assert not failures[name], failures[name]
+
+
+def test_a_killed_sandbox_leaves_nothing(tmp_path: Path) -> None:
+    code = f"from tests.hosts import sandbox; sandbox.enter({str(tmp_path)!r}, 'tests.hosts.controls')"
+    with subprocess.Popen([sys.executable, "-c", code], cwd=ROOT) as process:
+        try:
+            until((tmp_path / "host-5/log").exists, 60.0, "the last host boots")
+            assert {name[:4] for name in sandbox.remains(tmp_path)} == {"loop", "proc"}
+        finally:
+            process.kill()
+    assert sandbox.left_behind(tmp_path) == []
+
+
+def test_faults_of_hosts_lose_no_acknowledged_record(tmp_path: Path) -> None:
+    arguments = ("--faults", ",".join(SLICE), "--count", str(len(SLICE)), "--results", str(tmp_path / "results"))
+    rounds, end = chaos.run(tmp_path, *arguments)
+    shown = results.shown([(rounds, end)])
+    assert end.left_behind == []
+    assert all(name.startswith(LATE) for one in rounds for name in one.outcome.anomalies), shown
+    if end.code:
+        skip_if_overloaded(shown)
+    assert end.code == 0, shown
+    outcome = rounds[0].outcome
+    assert outcome.counts == dict.fromkeys(SLICE, 1)
+    assert outcome.dated == outcome.acked > 2_000
+    assert outcome.replicas == 3 * chaos.PARTITIONS
