@@ -217,6 +217,7 @@ class Consumer:
         found: dict[int, ListOffsetsPartitionResponse] = {}
 
         async def ask() -> None:
+            await self._cluster.topic(topic)
             by_leader: dict[int, list[int]] = {}
             for index in sorted(left):
                 by_leader.setdefault(self._cluster.metadata.leader(topic, index), []).append(index)
