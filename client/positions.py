@@ -168,7 +168,7 @@ class Position:
             self.epochs = [*self.epochs, *epochs][-EPOCHS_MAX:]
         if end:
             self.next_fetch = after
-            self.batches.append((records[:end], sorted(aborted, key=lambda one: one[1])))
+            self.batches.append((records[:end], list(aborted)))
             self.buffered += end
         elif len(records) >= 17:
             raise CorruptMessageError(
@@ -186,20 +186,14 @@ class Position:
         freed = len(view)
         records: list[Record] = []
         after = self.next_record
-        aborting: set[int] = set()
+        hidden = Aborted(aborted)
         try:
             for at, header in iter_headers(view):
-                last = header.base_offset + header.last_offset_delta
-                while aborted and aborted[0][1] <= last:
-                    aborting.add(aborted.pop(0)[0])
                 batch = view[at : at + header.size]
-                if header.is_control:
-                    if header.producer_id in aborting and _aborts(batch, header):
-                        aborting.discard(header.producer_id)
-                elif not (header.is_transactional and header.producer_id in aborting):
+                if hidden.shows(batch, header):
                     verify_crc(batch, header)
                     records += batch_records(batch, header, max_bytes=RECORDS_BYTES_MAX)
-                after = last + 1
+                after = header.next_offset
         except LogeionError as error:
             error.args = (f"{self.tp.topic}[{self.tp.partition}]: {error}; to read on, seek to a later offset",)
             self.error = error
@@ -215,7 +209,25 @@ class Position:
         return records, freed
 
 
-def _aborts(batch: memoryview, header: BatchHeader) -> bool:
+class Aborted:
+    """The aborted transactions of a run of batches, each as (producer id, first offset)."""
+
+    def __init__(self, transactions: Iterable[tuple[int, int]]) -> None:
+        self._coming = sorted(transactions, key=lambda one: -one[1])
+        self._aborting: set[int] = set()
+
+    def shows(self, batch: memoryview, header: BatchHeader) -> bool:
+        """Whether a consumer sees this batch. Call it for every batch, in order."""
+        while self._coming and self._coming[-1][1] <= header.last_offset:
+            self._aborting.add(self._coming.pop()[0])
+        if header.is_control:
+            if header.producer_id in self._aborting and aborts(batch, header):
+                self._aborting.discard(header.producer_id)
+            return False
+        return not (header.producer_id in self._aborting and header.is_transactional)
+
+
+def aborts(batch: memoryview, header: BatchHeader) -> bool:
     """Whether this control batch aborts its transaction. The marker's key is a version and a type, both i16."""
     (marker, *_) = batch_records(batch, header, max_bytes=RECORDS_BYTES_MAX) or (None,)
     return marker is not None and marker.key is not None and marker.key[2:4] == b"\0\0"

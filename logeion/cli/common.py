@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import sys
-from collections.abc import Callable, Coroutine, Iterable, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
@@ -39,6 +40,19 @@ class CliError(click.ClickException):
         note(f"error: {' '.join(self.message.split())}")
         if self.hint:
             note(f"try: {' '.join(self.hint.split())}")
+
+
+@contextlib.contextmanager
+def file_errors(path: os.PathLike[str]) -> Iterator[None]:
+    """Turns an OSError into a CliError that names the error's file, or else ``path``."""
+    try:
+        yield
+    except BrokenPipeError:
+        raise
+    except OSError as error:
+        raise CliError(
+            f"{error.filename or path}: {error.strerror or error}", "check the path, its rights and the free space"
+        ) from error
 
 
 def check_system() -> None:

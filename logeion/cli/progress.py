@@ -23,6 +23,7 @@ class Progress:
         self._total = total if total and person_at_stderr() else None
         self._next = time.monotonic() + SHOWN_AFTER_S
         self._bar: Bar | None = None
+        self._done = 0
 
     def __enter__(self) -> Progress:
         return self
@@ -32,6 +33,11 @@ class Progress:
     ) -> None:
         if self._bar is not None:
             self._bar.stop()
+
+    def advance(self, step: int, told: str) -> None:
+        """Like ``at``, for work whose parts each report their own steps."""
+        self._done += step
+        self.at(self._done, told)
 
     def at(self, done: int, told: str) -> None:
         """Reports that ``done`` of the total is finished; the bar shows ``told`` beside it."""

@@ -1,0 +1,148 @@
+"""Makes a back-up of a running cluster.
+
+Compaction may remove a record before it is copied, in favour of a newer record beyond the back-up's end. The key would
+then be missing. So the end moves on, and the new records are copied too, until a round meets no such gap.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections import defaultdict
+from collections.abc import Callable
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import BinaryIO
+
+from logeion.client.admin import Admin
+from logeion.client.cluster import Cluster
+from logeion.client.groups import Groups
+from logeion.client.metadata import TopicInfo
+from logeion.client.positions import Aborted, TopicPartition
+from logeion.wire.errors import OffsetOutOfRangeError
+
+from ..progress import Progress
+from . import archive, cut, shared
+from .archive import Manifest, SavedOffset, SavedPartition, SavedTopic, Shared
+from .source import END, START, Source, for_each
+
+ROUNDS = 8
+INHERITED = ("cleanup.policy", "retention.ms", "retention.bytes")
+
+Offsets = dict[str, list[SavedOffset]]
+
+
+class Copy:
+    """One partition's file. The part below the last stable offset is final; each round writes the tail anew."""
+
+    def __init__(self, source: Source, tp: TopicPartition, path: Path, start: int) -> None:
+        self._source, self._tp, self._path = source, tp, path
+        self._start = self._stable = start
+        self._stable_size = 0
+        self.end: int = start
+        self.met_gap: bool = False
+
+    async def extend(self, tail: cut.Tail, advance: Callable[[int], None]) -> None:
+        """Copies up to the tail's end. ``advance`` gets the number of offsets of each step."""
+        self.met_gap = False
+        with self._path.open("ab") as file:
+            while True:
+                file.truncate(self._stable_size)
+                try:
+                    await self._copy(file, tail.stable, None, advance)
+                    self._stable, self._stable_size = max(self._stable, tail.stable), file.seek(0, os.SEEK_END)
+                    await self._copy(file, tail.end, Aborted([*tail.aborted, *tail.open.items()]), advance)
+                    break
+                except OffsetOutOfRangeError:
+                    start = (await self._source.offsets([self._tp], START))[self._tp]
+                    if not self._stable < start <= tail.stable and not self._stable < tail.end <= start:
+                        raise
+                    # Retention has overtaken the copy. The file begins again where the partition begins now.
+                    self._start, self._stable, self._stable_size = start, start, 0
+        self.end = max(self._start, tail.end)
+
+    async def _copy(self, file: BinaryIO, end: int, hidden: Aborted | None, advance: Callable[[int], None]) -> None:
+        at = self._stable
+        async for header, batch, shown in self._source.batches(self._tp, at, end, committed=hidden is None):
+            self.met_gap |= header.base_offset > at or header.count <= header.last_offset_delta
+            if (shown if hidden is None else hidden.shows(batch, header)) and header.count:
+                file.write(batch)
+            advance(header.next_offset - at)
+            at = header.next_offset
+        self.met_gap |= at < end
+
+    def finish(self) -> SavedPartition:
+        """Syncs the file, and describes it."""
+        with self._path.open("ab") as file:
+            os.fsync(file.fileno())
+        return SavedPartition(self._start, self.end, self._path.stat().st_size, archive.checksum(self._path))
+
+
+async def create(cluster: Cluster, folder: Path, topics: list[TopicInfo], *, whole: bool) -> Manifest:
+    """Saves these topics into a new folder. ``whole`` adds what belongs to the cluster."""
+    of_cluster = await shared.read(cluster) if whole else Shared()
+    saved = [await _described(cluster, number, topic) for number, topic in enumerate(topics)]
+    numbers = {topic.name: topic.number for topic in saved}
+    source = Source(cluster, topics)
+    starts = await source.offsets(source.partitions, START)
+    archive.begin(folder)
+    copies = {
+        tp: Copy(source, tp, archive.records_file(folder, numbers[tp.topic], tp.partition), starts[tp])
+        for tp in source.partitions
+    }
+    offsets, warnings = await _rounds(source, copies)
+    for tp, copy in copies.items():
+        saved[numbers[tp.topic]].partitions.append(await asyncio.to_thread(copy.finish))
+    for topic in saved:
+        topic.offsets.extend(one for one in offsets[topic.name] if one.partition < len(topic.partitions))
+    created = datetime.now(UTC).isoformat(timespec="seconds")
+    manifest = Manifest(archive.FORMAT, created, cluster.metadata.cluster_id, saved, of_cluster, warnings)
+    archive.finish(folder, manifest)
+    return manifest
+
+
+async def _described(cluster: Cluster, number: int, topic: TopicInfo) -> SavedTopic:
+    own, inherited = {}, {}
+    for one in await Admin(cluster).topic_configs(topic.name):
+        if one.value is None or shared.THROTTLE in one.name:
+            continue
+        if one.source == "topic":
+            own[one.name] = one.value
+        elif one.name in INHERITED:
+            inherited[one.name] = one.value
+    replicas = min(len(one.replicas) for one in topic.partitions)
+    return SavedTopic(number, topic.name, replicas, own, inherited, [], [])
+
+
+async def _rounds(source: Source, copies: dict[TopicPartition, Copy]) -> tuple[Offsets, list[str]]:
+    """Copies all records. Returns the groups' offsets and the warnings."""
+    for _ in range(ROUNDS):
+        # The offsets are older than the ends, so a restored group may repeat work but skips none.
+        offsets = await _group_offsets(source.cluster)
+        tails, safe = await cut.find(source)
+        await _extend(copies, tails)
+        ends = await source.offsets([tp for tp, copy in copies.items() if copy.met_gap], END)
+        overtaken = {tp.topic for tp, end in ends.items() if end > copies[tp].end}
+        if not overtaken:
+            break
+    warnings = [f"compaction of {name} was faster than the back-up: keys may be missing" for name in sorted(overtaken)]
+    if not safe:
+        warnings.append("commits never paused: the last transactions may be saved in only some of their partitions")
+    return offsets, warnings
+
+
+async def _extend(copies: dict[TopicPartition, Copy], tails: dict[TopicPartition, cut.Tail]) -> None:
+    with Progress(sum(tails[tp].end - copy.end for tp, copy in copies.items())) as progress:
+        await for_each(copies, lambda tp: copies[tp].extend(tails[tp], lambda step: progress.advance(step, tp.topic)))
+
+
+async def _group_offsets(cluster: Cluster) -> Offsets:
+    groups = Groups(cluster)
+    found: Offsets = defaultdict(list)
+
+    async def read(group: str) -> None:
+        for tp, one in (await groups.committed(group)).items():
+            found[tp.topic].append(SavedOffset(group, tp.partition, one.offset, one.metadata))
+
+    await for_each([one.group for one in await groups.ls() if one.kind.lower() != "share"], read)
+    return found

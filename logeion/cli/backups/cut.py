@@ -1,0 +1,96 @@
+"""Where a back-up ends in each partition, so that a transaction is in it as a whole or not at all.
+
+A transaction counts if its commit marker lies before the end. The markers of one transaction reach their partitions at
+different times. So the ends are read twice, and the coordinators are asked in between. The second ends are safe if no
+commit marker came between the two readings and no commit was under way.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from dataclasses import dataclass, field
+from typing import cast
+
+from logeion.client.cluster import Cluster
+from logeion.client.positions import TopicPartition, aborts
+from logeion.wire import apis
+from logeion.wire.batch import BatchHeader
+from logeion.wire.errors import OffsetOutOfRangeError, UnsupportedVersionError, for_code
+
+from .source import END, START, Source, for_each
+
+LIST_TRANSACTIONS = 66
+SEARCH_S, AGAIN_S = 10.0, 0.02
+
+
+@dataclass
+class Tail:
+    """A partition from its last stable offset to the back-up's end. The broker reports no aborts for this part."""
+
+    stable: int
+    end: int
+    # The first offset of each producer's open transaction.
+    open: dict[int, int] = field(default_factory=dict)
+    aborted: list[tuple[int, int]] = field(default_factory=list)
+    last_commit: int = -1
+
+    def note(self, header: BatchHeader, batch: memoryview) -> None:
+        """Takes the tail's next batch."""
+        if header.is_control:
+            first = self.open.pop(header.producer_id, None)
+            if not aborts(batch, header):
+                self.last_commit = header.base_offset
+            elif first is not None:
+                self.aborted.append((header.producer_id, first))
+        elif header.is_transactional:
+            self.open.setdefault(header.producer_id, header.base_offset)
+
+
+async def find(source: Source) -> tuple[dict[TopicPartition, Tail], bool]:
+    """The tails of all partitions, and whether their ends are safe. The search for safe ends has a deadline."""
+    until = time.monotonic() + SEARCH_S
+    while True:
+        try:
+            tails, safe = await _attempt(source)
+            if safe or time.monotonic() > until:
+                return tails, safe
+        except OffsetOutOfRangeError:
+            # Retention has removed the start of a tail meanwhile.
+            if time.monotonic() > until:
+                raise
+        await asyncio.sleep(AGAIN_S)
+
+
+async def _attempt(source: Source) -> tuple[dict[TopicPartition, Tail], bool]:
+    partitions = source.partitions
+    starts = await source.offsets(partitions, START)
+    stable = await source.offsets(partitions, END, committed=True)
+    before = await source.offsets(partitions, END)
+    committing = await source.cluster.retrying(lambda: _committing(source.cluster), what="the list of transactions")
+    ends = await source.offsets(partitions, END)
+    tails = {tp: Tail(max(starts[tp], stable[tp]), ends[tp]) for tp in partitions}
+
+    async def read(tp: TopicPartition) -> None:
+        async for header, batch, _ in source.batches(tp, tails[tp].stable, ends[tp], committed=False):
+            tails[tp].note(header, batch)
+
+    await for_each(partitions, read)
+    return tails, all(tail.last_commit < before[tp] and committing.isdisjoint(tail.open) for tp, tail in tails.items())
+
+
+async def _committing(cluster: Cluster) -> set[int]:
+    """The ids of the producers whose commit markers are being written."""
+    found: set[int] = set()
+
+    async def ask(node: int) -> None:
+        request = apis.ListTransactionsRequest(state_filters=["PrepareCommit"])
+        answer = cast(apis.ListTransactionsResponse, await cluster.call(LIST_TRANSACTIONS, request, node=node))
+        if answer.error_code:
+            raise for_code(answer.error_code)(f"the transactions of node {node}")
+        found.update(one.producer_id for one in answer.transaction_states)
+
+    with contextlib.suppress(UnsupportedVersionError):
+        await for_each(list(cluster.metadata.brokers), ask)
+    return found

@@ -1,0 +1,113 @@
+"""Writes one saved partition into an empty partition, and finds the new places of old offsets."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from functools import partial
+from pathlib import Path
+from typing import cast
+
+from logeion.client.batches import SEQUENCE_LIMIT
+from logeion.client.cluster import Cluster
+from logeion.client.positions import RECORDS_BYTES_MAX, TopicPartition
+from logeion.client.record_bytes import BATCH_OVERHEAD, size_bound
+from logeion.wire import apis
+from logeion.wire.errors import for_code
+from logeion.wire.records import Record, batch_records, build_batch
+
+from ..common import CliError
+from . import archive
+
+PRODUCE, INIT_PRODUCER_ID = 0, 22
+
+
+async def new_producer(cluster: Cluster) -> tuple[int, int]:
+    """The id and epoch of an idempotent producer, whose batches may be sent again after a failover."""
+
+    async def ask() -> tuple[int, int]:
+        request = apis.InitProducerIdRequest(transactional_id=None)
+        answer = cast(apis.InitProducerIdResponse, await cluster.call(INIT_PRODUCER_ID, request))
+        if answer.error_code:
+            raise for_code(answer.error_code)("a producer id for the restore")
+        return answer.producer_id, answer.producer_epoch
+
+    return await cluster.retrying(ask, what="a producer id")
+
+
+class Refill:
+    """The records get the offsets 0, 1, 2 and so on. ``marks`` are the old offsets that ``moved`` is asked for."""
+
+    def __init__(self, path: Path, saved: archive.SavedPartition, marks: set[int]) -> None:
+        self._path, self._saved = path, saved
+        self._marks = sorted(marks, reverse=True)
+        self._moved: dict[int, int] = {}
+        self.count: int = 0
+        self.first_timestamp: int = -1
+
+    @property
+    def renumbered(self) -> bool:
+        """Whether the partition ends at another offset than the saved one."""
+        return self.count != self._saved.end
+
+    def moved(self, mark: int) -> int:
+        """The new offset of the first record that was at or after this old offset; else the new end."""
+        return self._moved.get(mark, self.count)
+
+    def _portions(self, limit: int, advance: Callable[[int], None]) -> Iterator[tuple[int, list[Record]]]:
+        """The codec and the records of each new batch. Small batches are joined, because each costs a sync."""
+        records: list[Record] = []
+        codec, size = 0, BATCH_OVERHEAD
+        for header, batch in archive.batches(self._path, self._saved.size):
+            for record in batch_records(batch, header, max_bytes=RECORDS_BYTES_MAX):
+                if record.offset < self._saved.start:
+                    continue
+                more = size_bound(record.key, record.value, record.headers)
+                if records and size + more > limit:
+                    yield codec, records
+                    codec, records, size = 0, [], BATCH_OVERHEAD
+                self._count(record)
+                record.offset = len(records)
+                records.append(record)
+                codec, size = codec or header.codec, size + more
+            advance(header.size)
+        if records:
+            yield codec, records
+
+    def _count(self, record: Record) -> None:
+        while self._marks and self._marks[-1] <= record.offset:
+            self._moved[self._marks.pop()] = self.count
+        if not self.count:
+            self.first_timestamp = record.timestamp
+        self.count += 1
+
+    async def write(
+        self,
+        cluster: Cluster,
+        tp: TopicPartition,
+        producer: tuple[int, int],
+        limit: int,
+        advance: Callable[[int], None],
+    ) -> None:
+        """Sends batches of up to ``limit`` bytes. ``advance`` gets the bytes read in each step."""
+        build = partial(build_batch, producer_id=producer[0], producer_epoch=producer[1])
+        where, offset = f"{tp.topic}-{tp.partition}", 0
+        for codec, records in self._portions(limit, advance):
+            batch = build(records, codec=codec, base_sequence=offset % SEQUENCE_LIMIT)
+            landed = await cluster.retrying(partial(_produce, cluster, tp, batch), what=f"writing to {where}")
+            if landed != offset:
+                raise CliError(
+                    f"{where}: a restored record got offset {landed}, not {offset}",
+                    "stop the topic's other producers until the restore is over",
+                )
+            offset += len(records)
+
+
+async def _produce(cluster: Cluster, tp: TopicPartition, batch: bytes) -> int:
+    info = await cluster.topic(tp.topic)
+    data = apis.TopicProduceData(tp.topic, info.topic_id, [apis.PartitionProduceData(tp.partition, batch)])
+    request = apis.ProduceRequest(acks=-1, timeout_ms=int(cluster.request_timeout_s * 1000), topic_data=[data])
+    answer = cast(apis.ProduceResponse, await cluster.call(PRODUCE, request, node=cluster.metadata.leader(*tp)))
+    one = answer.responses[0].partition_responses[0]
+    if one.error_code:
+        raise for_code(one.error_code)(f"{tp.topic}-{tp.partition}: {one.error_message or 'a batch is refused'}")
+    return one.base_offset

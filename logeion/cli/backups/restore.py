@@ -1,0 +1,162 @@
+"""Restores a verified back-up into a running cluster. All checks come before the first change."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections import defaultdict
+from collections.abc import Mapping
+from pathlib import Path
+from typing import cast
+
+from logeion.client.access import AccessAdmin, checked_result
+from logeion.client.admin import CREATE_TOPICS
+from logeion.client.cluster import Cluster
+from logeion.client.groups import Groups
+from logeion.client.positions import TopicPartition
+from logeion.wire import apis
+from logeion.wire.errors import GroupIdNotFoundError, InvalidReplicationFactorError, TopicAlreadyExistsError
+
+from ..common import NOT_AUTHORISED, CliError, count
+from ..hints import again
+from ..progress import Progress
+from ..terminal import note, say
+from . import archive, shared
+from .archive import SavedOffset, SavedTopic, Shared
+from .refill import Refill, new_producer
+from .source import for_each
+
+BATCH_BYTES = 512 * 1024
+# The settings of a topic while it is filled. Its records may be older than the rules that the topic has today.
+FILLING = {
+    "cleanup.policy": "delete",
+    "retention.ms": "-1",
+    "retention.bytes": "-1",
+    "compression.type": "producer",
+    "max.message.bytes": str(2**30),
+    "message.timestamp.type": "CreateTime",
+    "message.timestamp.before.max.ms": str(2**63 - 1),
+    "message.timestamp.after.max.ms": str(2**63 - 1),
+}
+
+
+async def existing(cluster: Cluster, topics: list[SavedTopic]) -> set[str]:
+    """The names of the topics that the cluster has. Raises CliError for a topic that a restore has left unfinished."""
+    admin = AccessAdmin(cluster)
+    names = {one.name for one in await admin.topics()}.intersection(one.name for one in topics)
+    for name in sorted(names):
+        if all(FILLING.get(one.name, one.value) == one.value for one in await admin.topic_configs(name)):
+            raise CliError(f"an earlier restore has left {name} unfinished", again(f"topic delete {name}"))
+    return names
+
+
+class Restore:
+    """``topics`` and ``of_cluster`` are what the cluster shall get, with the names and settings that it shall have."""
+
+    def __init__(self, cluster: Cluster, folder: Path, topics: list[SavedTopic], of_cluster: Shared) -> None:
+        self._cluster, self._folder, self._topics, self._shared = cluster, folder, topics, of_cluster
+        self._admin, self._groups = AccessAdmin(cluster), Groups(cluster)
+
+    async def check(self) -> None:
+        """Raises an error for what would stop the restore half-way."""
+        for topic in self._topics:
+            try:
+                await self._validated(topic)
+            except TopicAlreadyExistsError as error:
+                raise CliError(
+                    f"the topic {topic.name} exists, and a restore overwrites nothing",
+                    "delete the topic, restore it as TOPIC=NEW_NAME, or add --skip existing",
+                ) from error
+            except InvalidReplicationFactorError as error:
+                raise CliError(
+                    f"{topic.name} needs {topic.replicas} nodes", "start more nodes, or add --replicas N"
+                ) from error
+        await for_each({one.group for topic in self._topics for one in topic.offsets}, self._check_group)
+        await shared.check(self._admin, self._shared)
+
+    async def _check_group(self, group: str) -> None:
+        with contextlib.suppress(GroupIdNotFoundError):
+            if (await self._groups.describe(group)).members:
+                raise CliError(f"the group {group} has members", "stop its consumers, or add --skip groups")
+
+    async def run(self, passwords: Mapping[str, str]) -> None:
+        """Restores one topic after the other, so an interruption leaves at most one topic unfinished."""
+        await shared.write_settings(self._admin, self._shared)
+        for topic in self._topics:
+            await self._restore(topic)
+        # Quotas come last, because they could slow the restore down.
+        for user in await shared.write_access(self._admin, self._shared, passwords):
+            note(f"warning: the user {user} is not restored for lack of a password: `{again(f'user create {user}')}`")
+
+    async def _validated(self, topic: SavedTopic) -> dict[str, str]:
+        """All settings that the topic would have in this cluster. Creates nothing, but raises what a creation would."""
+        configs = [apis.CreatableTopicConfig(key, value) for key, value in topic.settings.items()]
+        wanted = apis.CreatableTopic(topic.name, len(topic.partitions), topic.replicas, configs=configs)
+        request = apis.CreateTopicsRequest([wanted], int(self._cluster.request_timeout_s * 1000), validate_only=True)
+
+        async def ask() -> dict[str, str]:
+            answer = cast(apis.CreateTopicsResponse, await self._admin.call(CREATE_TOPICS, request))
+            return {one.name: one.value or "" for one in checked_result(answer.topics[0]).configs or ()}
+
+        settings = await self._cluster.retrying(ask, what=f"the settings of {topic.name}")
+        if not settings:
+            raise CliError(f"this user may not read the settings of {topic.name}", "use a super user", NOT_AUTHORISED)
+        return settings
+
+    async def _restore(self, topic: SavedTopic) -> None:
+        name = topic.name
+        here = await self._validated(topic)
+        final = {key: value for key, value in topic.inherited.items() if here.get(key) != value} | topic.settings
+        filling = {key: value for key, value in FILLING.items() if key in here}
+        await self._admin.create_topic(
+            name, partitions=len(topic.partitions), replication_factor=topic.replicas, configs=final | filling
+        )
+        try:
+            limit = min(BATCH_BYTES, int(here["max.message.bytes"]), int(here["segment.bytes"]))
+            refills = await self._fill(topic, limit)
+            await self._commit(topic, refills)
+            await self._admin.alter_topic(name, set_values=final, unset=filling.keys() - final.keys())
+        except BaseException:
+            note(f"{name} is unfinished: run `{again(f'topic delete {name}')}`, and restore again with --skip existing")
+            raise
+        _report(topic, refills, here | final)
+
+    async def _fill(self, topic: SavedTopic, limit: int) -> list[Refill]:
+        marks: dict[int, set[int]] = defaultdict(set)
+        for one in topic.offsets:
+            marks[one.partition].add(one.offset)
+        refills = [
+            Refill(archive.records_file(self._folder, topic.number, index), saved, marks[index])
+            for index, saved in enumerate(topic.partitions)
+        ]
+        producer = await new_producer(self._cluster)
+        with Progress(topic.size) as progress:
+
+            async def write(index: int) -> None:
+                tp = TopicPartition(topic.name, index)
+                await refills[index].write(self._cluster, tp, producer, limit, lambda n: progress.advance(n, tp.topic))
+
+            await for_each(range(len(refills)), write)
+        return refills
+
+    async def _commit(self, topic: SavedTopic, refills: list[Refill]) -> None:
+        saved: dict[str, dict[TopicPartition, SavedOffset]] = defaultdict(dict)
+        for one in topic.offsets:
+            saved[one.group][TopicPartition(topic.name, one.partition)] = one
+
+        async def commit(group: str) -> None:
+            offsets = {tp: refills[tp.partition].moved(one.offset) for tp, one in saved[group].items()}
+            await self._groups.commit(group, offsets, {tp: one.metadata for tp, one in saved[group].items()})
+
+        await for_each(saved, commit)
+
+
+def _report(topic: SavedTopic, refills: list[Refill], settings: dict[str, str]) -> None:
+    records = count(sum(one.count for one in refills), "record")
+    offsets = "new offsets" if any(one.renumbered for one in refills) else "the same offsets"
+    say(f"restored {topic.name}: {records} at {offsets}, {count(len({one.group for one in topic.offsets}), 'group')}")
+    retention = int(settings["retention.ms"]) if "delete" in settings["cleanup.policy"] else -1
+    if retention >= 0 and any(0 <= one.first_timestamp < time.time() * 1000 - retention for one in refills):
+        note(
+            f"warning: retention will delete old records of {topic.name}; a restore with -c retention.ms=-1 keeps them"
+        )

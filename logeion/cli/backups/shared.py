@@ -1,0 +1,120 @@
+"""Saves and restores what belongs to the whole cluster: settings, ACLs, quotas and users."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Awaitable, Mapping
+
+from logeion.client.access import AccessAdmin, checked_result
+from logeion.client.admin import BROKER_RESOURCE, DESCRIBE_CONFIGS, INCREMENTAL_ALTER_CONFIGS, SET, TOPIC_RESOURCE
+from logeion.client.cluster import Cluster
+from logeion.client.metadata import TopicInfo
+from logeion.log.config import BROKER_NAMES
+from logeion.wire import apis
+from logeion.wire.errors import SecurityDisabledError, UnsupportedVersionError, for_code
+
+from ..common import NOT_AUTHORISED, CliError, T
+from .archive import SavedSettings, Shared
+
+LIST_CONFIG_RESOURCES = 74
+CLIENT_METRICS, GROUP = 16, 32
+# For each type of resource, Kafka's ConfigSource of a value that was set on the resource itself.
+OWN_SOURCE = {BROKER_RESOURCE: 3, CLIENT_METRICS: 7, GROUP: 8}
+# Settings with this in their name belong to a reassignment of the saved cluster.
+THROTTLE = ".replication.throttled."
+
+
+async def read(cluster: Cluster) -> Shared:
+    """Raises the broker's error if the user may not read a part."""
+    admin = AccessAdmin(cluster)
+    resources = [(BROKER_RESOURCE, ""), *await _if_offered(_resources(admin, CLIENT_METRICS, GROUP))]
+    settings = [await _settings(admin, *resource) for resource in resources]
+    return Shared(
+        [one for one in settings if one.values],
+        await _if_offered(admin.acls()),
+        await _if_offered(admin.quotas()),
+        await _if_offered(admin.users()),
+    )
+
+
+async def all_topics(cluster: Cluster) -> list[TopicInfo]:
+    """The topics that are not internal. Raises CliError if ACLs hide one of them."""
+    admin = AccessAdmin(cluster)
+    before = set(await _if_offered(_resources(admin, TOPIC_RESOURCE)))
+    topics = await admin.topics()
+    lasting = before.intersection(await _if_offered(_resources(admin, TOPIC_RESOURCE)))
+    if hidden := {name for kind, name in lasting if kind == TOPIC_RESOURCE} - {one.name for one in topics}:
+        raise CliError(f"this user may not see {min(hidden)}", "use a super user, or name the topics", NOT_AUTHORISED)
+    return [one for one in topics if not one.internal]
+
+
+async def _if_offered(listing: Awaitable[list[T]]) -> list[T]:
+    with contextlib.suppress(SecurityDisabledError, UnsupportedVersionError):
+        return await listing
+    return []
+
+
+async def _resources(admin: AccessAdmin, *kinds: int) -> list[tuple[int, str]]:
+    answer = await admin.call(LIST_CONFIG_RESOURCES, apis.ListConfigResourcesRequest(list(kinds)))
+    assert isinstance(answer, apis.ListConfigResourcesResponse)
+    if answer.error_code:
+        raise for_code(answer.error_code)("the list of resources with settings")
+    return [(one.resource_type, one.resource_name) for one in answer.config_resources]
+
+
+async def _settings(admin: AccessAdmin, kind: int, name: str) -> SavedSettings:
+    resource = apis.DescribeConfigsResource(resource_type=kind, resource_name=name, configuration_keys=None)
+    answer = await admin.call(DESCRIBE_CONFIGS, apis.DescribeConfigsRequest(resources=[resource]))
+    assert isinstance(answer, apis.DescribeConfigsResponse)
+    own = [one for one in checked_result(answer.results[0]).configs if one.config_source == OWN_SOURCE[kind]]
+    values = {one.name: one.value for one in own if one.value is not None and THROTTLE not in one.name}
+    return SavedSettings(kind, name, values)
+
+
+async def check(admin: AccessAdmin, saved: Shared) -> None:
+    """Raises an error if the cluster would refuse the settings, or has no authorizer for the ACLs."""
+    await write_settings(admin, saved, validate_only=True)
+    await _check_defaults(admin, saved)
+    if saved.acls:
+        try:
+            await admin.acls(resource="cluster")
+        except SecurityDisabledError as error:
+            raise CliError(
+                "the back-up has ACLs, but this cluster has no authorizer", "set acls.enabled, or add --skip acls"
+            ) from error
+
+
+async def _check_defaults(admin: AccessAdmin, saved: Shared) -> None:
+    """A default such as log.retention.ms could delete records of the topics that the cluster has already."""
+    wanted = next((one.values for one in saved.settings if one.kind == BROKER_RESOURCE), {})
+    if wanted and any(not topic.internal for topic in await admin.topics()):
+        now = (await _settings(admin, BROKER_RESOURCE, "")).values
+        for key in wanted.keys() & BROKER_NAMES.keys():
+            if wanted[key] != now.get(key):
+                raise CliError(f"the saved {key}={wanted[key]} would change existing topics", "add --skip settings")
+
+
+async def write_settings(admin: AccessAdmin, saved: Shared, *, validate_only: bool = False) -> None:
+    """Sets the saved settings. Other settings stay as they are."""
+    for one in saved.settings:
+        changes = [apis.IncrementalAlterableConfig(key, SET, value) for key, value in one.values.items()]
+        resource = apis.IncrementalAlterConfigsResource(one.kind, one.name, changes)
+        request = apis.IncrementalAlterConfigsRequest([resource], validate_only)
+        answer = await admin.call(INCREMENTAL_ALTER_CONFIGS, request)
+        assert isinstance(answer, apis.IncrementalAlterConfigsResponse)
+        checked_result(answer.responses[0])
+
+
+async def write_access(admin: AccessAdmin, saved: Shared, passwords: Mapping[str, str]) -> list[str]:
+    """Adds users, quotas and ACLs. Returns the users that are still missing, for lack of a password."""
+    there = {user.name for user in await admin.users()} if saved.users else set()
+    missing = [user for user in saved.users if user.name not in there]
+    for user in missing:
+        if user.name in passwords:
+            iterations = max(user.mechanisms.values())
+            await admin.set_user(user.name, passwords[user.name], mechanisms=user.mechanisms, iterations=iterations)
+    for quota in saved.quotas:
+        await admin.set_quota(quota.values, user=quota.user, client_id=quota.client_id, ip=quota.ip)
+    # An ACL about the cluster may take away the right to create further ACLs.
+    await admin.create_acls(sorted(saved.acls, key=lambda acl: acl.resource == "cluster"))
+    return [user.name for user in missing if user.name not in passwords]
