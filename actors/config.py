@@ -82,6 +82,8 @@ class ClusterSection(Section, frozen=True, kw_only=True):
     ca_file: str = ""
     # While a running cluster changes to TLS: nodes without certificates still take part, with the secret.
     tls_optional: bool = False
+    # Raised for each ``logeion recover``. Nodes of different generations refuse each other's connections.
+    generation: Annotated[int, Meta(ge=0, le=1000)] = 0
 
     @property
     def tls_only(self) -> bool:

@@ -111,7 +111,7 @@ class ControllerShell(Shell):
             lambda committed: self._post(Learned(committed)),
         )
         storage = self._new_storage()
-        if spec.node in self.voters or storage.exists:
+        if self._founders() or storage.exists:
             await self._join(storage)
         # A voter that is alone elects itself here, so it knows what is committed before the first request comes.
         self._turn()
@@ -218,6 +218,14 @@ class ControllerShell(Shell):
 
     # The disk --------------------------------------------------------------------------------------------------------
 
+    def _founders(self) -> tuple[int, ...]:
+        """The voters with which an empty metadata log begins here; none if this node waits to be made a voter.
+
+        After a recovery, most nodes of ``cluster.voters`` have empty disks. They must not found a second cluster.
+        """
+        founds = self.spec.node in self.voters and not self.config.cluster.generation
+        return tuple(sorted(self.voters)) if founds else ()
+
     async def _join(self, storage: VoterStorage) -> None:
         """Open the disk and join the quorum.
 
@@ -226,7 +234,7 @@ class ControllerShell(Shell):
         node = self.spec.node
         while True:
             try:
-                stored = storage.open(node, tuple(sorted(self.voters)) if node in self.voters else ())
+                stored = storage.open(node, self._founders())
                 break
             except StorageError as error:
                 if not is_full(error):

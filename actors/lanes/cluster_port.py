@@ -28,7 +28,7 @@ from logeion.wire.errors import ConfigError
 
 from ..config import Config, show_address
 from . import handshake
-from .cluster_tls import MARK, NO_SECRET, ClusterTls
+from .cluster_tls import MARK, ClusterTls
 from .handover import connect_inbox, send_socket
 from .handshake import HandshakeError
 from .lane import Lane, LaneError, LaneTimeout, OnClosed, OnMessage, lane_over
@@ -271,8 +271,8 @@ class _Arrival:
             connection.close()
             return
         self._sock, self._securing = connection.sock, None
-        if task.result():
-            self._secret = NO_SECRET
+        if task.result() and self._owner.tls is not None:
+            self._secret = self._owner.tls.key
         self._greet()
 
     def _greet(self) -> None:
@@ -434,7 +434,7 @@ async def connect_host(
     async with _in_time(target, host, port):
         connection = await _open(loop, host, port, tls)
         try:
-            answer, status, reason = await _prove(connection, target, secret)
+            answer, status, reason = await _prove(connection, target, secret, tls)
             if status != handshake.OK:
                 raise HandshakeError(reason)
             if tls is not None and isinstance(connection.sock, ssl.SSLSocket):
@@ -454,7 +454,7 @@ async def has_ended(
     """
     async with _in_time(actor, host, port):
         with contextlib.closing(await _open(loop, host, port, tls)) as connection:
-            _, status, _ = await _prove(connection, handshake.PROBE + actor, secret)
+            _, status, _ = await _prove(connection, handshake.PROBE + actor, secret, tls)
     return status == handshake.ENDED
 
 
@@ -487,16 +487,22 @@ async def _open(loop: asyncio.AbstractEventLoop, host: str, port: int, tls: Clus
     return connection
 
 
-async def _prove(connection: NewConnection, target: str, secret: bytes) -> tuple[bytes, int, str]:
+async def _prove(
+    connection: NewConnection, target: str, secret: bytes, tls: ClusterTls | None
+) -> tuple[bytes, int, str]:
     """Do the dialler's side of the handshake. Returns the port's answer, with its status and its reason."""
-    if isinstance(connection.sock, ssl.SSLSocket):
-        secret = NO_SECRET
+    if tls is not None and isinstance(connection.sock, ssl.SSLSocket):
+        secret = tls.key
     theirs = handshake.read_greeting(
         await _read(connection, handshake.GREETING_SIZE, "the peer closed before its greeting")
     )
     nonce = os.urandom(handshake.NONCE_SIZE)
     await connection.write(handshake.claim(secret, theirs, nonce, target))
-    head = await _read(connection, handshake.ANSWER_HEAD, "the peer did not accept our proof: is the secret the same?")
+    head = await _read(
+        connection,
+        handshake.ANSWER_HEAD,
+        "the peer did not accept our proof: is the secret the same? Is cluster.generation?",
+    )
     rest = handshake.answer_size(head) - len(head)
     answer = head + await _read(connection, rest, "the peer closed in the middle of its answer")
     return answer, *handshake.read_answer(secret, theirs, nonce, target, answer)

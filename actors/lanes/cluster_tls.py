@@ -13,7 +13,7 @@ import hmac
 from concurrent.futures import Executor
 
 from ..config import Config
-from .handshake import HandshakeError
+from .handshake import HandshakeError, key_of
 from .new_connection import NewConnection
 from .tls import cluster_context
 
@@ -32,6 +32,7 @@ class ClusterTls:
     def __init__(self, config: Config) -> None:
         self._config = config
         self.optional: bool = config.cluster.tls_optional
+        self.key: bytes = key_of(NO_SECRET, config.cluster.generation)
 
     @classmethod
     def of(cls, config: Config) -> ClusterTls | None:

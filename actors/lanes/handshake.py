@@ -40,6 +40,11 @@ class HandshakeError(LogeionError):
     """The other side does not belong to this cluster, or breaks the protocol; the message says why."""
 
 
+def key_of(secret: bytes, generation: int) -> bytes:
+    """What stands for the secret in this generation of the cluster."""
+    return hmac.digest(secret, b"logeion generation %d" % generation, "sha256") if generation else secret
+
+
 def greeting(nonce: bytes) -> bytes:
     """The port's first message."""
     return MAGIC + bytes([VERSION]) + nonce
@@ -72,7 +77,7 @@ def read_claim(secret: bytes, nonce: bytes, data: bytes) -> tuple[bytes, bytes]:
     """Check the dialler's proof, and return its nonce and its target; raises ``HandshakeError``."""
     theirs, mac, name = data[:NONCE_SIZE], data[NONCE_SIZE : CLAIM_HEAD - 1], data[CLAIM_HEAD:]
     if not hmac.compare_digest(mac, _mac(secret, b"dialler", nonce, theirs, name)):
-        raise HandshakeError("the peer does not know our cluster secret")
+        raise HandshakeError("the peer does not know our cluster secret, or has another cluster.generation")
     return theirs, _checked(name)
 
 

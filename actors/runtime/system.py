@@ -19,6 +19,7 @@ from ..config import Config
 from ..lanes import cluster_port
 from ..lanes.cluster_tls import ClusterTls
 from ..lanes.exchange import Exchange
+from ..lanes.handshake import key_of
 from ..lanes.lane import Lane, LaneListener, OnClosed, OnLane, OnMessage, dial, lane_over
 from ..lanes.stream import FrameStream
 from ..lanes.tls_stream import stream_over
@@ -54,7 +55,8 @@ class System:
         """The secret that the hosts of the cluster share. Raises ``ConfigError``."""
         if self._secret is None:
             # Where only certificates count, the secret is one that no other process knows.
-            self._secret = os.urandom(32) if self._config.cluster.tls_only else cluster_port.load_secret(self._config)
+            secret = os.urandom(32) if self._config.cluster.tls_only else cluster_port.load_secret(self._config)
+            self._secret = key_of(secret, self._config.cluster.generation)
         return self._secret
 
     def tls(self) -> ClusterTls | None:

@@ -35,6 +35,7 @@ from ..runtime.shell import FAILURE, ActorSpec
 from ..runtime.supervisor_lane import LIFE
 from ..runtime.thespian_traps import forget_system, keep_open, own_logging
 from ..runtime.thespian_traps import install as install_traps
+from . import generation
 from .claim import Claim, StartError, claim, clear_run, erase
 from .options import Options, check_cluster, check_guarded, check_kind, check_tie, held_by, located, settings
 from .ports import Ports
@@ -98,6 +99,7 @@ def run(
         if options.fresh:
             erase(directory)
         inspect(directory, config.node.id)
+        generation.check(directory, config.cluster.generation)
     except (ConfigError, StartError) as error:
         return complain(error, config_file=options.config_file)
     own_logging(config.log, f"command/{config.node.id}")

@@ -22,6 +22,8 @@ COMMANDS = {
     "cluster": ("logeion.cli.cluster", "Show health and nodes; rebalance, drain, restart, upgrade."),
     "group": ("logeion.cli.group", "List, describe, watch, reset and delete consumer groups."),
     "transaction": ("logeion.cli.transaction", "List, describe and abort transactions."),
+    "backup": ("logeion.cli.backup", "Save topics or a whole cluster into a folder, and restore them."),
+    "recover": ("logeion.cli.recover", "Bring a cluster back after most voters are lost."),
     "shell": ("logeion.cli.shell", "Run commands at a prompt, with completion from the live cluster."),
     "top": ("logeion.cli.top", "Show rates, lag and restarts on one screen."),
     "tree": ("logeion.cli.tree", "Show the actor tree of all nodes, with restarts and last errors."),

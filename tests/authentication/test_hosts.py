@@ -33,13 +33,17 @@ from tests.ports import free_ports
 SECRET = b"the secret of the cluster"
 
 
-def tls(files: Secrets, name: str | None) -> ClusterTls | None:
+def tls(files: Secrets, name: str | None, generation: int = 0) -> ClusterTls | None:
     """The TLS of a node with this certificate; "optional" is a node that also takes the secret."""
     if name is None:
         return None
     cert, key = map(str, files_of(files.folder, name.replace("optional", "node")))
     section = ClusterSection(
-        cert_file=cert, key_file=key, ca_file=str(files.authority.cert_file), tls_optional=name == "optional"
+        cert_file=cert,
+        key_file=key,
+        ca_file=str(files.authority.cert_file),
+        tls_optional=name == "optional",
+        generation=generation,
     )
     return ClusterTls(Config(cluster=section))
 
@@ -175,3 +179,12 @@ def test_a_running_cluster_changes_from_the_secret_to_certificates(tmp_path: Pat
         cluster.healthy()
     one, other = (sorted(tmp_path.glob(f"data-{node}/orders-*/*.log")) for node in cluster.nodes)
     assert one and [file.read_bytes() for file in one] == [file.read_bytes() for file in other]
+
+
+@pytest.mark.asyncio
+async def test_a_certificate_does_not_let_in_a_host_of_another_generation(files: Secrets, tmp_path: Path) -> None:
+    async with host(tmp_path, tls(files, "node", 1)) as (port, _):
+        where = (port.loop, *port.addresses[0], "target")
+        assert not await has_ended(*where, secret=SECRET, tls=tls(files, "node", 1))
+        with pytest.raises(LaneError, match="generation"):
+            await connect_host(*where, secret=SECRET, tls=tls(files, "node"))

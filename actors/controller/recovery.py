@@ -1,0 +1,150 @@
+"""The metadata with which a cluster goes on after most voters are lost. Pure.
+
+The newest surviving metadata may lack the old quorum's last decisions. So the survivors' disks decide who leads, and
+every number that must be unique leaps past those that the old quorum may have given out.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+from typing import NamedTuple
+
+import msgspec
+
+from logeion.wire.errors import ConfigError
+
+from ..metadata import ConfigChanged, Key, MetadataImage, PartitionChanged, ProducerIdsReserved, TopicCreated
+from . import brokers, voters
+from .elections import NOBODY
+
+# For terms and epochs, which have 31 bits; and for producer ids and offsets of the metadata log, which have 63.
+EPOCH_LEAP, ID_LEAP = 1_000_000, 1_000_000_000
+
+
+class Copy(msgspec.Struct, frozen=True):
+    """A partition's log on a survivor's disk. ``epoch`` is the leader epoch of its last good batch, or -1.
+
+    A ``failed`` log does not open, because a sync has failed. A ``damaged`` one has unreadable bytes after ``end``.
+    """
+
+    topic: str
+    topic_id: str
+    partition: int
+    start: int
+    end: int
+    epoch: int
+    failed: bool = False
+    damaged: bool = False
+
+
+class Report(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """What a stopped node has. ``metadata`` is the last term and the end of its metadata log, if it has that log."""
+
+    node: int
+    cluster_id: str
+    generation: int
+    metadata: tuple[int, int] | None
+    copies: list[Copy]
+
+
+class Findings(NamedTuple):
+    """The partitions and topics that the operator has to look at, by name."""
+
+    without_copy: list[str]
+    out_of_sync: list[str]
+    adopted: list[str]
+    strays: list[str]
+    damaged: list[str]
+    unclean: list[str]
+
+
+def first_voter(reports: Sequence[Report]) -> int:
+    """The survivor with the newest metadata. Raises ``ConfigError``."""
+    if len({one.cluster_id for one in reports}) > 1:
+        raise ConfigError("the reports are from different clusters")
+    if len({one.node for one in reports}) < len(reports):
+        raise ConfigError("two reports are from the same node")
+    ranked = [(one.metadata, -one.node) for one in reports if one.metadata is not None]
+    if not ranked:
+        raise ConfigError("no survivor has the metadata log: start a new cluster, and restore a back-up")
+    return -max(ranked)[1]
+
+
+def rewrite(image: MetadataImage, reports: Sequence[Report]) -> Findings:
+    """Change the first voter's image into that of the recovered cluster."""
+    copies: dict[Key, dict[int, Copy]] = defaultdict(dict)
+    for report in reports:
+        for copy in report.copies:
+            copies[copy.topic_id, copy.partition][report.node] = copy
+    findings = Findings([], [], [], [], [], [])
+    _adopt(image, copies, findings)
+    for topic in image.topics.values():
+        # Otherwise the first node to start would lead, even with an empty disk.
+        if image.unclean_election(topic.name):
+            findings.unclean.append(topic.name)
+            image.apply(
+                ConfigChanged(resource="topic", name=topic.name, key="unclean.leader.election.enable", value="false")
+            )
+    survivors = {one.node for one in reports}
+    for state in list(image.partitions()):
+        name = f"{image.topics[state.topic_id].name}-{state.partition}"
+        held, in_sync = copies[state.topic_id, state.partition], {*state.isr, *state.elr}
+        if not held:
+            findings.without_copy.append(name)
+        elif in_sync.isdisjoint(held):
+            findings.out_of_sync.append(name)
+        findings.damaged.extend(f"{name}@{node}" for node, copy in held.items() if copy.failed or copy.damaged)
+        # A partition that was never used may have no directory. A lost replica may know better, so it is waited for.
+        eligible = _newest(held) if held else in_sync - survivors or in_sync
+        image.apply(_without_leader(state, held, eligible))
+    image.apply_all([brokers.status(image, node, fenced=True, shutting_down=False) for node in image.brokers])
+    image.apply_all(voters.changes(image, [first_voter(reports)]))
+    image.apply(ProducerIdsReserved(next_id=image.next_producer_id + ID_LEAP))
+    return findings
+
+
+def _newest(held: dict[int, Copy]) -> set[int]:
+    """The nodes whose logs reach furthest in the newest epoch. A log that retention has emptied has no epoch."""
+    start = max(copy.start for copy in held.values())
+    ranks = {node: (not copy.failed, copy.end >= start, copy.epoch, copy.end) for node, copy in held.items()}
+    return {node for node, rank in ranks.items() if rank == max(ranks.values())}
+
+
+def _without_leader(state: PartitionChanged, held: dict[int, Copy], eligible: set[int]) -> PartitionChanged:
+    """The first eligible node that starts will lead. Every holder is a replica, or it would delete its copy."""
+    replicas = list(dict.fromkeys([*state.replicas, *sorted(held)]))
+    elr = [node for node in replicas if node in eligible]
+    return PartitionChanged(
+        topic_id=state.topic_id,
+        partition=state.partition,
+        replicas=replicas,
+        isr=[],
+        leader=NOBODY,
+        leader_epoch=max([state.leader_epoch, *(copy.epoch for copy in held.values())]) + EPOCH_LEAP,
+        partition_epoch=state.partition_epoch + EPOCH_LEAP,
+        elr=elr,
+        last_known=elr[:1] or state.last_known,
+    )
+
+
+def _adopt(image: MetadataImage, copies: dict[Key, dict[int, Copy]], findings: Findings) -> None:
+    """Add the topics and partitions that are newer than the metadata."""
+    for (topic_id, number), held in sorted(copies.items()):
+        name = next(iter(held.values())).topic
+        if topic_id not in image.topics:
+            # An internal topic is useless without its exact number of partitions.
+            if name.startswith("__") or image.topic(name) is not None:
+                findings.strays.append(f"{name}-{number}")
+                continue
+            findings.adopted.append(name)
+            image.apply(TopicCreated(topic_id=topic_id, name=name))
+            for key, value in (("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")):
+                image.apply(ConfigChanged(resource="topic", name=name, key=key, value=value))
+        for index in range(len(image.topics[topic_id].partitions), number + 1):
+            image.apply(
+                PartitionChanged(
+                    topic_id=topic_id, partition=index, replicas=sorted(held), isr=[], leader=NOBODY,
+                    leader_epoch=0, partition_epoch=0,
+                )
+            )  # fmt: skip

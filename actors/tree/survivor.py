@@ -1,0 +1,120 @@
+"""The data directory of a stopped node, for ``logeion recover``. Blocking."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+from logeion.log import names
+from logeion.log.files import Files
+from logeion.log.walk import Walk
+
+from ..config import Config
+from ..controller.entries import pack_snapshot, read_records, unpack_records
+from ..controller.raft.effects import SaveSnapshot, SaveVote
+from ..controller.raft.log import RaftLog
+from ..controller.raft.state import Stored
+from ..controller.recovery import EPOCH_LEAP, ID_LEAP, Copy, Report
+from ..controller.storage import DIRECTORY, VoterStorage
+from ..messages.quorum import Snapshot
+from ..metadata import MetadataImage
+from ..node.directories import Found, partitions
+from ..storage import identity
+from . import generation
+from .claim import StartError, claim
+
+
+class Survivor:
+    """Holds the directory's lock until ``close``. All methods raise ``LogeionError`` and ``OSError``."""
+
+    def __init__(self, config: Config, directory: Path) -> None:
+        self.config: Config = config
+        self._directory = directory
+        self._node = config.node.id
+        found = identity.read(directory, self._node)
+        if found is None:
+            raise StartError(f"{directory} holds no data of a node", "a node with an empty disk needs no recovery")
+        owner = (directory / identity.NAME).stat().st_uid
+        if owner != os.geteuid():
+            raise StartError(f"{directory} belongs to another user", f"run the command with sudo -u '#{owner}'")
+        self._cluster_id = found.cluster_id
+        self.generation: int = generation.read(directory)
+        self.old_metadata: Path = directory / f"metadata.before.{config.cluster.generation}"
+        self._claim = claim(directory, fresh=False)
+
+    def close(self) -> None:
+        """Release the lock."""
+        self._claim.release()
+
+    def report(self) -> Report:
+        """How far the metadata and each partition reach on this disk."""
+        metadata = None
+        if (self._directory / DIRECTORY).exists():
+            with self._opened() as (_, stored):
+                log = RaftLog(stored.snapshot, stored.entries)
+                metadata = (log.last_term, log.end) if log.end else None
+        copies = [_copy(one) for one in sorted(partitions(self._directory))]
+        return Report(self._node, self._cluster_id, self.generation, metadata, copies)
+
+    def image(self) -> MetadataImage:
+        """The metadata after all entries. The last entries may have been committed without this voter's knowledge."""
+        image = MetadataImage(self.config.topic_defaults(), self._node)
+        with self._opened() as (_, stored):
+            image.apply_all(read_records(stored.snapshot.data))
+            for entry in stored.entries:
+                if entry.end > stored.snapshot.end:
+                    image.apply_all(unpack_records(entry.data))
+        return image
+
+    def become_only_voter(self, image: MetadataImage) -> None:
+        """Replace the metadata log with a snapshot of this image, and enter the new generation."""
+        if not self.old_metadata.exists():
+            unfinished = self._directory / "metadata.copying"
+            shutil.copytree(self._directory / DIRECTORY, unfinished, dirs_exist_ok=True)
+            unfinished.rename(self.old_metadata)
+        with self._opened() as (storage, stored):
+            # Broker epochs are offsets of this log.
+            end, term = storage.log.end_offset + ID_LEAP, stored.term + EPOCH_LEAP
+            snapshot = Snapshot(end, term, (self._node,), pack_snapshot(image.records(), _now_ms()))
+            storage.carry_out([SaveVote(term, None), SaveSnapshot(snapshot, end, reset=True)])
+        generation.write(self._directory, self.config.cluster.generation)
+
+    def give_up_vote(self) -> None:
+        """Set the metadata log aside, and enter the new generation. The partitions stay."""
+        with contextlib.suppress(FileNotFoundError):
+            (self._directory / DIRECTORY).rename(self.old_metadata)
+        generation.write(self._directory, self.config.cluster.generation)
+
+    @contextlib.contextmanager
+    def _opened(self) -> Iterator[tuple[VoterStorage, Stored]]:
+        storage = VoterStorage(self._directory, now_ms=_now_ms)
+        try:
+            yield storage, storage.open(self._node, ())
+            storage.close()
+        finally:
+            storage.close(clean=False)
+
+
+def _now_ms() -> int:
+    return time.time_ns() // 1_000_000
+
+
+def _copy(found: Found) -> Copy:
+    """A log counts up to the first torn or damaged batch of its last segment. Its files are only read."""
+    parsed = (names.parse(path.name) for path in found.path.glob("*" + names.LOG))
+    bases = sorted(name.base for name in parsed if name is not None)
+    epoch, end, damaged = -1, max(bases, default=0), False
+    for base in reversed(bases):
+        with (found.path / (names.stem(base) + names.LOG)).open("rb") as file:
+            walk = Walk(Files(), file.fileno(), 0, file.seek(0, os.SEEK_END), next_offset=base, check_from=0)
+            for _, header in walk:
+                epoch, end = header.leader_epoch, header.next_offset
+        damaged |= bool(walk.fault)
+        if epoch >= 0:
+            break
+    topic, failed = found.path.name.rpartition("-")[0], (found.path / names.FAILED).exists()
+    return Copy(topic, found.topic_id, found.partition, min(bases, default=0), end, epoch, failed, damaged)

@@ -1,0 +1,298 @@
+"""``logeion backup`` against real brokers."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import random
+import threading
+import time
+import tracemalloc
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from logeion import Acl, Client, TopicPartition, aio, connect
+from logeion.cli.backups import archive, cut, refill, restore, shared
+from logeion.cli.common import CliError
+from logeion.client.errors import DeadlineError
+from logeion.testing.plugin import TopicFactory
+from logeion.testing.secured import SecuredBroker, secured_broker
+from tests.cluster.broker import until
+from tests.deploy.commands import records, run, values
+
+pytestmark = pytest.mark.timeout(120)
+
+
+class Case:
+    """A topic of two partitions, which is saved, and restored under another name."""
+
+    def __init__(self, bootstrap: str, client: Client, name: str, folder: Path) -> None:
+        self.bootstrap, self.client, self.name, self.folder = bootstrap, client, name, folder
+        self.copy = f"{name}-copy"
+        self.admin, self.producer = client.admin, client.producer()
+
+    def send(self, *some: bytes | None, by: Any = None, partition: int = 0, **more: Any) -> None:
+        for sent in [(by or self.producer).send(self.name, value, partition=partition, **more) for value in some]:
+            sent.result()
+
+    def save(self) -> str:
+        return run("backup", "create", self.folder, self.name, "-b", self.bootstrap)
+
+    def restore(self, *more: str, code: int = 0) -> str:
+        return run("backup", "restore", self.folder, f"{self.name}={self.copy}", "-b", self.bootstrap, *more, code=code)
+
+    def restored(self, partition: int = 0) -> list[bytes | None]:
+        return values(self.bootstrap, self.copy, partition)
+
+    def untouched(self) -> bool:
+        return self.copy not in [topic.name for topic in self.admin.topics()]
+
+
+@pytest.fixture
+def case(kafka_bootstrap: str, logeion_client: Client, logeion_topic: TopicFactory, tmp_path: Path) -> Case:
+    return Case(kafka_bootstrap, logeion_client, logeion_topic(partitions=2), tmp_path / "saved")
+
+
+def after_first(monkeypatch: pytest.MonkeyPatch, module: object, name: str, event: Callable[[], object]) -> None:
+    """Lets something happen at a fixed moment of a command: after the first call of this function."""
+    real, events = getattr(module, name), [event]
+
+    async def once(*arguments: Any) -> Any:
+        result = await real(*arguments)
+        if events:
+            await asyncio.to_thread(events.pop())
+        return result
+
+    monkeypatch.setattr(module, name, once)
+
+
+def test_records_and_settings_come_back_although_the_settings_forbid_such_records(case: Case) -> None:
+    case.admin.alter_topic(case.name, set_values={"retention.ms": "-1"})
+    for codec in ("gzip", "snappy", "lz4", "zstd"):
+        producer = case.client.producer(compression_type=codec)
+        case.send(b"", None, b"x" * 5000, by=producer, key=b"k", headers=[("a", None), ("a", b"1")], timestamp_ms=5)
+    case.send(random.Random(1).randbytes(9000))
+    strict = {"message.timestamp.type": "LogAppendTime", "max.message.bytes": "2000"}
+    case.admin.alter_topic(case.name, set_values=strict)
+    case.send(b"stamped")
+    assert "not kept: passwords" in case.save()
+    assert "intact: 1 topic" in run("backup", "verify", case.folder)
+    assert "14 records at the same offsets" in case.restore()
+    assert records(case.bootstrap, case.copy) == records(case.bootstrap, case.name)
+    until(lambda: case.admin.topic_configs(case.copy) == case.admin.topic_configs(case.name), 10)
+    case.copy += "2"
+    assert "retention will delete" in case.restore("-c", "retention.ms=100000")
+
+
+def test_groups_go_on_with_the_same_record_and_only_committed_records_are_kept(case: Case) -> None:
+    case.send(b"deleted", b"keep-1")
+    case.admin.delete_records(case.name, 0, 1)
+    writer, slow = (case.client.producer(transactional_id=case.name + end) for end in "ab")
+    slow.begin_transaction()
+    for value in (b"aborted", b"keep-2", b"open", b"aborted", b"keep-3"):
+        if value == b"open":
+            case.send(value, by=slow)
+            continue
+        writer.begin_transaction()
+        case.send(value, by=writer)
+        (writer.abort_transaction if value == b"aborted" else writer.commit_transaction)()
+    for offset in range(13):
+        case.admin.commit_group_offsets(f"{case.name}-{offset}", {TopicPartition(case.name, 0): offset})
+    assert "warning" not in case.save()
+    slow.abort_transaction()
+    assert "3 records at new offsets, 13 groups" in case.restore()
+    old, new = records(case.bootstrap, case.name), case.restored()
+    for offset in range(13):
+        moved = case.admin.group_offsets(f"{case.name}-{offset}")[TopicPartition(case.copy, 0)]
+        assert moved <= 3
+        assert new[moved:] == [one.value for one in old if one.offset >= offset and one.value.startswith(b"keep")]
+
+
+def test_transactions_that_run_during_a_back_up_are_saved_whole(case: Case) -> None:
+    stop = threading.Event()
+
+    def write() -> None:
+        producer = case.client.producer(transactional_id=case.name)
+        for number in itertools.takewhile(lambda _: not stop.is_set(), itertools.count()):
+            producer.begin_transaction()
+            for partition in (0, 1):
+                case.send(b"%d" % number, by=producer, partition=partition)
+                stop.wait(0.02)
+            producer.commit_transaction()
+
+    with ThreadPoolExecutor(1) as pool:
+        writing = pool.submit(write)
+        try:
+            until(lambda: len(values(case.bootstrap, case.name)) > 1, 30)
+            for number in range(8):
+                case.folder, case.copy = case.folder.with_name(str(number)), f"{case.name}-{number}"
+                assert "warning" not in case.save()
+                case.restore()
+                assert case.restored(0) == case.restored(1) != []
+        finally:
+            stop.set()
+        writing.result()
+
+
+def test_a_back_up_warns_if_it_finds_no_moment_without_a_commit(case: Case, monkeypatch: pytest.MonkeyPatch) -> None:
+    def commit() -> None:
+        producer = case.client.producer(transactional_id=case.name)
+        for _ in range(2):  # the second transaction waits for the first one's marker
+            producer.begin_transaction()
+            case.send(b"x", by=producer)
+            producer.commit_transaction()
+
+    monkeypatch.setattr(cut, "SEARCH_S", 0)
+    after_first(monkeypatch, cut, "_committing", commit)
+    assert "commits never paused" in case.save()
+    assert "commits never paused" in case.restore()
+
+
+def test_a_key_that_is_compacted_during_the_back_up_is_kept(case: Case, monkeypatch: pytest.MonkeyPatch) -> None:
+    case.send(b"old", key=b"price")
+    case.send(None, key=b"gone")
+
+    def overwrite() -> None:
+        case.send(b"new", key=b"price")
+        eager = {"cleanup.policy": "compact", "max.compaction.lag.ms": "1"}
+        case.admin.alter_topic(case.name, set_values=eager)
+        for _ in range(60):
+            if b"old" not in values(case.bootstrap, case.name):
+                return
+            time.sleep(1)
+
+    after_first(monkeypatch, cut, "find", overwrite)
+    case.save()
+    case.restore()
+    assert case.restored() == [None, b"new"]
+
+
+def test_retention_may_overtake_a_back_up(case: Case, monkeypatch: pytest.MonkeyPatch) -> None:
+    case.send(b"0", b"1", b"2")
+    after_first(monkeypatch, cut, "find", lambda: case.admin.delete_records(case.name, 0, 2))
+    case.save()
+    case.restore()
+    assert case.restored() == [b"2"]
+
+
+def test_every_damage_is_refused_before_anything_changes(case: Case) -> None:
+    case.send(b"a", b"b")
+    case.send(b"c", partition=1)
+    case.save()
+    chance = random.Random(1)
+    for path in sorted(path for path in case.folder.rglob("*") if path.is_file()):
+        good = path.read_bytes()
+        for at in chance.sample(range(len(good)), 20):
+            flipped = good[:at] + bytes([good[at] ^ 1 << chance.randrange(8)]) + good[at + 1 :]
+            for bad in (flipped, good[:at], good + b"\0"):
+                path.write_bytes(bad)
+                assert "damaged" in case.restore(code=1)
+            if path.suffix == ".log":
+                path.write_bytes(good[:at])
+                with pytest.raises(CliError):
+                    list(archive.batches(path, len(good)))
+        path.unlink()
+        assert ("unfinished" if path.name == archive.SEAL else path.name) in case.restore(code=1)
+        path.write_bytes(good)
+    archive.finish(case.folder, replace(archive.read_manifest(case.folder), format=2))
+    assert "has format 2" in case.restore(code=1)
+    assert case.untouched()
+
+
+def test_a_restore_that_cannot_succeed_changes_nothing(case: Case) -> None:
+    case.send(b"a")
+    case.admin.commit_group_offsets(case.name, {TopicPartition(case.name, 0): 0})
+    case.save()
+    assert "is not empty" in run("backup", "create", case.folder, case.name, "-b", case.bootstrap, code=1)
+    assert "overwrites nothing" in case.restore(case.name, code=1)
+    assert "--replicas" in case.restore("-r", "7", code=1)
+    assert "soon" in case.restore("-c", "retention.ms=soon", code=1)
+    assert "no topic other" in case.restore("other", code=3)
+    short = archive.Shared([archive.SavedSettings(4, "", {"log.retention.ms": "1"})])
+    archive.finish(case.folder, replace(archive.read_manifest(case.folder), shared=short))
+    whole = ("backup", "restore", case.folder, "--skip", "existing", "-b", case.bootstrap)
+    assert "would change existing topics" in run(*whole, code=1)
+    assert "would restore 1 topic" in case.restore("--dry-run")
+    with case.client.consume(case.name, group=case.name) as member:
+        next(iter(member))
+        assert "has members" in case.restore(code=1)
+        assert case.untouched()
+        assert "skipped" in case.restore(case.name, "--skip", "groups", "--skip", "existing")
+    assert case.restored() == [b"a"]
+
+
+def test_a_lost_answer_doubles_nothing_and_a_foreign_record_is_noticed(
+    case: Case, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def lose() -> None:
+        raise DeadlineError("no answer", "")
+
+    case.send(b"a")
+    case.save()
+    after_first(monkeypatch, refill, "_produce", lose)
+    case.restore()
+    assert case.restored() == [b"a"]
+    case.copy += "2"
+    after_first(monkeypatch, restore, "new_producer", lambda: case.producer.send(case.copy, b"x", partition=0).result())
+    said = case.restore(code=1)
+    assert "is unfinished" in said and "other producers" in said
+    assert "an earlier restore" in case.restore("--skip", "existing", code=1)
+
+
+def test_memory_does_not_grow_with_the_topic(case: Case) -> None:
+    case.send(*[random.Random(1).randbytes(100_000)] * 400)
+    tracemalloc.start()
+    try:
+        case.save()
+        assert "400 records" in case.restore()
+        assert tracemalloc.get_traced_memory()[1] < 15_000_000
+    finally:
+        tracemalloc.stop()
+
+
+def profile(broker: SecuredBroker, settings: dict[str, str]) -> tuple[str, Path]:
+    path = broker.folder / f"{settings['sasl_plain_username']}.properties"
+    path.write_text(
+        "bootstrap.servers={bootstrap_servers}\nsecurity.protocol=SASL_SSL\nssl.ca.location={ssl_cafile}\n"
+        "sasl.mechanism={sasl_mechanism}\nsasl.username={sasl_plain_username}\n"
+        "sasl.password={sasl_plain_password}\n".format(**settings)
+    )
+    return "--profile", path
+
+
+def test_a_secured_cluster_comes_back_in_a_new_cluster(tmp_path: Path, kafka_bootstrap: str) -> None:
+    saved, again, passwords = tmp_path / "saved", tmp_path / "again", tmp_path / "passwords"
+    settings = [
+        archive.SavedSettings(4, "", {"max.connections": "900"}),
+        archive.SavedSettings(32, "billing", {"consumer.session.timeout.ms": "50000"}),
+    ]
+
+    async def configure(broker: SecuredBroker) -> None:
+        async with aio.connect(**broker.admin) as client:
+            await shared.write_settings(client.admin, archive.Shared(settings))
+
+    with secured_broker({"topics.configs": "retention.ms=-1"}) as old, connect(**old.admin) as client:
+        asyncio.run(configure(old))
+        ada, bob = old.user("ada"), old.user("bob")
+        acls = [Acl("ada", "read", "topic", "vau", prefixed=True), Acl("bob", "all", "cluster")]
+        client.admin.create_acls(acls)
+        client.admin.set_quota({"producer_byte_rate": 1e6}, user="<default>")
+        client.producer().send("vault", b"gold").result()
+        assert "may not see vault" in run("backup", "create", saved, *profile(old, bob), code=6)
+        assert "2 ACLs, 1 quota, 2 user names" in run("backup", "create", saved, *profile(old, old.admin))
+    assert "--skip acls" in run("backup", "restore", saved, "-b", kafka_bootstrap, code=1)
+    passwords.write_text(f"ada={ada['sasl_plain_password']}\n")
+    with secured_broker() as new:
+        said = run("backup", "restore", saved, "--passwords", passwords, *profile(new, new.admin))
+        assert "the user bob is not restored" in said
+        ada |= {"bootstrap_servers": new.bootstrap, "ssl_cafile": new.ca_file}
+        assert "vault" in run("topic", "ls", *profile(new, ada))
+        run("backup", "create", again, *profile(new, new.admin))
+    before, after = archive.read_manifest(saved), archive.read_manifest(again)
+    assert after.shared == archive.Shared(settings, acls, before.shared.quotas, before.shared.users[:1])
+    assert after.topics[0].settings == {"retention.ms": "-1"}

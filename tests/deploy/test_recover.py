@@ -1,0 +1,203 @@
+"""The way back after most voters are lost, as docs/backup.md describes it."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from logeion import TopicPartition, connect
+from logeion.actors.controller.recovery import Copy, Report, first_voter, rewrite
+from logeion.actors.controller.storage import DIRECTORY
+from logeion.actors.metadata import MetadataImage, PartitionChanged, TopicCreated
+from logeion.errors import ConfigError
+from tests.client.transactions import committed
+from tests.cluster.broker import until
+from tests.cluster.served import Served
+from tests.deploy.commands import run, values
+
+LOST = ("--lost=2", "--lost=3")
+SETTINGS = """
+[topics]
+configs = { "min.insync.replicas" = "2" }
+[groups]
+offsets_partitions = 1
+[transactions]
+state_partitions = 1
+"""
+
+
+class Site(Served):
+    def recover(self, verb: str, node: int, *more: object, code: int = 0) -> str:
+        return run("recover", verb, "--config", self.folder / f"node-{node}.toml", *more, code=code)
+
+    def report(self, node: int) -> Path:
+        path = self.folder / f"node-{node}.json"
+        path.write_text(self.recover("inspect", node))
+        return path
+
+    def next_generation(self, *nodes: int) -> None:
+        for node in nodes:
+            path = self.folder / f"node-{node}.toml"
+            path.write_text(path.read_text().replace("[cluster]\n", "[cluster]\ngeneration = 1\n"))
+
+    def send(self, topic: str, value: bytes, node: int = 1) -> None:
+        with connect(self.listener(node)) as client:
+            client.producer().send(topic, value).result()
+
+    def transact(self, value: bytes) -> None:
+        with connect(self.listener(1)) as client:
+            producer = client.producer(transactional_id="pay")
+            producer.begin_transaction()
+            producer.send("payments", value)
+            producer.commit_transaction()
+
+    def healthy(self) -> None:
+        run("cluster", "health", "--wait", "60", "-b", self.bootstrap)
+
+    def logs(self, topic: str) -> set[bytes]:
+        return {(self.folder / f"data-{node}/{topic}-0/{0:020}.log").read_bytes() for node in self.nodes}
+
+
+@pytest.fixture
+def site(tmp_path: Path) -> Iterator[Site]:
+    cluster = Site(tmp_path, "abc", SETTINGS, voters=3)
+    try:
+        cluster.start(1, 2, 3)
+        run("topic", "create", "orders", "-r", "3", "-b", cluster.bootstrap)
+        yield cluster
+    finally:
+        cluster.destroy()
+
+
+@pytest.mark.timeout(240)
+def test_one_survivor_with_old_metadata_and_two_empty_hosts_become_a_whole_cluster(site: Site) -> None:
+    site.transact(b"before")
+    with connect(site.bootstrap) as client:
+        client.admin.commit_group_offsets("billing", {TopicPartition("orders", 0): 1})
+        cluster_id = client.admin.cluster().cluster_id
+    assert "in use" in site.recover("inspect", 1, code=1)
+    site.stop(1, 2, 3)
+    metadata = site.folder / "data-1" / DIRECTORY
+    old = shutil.copytree(metadata, site.folder / "old")
+    # The old metadata sees none of these leader epochs, producer ids and topics.
+    site.start(1, 2, 3)
+    site.healthy()
+    site.send("orders", b"before")
+    site.send("late", b"before")
+    until(lambda: len(site.logs("orders")) == len(site.logs("late")) == 1, 30)
+    for node in site.nodes:
+        site.kill(node, lose=node != 1)
+    shutil.rmtree(metadata)
+    old.rename(metadata)
+
+    report = site.report(1)
+    assert "cluster.generation = 1" in site.recover("apply", 1, *LOST, report, "-y", code=1)
+    site.next_generation(1, 2, 3)
+    assert "node 3 has no report" in site.recover("apply", 1, "--lost=2", report, "-y", code=1)
+    assert "--yes" in site.recover("apply", 1, *LOST, report, code=2)
+    assert "replicas: late" in site.recover("apply", 1, *LOST, report, "-y")
+    assert "start it" in site.recover("apply", 1, *LOST, report, "-y", code=1)
+    for node in (2, 3):
+        site.launch(node)
+    until(lambda: all((site.folder / f"data-{node}/run/controller.sock").exists() for node in (2, 3)), 30)
+    assert not (site.folder / "data-2" / DIRECTORY).exists(), "the empty hosts found a cluster"
+    site.start(1)
+    site.healthy()
+    for node in (2, 3):
+        run("cluster", "voters", "--add", node, "-b", site.bootstrap)
+    site.send("orders", b"after")
+    site.transact(b"after")
+    assert values(site.bootstrap, "late") == [b"before"]
+    site.healthy()
+    site.kill(1)
+    site.send("orders", b"without the survivor", 2)
+    assert values(site.bootstrap, "orders") == [b"before", b"after", b"without the survivor"]
+    assert committed(site.bootstrap, "payments") == [b"before", b"after"]
+    with connect(site.bootstrap) as client:
+        assert client.admin.group_offsets("billing") == {TopicPartition("orders", 0): 1}
+        assert client.admin.cluster().cluster_id == cluster_id
+
+
+@pytest.mark.timeout(240)
+def test_lost_voters_that_return_stay_out_until_they_rejoin(site: Site) -> None:
+    site.send("orders", b"before")
+    until(lambda: len(site.logs("orders")) == 1, 30)
+    site.kill(1)
+    site.send("orders", b"only on the lost nodes", 2)
+    report = site.report(1)
+    site.next_generation(1)
+    site.recover("apply", 1, *LOST, report, "-y")
+    site.start(1)
+    until(lambda: "another cluster.generation" in site.tail(1), 30)
+    site.send("orders", b"the old majority goes on", 2)
+    assert site.partition("orders").isr == (1,)
+    site.kill(2)
+    site.kill(3)
+    site.next_generation(2, 3)
+    site.launch(2)
+    assert site._running.pop(2).wait(30) == 1 and "logeion recover rejoin" in site.tail(2)
+    for node in (2, 3):
+        site.recover("rejoin", node, "-y")
+    site.start(2, 3)
+    site.healthy()
+    site.send("orders", b"after")
+    assert values(site.bootstrap, "orders") == [b"before", b"after"]
+    until(lambda: len(site.logs("orders")) == 1, 30)
+
+
+def image() -> MetadataImage:
+    found = MetadataImage()
+    found.apply(TopicCreated(topic_id="id", name="t"))
+    found.apply(
+        PartitionChanged(
+            topic_id="id", partition=0, replicas=[1, 2, 3], isr=[1, 2], leader=1, leader_epoch=3, partition_epoch=3
+        )
+    )
+    return found
+
+
+@pytest.mark.parametrize(
+    ("held", "eligible", "finding"),
+    [
+        ({1: (0, 9, 3), 2: (0, 9, 3), 3: (0, 8, 3)}, [1, 2], None),
+        ({1: (0, 9, 3), 3: (0, 7, 5)}, [3], None),
+        ({1: (0, 9, 3), 2: (20, 20, -1)}, [2], None),
+        ({4: (0, 9, 8)}, [4], "out_of_sync"),
+        ({1: (0, 9, 3, True), 2: (0, 8, 3)}, [2], "damaged"),
+        ({}, [1, 2], "without_copy"),
+    ],
+)
+def test_the_newest_copy_leads_whatever_the_metadata_says(
+    held: dict[int, tuple[int, ...]], eligible: list[int], finding: str | None
+) -> None:
+    reports = [Report(node, "c", 0, None, [Copy("t", "id", 0, *log)]) for node, log in held.items()]
+    recovered = image()
+    findings = rewrite(recovered, [*reports, Report(9, "c", 0, (1, 1), [])])
+    [state] = recovered.partitions()
+    assert state.elr == eligible and state.leader_epoch > 8 and held.keys() <= set(state.replicas)
+    assert [kind for kind, names in findings._asdict().items() if names] == ([finding] if finding else [])
+
+
+def test_no_unclean_election_lets_an_empty_host_lead() -> None:
+    recovered = MetadataImage({"unclean.leader.election.enable": "true"}).restored(image().records())
+    assert rewrite(recovered, [Report(1, "c", 0, (1, 1), [])]).unclean == ["t"]
+    assert not recovered.unclean_election("t")
+
+
+def test_added_partitions_are_kept_and_a_second_topic_of_a_name_is_reported() -> None:
+    recovered = image()
+    copies = [Copy("t", "id", 2, 0, 1, 0), Copy("t", "other", 0, 0, 1, 0)]
+    assert rewrite(recovered, [Report(1, "c", 0, (1, 1), copies)]).strays == ["t-0"]
+    assert recovered.partition_count == 3
+
+
+def test_the_newest_metadata_wins_and_reports_must_fit_together() -> None:
+    longer, newer = Report(1, "c", 0, (4, 90), []), Report(2, "c", 0, (5, 80), [])
+    assert first_voter([replace(newer, node=3), longer, newer]) == 2
+    for reports in ([longer, longer], [longer, replace(newer, cluster_id="d")], [replace(newer, metadata=None)]):
+        with pytest.raises(ConfigError):
+            first_voter(reports)
