@@ -124,6 +124,10 @@ acl-peer: tools ## record what a real Apache Kafka denies, and compare Logeion w
 securing: install ## secure a running cluster of three nodes under load
 	$(PY) -m tests.access.securing
 
+.PHONY: deploying
+deploying: install ## try the generated deployments with systemd, Ansible and Compose, in namespaces (needs root)
+	$(PY) -m pytest -rs tests/deploy/trial.py
+
 .PHONY: client-peer
 client-peer: tools ## run the client's integration tests against a real Apache Kafka instead of Logeion
 	$(PY) -m tests.interop.peers run kafka -- $(PY) -m pytest tests/client/test_broker.py tests/client/test_sync.py \

@@ -28,6 +28,7 @@ IN_WHEEL = [
     "logeion/actors/partition/__init__.py",
     "logeion/client/__init__.py",
     "logeion/cli/__init__.py",
+    "logeion/cli/templates/install.sh",
     "logeion/testing/__init__.py",
 ]
 MARKDOWN_LINK = re.compile(r"(?<!!)\[[^\]]*\]\(([^)\s]+)\)")

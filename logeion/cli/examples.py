@@ -48,6 +48,14 @@ group reset billing --to-time 2026-11-01T12:30
 transaction ls --open
 transaction describe billing-1
 transaction abort --hanging  # let blocked readers go on
+backup create monday  # the whole cluster
+backup create monday orders 'shop-*'  # some topics
+backup verify monday
+backup restore monday
+backup restore monday orders=old-orders  # under another name
+recover inspect --config node.toml  # prints this node's report
+recover apply --config node.toml --lost 2 --lost 3 node-1.json
+recover rejoin --config node.toml  # a lost node is back
 shell -b localhost:9092
 tree -w  # watch all actors
 tree --problems  # only the actors with trouble
@@ -78,6 +86,9 @@ config show --origin --config node.toml
 log dump logeion-data/orders-0 --records
 log verify logeion-data/orders-0
 generate certs --node a.example --client admin
+generate systemd 10.0.0.1 10.0.0.2 10.0.0.3
+generate ansible 10.0.0.1 10.0.0.2 10.0.0.3
+generate compose  # three nodes on this machine
 completion bash  # in ~/.bashrc: eval "$(logeion completion bash)"
 demo --kill node
 """

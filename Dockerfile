@@ -1,0 +1,20 @@
+# docker build -t logeion:local .
+# docker run --init -p 127.0.0.1:9092:9092 -v logeion:/var/lib/logeion logeion:local
+ARG BASE=python:3.13-slim
+
+FROM ${BASE} AS build
+COPY . /src
+RUN python3 -m venv /opt/logeion && /opt/logeion/bin/pip install --no-cache-dir /src
+
+FROM ${BASE}
+COPY --from=build /opt/logeion /opt/logeion
+RUN useradd --uid 9092 --user-group --home-dir /var/lib/logeion logeion \
+    && install -d -o logeion -g logeion -m 700 /var/lib/logeion /run/logeion \
+    && ln -s /opt/logeion/bin/logeion /usr/local/bin/logeion
+USER 9092:9092
+VOLUME /var/lib/logeion
+EXPOSE 9092 9645
+HEALTHCHECK --interval=10s --start-period=60s \
+    CMD ["python3", "-c", "import urllib.request; urllib.request.urlopen('http://127.0.0.1:9644/readyz', timeout=5)"]
+ENTRYPOINT ["logeion"]
+CMD ["up", "--data", "/var/lib/logeion", "--bind", "0.0.0.0", "--advertise", "127.0.0.1:9092"]

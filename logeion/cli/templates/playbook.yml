@@ -1,0 +1,49 @@
+# Put one wheel of Logeion beside this file: pip wheel --no-deps CLONE_OF_LOGEION
+# Run the playbook again after a change of the wheel or the settings. It restarts one node at a time.
+- name: Install Logeion
+  hosts: logeion
+  become: true
+  gather_facts: false
+  serial: 1
+  any_errors_fatal: true
+  vars:
+    logeion_wheels: "{{ query('ansible.builtin.fileglob', playbook_dir ~ '/logeion-*.whl') }}"
+    logeion_files: /var/cache/logeion
+  tasks:
+    - name: Find the wheel
+      ansible.builtin.assert:
+        that: logeion_wheels | length == 1
+        fail_msg: "Put exactly one wheel beside the playbook: pip wheel --no-deps CLONE_OF_LOGEION"
+        quiet: true
+
+    - name: Copy the files
+      ansible.builtin.copy:
+        src: "{{ item }}"
+        dest: "{{ logeion_files }}/"
+        mode: "0600"
+      diff: false
+      loop:
+        - "{{ logeion_wheels[0] }}"
+        - node-{{ logeion_node }}.toml
+        - cluster.secret
+        - logeion.service
+        - install.sh
+
+    - name: Install or update the node
+      ansible.builtin.command:
+        argv: [sh, install.sh, "{{ logeion_node | string }}", "{{ logeion_wheels[0] | basename }}"]
+        chdir: "{{ logeion_files }}"
+      environment:
+        PYTHON: "{{ logeion_python | default('python3') }}"
+      when: not ansible_check_mode
+      register: logeion_installer
+      changed_when: "'is unchanged' not in logeion_installer.stdout"
+
+- name: Check Logeion
+  hosts: logeion
+  gather_facts: false
+  tasks:
+    - name: Wait until the node is ready
+      ansible.builtin.wait_for:
+        path: /run/logeion/ready
+        msg: "The node is not ready; see: journalctl -u logeion"

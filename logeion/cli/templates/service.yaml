@@ -1,0 +1,6 @@
+  node-$node:
+    <<: *node
+    $network
+    volumes:
+      - data-$node:/var/lib/logeion
+      - ./node-$node.toml:/etc/logeion/node.toml:ro,z

@@ -1,0 +1,35 @@
+"""The generated files, as far as they can be checked quickly. ``make deploying`` runs them."""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from logeion.actors.config import advertised, load
+from tests.deploy.commands import run
+
+
+@pytest.mark.parametrize("kind", ["systemd", "ansible", "compose"])
+def test_each_host_gets_valid_settings_and_the_secret_is_never_replaced(kind: str, tmp_path: Path) -> None:
+    hosts = ["127.0.0.2", "::1", "c.example", "d.example"]
+    run("generate", kind, *hosts, "--out", tmp_path)
+    for node, host in enumerate(hosts, 1):
+        config = load(tmp_path / f"node-{node}.toml").config
+        assert (config.node.id, config.cluster_address(), list(config.voters())) == (node, (host, 9645), [1, 2, 3])
+        assert host in advertised(config.listeners)
+    assert (tmp_path / (".env" if kind == "compose" else "cluster.secret")).stat().st_mode & 0o077 == 0
+    assert "exists" in run("generate", kind, *hosts, "--out", tmp_path, code=1)
+
+
+@pytest.mark.parametrize("hosts", ["a b", "a b a", "a b c:9092", "a b 0.0.0.0", 'a b c"'])
+def test_bad_hosts_are_refused(hosts: str, tmp_path: Path) -> None:
+    run("generate", "systemd", *hosts.split(), "--out", tmp_path, code=2)
+    assert not list(tmp_path.iterdir())
+
+
+def test_the_installer_says_how_it_is_used(tmp_path: Path) -> None:
+    run("generate", "systemd", "a", "b", "c", "--out", tmp_path)
+    subprocess.run(["sh", "-n", tmp_path / "install.sh"], check=True)
+    assert b"usage" in subprocess.run([tmp_path / "install.sh"], capture_output=True).stderr

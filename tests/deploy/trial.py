@@ -1,0 +1,168 @@
+"""``make deploying``: the generated files under the real systemd, Ansible and Compose. Needs root and some minutes.
+
+Each host is a systemd with its own root folder, processes and cgroup. The hosts share a private loopback network.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import psutil
+import pytest
+
+from tests.cluster.broker import until
+from tests.deploy.commands import run
+from tests.tools import ROOT, require_root, require_tool
+
+pytestmark = pytest.mark.timeout(3600)
+ADDRESSES = ("127.0.0.11", "127.0.0.12", "127.0.0.13")
+CLEAN = ("env", "-i", "HOME=/root", "LANG=C.UTF-8", "PATH=/usr/local/bin:/usr/bin:/usr/sbin")
+LOGEION = f"LOGEION_BOOTSTRAP={ADDRESSES[0]}:9092 /opt/logeion/current/bin/logeion"
+
+
+def call(*command: object, code: int = 0, **more: Any) -> str:
+    done = subprocess.run(list(map(str, command)), input="", capture_output=True, text=True, **more)
+    assert done.returncode == code, done.stdout + done.stderr
+    return done.stdout + done.stderr
+
+
+class Host:
+    """A systemd in the network of the process ``network``."""
+
+    def __init__(self, root: Path, shared: Path, network: int) -> None:
+        self.root, self._shared, self._network = root, shared, network
+        root.mkdir()
+        own = Path("/proc/self/cgroup").read_text().partition("0::/")[2].strip()
+        mounted = call("findmnt", "-nft", "cgroup2", "-o", "TARGET").strip()
+        self._cgroup = Path(mounted, own, f"logeion-{os.getpid()}-{root.name}")
+
+    def boot(self) -> None:
+        self._cgroup.mkdir()
+        enter = ["sh", "-ec", 'echo $$ > "$0/cgroup.procs"; exec "$@"', self._cgroup]
+        private = f"nsenter -t {self._network} -n unshare --mount --pid --uts --ipc --cgroup --kill-child sh".split()
+        self._outer = subprocess.Popen([*enter, *private, Path(__file__).with_name("boot.sh"), self.root, self._shared])
+        [first] = until(psutil.Process(self._outer.pid).children, 30)
+        # Before that, the process still has this machine's root folder.
+        until(lambda: first.name() == "systemd", 60)
+        until(Path(f"/proc/{first.pid}/root/run/systemd/private").exists, 60)
+        self.shell = ["nsenter", "-t", str(first.pid), "-m", "-p", "-n", "-u", "-i", "-r", "-w", *CLEAN, "sh", "-ec"]
+        assert self.sh("cat /etc/machine-id") == (self.root / "etc/machine-id").read_text().strip()
+
+    def sh(self, script: str, code: int = 0) -> str:
+        return call(*self.shell, script, code=code).strip()
+
+    def unit(self, key: str) -> str:
+        return self.sh(f"systemctl show logeion --value -p {key}")
+
+    def close(self) -> None:
+        """Kills all processes of the host."""
+        self._outer.kill()
+        self._outer.wait()
+        until(lambda: "populated 0" in (self._cgroup / "cgroup.events").read_text(), 60)
+        for folder, _, _ in os.walk(self._cgroup, topdown=False):
+            os.rmdir(folder)
+
+
+@pytest.fixture(scope="module")
+def shared(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The part of the clone that .dockerignore lets through, and all wheels: the hosts reach no package index."""
+    folder = tmp_path_factory.mktemp("shared")
+    folder.chmod(0o755)
+    (folder / "clone").mkdir()
+    call("cp", "-a", *re.findall(r"^!(.*)", (ROOT / ".dockerignore").read_text(), re.M), folder / "clone", cwd=ROOT)
+    built = shutil.copytree(folder / "clone", folder / "built", symlinks=True)
+    call(sys.executable, "-m", "pip", "wheel", "-q", "-w", folder / "wheels", built, "setuptools", "wheel")
+    return folder
+
+
+@pytest.fixture
+def hosts(tmp_path: Path, shared: Path) -> Iterator[list[Host]]:
+    require_root()
+    require_tool("systemctl", "apt-get install systemd python3-venv")
+    holder = ["unshare", "--net", "sh", "-ec", "ip link set lo up; echo; exec cat"]
+    with contextlib.ExitStack() as stack:
+        network = stack.enter_context(subprocess.Popen(holder, stdin=subprocess.PIPE, stdout=subprocess.PIPE))
+        assert network.stdout.readline()
+        made = [Host(tmp_path / address, shared, network.pid) for address in ADDRESSES]
+        for host in made:
+            stack.callback(host.close)
+            host.boot()
+        yield made
+
+
+def play(out: Path, hosts: list[Host]) -> list[int]:
+    """Runs the playbook, with nsenter in the place of ssh. Returns the changes on each host."""
+    cases = "".join(f'*" {host.root.name} "*) exec {" ".join(host.shell)} "$last";;\n' for host in hosts)
+    (out / "ssh").write_text(f'#!/bin/sh\nfor last; do :; done\ncase "$*" in\n{cases}esac\nexit 255\n')
+    (out / "ssh").chmod(0o755)
+    settings = {"SSH_EXECUTABLE": out / "ssh", "SSH_TRANSFER_METHOD": "piped", "PIPELINING": 1, "HOME": out / "home"}
+    environment = os.environ | {f"ANSIBLE_{key}": str(value) for key, value in settings.items()} | {"LC_ALL": "C.UTF-8"}
+    tool = require_tool("ansible-playbook", "pip install ansible-core")
+    said = call(tool, "-i", "inventory.ini", "-u", "root", "playbook.yml", cwd=out, env=environment)
+    return [int(number) for number in re.findall(r"changed=(\d+)", said)]
+
+
+def test_ansible_installs_three_hosts_and_systemd_keeps_them_running(hosts: list[Host], shared: Path) -> None:
+    out, (first, second, third) = shared / "ansible", hosts
+    health = f"{LOGEION} cluster health --wait 120"
+    run("generate", "ansible", *ADDRESSES, "--out", out)
+    shutil.copy(next(shared.glob("wheels/logeion-*")), out)
+    for node in (1, 2, 3):
+        with (out / f"node-{node}.toml").open("a") as file:
+            file.write("[http]\nport = 0\n")  # the hosts share 127.0.0.1
+    assert play(out, hosts) == [2, 2, 2]
+    assert first.sh("systemd-analyze verify /etc/systemd/system/logeion.service") == ""
+    first.sh(f"{health}; echo kept | {LOGEION} produce orders")
+
+    before = [host.unit("MainPID") for host in hosts]
+    with (out / "node-2.toml").open("a") as file:
+        file.write('[log]\nformat = "json"\n')
+    assert play(out, hosts) == [0, 2, 0]
+    assert [host.unit("MainPID") == pid for host, pid in zip(hosts, before, strict=True)] == [True, False, True]
+
+    second.sh("systemctl kill --kill-whom=main -s KILL logeion")
+    until(lambda: second.unit("NRestarts") == "1", 60)
+    third.close()
+    third.boot()
+    assert "3 nodes" in first.sh(health)
+    third.sh("systemctl stop logeion; test -e /var/lib/logeion/clean-shutdown")
+    assert third.unit("Result") == "success"
+    assert "another node" in third.sh("/shared/ansible/install.sh 1 /shared/clone", code=1)
+    third.sh("cp -a /shared/clone /root; /shared/ansible/install.sh 3 /root/clone")
+    assert "kept" in first.sh(f"{health}; {LOGEION} consume orders --from start -n 1")
+
+
+def services(out: Path, *addresses: str) -> dict[str, Any]:
+    tool = require_tool("docker-compose", "install Docker Compose 2 or newer")
+    run("generate", "compose", *addresses, "--out", out)
+    return json.loads(call(tool, "--profile", "*", "config", "--format", "json", cwd=out))["services"]
+
+
+def test_the_commands_of_the_image_and_of_compose_work_without_an_engine(hosts: list[Host], shared: Path) -> None:
+    assert [one["network_mode"] for one in services(shared / "three", *ADDRESSES).values()] == ["host"] * 3
+    local = services(shared / "local")
+    assert [one["ports"][0]["published"] for one in local.values()] == ["9092", "9093", "9094"]
+    build, finish = re.findall(r"^RUN (.*)", (ROOT / "Dockerfile").read_text().replace("\\\n", ""), re.M)
+    hosts[0].sh(f"cp -a /shared/clone /src; {build}")
+    for host, address, (name, service) in zip(hosts, ADDRESSES, local.items(), strict=True):
+        if host is not hosts[0]:
+            call("cp", "-al", hosts[0].root / "opt/logeion", host.root / "opt")
+        host.sh(f"{finish}; mkdir /etc/logeion")
+        # Containers would have a network each, and Compose would resolve their names.
+        settings = (shared / "local" / f"{name}.toml").read_text().replace("0.0.0.0", address)
+        (host.root / "etc/logeion/node.toml").write_text(f"{settings}[http]\nport = 0\n")
+        (host.root / "etc/hosts").write_text("".join(f"{a} {n}\n" for a, n in zip(ADDRESSES, local, strict=True)))
+        command = shlex.join([*service["entrypoint"], *service["command"]]).replace("$$", "$")
+        user = "setpriv --reuid 9092 --regid 9092 --clear-groups"
+        host.sh(f"CLUSTER_SECRET={service['environment']['CLUSTER_SECRET']} {user} {command} > /var/log/node 2>&1 &")
+    assert "3 nodes" in hosts[0].sh("logeion cluster health --wait 120 -b node-1:9092")
