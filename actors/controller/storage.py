@@ -20,7 +20,8 @@ from logeion.log import names
 from logeion.log.config import LogConfig
 from logeion.log.files import Files
 from logeion.log.log import Log
-from logeion.log.store import Store, is_full
+from logeion.log.store import DamageError, Store, is_full
+from logeion.log.survey import Hole, Survey
 from logeion.wire.errors import CorruptMessageError, StorageError
 
 from ..messages.quorum import Entry, Snapshot, VoterId
@@ -163,6 +164,7 @@ class VoterStorage:
 
         Raises ``StorageError``.
         """
+        self._refuse_damage()
         log = self._log = Log.open(self.directory, _CONFIG, files=self._files, now_ms=self._now_ms(), topic_id=TOPIC_ID)
         state = self._read_state()
         if state is not None:
@@ -210,6 +212,16 @@ class VoterStorage:
         term, voted_for = (known, None) if known > state.term else (state.term, state.voted_for)
         first = self._voters if state.blank and state.new_disk else ()
         return Stored(term, voted_for, snapshot, entries, state.blank, state.cut_voters, first)
+
+    def _refuse_damage(self) -> None:
+        """Recovery does not see a wrong term or a lost end. With either, this voter could elect a wrong leader."""
+        store = Store(self._files, str(self.directory))
+        if not self.exists or self._files.exists(store.path(names.FAILED)):
+            return
+        survey = Survey(store, _CONFIG)
+        for found in survey.walk(survey.start):
+            if isinstance(found, Hole) and (found.start < survey.certain or found.epoch is not None):
+                raise DamageError(store.path(str(found)), store.path(names.stem(found.segment) + names.LOG))
 
     def carry_out(self, writes: Sequence[Write]) -> None:
         """Carry out these writes in their order. All of them are durable on return. Raises ``StorageError``."""

@@ -8,6 +8,7 @@ from collections.abc import Callable, Coroutine, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Protocol
 
+from logeion.log import names
 from logeion.log.config import LogConfig
 from logeion.log.log import Log
 from logeion.log.store import is_full
@@ -293,7 +294,7 @@ class FollowerService:
         words = "%s cuts its log from %d to %d, where it parts from its leader's"
         log.info(words, self.name, self.log.end_offset, offset)
         if below_watermark:
-            log.error("%s loses committed records: its watermark was %d", self.name, self.log.high_watermark)
+            self._keep_committed(offset)
         try:
             self.log.truncate(offset)
         except StorageError as error:
@@ -305,12 +306,24 @@ class FollowerService:
         log.warning(
             "%s begins anew at %d: the leader's log does not contain offset %d", self.name, offset, self.log.end_offset
         )
+        if offset < self.log.high_watermark:
+            self._keep_committed(offset)
         try:
             self.log.reset(offset)
         except StorageError as error:
             self._fatal(error)
             return
         self._was_cut()
+
+    def _keep_committed(self, offset: int) -> None:
+        """The leader lacks committed records from this offset on. This may be their last copy."""
+        of, aside = self.log, self.log.store.directory + names.CUT
+        log.error("%s loses committed records: its watermark was %d; see %s", self.name, of.high_watermark, aside)
+        bases = of.segments.islice(max(of.segments.bisect_right(offset) - 1, 0))
+        try:
+            of.store.keep([names.stem(base) + names.LOG for base in bases], aside)
+        except StorageError as error:
+            log.error("%s: %s", self.name, error)
 
     def _was_cut(self) -> None:
         of = self.log

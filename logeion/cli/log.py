@@ -145,7 +145,7 @@ def accept_loss(directory: Path, yes: bool, output: str) -> None:
         raise CliError(f"no broker has found damage in {directory}", f"`{_verify(directory)}` looks for damage")
     confirm("Delete the damaged records for good?", yes, unattended=False)
     try:
-        lost = mending.accept_loss(Store(Files(), str(directory)), LogConfig())
+        lost = mending.accept_loss(Store(Files(), str(directory.resolve())), LogConfig())
     except StorageError as error:
         raise CliError(str(error), "try again, or stop the broker first") from error
     if output == "json":

@@ -579,10 +579,16 @@ class Log:
         self._put_state()
         self.store.sync(self._state_fd, names.STATE)
 
-    def _put_state(self) -> None:
+    def announce_start(self, offset: int) -> None:
+        """Sync a higher log start before records go: a log that begins later is damaged. Raises ``StorageError``."""
+        self._put_state(offset)
+        self.store.sync(self._state_fd, names.STATE)
+
+    def _put_state(self, start: int = 0) -> None:
         if self.resting:
             self.check_usable()
-        state = checkpoints.State(epoch=self.epoch, high_watermark=self.high_watermark, log_start=self.start_offset)
+        start = max(start, self.start_offset)
+        state = checkpoints.State(epoch=self.epoch, high_watermark=self.high_watermark, log_start=start)
         if self._state_fd < 0:
             self._state_fd = self.store.open_write(names.STATE, create=True)
         try:

@@ -200,6 +200,7 @@ def accept_loss(store: Store, config: LogConfig) -> list[Hole]:
         scrub = scrubbed(store, config)
         survey = scrub.survey
         lost = [one._replace(end=max(survey.certain, one.start)) if one.end == LONG_MAX else one for one in scrub.holes]
+        store.keep([names.stem(hole.segment) + names.LOG for hole in lost], store.directory + names.CUT)
         for hole in reversed(lost):
             gaps.allow(store, hole.end, survey.certain)
             if hole.end > hole.start and hole._replace(end=LONG_MAX) in scrub.holes:

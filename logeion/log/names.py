@@ -13,6 +13,8 @@ SNAPSHOT = ".snapshot"
 DELETED = ".deleted"
 CLEANED = ".cleaned"
 SWAP = ".swap"
+# The suffix of a directory beside the log, with segments from which committed records were removed.
+CUT = ".cut"
 SEGMENT_FILES = (LOG, INDEX, TIME_INDEX)
 # Only some segments have the last of these.
 ALL_SEGMENT_FILES = (*SEGMENT_FILES, TXN_INDEX)

@@ -143,8 +143,8 @@ def _refuse_damage(store: Store, config: LogConfig, *, look: bool) -> None:
     if mark is not None:
         cause = mark.decode(errors="replace").strip()
         raise DamageError(f"{store.directory} waits for its repair: {cause}", store.path(names.DAMAGED))
-    if look and (hole := damage_at_start(store, config)) is not None:
-        raise DamageError(store.path(str(hole)), store.path(names.stem(hole.segment) + names.LOG))
+    if look and (damage := damage_at_start(store, config)):
+        raise DamageError(store.path(damage), store.directory)
 
 
 def _failure(store: Store) -> checkpoints.Failure | None:

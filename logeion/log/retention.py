@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from logeion.wire.errors import OffsetOutOfRangeError
+from logeion.wire.errors import OffsetOutOfRangeError, StorageError
 
 from . import checkpoints, names
 from .segment import Segment
@@ -24,6 +25,7 @@ def delete_before(log: Log, offset: int) -> int:
             f"cannot delete records before {offset}: the high watermark is {log.high_watermark}"
         )
     if offset > log.start_offset:
+        log.announce_start(offset)
         log.store.replace(names.LOG_START, checkpoints.encode_offset(offset), durable=True)
         log.store.sync_names()
         log.move_start(offset)
@@ -49,6 +51,8 @@ def apply(log: Log, now_ms: int) -> int:
             log.roll()
         if number:
             log.move_start(max(log.segments.peekitem(number)[0], log.start_offset))
+            with contextlib.suppress(StorageError):  # retention must be able to make room on a full disk
+                log.announce_start(log.start_offset)
     remove_below_start(log)
     log.segment_files.purge(now_ms, config.file_delete_delay_ms)
     return int(before - log.size)

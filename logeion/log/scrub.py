@@ -143,7 +143,9 @@ class Scrub:
 
 def sound_batches(survey: Survey, offset: int, end: int) -> bytes:
     """Some batches from ``offset`` up to ``end`` at most, for a replica that has lost them. They stop at a hole."""
-    if not survey.bases or offset < survey.bases[0] or survey.swaps:
+    if survey.swaps:
+        raise StorageError(f"a compaction is replacing segments in {survey.store.directory}")
+    if not survey.bases or offset < survey.bases[0]:
         return b""
     segment = begin = stop = -1
     identities = {base: _identity(survey, base) for base in survey.bases_from(offset)[:2]}

@@ -152,6 +152,18 @@ class Store:
             raise failed(error, "link", self.path(name)) from error
         self.names_dirty = True
 
+    def keep(self, names: Sequence[str], directory: str) -> None:
+        """Give these files second names in another directory, unless it has such names. No byte is copied."""
+        try:
+            self.files.mkdir(directory)
+            for name in names:
+                if self.files.exists(self.path(name)) and not self.files.exists(f"{directory}/{name}"):
+                    self.files.link(self.path(name), f"{directory}/{name}")
+            self.files.sync_dir(directory)
+            self.files.sync_dir(self.parent)
+        except OSError as error:
+            raise failed(error, "keep files in", directory) from error
+
     def unlink(self, name: str) -> None:
         """Remove a name; one that is gone already is fine."""
         try:

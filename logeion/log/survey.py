@@ -71,11 +71,9 @@ class Survey:
         self.start: int = max(deleted or 0, stated)
         # Whether the checkpoint of the log start, which has no CRC, contradicts the state file.
         self.start_wrong: bool = names.LOG_START in self.sizes and self.state is not None
-        self.start_wrong &= deleted is None or (
-            deleted > stated and not rebooted and min(bases, default=deleted) <= stated
-        )
-        if bases and (rebooted or self.state is None):
-            self.start = max(self.start, bases[0])  # retention does not sync the start that it has moved
+        self.start_wrong &= deleted is None or deleted > stated
+        if bases and self.state is None:
+            self.start = max(self.start, bases[0])
         self.bases: list[int] = bases[max(bisect_right(bases, self.start) - 1, 0) :]
         self.gaps_end: int = gaps.end(store, compact=config.compact)
         self.epochs: EpochCache | None = store.decoded(names.EPOCHS, EpochCache.decode, 1 << 24)
@@ -248,19 +246,21 @@ class Sieve:
             self.position, self.offset = found[1], header.base_offset
 
 
-def damage_at_start(store: Store, config: LogConfig) -> Hole | None:
+def damage_at_start(store: Store, config: LogConfig) -> str:
     """Damage that recovery would take for the trace of a crash, or would not see. The log would then be shorter than
     what its replica has acknowledged, and as a leader it would have the followers cut theirs."""
     survey = Survey(store, config)
+    if survey.start_wrong:
+        return f"{names.LOG_START} contradicts {names.STATE}"
     for hole in survey.head():
-        return hole
+        return str(hole)
     if survey.swaps and not survey.size(survey.bases[-1]):
-        return None  # the last batches lie in segments that a compaction is replacing
+        return ""  # the last batches lie in segments that a compaction is replacing
     for found in survey.walk(survey.recovery_point if survey.crashed else LONG_MAX):
         if isinstance(found, Hole):
             inside = found.stop < survey.size(found.segment) and (config.flush == "ack" or not survey.crashed)
-            return found if inside or found.start < survey.certain or found.epoch is not None else None
-    return None
+            return str(found) if inside or found.start < survey.certain or found.epoch is not None else ""
+    return ""
 
 
 def damage_in_range(store: Store, walk: Walk, offset: int, epochs: EpochCache, *, compact: bool) -> str:

@@ -72,6 +72,8 @@ def reset(log: Log, offset: int) -> None:
         # The state is lowered first. Otherwise, after a crash in between, a start would find the old, higher log start
         # and begin the empty log there.
         log.lower_start(offset)
+    elif offset > log.start_offset:
+        log.announce_start(offset)
     log.store.replace(names.LOG_START, checkpoints.encode_offset(offset), durable=True)
     log.durability.write_recovery_point(min(offset, log.durability.recovery_point))
     log.store.sync_names()

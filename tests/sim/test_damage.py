@@ -7,13 +7,17 @@ from __future__ import annotations
 
 import os
 import random
+from pathlib import Path
 from typing import Any
 
 import pytest
 
+from logeion.actors import messages as m
+from logeion.actors.controller.storage import DIRECTORY, VoterStorage
 from logeion.log import mending
 from logeion.log.config import LogConfig
-from logeion.log.store import Store
+from logeion.log.store import DamageError, Store
+from logeion.wire.batch import iter_headers
 from tests.sim.configs import DATA
 from tests.sim.disk import Inode, ProcessFiles
 from tests.sim.stage import Stage
@@ -147,6 +151,45 @@ def test_a_leader_sends_no_damaged_batch_to_a_follower_that_catches_up(at: int) 
     stage.sound = stage.content(stage.first)
     stage.flip(stage.first, -2, at)
     behind.start()
+    stage.restored()
+
+
+@pytest.mark.parametrize("how", ["start", "first segment"])
+def test_a_log_that_begins_too_late_after_a_power_cut_is_mended(how: str) -> None:
+    stage = Rotting(scrub_ms=0)
+    leader = stage.leader()
+    stage.ask(leader, m.TrimLog(epoch=leader.machine.epoch, offset=1))
+    for file in stage.files(stage.first).values():
+        file.sync()
+    host = stage.down(stage.first, power=True)
+    if how == "start":
+        stage.flip(stage.first, "log-start-offset-checkpoint", 2, 3)
+    else:
+        del stage.files(stage.first)[stage.segments(stage.first)[0]]
+    host.start()
+    assert stage.follower(stage.first).log.start_offset == 1  # type: ignore[union-attr]
+    stage.restored()
+
+
+def test_followers_keep_the_committed_records_that_a_leader_without_a_directory_makes_them_cut() -> None:
+    stage = Rotting(scrub_ms=0)
+    stage.leader().kill()
+    stage.hosts[stage.first].disk.remove(stage.path)
+    stage.wait(lambda: not stage.content(stage.others[0]))
+    kept = stage.hosts[stage.others[0]].disk.names[stage.path + ".cut"]
+    assert b"".join(kept[name].data for name in sorted(kept)) == stage.sound
+
+
+def test_a_voter_with_a_wrong_term_does_not_open_its_log_and_gets_a_new_one_once_that_is_moved_away() -> None:
+    stage = Rotting(scrub_ms=0)
+    host, directory = stage.down(stage.first), f"{DATA}/{DIRECTORY}"
+    file = next(one for name, one in host.disk.names[directory].items() if name.endswith(".log"))
+    file.write([at for at, _ in iter_headers(bytes(file.data))][-1] + 13, b"\1")
+    with pytest.raises(DamageError, match="leader epoch"):
+        VoterStorage(Path(DATA), now_ms=lambda: 0, files=ProcessFiles(host.disk)).open(stage.first, (1, 2, 3))
+    host.disk.remove(directory)
+    host.start()
+    stage.wait(lambda: stage.first not in stage.isr)
     stage.restored()
 
 

@@ -34,6 +34,8 @@ class Mender:
         self._copies, self._peers, self._copy = copies, peers, copy
         self._machine = copies.machine
         self._silent: set[int] = set()
+        # The highest watermark of the peers that have answered.
+        self._committed = 0
         self._scrub_s = 0.0
         self.fetched: int = 0
 
@@ -86,7 +88,8 @@ class Mender:
         if left:
             hole = left[-1]
             # Records that no other replica has were never acknowledged with acks=all.
-            if hole.start < survey.certain or (self._silent and not await self._leader_is_sound()):
+            unsure = self._silent or hole.start < self._committed
+            if hole.start < survey.certain or (unsure and not await self._leader_is_sound()):
                 return hole
             if len(left) == len(scrub.holes):
                 await run(mending.cut, survey, hole)
@@ -100,6 +103,9 @@ class Mender:
                 if hole.end == LONG_MAX and patch.offset >= survey.certain and self._is_spare():
                     break  # a follower fetches the rest
             whole = patch.offset >= (hole.end if hole.end < LONG_MAX else max(survey.certain, hole.start + 1))
+            if hole.end == LONG_MAX and not self._is_spare():
+                # This replica will lead, and only its peers know how far the log went.
+                whole = whole and not self._silent and patch.offset >= self._committed
             if whole:
                 await run(patch.commit)
         except StorageError:
@@ -119,6 +125,7 @@ class Mender:
             if answer is None:
                 self._silent.add(node)
                 continue
+            self._committed = max(self._committed, answer.committed)
             # Replicas compact at different times. A mix of two may have a value whose tombstone is gone.
             if (answer.compacted or survey.is_compacted(patch.offset)) and self._is_spare():
                 continue
