@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import asyncio
 import math
+import random
+import time
 from collections import deque
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
@@ -23,6 +25,8 @@ if TYPE_CHECKING:
 LOST_S = 2.0
 # What a process holds back at most, and what a message counts beside its payload.
 HELD_MAX, MESSAGE_BYTES = 256 * 1024 * 1024, 512
+# TCP sends a lost packet again after this time, and doubles the time with each further loss.
+RESEND_S, RESENDS_MAX = 0.2, 6
 
 
 def is_spared(me: Hello, peer: Hello) -> bool:
@@ -36,10 +40,34 @@ def delay_s(faults: Sequence[Fault], me: Hello, peer: Hello) -> float:
         return 0.0
     remote, found = me.node != peer.node, 0.0
     for fault in faults:
-        if fault.verb == "partition" and remote and _struck(fault, me) != _struck(fault, peer):
+        if remote and _cuts(fault, me, peer):
             return math.inf
         if fault.verb == "delay" and _struck(fault, me, whole_nodes=remote):
             found += fault.delay_ms / 1000
+    return found
+
+
+def _cuts(fault: Fault, me: Hello, peer: Hello) -> bool:
+    if fault.verb == "ring":
+        ring = [one.node for one in fault.targets]
+        if me.node not in ring or peer.node not in ring:
+            return False
+        return 1 < abs(ring.index(me.node) - ring.index(peer.node)) < max(len(ring) - 1, 3)
+    across = _struck(fault, me) != _struck(fault, peer)
+    return across and (fault.verb == "partition" or (fault.verb == "one-way" and _struck(fault, me)))
+
+
+def stall_s(faults: Sequence[Fault], me: Hello, peer: Hello, now_ms: float) -> float:
+    """How long the message that arrives now waits for a flapping network, and for its lost packets."""
+    found = 0.0
+    for fault in faults:
+        if is_spared(me, peer) or _struck(fault, me) == _struck(fault, peer):
+            continue
+        if fault.verb == "flap":
+            found += max(0.0, fault.delay_ms - (now_ms - fault.at_ms) % (2 * fault.delay_ms)) / 1000
+        elif fault.verb == "loss":
+            losses = next((n for n in range(RESENDS_MAX) if random.random() * 100 >= fault.percent), RESENDS_MAX)
+            found += RESEND_S * (2**losses - 1)
     return found
 
 
@@ -71,13 +99,14 @@ class Hindrances:
 
     def holds(self, lane: Lane, number: int, message: AnyMessage, frame: Frame) -> bool:
         """Keep this message if it is hindered, and say whether it is."""
-        if lane not in self.held and not self._delay_s(lane):
+        stall = stall_s(self.faults, lane.owner, lane.peer, time.time() * 1000) if lane.peer is not None else 0.0
+        if lane not in self.held and not stall and not self._delay_s(lane):
             return False
         if self._bytes + len(frame.view) > HELD_MAX:
             lane.close("a fault holds back too many bytes")
             return True
         self._bytes += len(frame.view) + MESSAGE_BYTES
-        self.held.setdefault(lane, deque()).append((self._loop.time(), number, message, bytearray(frame.view)))
+        self.held.setdefault(lane, deque()).append((self._loop.time() + stall, number, message, bytearray(frame.view)))
         if lane not in self._timers:
             self._release(lane)
         return True
@@ -91,7 +120,7 @@ class Hindrances:
         queue, delay = self.held[lane], self._delay_s(lane)
         while queue:
             due = queue[0][0] + (LOST_S if math.isinf(delay) else delay)
-            if not lane.closed and due > self._loop.time():
+            if self.faults and not lane.closed and due > self._loop.time():
                 self._timers[lane] = self._loop.call_at(due, self._release, lane)
                 return
             if math.isinf(delay):

@@ -46,7 +46,7 @@ class StopNode(Message, frozen=True, kw_only=True):
 
 
 class Hinder(Message, frozen=True, kw_only=True):
-    """Node to its processes: the delays and network partitions that are in force from now on."""
+    """Node to its processes: the faults of network, disk, clock and processor that are in force from now on."""
 
     faults: list[Fault]
 

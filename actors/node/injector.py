@@ -12,13 +12,15 @@ from typing import TYPE_CHECKING, cast
 from msgspec.structs import replace
 
 from logeion.console.routes import HttpError
-from logeion.console.steering import Fault, Target
+from logeion.console.steering import HINDERING, HOST_VERBS, Fault, Target
 
 from .. import messages as m
 from ..lanes.lane import LaneError
 from ..runtime import outages, signals
 from ..runtime.attendant import crash
 from .inspector import Inspector
+from .repair.flip import flip
+from .targets import last_copy
 
 if TYPE_CHECKING:
     from .actor import NodeShell
@@ -26,7 +28,6 @@ if TYPE_CHECKING:
 log: logging.Logger = logging.getLogger(__name__)
 
 SIGNALS = {"kill": signal.SIGKILL, "restart": signal.SIGTERM, "pause": signal.SIGSTOP, "resume": signal.SIGCONT}
-ON_LANES = ("delay", "partition")
 ACTIVE_MAX, HISTORY_MAX = 100, 100
 DISTURB_S = 10.0
 # A node that is not fenced this long after its outage began may have been started by hand.
@@ -64,9 +65,22 @@ class Injector:
         if lasts and len(self.active) >= ACTIVE_MAX:
             raise HttpError(400, f"{ACTIVE_MAX} faults are in force", "`logeion chaos heal` ends them")
 
+    def spare_last_copy(self, fault: Fault) -> None:
+        """Raises ``HttpError`` if the fault could destroy records that no other replica has."""
+        if name := last_copy(self._shell.machine.image, fault, self.active.values()):
+            hint = "the partition needs a replica in sync on another node: see `logeion cluster health`"
+            raise HttpError(400, f"{fault.verb} could destroy the last copy of {name}", hint)
+
+    def metadata_changed(self) -> None:
+        """End the faults that have come to threaten a last copy."""
+        for fault in list(self.active.values()):
+            if name := last_copy(self._shell.machine.image, fault, self.active.values()):
+                log.warning("%s ends early: it could destroy the last copy of %s", fault.verb, name)
+                self._end(fault.id)
+
     def outage(self, node: int) -> Fault | None:
         """The fault for which this whole node is dead or paused."""
-        whole = (one for one in self.active.values() if one.verb not in ON_LANES and Target(node) in one.targets)
+        whole = (one for one in self.active.values() if one.verb not in HINDERING and Target(node) in one.targets)
         if node in self._shell.machine.image.fenced:
             return next(whole, None)
         recently = self._shell.loop.time() - FENCED_WITHIN_S
@@ -90,10 +104,12 @@ class Injector:
     async def inflict(self, fault: Fault, key: bytes) -> None:
         """Do this host's part. Raises ``HttpError``."""
         self.check(chaos=fault.chaos, lasts=bool(fault.seconds))
+        if self._here(fault):
+            self.spare_last_copy(fault)
         if fault.verb == "heal":
             await self._end_outages()
             self.heal()
-        for target in fault.targets if fault.verb not in (*ON_LANES, "disconnect") else ():
+        for target in fault.targets if fault.verb not in (*HINDERING, "disconnect") else ():
             self._forget_pauses(target)
         if fault.seconds:
             self.active[fault.id], self._keys[fault.id] = fault, key
@@ -101,13 +117,16 @@ class Injector:
         if self._here(fault):
             log.warning("on purpose: %s", fault.text)
         try:
-            for target in self._here(fault) if fault.verb not in ON_LANES else ():
+            for target in self._here(fault) if fault.verb not in HINDERING else ():
                 await (self._strike_actor(fault, target.actor) if target.actor else self._strike_node(fault, key))
         except (LaneError, OSError) as error:
             self._end(fault.id)
             raise HttpError(503, f"cannot {fault.text}: {error}", "try again once the target runs") from error
         self.history.append(fault)
         self._hinder()
+        if fault.verb in HOST_VERBS and self._here(fault):
+            # The caller's next request must meet the fault.
+            await self._inspector.ask_all(m.Hinder(faults=self._hindrances))
 
     async def disturb(self, message: m.Disturb) -> None:
         """Pass the message on to the actor's process. Raises ``LaneError``."""
@@ -137,7 +156,9 @@ class Injector:
             raise LaneError(f"{actor} does not run now")
         if verb == "kill":
             self._inspector.errors.note(actor, "killed on purpose", shell.system.now_ms())
-        if verb == "crash" and actor == shell.spec.actor:
+        if verb == "flip":
+            await flip(shell, actor)
+        elif verb == "crash" and actor == shell.spec.actor:
             shell.loop.call_later(ANSWER_FIRST_S, crash)
         elif worker is not None or verb not in SIGNALS:
             await self.disturb(m.Disturb(actor=actor, how=cast(m.How, verb)))
@@ -166,7 +187,7 @@ class Injector:
             (broker.cluster_host, broker.cluster_port, self._keys[fault.id])
             for fault in self.active.values()
             for node, broker in self._shell.machine.image.brokers.items()
-            if fault.verb not in ON_LANES and Target(node) in fault.targets
+            if fault.verb not in HINDERING and Target(node) in fault.targets
         ]
         for place in away:
             await asyncio.to_thread(outages.end, *place)
@@ -194,6 +215,8 @@ class Injector:
             for target in fault.targets if fault.verb == "pause" else ():
                 self._resume(target)
             self._hinder()
+            if fault.verb in HOST_VERBS and self._here(fault):
+                self._shell.machine.directories.try_again(self._shell.loop.time())
 
     def _resume(self, target: Target) -> None:
         if target.node != self._node:
@@ -207,7 +230,7 @@ class Injector:
         self._note_stopped(inspector.stopped & others)
 
     def _hinder(self) -> None:
-        faults = [one for one in self.active.values() if one.verb in ON_LANES]
+        faults = [one for one in self.active.values() if one.verb in HINDERING]
         if faults != self._hindrances:
             self._hindrances = faults
             for process in self._inspector.processes():

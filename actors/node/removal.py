@@ -129,6 +129,13 @@ class Directories:
             local.retry(local.aside_at)
         return False
 
+    def try_again(self, now: float) -> None:
+        """The disk is known to work again: no partition need wait for its next attempt."""
+        for local in self.machine.locals.values():
+            local.aside_at = 0.0
+            if local.retry_at is not None:
+                local.retry(now)
+
     def put_aside(self, local: Local, *, failed: bool, now: float) -> None:
         """The rename is over, for a lost log or for a partition that was assigned here again meanwhile."""
         local.removing = False

@@ -10,7 +10,18 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from logeion.console.routes import HttpError
-from logeion.console.steering import ActorDetail, Chaos, Fault, Lines, NodeOrder, NodeTree, Order, Target, Tree
+from logeion.console.steering import (
+    HINDERING,
+    ActorDetail,
+    Chaos,
+    Fault,
+    Lines,
+    NodeOrder,
+    NodeTree,
+    Order,
+    Target,
+    Tree,
+)
 from logeion.wire.errors import InvalidRequestError
 
 from .. import messages as m
@@ -19,7 +30,7 @@ from ..lanes.lane import Lane, LaneError, RefusedError
 from ..lanes.stream import Frame
 from ..runtime import outages
 from . import targets
-from .injector import ANSWER_FIRST_S, ON_LANES, Injector
+from .injector import ANSWER_FIRST_S, Injector
 from .inspector import Inspector
 
 if TYPE_CHECKING:
@@ -119,7 +130,8 @@ class NodeSteering:
         self.injector.check(chaos=chaos, lasts=False)
         found = list(dict.fromkeys([await self._find(name) for name in order.targets]))
         system, nodes = self._shell.system, self._nodes()
-        fault = targets.fault_of(order, found, len(nodes), chaos=chaos, name=system.new_id(), now_ms=system.now_ms())
+        fault = targets.fault_of(order, found, len(nodes), chaos=chaos, name=system.new_id(), now_ms=system.true_ms())
+        self.injector.spare_last_copy(fault)
         if order.dry_run:
             return fault
         struck = {one.node for one in found}
@@ -135,7 +147,7 @@ class NodeSteering:
             one.node == self._node and one.actor.partition("/")[0] in ("", "node", "supervisor")
             for one in fault.targets
         )
-        last = {self._node} if ends_me and fault.verb not in ON_LANES else set()
+        last = {self._node} if ends_me and fault.verb not in HINDERING else set()
 
         async def inform(node: int) -> None:
             outage = self.injector.outage(node)

@@ -10,13 +10,53 @@ node-of:ID, worker-of:ID      where that actor runs now
 from __future__ import annotations
 
 import difflib
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from logeion.console.routes import HttpError
-from logeion.console.steering import ActorDetail, Fault, NodeTree, Order, Target
+from logeion.console.steering import (
+    DESTROYING,
+    HINDERING,
+    HOST_VERBS,
+    NETWORK_VERBS,
+    ActorDetail,
+    Fault,
+    NodeTree,
+    Order,
+    Target,
+)
+
+from ..metadata import MetadataImage, PartitionChanged
 
 NODE_OF, WORKER_OF = "node-of:", "worker-of:"
 LISTS = "`logeion tree` lists the nodes and their actors"
+# The words of a fault before its targets.
+PHRASES = {
+    "disk-full": "fill the disk of",
+    "disk-slow": "slow down the syncs of",
+    "disk-read-only": "write-protect the disk of",
+    "write-error": "fail the writes of",
+    "sync-error": "fail the syncs of",
+    "flip": "flip a bit of",
+    "clock-jump": "move the clock of",
+    "clock-drift": "speed up the clock of",
+    "slow-cpu": "slow down the processor of",
+    "no-files": "use up the open files of",
+    "one-way": "block messages to",
+    "ring": "make a ring of",
+    "flap": "cut and connect",
+    "loss": "lose packets of",
+}
+# The field of an order that says how much, and the words after the targets.
+AMOUNTS = {
+    "partition": ("", " from the other nodes"),
+    "delay": ("delay_ms", " by {} ms"),
+    "disk-slow": ("delay_ms", " by {} ms"),
+    "flap": ("delay_ms", " every {} ms"),
+    "clock-jump": ("jump_ms", " by {} ms"),
+    "clock-drift": ("percent", " by {:g} %"),
+    "loss": ("percent", " ({:g} %)"),
+    "slow-cpu": ("factor", " {:g} times"),
+}
 
 
 def searched(name: str) -> str:
@@ -89,11 +129,44 @@ def fault_of(order: Order, targets: list[Target], nodes: int, *, chaos: bool, na
         if kind == "node" and verb in ("pause", "resume", "restart"):
             message = f"{one.actor} carries out these orders, and cannot {verb} itself"
             raise HttpError(400, message, f"kill {one.actor}, or take the whole node: the target {one.node}")
-    seconds = order.seconds if verb in ("pause", "delay", "partition") or (verb == "kill" and whole) else 0.0
-    delay_ms = order.delay_ms if verb == "delay" else 0
-    text = f"{verb} {', '.join(map(str, targets)) or 'all faults'}"
-    text += {"delay": f" by {delay_ms} ms", "partition": " from the other nodes"}.get(verb, "")
+    _check_fault_of_hosts(order, targets, nodes)
+    seconds = order.seconds if verb in ("pause", *HINDERING) or (verb == "kill" and whole) else 0.0
+    field, words = AMOUNTS.get(verb, ("", ""))
+    amounts = {field: getattr(order, field)} if field else {}
+    text = f"{PHRASES.get(verb, verb)} {', '.join(map(str, targets)) or 'all faults'}{words.format(*amounts.values())}"
     text += f" for {seconds:g} s" if seconds else ""
-    return Fault(
-        id=name, verb=verb, targets=targets, text=text, at_ms=now_ms, seconds=seconds, delay_ms=delay_ms, chaos=chaos
-    )
+    text += ", which destroys data there" if verb in DESTROYING else ""
+    return Fault(id=name, verb=verb, targets=targets, text=text, at_ms=now_ms, seconds=seconds, chaos=chaos, **amounts)
+
+
+def _check_fault_of_hosts(order: Order, targets: list[Target], nodes: int) -> None:
+    verb, actors = order.verb, [one.actor for one in targets if one.actor]
+    if actors and verb in (*HOST_VERBS, *NETWORK_VERBS):
+        raise HttpError(400, f"{verb} strikes whole nodes", f"take {NODE_OF}{actors[0]}")
+    if verb == "flip" and (len(targets) > 1 or not targets[0].actor.startswith(("partition/", "replica/"))):
+        raise HttpError(400, "flip strikes one log", "name its actor, such as partition/orders-0 or replica/orders-0@3")
+    if verb == "ring" and len(targets) < 3:
+        raise HttpError(400, "a ring needs three nodes or more", "name them in the order of the ring")
+    if verb in NETWORK_VERBS and verb != "ring" and len(targets) == nodes:
+        raise HttpError(400, f"{verb} acts between the targets and the other nodes", "leave out at least one node")
+    if verb == "loss" and order.percent <= 0:
+        raise HttpError(400, "loss needs a percent above 0")
+
+
+def partition_of(image: MetadataImage, actor: str) -> PartitionChanged | None:
+    """The partition of this leader or follower."""
+    name, _, number = actor.partition("/")[2].rpartition("-")
+    topic = image.topic(name)
+    return None if topic is None else image.partition(topic.topic_id, int(number))
+
+
+def last_copy(image: MetadataImage, fault: Fault, active: Iterable[Fault]) -> str:
+    """A partition that this fault, with those in force, would leave without a sound replica in sync; or nothing."""
+    if fault.verb not in DESTROYING:
+        return ""
+    struck = {target.node for one in (fault, *active) if one.verb in DESTROYING for target in one.targets}
+    for target in fault.targets:
+        for state in [partition_of(image, target.actor)] if target.actor else image.partitions_of(target.node):
+            if state is not None and not any(image.eligible(node) for node in state.isr if node not in struck):
+                return f"{image.topics[state.topic_id].name}-{state.partition}"
+    return ""

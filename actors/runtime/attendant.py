@@ -6,12 +6,14 @@ import logging
 from collections import Counter
 from typing import TYPE_CHECKING, NoReturn
 
+from logeion.console.steering import HOST_VERBS, Fault, Target
 from logeion.wire.errors import InvalidRequestError
 
 from .. import messages as m
 from ..lanes.hindrances import is_spared
 from ..lanes.lane import Lane
 from ..lanes.taps import taps
+from .ailments import Ailments
 from .recent_log import RecentLog
 
 if TYPE_CHECKING:
@@ -32,6 +34,7 @@ class Attendant:
     def __init__(self, shell: Shell) -> None:
         self._shell = shell
         self._log = RecentLog(shell.spec.actor, shell.on_error_logged)
+        self._ailments: Ailments | None = None
         logging.getLogger().addHandler(self._log)
 
     def answer(self, message: Asked) -> m.AnyMessage:
@@ -45,13 +48,21 @@ class Attendant:
             case m.ReadLines():
                 return m.LinesRead(lines=self._log.of(message.actor, message.after_us))
             case m.Hinder():
-                taps.hinder(loop, message.faults)
+                self._hinder(message.faults)
             case m.Disturb(how="disconnect"):
                 self._disconnect(message.actor)
             case m.Disturb():
                 if not self._shell.disturb(message):
                     return m.Refused(code=InvalidRequestError.code, reason=f"{message.actor} is not here")
         return m.Done()
+
+    def _hinder(self, faults: list[Fault]) -> None:
+        loop, spec = self._shell.loop, self._shell.spec
+        taps.hinder(loop, [one for one in faults if one.verb not in HOST_VERBS])
+        mine = [one for one in faults if one.verb in HOST_VERBS and Target(spec.node) in one.targets]
+        if mine or self._ailments is not None:
+            self._ailments = self._ailments or Ailments(loop, spec.kind)
+            self._ailments.change(mine)
 
     def _lanes(self) -> list[tuple[Lane, m.Hello]]:
         exchange = self._shell.system.exchange

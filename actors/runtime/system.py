@@ -10,7 +10,7 @@ import uuid
 from collections.abc import Callable
 from concurrent.futures import Executor, ThreadPoolExecutor
 from pathlib import Path
-from typing import NoReturn
+from typing import ClassVar, NoReturn
 
 from logeion.host import activity, parent_start, set_title
 from logeion.log.files import Files
@@ -37,6 +37,9 @@ class System:
 
     stream: Callable[..., FrameStream] = staticmethod(stream_over)
     """Frames over a client's connection."""
+
+    skew_ms: ClassVar[Callable[[], int]] = int
+    """By how much a fault on purpose has moved the time of day of this process: 0, as a rule."""
 
     def __init__(
         self, loop: asyncio.AbstractEventLoop, config: Config | None = None, exchange: Exchange | None = None
@@ -99,7 +102,11 @@ class System:
 
     def now_ms(self) -> int:
         """The time of day in milliseconds, as records carry it."""
-        return time.time_ns() // 1_000_000
+        return time.time_ns() // 1_000_000 + System.skew_ms()
+
+    def true_ms(self) -> int:
+        """The time of day without faults on purpose. Such a fault must not make records expire."""
+        return self.now_ms() - System.skew_ms()
 
     def new_id(self) -> str:
         """A unique id, as Kafka writes it."""

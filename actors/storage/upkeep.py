@@ -38,11 +38,11 @@ class Upkeep:
     ) -> None:
         loop = system.loop
         self.compaction: Compaction = Compaction(
-            of, loop, name=name, now_ms=system.now_ms, sync=syncer.background, fatal=fatal
+            of, loop, name=name, now_ms=system.true_ms, sync=syncer.background, fatal=fatal
         )
         self._log = of
         self._loop = loop
-        self._now_ms = system.now_ms
+        self._now_ms = system.true_ms
         self._name = name
         self._syncer = syncer
         self._moved = moved

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import click
 
-from logeion.console.steering import Order, Verb
+from logeion.console.steering import DESTROYING, Order, Verb
 
 from .common import FAILED, OK, F, confirm, connection_options, count, output_option, print_json, yes_option
 from .steering import AnyNode, Duration, act
@@ -41,7 +42,12 @@ _for_option = click.option(
 
 
 def _strike(verb: Verb, targets: tuple[str, ...], seconds: float = 10.0, by_s: float = 0.2, **options: Any) -> None:
-    act(PATH, Order(verb=verb, targets=list(targets), seconds=seconds, delay_ms=round(by_s * 1000)), **options)
+    amounts = {name: options.pop(name) for name in ("jump_ms", "factor", "percent") if name in options}
+    act(
+        PATH,
+        Order(verb=verb, targets=list(targets), seconds=seconds, delay_ms=round(by_s * 1000), **amounts),
+        **options,
+    )
 
 
 @chaos.command()
@@ -109,6 +115,84 @@ def partition(**options: Any) -> None:
     _strike("partition", **options)
 
 
+def _of_nodes(verb: Verb, text: str, *options: Callable[[Any], Any]) -> None:
+    """Add the command of a fault that strikes whole nodes for a time."""
+
+    @_for_option
+    @_fault_options
+    def command(**given: Any) -> None:
+        _strike(verb, **given)
+
+    for option in options:
+        command = option(command)
+    if verb in DESTROYING:
+        text += (
+            "\n\nA replica that meets the error is copied anew. A node with the last copy of a partition is refused."
+        )
+    chaos.command(verb, help=text)(command)
+
+
+def _amount(flag: str, name: str, kind: Any, default: object, text: str) -> Callable[[Any], Any]:
+    return click.option(flag, name, type=kind, default=default, show_default=True, help=text)
+
+
+_of_nodes("disk-full", "Let no file of these nodes grow.")
+_of_nodes(
+    "disk-slow",
+    "Let each sync of these nodes take longer.",
+    _amount("--by", "by_s", Duration(most_s=60), "200ms", "The delay."),
+)
+_of_nodes("disk-read-only", "Make the partitions of these nodes read-only.")
+_of_nodes("write-error", "Let writes to the partitions of these nodes fail.")
+_of_nodes("sync-error", "Let syncs of the partitions of these nodes fail.")
+_of_nodes(
+    "clock-drift",
+    "Let the clocks of these nodes run fast or slow.",
+    _amount("--percent", "percent", click.FloatRange(-100, 100), 10, "How much faster."),
+)
+_of_nodes(
+    "slow-cpu",
+    "Slow down the processes of these nodes.",
+    _amount("--factor", "factor", click.FloatRange(1, 20), 5, "How many times slower."),
+)
+_of_nodes("no-files", "Let these nodes open no file and accept no client.")
+_of_nodes("one-way", "Let these nodes send to the others, but not hear them.")
+_of_nodes(
+    "ring",
+    "Let each node reach only its neighbours in the list.\n\nOf three nodes, the first and the last are no neighbours.",
+)
+_of_nodes(
+    "flap",
+    "Cut these nodes off and connect them again, in turns.",
+    _amount("--every", "by_s", Duration(most_s=60), "1500ms", "The time of each turn."),
+)
+_of_nodes(
+    "loss",
+    "Lose packets between these nodes and the others.\n\nAs with TCP, a lost message arrives late.",
+    _amount("--percent", "percent", click.FloatRange(0, 100, min_open=True), 10, "The share that is lost."),
+)
+
+
+@chaos.command("clock-jump")
+@click.option("--by", "jump_s", type=Duration(most_s=86_400), default="1m", show_default=True, help="How far.")
+@click.option("--back", is_flag=True, help="Jump into the past.")
+@_for_option
+@_fault_options
+def clock_jump(jump_s: float, back: bool, **options: Any) -> None:
+    """Let the clocks of these nodes jump."""
+    _strike("clock-jump", jump_ms=round(jump_s * (-1000 if back else 1000)), **options)
+
+
+@chaos.command()
+@_fault_options
+def flip(**options: Any) -> None:
+    """Flip a bit in the log of one leader or follower.
+
+    The scrubber then reads that segment, and the replica is mended. The last sound copy is refused.
+    """
+    _strike("flip", **options)
+
+
 @chaos.command()
 @output_option
 @connection_options
@@ -144,7 +228,10 @@ def run(file: Path, yes: bool, output: str, bootstrap: str, timeout_s: float) ->
     scenario, cluster = read_scenario(file), AnyNode(bootstrap, timeout_s)
     # A cluster that allows no faults refuses here, before a topic is created.
     cluster.order(PATH, Order(verb="heal", dry_run=True))
-    confirm(f"Run {count(len(scenario.step), 'step')} against the cluster at {bootstrap}?", yes, unattended=False)
+    warning = ", destroying data of replicas" * any(step.do in DESTROYING for step in scenario.step)
+    confirm(
+        f"Run {count(len(scenario.step), 'step')} against the cluster at {bootstrap}{warning}?", yes, unattended=False
+    )
     report = play(scenario, bootstrap, lambda order: cluster.order(PATH, order))
     if output == "json":
         print_json(msgspec.to_builtins(report))

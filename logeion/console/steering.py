@@ -5,22 +5,56 @@ New releases only add fields.
 
 from __future__ import annotations
 
-from typing import Annotated, Literal, Protocol
+from typing import Annotated, Literal, Protocol, get_args
 
 import msgspec
 from msgspec import Meta
 
 from .view import ActorRow
 
-Verb = Literal["restart", "kill", "pause", "resume", "crash", "disconnect", "delay", "partition", "heal"]
+HostVerb = Literal[
+    "disk-full",
+    "disk-slow",
+    "disk-read-only",
+    "write-error",
+    "sync-error",
+    "clock-jump",
+    "clock-drift",
+    "slow-cpu",
+    "no-files",
+]
+NetworkVerb = Literal["one-way", "ring", "flap", "loss"]
+Verb = Literal[
+    "restart",
+    "kill",
+    "pause",
+    "resume",
+    "crash",
+    "disconnect",
+    "delay",
+    "partition",
+    "heal",
+    "flip",
+    HostVerb,
+    NetworkVerb,
+]
 ACTOR_VERBS: tuple[Verb, ...] = ("restart", "kill", "pause", "resume")
-CHAOS_VERBS: tuple[Verb, ...] = ("kill", "pause", "crash", "disconnect", "delay", "partition", "heal")
+CHAOS_VERBS: tuple[Verb, ...] = tuple(one for one in get_args(Verb) if one not in ("restart", "resume"))
+HOST_VERBS: tuple[Verb, ...] = get_args(HostVerb)
+NETWORK_VERBS: tuple[Verb, ...] = get_args(NetworkVerb)
+# The faults under which the processes of a node go on running.
+HINDERING: tuple[Verb, ...] = ("delay", "partition", *NETWORK_VERBS, *HOST_VERBS)
+# The faults after which a replica needs the others to get its records back.
+DESTROYING: tuple[Verb, ...] = ("disk-read-only", "write-error", "sync-error", "flip")
 
 # How many actors of one node a tree lists at most.
 ACTORS_MAX = 20_000
 
 Seconds = Annotated[float, Meta(gt=0, le=3600)]
 DelayMs = Annotated[int, Meta(ge=1, le=60_000)]
+JumpMs = Annotated[int, Meta(ge=-86_400_000, le=86_400_000)]
+Factor = Annotated[float, Meta(ge=1, le=20)]
+Percent = Annotated[float, Meta(ge=-100, le=100)]
 
 
 class ActorDetail(ActorRow, frozen=True, kw_only=True):
@@ -82,6 +116,9 @@ class Order(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     targets: Annotated[list[str], Meta(max_length=100)] = []
     seconds: Seconds = 10.0
     delay_ms: DelayMs = 200
+    jump_ms: JumpMs = 60_000
+    factor: Factor = 5.0
+    percent: Percent = 10.0
     dry_run: bool = False
 
 
@@ -106,6 +143,9 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True):
     at_ms: int
     seconds: float = 0.0
     delay_ms: int = 0
+    jump_ms: int = 0
+    factor: float = 1.0
+    percent: float = 0.0
     chaos: bool = True
 
 

@@ -19,7 +19,7 @@ from logeion.client.background import background
 from logeion.client.connection import Connection
 from logeion.client.errors import ClientError
 from logeion.client.metadata import Metadata, PartitionInfo
-from logeion.console.steering import Order
+from logeion.console.steering import HINDERING, HostVerb, NetworkVerb, Order
 from logeion.host import descendants, living
 from logeion.wire.apis import MetadataRequest, MetadataResponse
 from logeion.wire.errors import KafkaError
@@ -204,6 +204,21 @@ class Cluster(Running):
         """Cuts these nodes or actors off from the other nodes, until ``heal``. Clients still reach all nodes."""
         self._steer(Order(verb="partition", targets=[_name(one) for one in (target, *more)], seconds=LASTING_S))
 
+    def inflict(self, fault: HostVerb | NetworkVerb, node: int, *more: int, **amounts: Any) -> None:
+        """Gives these nodes a fault of disk, clock, processor or network, until ``heal``.
+
+        ``fault`` is a verb of ``logeion chaos``, such as "disk-full". ``amounts`` are ``delay_ms``, ``jump_ms``,
+        ``factor``, ``percent`` and ``seconds``. Raises AssertionError if the last copy of a partition is in danger.
+        """
+        self._steer(Order(verb=fault, targets=[str(one) for one in (node, *more)], **{"seconds": LASTING_S, **amounts}))
+
+    def flip(self, target: Actor) -> None:
+        """Flips a bit in the log of this leader or follower, which its node then mends from the other replicas.
+
+        Raises AssertionError if no other replica has a sound copy.
+        """
+        self._steer(Order(verb="flip", targets=[_name(target)]))
+
     def resume(self, target: int | Actor | None = None) -> None:
         """Continues a paused node or actor; without ``target``, all of them."""
         self._continue(target)
@@ -315,7 +330,7 @@ class Cluster(Running):
             raise AssertionError(f"cannot {order.verb}: no node runs")
         if refusal := steer(self._data(self._running()[0]), order, HEALTHY_S):
             raise AssertionError(refusal)
-        self._hindered = order.verb in ("delay", "partition") or (self._hindered and order.verb != "heal")
+        self._hindered = order.verb in HINDERING or (self._hindered and order.verb != "heal")
 
     def _disturb(self, target: Actor, how: How) -> bool:
         """Have its node do this to one actor. Returns False for an actor that is a process, and gets a signal."""

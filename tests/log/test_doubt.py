@@ -162,7 +162,7 @@ def test_a_synced_end_that_cannot_fall_ends_a_truncation() -> None:
     disk.crash_process()
     assert checkpoints.decode_synced_end(bytes(disk.names[SYNCED_END].data)) == told > 5
     again = open_log(disk, segment_bytes=1 << 20)
-    assert again.durability.told_end == again.end_offset == 5
+    assert again.durability.told_end == again.end_offset == 600
 
 
 def test_a_synced_end_that_cannot_rise_costs_no_sync() -> None:

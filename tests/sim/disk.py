@@ -411,12 +411,11 @@ class ProcessFiles(Files):
         names[target.rpartition("/")[2]] = names.pop(name)
 
     def link(self, source: str, target: str) -> None:
-        names, name = self._directory(source)
-        other = target.rpartition("/")[2]
-        if other in names:
+        (names, name), (new_names, new_name) = self._directory(source), self._directory(target)
+        if new_name in new_names:
             raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), target)
         self._change("link", source)
-        names[other] = names[name]
+        new_names[new_name] = names[name]
 
     def unlink(self, path: str) -> None:
         names, name = self._directory(path)

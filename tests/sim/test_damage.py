@@ -157,8 +157,8 @@ def test_a_leader_sends_no_damaged_batch_to_a_follower_that_catches_up(at: int) 
 @pytest.mark.parametrize("how", ["start", "first segment"])
 def test_a_log_that_begins_too_late_after_a_power_cut_is_mended(how: str) -> None:
     stage = Rotting(scrub_ms=0)
-    leader = stage.leader()
-    stage.ask(leader, m.TrimLog(epoch=leader.machine.epoch, offset=1))
+    leader, start = stage.leader(), int(how == "start")
+    stage.ask(leader, m.TrimLog(epoch=leader.machine.epoch, offset=start))
     for file in stage.files(stage.first).values():
         file.sync()
     host = stage.down(stage.first, power=True)
@@ -167,7 +167,7 @@ def test_a_log_that_begins_too_late_after_a_power_cut_is_mended(how: str) -> Non
     else:
         del stage.files(stage.first)[stage.segments(stage.first)[0]]
     host.start()
-    assert stage.follower(stage.first).log.start_offset == 1  # type: ignore[union-attr]
+    assert stage.follower(stage.first).log.start_offset == start  # type: ignore[union-attr]
     stage.restored()
 
 

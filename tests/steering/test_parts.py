@@ -197,8 +197,9 @@ def test_a_report_finds_what_is_lost_doubled_or_swapped_and_gives_each_gap_to_it
     assert [one["errors"] for one in msgspec.to_builtins(report.steps)] == [{}, {"Late": 1}, {}]
 
 
-def test_the_example_scenario_has_every_verb():
-    assert {one.do for one in read_scenario(ROOT / "docs/examples/failover.toml").step} == set(CHAOS_VERBS)
+def test_the_example_scenarios_have_every_verb():
+    scenarios = [read_scenario(ROOT / f"docs/examples/{name}.toml") for name in ("failover", "hosts")]
+    assert {one.do for scenario in scenarios for one in scenario.step} == set(CHAOS_VERBS)
 
 
 @pytest.mark.parametrize(

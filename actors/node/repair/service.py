@@ -37,8 +37,8 @@ class Repairs:
 
     def __init__(self, shell: Shell, monitor: Monitor, step: Callable[[AnyEvent], None]) -> None:
         self._shell, self._monitor, self._step = shell, monitor, step
-        self._copies = Copies(shell.system, shell.spec.data_dir, monitor.machine)
-        self.scrubber: Scrubber = Scrubber(self._copies, shell.config.scrub, step)
+        self.copies: Copies = Copies(shell.system, shell.spec.data_dir, monitor.machine)
+        self.scrubber: Scrubber = Scrubber(self.copies, shell.config.scrub, step)
         self._tasks: dict[asyncio.Task[Any], None] = {}
         self._turns = asyncio.Semaphore(REPAIRS_MAX)
         self._suspects: set[Key] = set()
@@ -55,14 +55,14 @@ class Repairs:
 
     def metrics(self) -> list[Metric]:
         """The figures since this Node has started."""
-        counts, damaged = self._counts, sum(bool(one.damage) for one in self._copies.machine.locals.values())
+        counts, damaged = self._counts, sum(bool(one.damage) for one in self.copies.machine.locals.values())
         restored = counts["replica.restored"] + counts["replica.replaced"]
         return [
             gauge("logeion_replicas_damaged", "replicas here that wait for their repair", damaged),
             counter("logeion_damage_found_total", "times that a replica here was damaged", counts["replica.damaged"]),
             counter("logeion_replicas_restored_total", "damaged replicas that were mended or replaced", restored),
             counter("logeion_repair_bytes_total", "bytes that repairs took from other replicas", self._fetched),
-            counter("logeion_scrub_bytes_total", "bytes of segments that were checked", self._copies.bytes),
+            counter("logeion_scrub_bytes_total", "bytes of segments that were checked", self.copies.bytes),
             counter("logeion_scrub_rounds_total", "rounds of the scrubber over all logs", self.scrubber.rounds),
         ]
 
@@ -92,13 +92,13 @@ class Repairs:
         self._spawn(self._mend(order))
 
     async def _mend(self, order: Mend) -> None:
-        local, note = self._copies.machine.locals[order.key], self._monitor.chronicle.replica
+        local, note = self.copies.machine.locals[order.key], self._monitor.chronicle.replica
         if not local.repairs:
             note("error", "damaged", local.directory, f"is damaged: {order.cause}")
         result, fetched = Mended(key=order.key, outcome="stuck"), 0
         async with self._turns:
-            if (copy := self._copies.find(order.key)) is not None:
-                mender = Mender(self._copies, self._monitor.peers, copy)
+            if (copy := self.copies.find(order.key)) is not None:
+                mender = Mender(self.copies, self._monitor.peers, copy)
                 result, fetched = await mender.run(order), mender.fetched
         self._fetched += fetched
         if result.outcome == "mended":
@@ -122,14 +122,14 @@ class Repairs:
             lane.close(f"{m.REPAIR} does not answer {type(message).__name__}")
 
     async def _answer(self, lane: Lane, request: int, message: m.ReadCopy | m.CheckCopy) -> None:
-        copy = self._copies.find((message.topic_id, message.partition))
+        copy = self.copies.find((message.topic_id, message.partition))
         try:
             if copy is None:
                 raise StorageError("this node does not know of such a replica")
             if isinstance(message, m.CheckCopy):
                 lane.reply(request, m.CopyChecked(sound=await self._check(copy.key)))
             else:
-                lane.reply(request, await self._copies.run(_lend, copy, message))
+                lane.reply(request, await self.copies.run(_lend, copy, message))
         except StorageError as error:
             lane.reply(request, m.Refused(code=KafkaStorageError.code, reason=str(error)))
 

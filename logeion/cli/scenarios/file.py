@@ -9,7 +9,7 @@ import click
 import msgspec
 from msgspec import Meta
 
-from logeion.console.steering import CHAOS_VERBS, DelayMs, Order, Seconds, Verb
+from logeion.console.steering import CHAOS_VERBS, DelayMs, Factor, JumpMs, Order, Percent, Seconds, Verb
 
 FILE_MAX = 1024 * 1024
 
@@ -31,6 +31,9 @@ class Step(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     seconds: Seconds = 3.0
     delay_ms: DelayMs = 200
     wait: Annotated[float, Meta(ge=0, le=3600)] | None = None
+    jump_ms: JumpMs = 60_000
+    factor: Factor = 5.0
+    percent: Percent = 10.0
 
     def __post_init__(self) -> None:
         if self.do not in CHAOS_VERBS:
@@ -42,7 +45,15 @@ class Step(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         """The order, for a load whose topic and group have this name."""
         given = self.target if isinstance(self.target, list) else [self.target]
         targets = [str(one).replace("{topic}", name).replace("{group}", name) for one in given]
-        return Order(verb=self.do, targets=targets, seconds=self.seconds, delay_ms=self.delay_ms)
+        return Order(
+            verb=self.do,
+            targets=targets,
+            seconds=self.seconds,
+            delay_ms=self.delay_ms,
+            jump_ms=self.jump_ms,
+            factor=self.factor,
+            percent=self.percent,
+        )
 
 
 class Scenario(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

@@ -1,0 +1,55 @@
+"""A flipped bit on purpose, for ``logeion chaos flip``."""
+
+from __future__ import annotations
+
+import random
+from typing import TYPE_CHECKING
+
+from logeion.log import names
+from logeion.log.survey import Hole, Survey
+from logeion.wire.batch import CRC_FROM
+from logeion.wire.errors import StorageError
+
+from ... import messages as m
+from ...lanes.lane import LaneError
+from ..targets import partition_of
+from .copies import Copy
+
+if TYPE_CHECKING:
+    from ..actor import NodeShell
+
+CHECK_S = 3.0
+
+
+async def flip(shell: NodeShell, actor: str) -> None:
+    """Damage this actor's log once another replica has proved sound, and scrub the segment. Raises ``LaneError``."""
+    copies, state = shell.repairs.copies, partition_of(shell.machine.image, actor)
+    copy = None if state is None else copies.find((state.topic_id, state.partition))
+    if state is None or copy is None:
+        raise LaneError(f"{actor} has no log here")
+    witness = next((node for node in state.isr if node != shell.spec.node), -1)
+    asked = m.CheckCopy(topic_id=state.topic_id, partition=state.partition)
+    answer = await shell.monitor.peers.try_ask(witness, m.REPAIR, asked, m.CopyChecked, CHECK_S)
+    if answer is None or not answer.sound:
+        raise LaneError(f"this may be the last sound copy: node {witness} has not confirmed its own in {CHECK_S:g} s")
+    try:
+        offset = await copies.run(_flip, copy, shell.system.chance)
+    except StorageError as error:
+        raise LaneError(str(error)) from error
+    await shell.repairs.scrubber.check(copy.key, offset=offset)
+
+
+def _flip(copy: Copy, chance: random.Random) -> int:
+    """Flip a bit that a committed batch's CRC covers, so that clients can see the damage. Returns its offset."""
+    store, survey = copy.store, Survey(copy.store, copy.config)
+    found = next(survey.walk(chance.randint(survey.start, max(survey.start, survey.committed - 1))), None)
+    if found is None or isinstance(found, Hole) or found[2].base_offset >= survey.committed:
+        raise StorageError(f"{copy.name} has no committed record here")
+    base, position, header = found
+    name, at = names.stem(base) + names.LOG, position + chance.randrange(CRC_FROM, header.size)
+    fd = store.open_write(name)
+    try:
+        store.write(fd, name, [bytes(byte ^ 1 << chance.randrange(8) for byte in store.files.pread(fd, 1, at))], at)
+    finally:
+        store.files.close(fd)
+    return header.base_offset

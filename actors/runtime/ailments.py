@@ -1,0 +1,89 @@
+"""Faults of disk, clock, processor and open files, as one process suffers them on purpose.
+
+The file operations of the process are replaced only while a fault of the disk is in force.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import math
+import os
+import resource
+import time
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any
+
+from logeion.console.steering import DESTROYING, Fault
+
+from .large_files import LargeFiles
+from .system import System
+
+SYNCS = ("fdatasync", "sync_dir", "sync_all", "check_written")
+WRITES = ("pwritev", "copy")
+# The operations that each fault strikes, and their error. Without an error they are slow.
+DISK: dict[str, tuple[tuple[str, ...], int]] = {
+    "disk-slow": (SYNCS[:3], 0),
+    "disk-full": ((*WRITES, "mkdir"), errno.ENOSPC),
+    "disk-read-only": ((*WRITES, "mkdir", "ftruncate", "rename", "link", "unlink"), errno.EROFS),
+    "write-error": (WRITES, errno.EIO),
+    "sync-error": (SYNCS, errno.EIO),
+}
+# The kinds of processes that some faults are limited to. Node and Controller must live to end the fault.
+ONLY: dict[str, tuple[str, ...]] = {"no-files": ("worker", "gateway")} | dict.fromkeys(DESTROYING, ("worker",))
+_SOUND = {name: getattr(LargeFiles, name) for names, _ in DISK.values() for name in names}
+# A slow process rests this often, and at most this long at a time.
+SLICE_S, REST_MAX_S = 0.005, 0.2
+
+
+def _struck(name: str, faults: Sequence[Fault]) -> Callable[..., Any]:
+    def operation(files: LargeFiles, *arguments: Any) -> Any:
+        for fault in faults:
+            code = DISK[fault.verb][1]
+            if not code:
+                time.sleep(fault.delay_ms / 1000)
+            elif code != errno.ENOSPC or name != "pwritev" or _grows(files, *arguments):
+                raise OSError(code, f"{os.strerror(code)} (on purpose)")
+        return _SOUND[name](files, *arguments)
+
+    return operation
+
+
+def _grows(files: LargeFiles, fd: int, buffers: Sequence[bytes], at: int) -> bool:
+    return at + sum(map(len, buffers)) > files.size(fd)
+
+
+def _skew_ms(faults: Sequence[Fault]) -> int:
+    now_ms = time.time() * 1000
+    return round(sum(one.jump_ms + (now_ms - one.at_ms) * one.percent / 100 for one in faults))
+
+
+class Ailments:
+    """``loop`` and ``kind`` are those of the process."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, kind: str) -> None:
+        self._loop, self._kind = loop, kind
+        self._limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+        self._timer: asyncio.TimerHandle | None = None
+
+    def change(self, faults: Sequence[Fault]) -> None:
+        """Suffer these faults of this node, and no others."""
+        faults = [one for one in faults if self._kind in ONLY.get(one.verb, (self._kind,))]
+        for name, sound in _SOUND.items():
+            striking = [one for one in faults if one.verb in DISK and name in DISK[one.verb][0]]
+            setattr(LargeFiles, name, _struck(name, striking) if striking else sound)
+        clocks = [one for one in faults if one.verb in ("clock-jump", "clock-drift")]
+        System.skew_ms = partial(_skew_ms, clocks) if clocks else int
+        no_files = any(one.verb == "no-files" for one in faults)
+        # The standard streams have the three descriptors that are left.
+        resource.setrlimit(resource.RLIMIT_NOFILE, (3, self._limits[1]) if no_files else self._limits)
+        if self._timer is not None:
+            self._timer.cancel()
+        factor = math.prod(one.factor for one in faults if one.verb == "slow-cpu")
+        if factor > 1:
+            self._rest(factor, time.thread_time())
+
+    def _rest(self, factor: float, since: float) -> None:
+        time.sleep(min((time.thread_time() - since) * (factor - 1), REST_MAX_S))
+        self._timer = self._loop.call_later(SLICE_S, self._rest, factor, time.thread_time())
