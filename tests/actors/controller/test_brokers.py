@@ -466,3 +466,13 @@ def test_a_node_that_is_unregistered_while_it_runs_registers_again() -> None:
     assert world.epochs[1] > before and not world.image.eligible(1)
     world.beat(1)
     assert world.image.eligible(1)
+
+
+def test_a_damaged_replica_leaves_isr_and_elr_unless_it_is_the_last_that_can_lead() -> None:
+    world = World()
+    topic_id = world.topic("t", [1, 2, 3], min_insync_replicas=3)
+    world.propose([1, 2])
+    damaged = [m.DownReplica(topic_id=topic_id, partition=0, leader_epoch=0, damaged=True)]
+    for node, shown in ((1, (2, [2], [3])), (2, (3, [3], [])), (3, (3, [3], []))):
+        world.ask(m.ReplicasDown(node=node, broker_epoch=world.epochs[node], replicas=damaged))
+        assert world.shown() == shown

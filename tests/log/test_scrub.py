@@ -1,0 +1,62 @@
+"""A scrub finds a flipped bit wherever it is, and takes nothing for damage that the log has done itself."""
+
+from __future__ import annotations
+
+from logeion.log import mending, txn_index
+from logeion.log.config import LogConfig
+from logeion.log.scrub import sound_batches
+from logeion.log.survey import Survey
+from tests.log.disk import MemoryDisk
+from tests.log.test_transactions import COMPACTED, INDEX, end, leader, write
+from tests.log.world import DIRECTORY, NOW, append, open_log
+
+
+def test_a_flipped_bit_in_any_byte_of_a_segment_or_an_index_is_found() -> None:
+    log = leader(disk := MemoryDisk())
+    for number in range(12):
+        log.become_leader(1 + number // 5)
+        append(log, b"value", timestamp=NOW + number)
+    log.close()
+    assert not mending.scrubbed(log.store, log.config).finding
+    for name in [one for one in disk.names if one.endswith((".log", "index"))]:
+        data = disk.names[name].data
+        for at in range(len(data)):
+            data[at] ^= 1 << at % 8
+            assert mending.scrubbed(log.store, log.config).finding, (name, at)
+            data[at] ^= 1 << at % 8
+
+
+def test_the_gaps_of_compaction_are_no_damage_even_after_the_policy_has_changed() -> None:
+    log = leader(**COMPACTED)
+    for number in range(30):
+        write(log, 1, key=b"%d" % (number % 7))
+        end(log, 1, number % 3 > 0)
+        log.advance_high_watermark(log.sync())
+        log.compact(NOW + number * 20)
+        assert not mending.scrubbed(log.store, LogConfig(), replicated=True).finding
+    assert Survey(log.store, LogConfig()).is_compacted(0)
+
+
+def test_a_wrong_index_of_aborted_transactions_is_written_again() -> None:
+    log = leader(disk := MemoryDisk())
+    write(log, 1)
+    end(log, 1, False)
+    log.roll()
+    log.close()
+    sound = disk.read_file(INDEX, txn_index.ENTRY.size)
+    disk.names[INDEX].data[9] ^= 2
+    mending.finish(mending.scrubbed(log.store, log.config))
+    open_log(disk)
+    assert disk.read_file(INDEX, txn_index.ENTRY.size) == sound
+
+
+def test_a_hole_is_not_filled_with_the_batches_of_another_leader_epoch() -> None:
+    mine, same, other = leader(disk := MemoryDisk()), leader(), leader()
+    other.become_leader(2)
+    for log in (mine, same, other) * 3:
+        append(log, b"value")
+    disk.names[f"{DIRECTORY}/{0:020d}.log"].data[30] ^= 1
+    scrub = mending.scrubbed(mine.store, mine.config)
+    patch = mending.Patch(scrub.survey, scrub.holes[0])
+    for peer, taken in ((other, False), (same, True)):
+        assert patch.add(sound_batches(Survey(peer.store, peer.config), 0, 1), committed=3, sparse=False) == taken
