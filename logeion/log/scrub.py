@@ -67,7 +67,8 @@ class Scrub:
         """The first damage, in words."""
         if self.losses:
             return str(self.losses[0])
-        return f"{self.stale[0]} does not match the log" if self.stale else ""
+        # A power cut may tear a snapshot. That does no harm: a start sees the wrong CRC, and reads the log instead.
+        return next((f"{name} does not match the log" for name in self.stale if not name.endswith(names.SNAPSHOT)), "")
 
     def steps(self, offset: int | None = None) -> Generator[int, None, None]:
         """Read the log, or the segment of this offset. Yields each step's cost in bytes. Raises ``StorageError``."""

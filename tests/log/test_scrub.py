@@ -17,6 +17,7 @@ def test_a_flipped_bit_in_any_byte_of_a_segment_or_an_index_is_found() -> None:
         log.become_leader(1 + number // 5)
         append(log, b"value", timestamp=NOW + number)
     log.close()
+    disk.names[f"{DIRECTORY}/{12:020d}.snapshot"].data.clear()  # as after a power cut
     assert not mending.scrubbed(log.store, log.config).finding
     for name in [one for one in disk.names if one.endswith((".log", "index"))]:
         data = disk.names[name].data
