@@ -12,7 +12,7 @@ from logeion.wire.errors import RequestTimedOutError, UnknownServerError
 from ..config import Config
 from ..exit_codes import EXIT_IDLE
 from ..features import GROUP_VERSION, MIGRATING, all_support
-from ..lanes.lane import Lane, socket_path
+from ..lanes.lane import Lane, LaneListener, socket_path
 from ..lanes.stream import Frame
 from ..messages import (
     AnyMessage,
@@ -91,11 +91,11 @@ class CoordinatorShell(CompanionShell):
             self.index = IndexService(self, partition, settings_of(self.config), self.topics)
             await self.index.start()
             path = socket_path(spec.run_dir, index_socket(spec.topic_id, spec.partition))
-            self.listener = self.system.listen(path, self.index.on_lane)
+            self.listener: LaneListener | None = self.system.listen(path, self.index.on_lane)
         else:
             await self._load(partition, spec.group, deadline)
             path = socket_path(spec.run_dir, coordinator_socket(spec.group))
-            self.listener = self.system.listen(path, self._on_lane)
+            self.listener: LaneListener | None = self.system.listen(path, self._on_lane)
 
     def on_node(self, request: int, message: AnyMessage) -> None:
         """Ignore Node's word that a Coordinator runs: the index learns that when the Coordinator reads its group."""

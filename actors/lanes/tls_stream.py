@@ -34,6 +34,7 @@ def stream_over(loop: asyncio.AbstractEventLoop, sock: socket.socket, **options:
 class TlsStream(FrameStream):
     """Frames over TLS."""
 
+    waiting: int
     _sends_at_once = False
 
     def __init__(self, loop: asyncio.AbstractEventLoop, sock: ssl.SSLSocket, **options: Any) -> None:

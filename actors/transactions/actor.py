@@ -12,7 +12,7 @@ from logeion.wire.errors import InvalidRequestError, RequestTimedOutError
 from logeion.wire.records import Record, build_batch
 
 from .. import messages as m
-from ..lanes.lane import Lane, LaneError, socket_path
+from ..lanes.lane import Lane, LaneError, LaneListener, socket_path
 from ..lanes.stream import Frame
 from ..runtime.companion import START_S, CompanionShell
 from ..runtime.leader_lanes import LeaderLanes
@@ -72,7 +72,7 @@ class TransactionShell(CompanionShell):
         stored = records.decode_all(await self._read(opened.end))
         self.machine = TransactionMachine(self.config.transactions, stored, opened.end, self._epoch)
         path = socket_path(spec.run_dir, transactions_socket(spec.topic_id, spec.partition))
-        self.listener = self.system.listen(path, self._on_lane)
+        self.listener: LaneListener | None = self.system.listen(path, self._on_lane)
         self._wake()
 
     async def _read(self, end: int) -> dict[bytes, bytes | None]:

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from logeion.client.acls import Acl
 
 # The operations that mean something for each type of resource, besides "all".
-OPERATIONS = {
+OPERATIONS: dict[str, tuple[str, ...]] = {
     "topic": ("read", "write", "create", "delete", "alter", "describe", "describe-configs", "alter-configs"),
     "group": ("read", "delete", "describe", "describe-configs", "alter-configs"),
     "transactional-id": ("write", "describe"),

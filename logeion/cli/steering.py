@@ -85,7 +85,7 @@ def act(path: str, order: Order, yes: bool, output: str, bootstrap: str, timeout
         say(f"done: {fault.text}")
 
 
-class Duration(click.ParamType):  # type: ignore[type-arg]  # generic only in the newest click
+class Duration(click.types.FloatParamType):
     """Seconds, from ``200ms``, ``5s``, ``2m``, ``1h`` or a plain number of seconds."""
 
     name: str = "time"
