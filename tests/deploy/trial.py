@@ -154,15 +154,17 @@ def test_the_commands_of_the_image_and_of_compose_work_without_an_engine(hosts: 
     assert [one["ports"][0]["published"] for one in local.values()] == ["9092", "9093", "9094"]
     build, finish = re.findall(r"^RUN (.*)", (ROOT / "Dockerfile").read_text().replace("\\\n", ""), re.M)
     hosts[0].sh(f"cp -a /shared/clone /src; {build}")
-    for host, address, (name, service) in zip(hosts, ADDRESSES, local.items(), strict=True):
+    # A node with a name may not bind loopback. These addresses exist only in the private network.
+    private = [f"192.0.2.{node}" for node in (1, 2, 3)]
+    for host, address, (name, service) in zip(hosts, private, local.items(), strict=True):
         if host is not hosts[0]:
             call("cp", "-al", hosts[0].root / "opt/logeion", host.root / "opt")
-        host.sh(f"{finish}; mkdir /etc/logeion")
+        host.sh(f"{finish}; mkdir /etc/logeion; ip address add {address} dev lo")
         # Containers would have a network each, and Compose would resolve their names.
         settings = (shared / "local" / f"{name}.toml").read_text().replace("0.0.0.0", address)
         (host.root / "etc/logeion/node.toml").write_text(f"{settings}[http]\nport = 0\n")
-        (host.root / "etc/hosts").write_text("".join(f"{a} {n}\n" for a, n in zip(ADDRESSES, local, strict=True)))
+        (host.root / "etc/hosts").write_text("".join(f"{a} {n}\n" for a, n in zip(private, local, strict=True)))
         command = shlex.join([*service["entrypoint"], *service["command"]]).replace("$$", "$")
         user = "setpriv --reuid 9092 --regid 9092 --clear-groups"
         host.sh(f"CLUSTER_SECRET={service['environment']['CLUSTER_SECRET']} {user} {command} > /var/log/node 2>&1 &")
-    assert "3 nodes" in hosts[0].sh("logeion cluster health --wait 120 -b node-1:9092")
+    until(lambda: "3 nodes" in hosts[0].sh("logeion cluster health --wait 120 -b node-1:9092"), 120)
