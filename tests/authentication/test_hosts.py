@@ -124,7 +124,7 @@ async def test_the_second_session_needs_a_certificate_and_the_same_answer(
     async with host(tmp_path, tls(files, "node")) as (port, actor):
         with contextlib.closing(NewConnection(port.loop, socket.create_connection(port.addresses[0]))) as connection:
             await tls(files, "node").dial(connection, "localhost")
-            answer, _, _ = await cluster_port._prove(connection, "target", b"")
+            answer, _, _ = await cluster_port._prove(connection, "target", b"", tls(files, "node"))
             with pytest.raises(error):
                 await tls(files, second).dial_again(connection, "localhost", bytes(len(answer)))
         assert not actor.lanes

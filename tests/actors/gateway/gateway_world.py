@@ -104,7 +104,7 @@ class World:
         self.producer_ids = ProducerIds()
         self.answers = Answers()
         self.confirmation = Certain()
-        self.system = self.suspicion = None
+        self.suspicion = None
         self.transactions = Transactions(self, data_dir)  # type: ignore[arg-type]
         self.groups = Groups(self, data_dir)  # type: ignore[arg-type]
         self.given_up: set[tuple[str, int]] = set()
