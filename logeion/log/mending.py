@@ -142,8 +142,11 @@ def begin(store: Store, config: LogConfig, cause: str) -> None:
 
 
 def cut(survey: Survey, hole: Hole) -> None:
-    """Let the log end where this hole begins."""
+    """Let the log end where this hole begins. The old segments are kept beside the log's directory."""
     store = survey.store
+    store.keep(
+        [names.stem(one) + names.LOG for one in survey.bases if one >= hole.segment], store.directory + names.CUT
+    )
     for base in reversed([one for one in survey.bases if one > hole.segment]):
         for suffix in names.ALL_SEGMENT_FILES:
             store.unlink(names.stem(base) + suffix)

@@ -25,6 +25,8 @@ ASK_S = 10.0
 ROUNDS = 4
 # The pause after a failed attempt is so many times as long as its scrub, which runs at full speed.
 PAUSES = 10
+# How many damaged places an error names.
+NAMED = 3
 
 
 class Mender:
@@ -73,28 +75,29 @@ class Mender:
             if not scrub.holes:
                 await copies.run(mending.finish, scrub)
                 return ""
-            if (hole := await self._fill_all(scrub)) is not None:
+            if left := await self._fill_all(scrub):
                 directory = copy.store.directory
+                places = "; ".join(f"{directory}/{one}" for one in left[:NAMED])
                 return (
-                    f"{directory}/{hole}; no replica that answers has these damaged records: start the other replicas, "
+                    f"{places}; no replica that answers has these damaged records: start the other replicas, "
                     f"restore the file from a backup, or give the records up: logeion log accept-loss {directory}"
                 )
         return f"{copy.store.directory} is damaged again after each repair: replace the disk"
 
-    async def _fill_all(self, scrub: Scrub) -> Hole | None:
-        """Returns the first hole that stays. The last hole is filled first, so the others keep their positions."""
+    async def _fill_all(self, scrub: Scrub) -> list[Hole]:
+        """Returns the holes that stay. The last hole is filled first, so the others keep their positions."""
         survey, run = scrub.survey, self._copies.run
         left = [hole for hole in reversed(scrub.holes) if not await self._fill(survey, hole)]
         if left:
             hole = left[-1]
-            # Records that no other replica has were never acknowledged with acks=all.
-            unsure = self._silent or hole.start < self._committed
+            # Records that no other replica has were never acknowledged with acks=all. The only copy is never cut.
+            unsure = not self._copy.peers or self._silent or hole.start < self._committed
             if hole.start < survey.certain or (unsure and not await self._leader_is_sound()):
-                return hole
+                return left[::-1]
             if len(left) == len(scrub.holes):
                 await run(mending.cut, survey, hole)
         await run(mending.index_anew, survey.store, survey.config, [hole.segment for hole in scrub.holes])
-        return None
+        return []
 
     async def _fill(self, survey: Survey, hole: Hole) -> bool:
         patch, run = mending.Patch(survey, hole), self._copies.run
