@@ -95,7 +95,7 @@ class CoordinatorShell(CompanionShell):
         else:
             await self._load(partition, spec.group, deadline)
             path = socket_path(spec.run_dir, coordinator_socket(spec.group))
-            self.listener: LaneListener | None = self.system.listen(path, self._on_lane)
+            self.listener = self.system.listen(path, self._on_lane)
 
     def on_node(self, request: int, message: AnyMessage) -> None:
         """Ignore Node's word that a Coordinator runs: the index learns that when the Coordinator reads its group."""

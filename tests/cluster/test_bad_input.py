@@ -36,6 +36,7 @@ from logeion.wire.apis import (
 )
 from logeion.wire.batch import pack_batch, read_header
 from logeion.wire.codec import decode_response, encode_request
+from logeion.wire.errors import TransactionalIdAuthorizationFailedError
 from logeion.wire.records import Record, build_batch
 
 from .broker import Broker, running_broker, until
@@ -253,7 +254,11 @@ def damaged_batches() -> dict[str, tuple[bytes, int]]:
         "negative count": (with_header(one, count=-1), CORRUPT),
         "lowest offset delta": (with_header(one, last_offset_delta=-(2**31)), INVALID_RECORD),
         "control batch": (with_header(one, attributes=0x20), INVALID_RECORD),
-        "control batch of a transaction": (with_header(one, attributes=0x30, producer_id=1), INVALID_RECORD),
+        # The request has no transactional id, which is checked first.
+        "control batch of a transaction": (
+            with_header(one, attributes=0x30, producer_id=1),
+            TransactionalIdAuthorizationFailedError.code,
+        ),
         "delete horizon": (with_header(one, attributes=0x40), INVALID_RECORD),
         "codec 5": (with_header(one, attributes=5), INVALID_RECORD),
         "codec 7": (with_header(one, attributes=7), INVALID_RECORD),

@@ -51,7 +51,7 @@ def test_a_group_changes_its_protocol_again_and_again() -> None:
 
 
 def test_answering_before_the_commit_is_in_the_log_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    def forgetful(self: Offsets, offsets: object, now: object) -> tuple[list[object], list[int]]:
+    def forgetful(self: Offsets, offsets: object, now: object, pending: bool) -> tuple[list[object], list[int]]:
         return [], [0 for _ in offsets]  # type: ignore[attr-defined]
 
     monkeypatch.setattr(Offsets, "commit", forgetful)

@@ -9,12 +9,14 @@ from typing import Any
 import pytest
 
 from logeion.actors import messages as m
+from logeion.actors.config import Config, NodeSection
 from logeion.actors.gateway.fetch import _Reading
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.partition.effects import Tell
 from logeion.actors.replica.machine import Effect, Hangup
 from logeion.wire.apis import FetchPartition, FetchRequest, PartitionData
 from logeion.wire.errors import NotLeaderOrFollowerError, OffsetOutOfRangeError, UnknownServerError
+from tests.actors.gateway.gateway_world import Client
 from tests.sim.engine import Violated
 from tests.sim.lanes import SimLane
 from tests.sim.stage import Stage
@@ -450,8 +452,8 @@ def test_only_the_leader_is_read_from() -> None:
     images = {node: stage.hosts[node].processes["node"].machine.image for node in stage.hosts}  # type: ignore[attr-defined]
 
     def fetched(node: int) -> PartitionData:
-        gateway: Any = SimpleNamespace(node=node, image=images[node], controller_id=1)
-        gateway.config = SimpleNamespace(node=SimpleNamespace(rack="here"))
+        gateway: Any = SimpleNamespace(node=node, image=images[node], controller_id=1, access=None)
+        gateway.config = Config(node=NodeSection(rack="here"))
         gateway.advertised = lambda local: ("host", 9092)
         gateway.leader_code = partial(GatewayState.leader_code, gateway)
         gateway.link = lambda topic, partition: served.append(node) or (_ for _ in ()).throw(UnknownServerError("led"))
@@ -461,9 +463,7 @@ def test_only_the_leader_is_read_from() -> None:
             gateway=gateway,
             request=FetchRequest(max_bytes=1_000, rack_id="here"),
             _topics=[("t", topic, [asked])],
-            exchange=SimpleNamespace(
-                header=SimpleNamespace(api_version=16), connection=SimpleNamespace(local=("host", 9092))
-            ),
+            exchange=SimpleNamespace(header=SimpleNamespace(api_version=16), connection=Client()),
         )
         [topics] = _Reading(call).response.responses
         return topics.partitions[0]
