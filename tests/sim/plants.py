@@ -389,13 +389,8 @@ def sync_retried(patch: pytest.MonkeyPatch) -> None:
 
 
 def torn_kept(patch: pytest.MonkeyPatch) -> None:
-    """Recovery goes on after a batch that was cut short by a crash, instead of before it.
-
-    The later checks for damage are off too, or the log would be mended before it does harm.
-    """
+    """Recovery goes on after a batch that was cut short by a crash, instead of before it."""
     patch.setattr(Recovery, "_cut", lambda self, segment, walk: None)
-    patch.setattr("logeion.log.opening.damage_at_start", lambda *_: "")
-    patch.setattr("logeion.actors.partition.feeder.damage_in_range", lambda *_, **__: "")
 
 
 # Gateways
