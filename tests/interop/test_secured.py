@@ -159,4 +159,5 @@ def test_clients_renew_their_sessions_in_time(tmp_path: Path) -> None:
         place = Place(files, addresses_of(broker))
         login = place.login("SASL_SSL", "SCRAM-SHA-256", pauses_ms=(0, *[2000] * 4))
         assert list(threads.map(lambda name: ATTEMPTS[name]([login]), names)) == [[login.value]] * len(names)
-    assert "was refused" not in broker.log.read_text()
+    # A client may give up a connection that it no longer needs, in the middle of the handshake.
+    assert not re.findall(r"was refused: (?!TLS failed: unexpected eof).*", broker.log.read_text())
