@@ -94,3 +94,12 @@ def test_a_world_has_what_the_seeds_are_for() -> None:
     assert sum(world.transfers for world in worlds) > 2
     assert sum(world.disks_lost for world in worlds) > 0
     assert any(entry.voters is not None for world in worlds for entry in world.judge.history)
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_voters_whose_syncs_take_a_fifth_of_a_second_elect_a_leader(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    world = World(seed, voters=3)
+    world.faults_until, world.pace, world.settings = 0.0, 1.0, Settings()
+    monkeypatch.setattr(world, "disk_time", lambda: 0.2)
+    world.run()
+    assert world.judge.end > 0

@@ -63,7 +63,7 @@ def stand(voter: Voter, now: float, out: Effects, *, transfer: bool = False) -> 
     """Begin a new term, in which this voter votes for itself."""
     voter.term += 1
     voter.voted_for = voter.me
-    voter.role = Candidate({voter.me}, voter.own_vote(), now + voter.retry_timeout())
+    voter.role = Candidate({voter.me}, voter.own_vote(), now + voter.vote_timeout())
     if voter.wins({voter.me}, voter.own_vote()):
         leader.begin(voter, now, out)
     else:

@@ -11,6 +11,8 @@ from .effects import Effects
 from .log import RaftLog, continued
 from .roles import LONG_AGO, Follower, Role
 
+VOTE_WAITS_MAX = 4
+
 
 class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """Timeouts and limits, the same on all voters. Times are in seconds of each voter's own clock.
@@ -132,6 +134,11 @@ class Voter:
         """How long to wait for votes before asking again. It is short, because the next question is a pre-vote, which
         disturbs no other voter."""
         return (self.settings.answer_s if self.term else self.settings.heartbeat_s / 2) + self.short_wait()
+
+    def vote_timeout(self) -> float:
+        """How long a candidate waits. The time grows with each term that had no leader: a vote takes two syncs, and
+        slow disks would otherwise never finish an election."""
+        return self.retry_timeout() * min(self.term - self.log.last_term, VOTE_WAITS_MAX)
 
     def is_majority(self, granted: set[VoterId]) -> bool:
         voters = self.log.voters
