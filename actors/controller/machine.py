@@ -151,9 +151,9 @@ class ControllerMachine:
         others = {TRANSACTION_VERSION: SUPPORTED[TRANSACTION_VERSION][1]}
         return self._apply([ClusterCreated(cluster_id=cluster_id, metadata_version=level, features=others)])
 
-    def lead(self, now: float) -> None:
-        """Begin to lead. This leader has not heard from any node yet, so every node gets a whole session."""
-        self._sessions.begin(self.image.brokers, now)
+    def lead(self, now: float, silent: int | None = None) -> None:
+        """Begin to lead, and begin every node's session. ``silent`` is the old leader, if it fell silent."""
+        self._sessions.begin(self.image.brokers, now, silent)
         self.followed.clear()
         self._rebalance_at = now + self.settings.rebalance_s
 

@@ -143,6 +143,8 @@ class Member:
         self._read_to = 0
         # Since when this voter knows of no leader.
         self._leaderless_since = NOWHERE
+        # The last leader that this voter followed, and when it was last heard.
+        self._followed: tuple[int | None, float] = (None, LONG_AGO)
         self._waiting: deque[_Waiting] = deque()
         self._relayed: dict[int, tuple[VoterId, _Waiting]] = {}
         self._pending: deque[_Pending] = deque()
@@ -295,6 +297,8 @@ class Member:
         raft = self.raft
         assert raft is not None
         acts.raft = raft.step(message, now)
+        if isinstance(raft.role, Follower) and raft.role.leader is not None:
+            self._followed = (raft.role.leader, raft.role.heard)
         for what in acts.raft.committed:
             if isinstance(what, Snapshot):
                 if what.end > self.applied:
@@ -419,7 +423,9 @@ class Member:
         machine = self._machine = self._around.machine(self.image.restored(self.image.records()))
         self._term = raft.term
         machine.next_offset = raft.log.end
-        machine.lead(now)
+        (old, heard), self._followed = self._followed, (None, LONG_AGO)
+        # After a long time without a leader, the trouble was more than one lost host.
+        machine.lead(now, old if raft.settings.election_min_s <= now - heard < lonely_s(raft.settings) else None)
         for node, seen in self._gone.items():
             if now - seen < GONE_KEPT_S:
                 machine.gone(node)

@@ -11,6 +11,8 @@ MANY = 0.3
 # overloaded machine is late with is no sign of death.
 PATIENCE = 3.0
 LONGEST_S = 10.0
+# One pause makes a session at most so many times as long: a split that has healed must not slow the next failover.
+GROWTH = 2.0
 # With each heartbeat the longest pause counts for so much less.
 FADE = 0.95
 
@@ -31,9 +33,12 @@ class Sessions:
         self._pauses: dict[int, float] = {}
         self._looked: float | None = None
 
-    def begin(self, nodes: Iterable[int], now: float) -> None:
-        """Begin to lead: every node gets a whole session."""
-        self._heard = dict.fromkeys(nodes, now)
+    def begin(self, nodes: Iterable[int], now: float, silent: int | None = None) -> None:
+        """Begin to lead: every node gets a whole session, but the node of the ``silent`` old leader only half of one.
+
+        For that half its gateways may still rely on an answer of the old leader (docs/replication.md, G6).
+        """
+        self._heard = {node: now - self.session_s / 2 if node == silent else now for node in nodes}
         self._gone.clear()
         self._looked = now
 
@@ -46,7 +51,8 @@ class Sessions:
     def heard(self, node: int, now: float) -> None:
         """A heartbeat."""
         before = self._heard.get(node, now)
-        self._pauses[node] = max(now - before, FADE * self._pauses.get(node, 0.0))
+        pause = min(now - before, GROWTH * self._session(node) / PATIENCE)
+        self._pauses[node] = max(pause, FADE * self._pauses.get(node, 0.0))
         self._heard[node] = max(now, before)
         self._gone.discard(node)
 

@@ -31,3 +31,12 @@ def test_a_node_that_registers_anew_gets_no_credit_for_having_been_away() -> Non
     assert not sessions.alive(1, 61.0)
     sessions.heard(1, 120.0)  # it was suspended for a minute, and nobody has noticed
     assert not sessions.alive(1, 120.0 + LONGEST_S)
+
+
+def test_one_outage_only_doubles_a_session_and_many_reach_the_limit() -> None:
+    sessions = Sessions(1.0)
+    sessions.begin([1], 0.0)
+    now = beats(sessions, 1, 0.0, 30.0, 1)
+    assert sessions.alive(1, now + 1.9) and not sessions.alive(1, now + 2.1)
+    now = beats(sessions, 1, now, 30.0, 5)
+    assert sessions.alive(1, now + LONGEST_S - 0.1) and not sessions.alive(1, now + LONGEST_S)
