@@ -491,6 +491,7 @@ class NodeShell(Shell):
             lane.reply(request, m.Refused(code=NotControllerError.code, reason="this node is not registered"))
         else:
             proposal = msgspec.structs.replace(message, node=self.spec.node, broker_epoch=epoch)
+            self.machine.beats.stay_home()
             self._controller_lane.relay(lane, request, proposal)
 
     def _on_closed(self, lane: Lane, reason: str) -> None:

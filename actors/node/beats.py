@@ -40,7 +40,8 @@ class Beats:
         # 0 is this host's own Controller, the others follow in their order.
         self._route = 0
         self._home_at = 0.0
-        self._only_home = False
+        # While no detour is allowed: the first attempt that surely went to this host's own Controller.
+        self._home_from: int | None = None
         self._drains: dict[int, float] = {}
         self.know(())
 
@@ -98,14 +99,16 @@ class Beats:
         self._emit(Beat(attempt=self._attempt, message=message, voter=voter))
 
     def stay_home(self) -> None:
-        """Take no detour until a heartbeat is answered: a replica is down, and waits for this host's own Controller.
+        """Take no detour until a heartbeat is answered: a replica waits for this host's own Controller.
 
-        If that Controller stays away, as on a broken disk, this node is fenced, and other nodes lead its partitions.
+        That Controller may have a broken disk, or no link to the quorum's leader. Then this node is fenced, and other
+        nodes lead its partitions.
         """
-        self._route, self._only_home = 0, True
+        if self._home_from is None:
+            self._route, self._home_from = 0, self._attempt + 1
 
     def _detour(self, now: float) -> None:
-        if self._only_home:
+        if self._home_from is not None:
             return
         self._route = (self._route + 1) % (len(self.voters) + 1)
         self._home_at = now + DETOUR_S
@@ -114,7 +117,9 @@ class Beats:
         """An answer to any attempt since the last answer will do."""
         if not self._waiting or attempt < self._first:
             return
-        self._waiting = self._only_home = False
+        self._waiting = False
+        if self._home_from is not None and attempt >= self._home_from:
+            self._home_from = None
         self.due = max(now, self._began + self.interval_s)
         if may_stop:
             for request in list(self._drains):

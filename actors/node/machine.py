@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import assert_never
 
-from logeion.wire.errors import CorruptMessageError, KafkaStorageError, StaleBrokerEpochError
+from logeion.wire.errors import CorruptMessageError, KafkaStorageError, NotControllerError, StaleBrokerEpochError
 
 from .. import messages as m
 from ..exit_codes import EXIT_DAMAGED, EXIT_MOVED, EXIT_STORAGE
@@ -341,7 +341,7 @@ class NodeMachine:
             self.emit(Register())
         match event:
             case GrantFailed() | DownFailed():
-                if not event.code:
+                if event.code in (0, NotControllerError.code):
                     self.beats.stay_home()
                 for key in self.starts.refused(event, now):
                     self.reconcile(key, now)

@@ -76,6 +76,7 @@ def test_a_node_that_needs_its_own_controller_takes_no_detour_until_that_answers
     sender = Sender(1, 2, 3)
     assert [beat.voter for beat in sender.elapse(PATIENCE_S)] == [None, 2]
     sender.beats.stay_home()
+    sender.answer()  # of the detour, which says nothing about the way home
     assert {beat.voter for beat in sender.elapse(10 * PATIENCE_S)} == {None}
     sender.answer()
     assert 2 in {beat.voter for beat in sender.elapse(3 * PATIENCE_S)}
