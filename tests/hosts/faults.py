@@ -124,6 +124,9 @@ class HostFaults(Faults):
         order, began = self._shuffled(), time.monotonic()
         self.network.cut(shape(order))
         self._wait(*LASTS_S)
+        # Of five hosts, the smaller side may have two replicas of a partition. In a ring no two of three hosts can talk.
+        if len(order) == 3 and shape is not ring:
+            self._taken_over(shape.__name__)
         self.effects["splits that changed an ISR"] += not self.cluster.healthy()
         self.network.heal()
         return Struck(began, note=f"{shape.__name__} {order}")

@@ -18,6 +18,7 @@ from tests.hosts.cluster import HostCluster
 OPTIONS = {
     "producers": 1,
     "burst": 16,
+    "waits": True,
     "commit_s": 0.5,
     "reaches_ends": False,
     # Those records are refused for their timestamps, which a host with a false clock cannot judge.

@@ -53,6 +53,9 @@ class Options(NamedTuple):
     commit_s: float = 0.1
     # How many records a producer sends to one partition at a time.
     burst: int = 1
+    # Whether confluent-kafka's producer keeps a partition's bursts back until the last one is answered. With five
+    # records in flight librdkafka would send no more either, but would spin and take a whole core.
+    waits: bool = False
     # More settings for the producers and readers of confluent-kafka, and for the producers of aiokafka.
     librdkafka: dict[str, Any] | None = None
     aiokafka: dict[str, Any] | None = None

@@ -6,6 +6,7 @@ import struct
 import sys
 import threading
 import time
+from collections import Counter
 from pathlib import Path
 from typing import Any
 
@@ -50,6 +51,7 @@ class Sender(threading.Thread):
 
     def _begin(self) -> None:
         self._doubt = False
+        self._unanswered: Counter[int] = Counter()
         self._proc = HISTORY.process()
         self._values = Value(self._proc, OPTIONS.record_bytes)
         self._producer = Producer(self._settings())
@@ -68,9 +70,13 @@ class Sender(threading.Thread):
         pause = OPTIONS.burst * OPTIONS.producers / OPTIONS.per_second
         due = time.monotonic()
         at = self._number
+        owed: Counter[int] = Counter()
         while not TOLD.stop.is_set():
-            for _ in range(OPTIONS.burst):
-                self._send(at % OPTIONS.partitions)
+            partition = at % OPTIONS.partitions
+            owed[partition] += OPTIONS.burst
+            if not (OPTIONS.waits and self._unanswered[partition]):
+                for _ in range(owed.pop(partition)):
+                    self._send(partition)
             at += 1
             due = max(due + pause, time.monotonic() - 1.0)
             while (left := due - time.monotonic()) > 0 and not TOLD.stop.is_set():
@@ -91,6 +97,7 @@ class Sender(threading.Thread):
             HISTORY.write("send", kind, proc, began, [["send", key(partition), [None, value]]], why=str(error))
 
         def answered(error: KafkaError | None, message: Message) -> None:
+            self._unanswered[partition] -= 1
             offset = message.offset()
             known = None if offset is None or offset < 0 else offset
             if error is None:
@@ -103,6 +110,7 @@ class Sender(threading.Thread):
 
         try:
             self._producer.produce(OPTIONS.topic, record, partition=partition, on_delivery=answered, **more)
+            self._unanswered[partition] += 1
         except BufferError:
             failed(KafkaError(KafkaError._QUEUE_FULL))
             self._producer.poll(0.05)
