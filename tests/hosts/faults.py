@@ -124,7 +124,7 @@ class HostFaults(Faults):
         order, began = self._shuffled(), time.monotonic()
         self.network.cut(shape(order))
         self._wait(*LASTS_S)
-        # Of five hosts, the smaller side may have two replicas of a partition. In a ring no two of three hosts can talk.
+        # Of five hosts, the smaller side may have two replicas of a partition. In a ring of three, no two can talk.
         if len(order) == 3 and shape is not ring:
             self._taken_over(shape.__name__)
         self.effects["splits that changed an ISR"] += not self.cluster.healthy()
@@ -261,12 +261,12 @@ def _has(segment: Path, data: bytes) -> bool:
 
 # How many cards each fault has in the deck from which a run draws. A fault of processes has one.
 CARDS = {
-    "power_one": 33,
-    "power_all": 17,
-    **dict.fromkeys(("split_halves", "split_bridge", "split_ring", "split_one_way", "split_flapping"), 5),
-    "clock_jump": 6,
-    "damage": 6,
-    **dict.fromkeys(("unplug", "packet_delay", "packet_loss", "clock_drift", "slow_processor", "no_files"), 1),
+    "power_one": 24,
+    "power_all": 12,
+    **dict.fromkeys(("split_halves", "split_bridge", "split_ring", "split_one_way", "split_flapping"), 6),
+    "clock_jump": 8,
+    "damage": 4,
+    **dict.fromkeys(("unplug", "packet_delay", "packet_loss", "clock_drift", "slow_processor", "no_files"), 2),
     **dict.fromkeys(("disk_full", "disk_slow", "disk_read_only", "disk_write_error", "disk_sync_error"), 1),
     **dict.fromkeys(("leader_kill", "worker_kill"), 8),
 }
