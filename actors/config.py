@@ -10,7 +10,6 @@ from __future__ import annotations
 import codecs
 import difflib
 import functools
-import ipaddress
 import sys
 import types
 import typing
@@ -601,11 +600,3 @@ def advertised(listener: Listener) -> str:
 def is_any(host: str) -> bool:
     """Whether this host stands for every address of a machine: one can listen on it, but never connect to it."""
     return host in ("", "*", "0.0.0.0", "::")
-
-
-def is_loopback(host: str) -> bool:
-    """Whether only this machine can connect to this host. A name other than ``localhost`` is not looked up: False."""
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"

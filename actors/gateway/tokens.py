@@ -19,9 +19,9 @@ from urllib.parse import SplitResult, urlsplit
 
 import jwt
 
+from logeion.addresses import is_loopback
 from logeion.wire.errors import ConfigError, SaslAuthenticationFailedError
 
-from ..config import is_loopback
 from ..lanes.tls import load_authorities
 from ..lanes.watched import FILE_MAX, Watched, read_file
 from ..listeners import SaslSection

@@ -7,11 +7,12 @@ import os
 import socket
 from pathlib import Path
 
+from logeion.addresses import is_loopback
 from logeion.console import tokens
 from logeion.console.access import Guard
 from logeion.wire.errors import ConfigError
 
-from ..config import Config, is_any, is_loopback, parse_address, show_address
+from ..config import Config, is_any, parse_address, show_address
 from ..lanes.cluster_port import load_secret
 
 log: logging.Logger = logging.getLogger(__name__)

@@ -9,9 +9,10 @@ from pathlib import Path
 
 import msgspec
 
+from logeion.addresses import is_loopback
 from logeion.wire.errors import ConfigError
 
-from ..config import Config, Loaded, is_any, is_loopback, load
+from ..config import Config, Loaded, is_any, load
 from .claim import META, NODES, StartError, unusable
 from .secured import check_hosts
 

@@ -10,6 +10,7 @@ from urllib.parse import urlsplit
 
 import click
 
+from logeion.addresses import is_loopback
 from logeion.console import tokens
 
 from . import profiles
@@ -106,15 +107,6 @@ def _refusal(message: str, status: int, body: bytes) -> CliError:
         said = json.loads(body)
         message, hint = str(said["error"]), str(said.get("hint", ""))
     return CliError(message, _NO_TOKEN if status == 401 else hint, _EXIT_CODES.get(status, FAILED))
-
-
-def is_loopback(host: str) -> bool:
-    import ipaddress
-
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"
 
 
 def _is_here(host: str) -> bool:

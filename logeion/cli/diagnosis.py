@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Literal, NamedTuple
 
+from logeion.addresses import is_loopback
 from logeion.client.health import Health
 from logeion.client.operations import Feature, NodeState
 from logeion.console.host_facts import HostFacts
 
-from .admin_http import is_loopback
 from .common import count, size_text
 
 # A gateway takes 10,000 connections by default, and needs files beside them.
