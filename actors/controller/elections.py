@@ -84,9 +84,8 @@ def change(
         # A replica that is shutting down stays in the ISR only as long as no other one can lead.
         in_sync = staying
     elr, last_known = _eligible(state, replicas, in_sync, lost, emptied)
-    leader, kind = _elect(
-        image, state.leader, replicas, in_sync, elr, last_known, barred, preferred, unclean or rules.unclean
-    )
+    last_resort = _last_resort(replicas, adding, rules, ordered=unclean)
+    leader, kind = _elect(image, state.leader, replicas, in_sync, elr, last_known, barred, preferred, last_resort)
     recovering = state.recovering and not recovered
     if kind == "eligible":
         in_sync, elr = [leader], [node for node in elr if node != leader]
@@ -160,6 +159,18 @@ def _eligible(
     return elr, [node for node in state.last_known if node in replicas and node not in emptied]
 
 
+def _last_resort(replicas: Sequence[int], adding: Sequence[int], rules: Rules, *, ordered: bool) -> list[int]:
+    """The candidates of an unclean election.
+
+    A replica that is being added may be almost empty, and its election may end the reassignment, which deletes the old
+    copies. So only an operator's order elects such a replica.
+    """
+    if not (ordered or rules.unclean):
+        return []
+    old = [node for node in replicas if node not in adding]
+    return [*old, *adding] if ordered else old
+
+
 def _elect(
     image: MetadataImage,
     leader: int,
@@ -169,7 +180,7 @@ def _elect(
     last_known: Sequence[int],
     barred: Collection[int],
     preferred: bool,
-    unclean: bool,
+    last_resort: Sequence[int],
 ) -> tuple[int, Kind]:
     def live(nodes: Iterable[int]) -> int:
         return next((node for node in nodes if node not in barred and image.eligible(node)), NOBODY)
@@ -185,6 +196,6 @@ def _elect(
         return leader, "kept"
     if not can and (found := live(last_known)) != NOBODY:
         return found, "unclean"
-    if unclean and (found := live(replicas)) != NOBODY:
+    if (found := live(last_resort)) != NOBODY:
         return found, "unclean"
     return NOBODY, "nobody"

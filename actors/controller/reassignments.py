@@ -59,16 +59,21 @@ def _cancel(image: MetadataImage, state: PartitionChanged, rules: Rules, where: 
     if not state.adding and not state.removing:
         raise NoReassignmentInProgressError(f"no reassignment of {where} is under way")
     replicas = [node for node in state.replicas if node not in state.adding]
-    return _moved(image, state, rules, Assignment(replicas, [], []), where)
+    return _moved(image, state, rules, Assignment(replicas, [], []), where, may_lose=rules.unclean)
 
 
 def _moved(
-    image: MetadataImage, state: PartitionChanged, rules: Rules, assignment: Assignment, where: str
+    image: MetadataImage,
+    state: PartitionChanged,
+    rules: Rules,
+    assignment: Assignment,
+    where: str,
+    *,
+    may_lose: bool = False,
 ) -> PartitionChanged | None:
-    """The partition with this assignment. Refused if no replica that can lead would stay, unless an unclean election is
-    allowed."""
+    """The partition with this assignment. Refused if no replica that can lead would stay, unless ``may_lose``."""
     can = state.isr or state.elr
-    if can and not any(node in assignment.replicas for node in can) and not rules.unclean:
+    if can and not any(node in assignment.replicas for node in can) and not may_lose:
         raise InvalidReplicaAssignmentError(
             f"{where}: only {can} are in sync, and none of them would stay: that takes an unclean election"
         )

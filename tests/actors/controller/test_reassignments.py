@@ -8,6 +8,7 @@ import pytest
 
 from logeion.actors import messages as m
 from logeion.actors.controller.placement import place
+from logeion.actors.controller.reassignments import elect
 from tests.actors.controller.controller_world import World
 
 
@@ -222,3 +223,27 @@ def test_without_any_node_nothing_is_placed() -> None:
     world.kill(1)
     reply = world.ask(m.CreateTopics(topics=[m.TopicToCreate(name="t")]))
     assert isinstance(reply, m.TopicsChanged) and reply.results[0].code == 38
+
+
+@pytest.mark.parametrize("ordered", [False, True])
+def test_only_an_operator_elects_a_half_filled_new_replica(world: World, ordered: bool) -> None:
+    world.topic("u", [1])
+    world.configure("u", "unclean.leader.election.enable", "true")
+    reassign(world, [2], topic="u")
+    world.kill(1)
+    assert world.shown(topic="u") == (-1, [], [1])
+    if ordered:
+        assert elect(world.image, world.state(topic="u"), unclean=True).leader == 2
+    else:
+        world.up(1)
+        assert world.shown(topic="u") == (1, [1], [])
+
+
+def test_a_new_target_never_drops_the_last_replica_in_sync(world: World) -> None:
+    world.topic("u", [1])
+    world.configure("u", "unclean.leader.election.enable", "true")
+    reassign(world, [2, 3], topic="u")
+    world.propose([1, 2], topic="u")
+    world.kill(1)
+    assert reassign(world, [4, 3], topic="u") == 39
+    assert world.state(topic="u").leader == 2
