@@ -15,7 +15,7 @@ class Health(msgspec.Struct, frozen=True):
 
     A cluster is healthy if its metadata quorum has a leader, no node is fenced or silent, and every partition has a
     leader and all of its replicas in sync. Replicas that a reassignment still adds do not count. No transaction
-    may hang.
+    may hang. ``unregistered`` are the voters that should be nodes too, and are not.
     """
 
     cluster_id: str | None
@@ -29,10 +29,11 @@ class Health(msgspec.Struct, frozen=True):
     under_min_isr: tuple[PartitionState, ...]
     under_replicated: tuple[PartitionState, ...]
     hanging: tuple[HangingTransaction, ...] = ()
+    unregistered: tuple[int, ...] = ()
 
     @property
     def healthy(self) -> bool:
-        troubles = (self.fenced, self.silent, self.offline, self.under_replicated, self.hanging)
+        troubles = (self.unregistered, self.fenced, self.silent, self.offline, self.under_replicated, self.hanging)
         return self.controller is not None and not any(troubles)
 
     @property
@@ -41,6 +42,7 @@ class Health(msgspec.Struct, frozen=True):
         found = []
         if self.controller is None:
             found.append("the metadata quorum has no leader: nothing can be created, changed or elected")
+        found += [f"voter {node} is not registered: start the node, or remove its vote" for node in self.unregistered]
         found += [f"node {node} is fenced: the node is down, or still starting" for node in self.fenced]
         found += [
             f"node {one.node} does not answer at {one.host}:{one.port}" for one in self.nodes if one.node in self.silent

@@ -62,9 +62,11 @@ async def examine(cluster: Cluster, older_than_s: float | None = OLDER_THAN_S) -
     partitions = await operations.partitions()
     controller: int | None = state.controller_id if state.controller_id >= 0 else None
     adding: dict[tuple[str, int], int] = {}
+    voting: set[int] = set()
     try:
-        leader = (await operations.quorum()).leader
-        controller = leader if leader >= 0 else None
+        quorum = await operations.quorum()
+        controller = quorum.leader if quorum.leader >= 0 else None
+        voting = {one.node for one in quorum.voters}
         adding = {(one.topic, one.partition): len(one.adding) for one in await operations.reassignments()}
     except KafkaError as error:
         if error.name == "CLUSTER_AUTHORIZATION_FAILED":
@@ -74,7 +76,27 @@ async def examine(cluster: Cluster, older_than_s: float | None = OLDER_THAN_S) -
             controller = None
     least = await operations.min_in_sync(one.topic for one in partitions)
     silent = await operations.silent(node for node in state.nodes if not node.fenced)
-    return await _with_hanging(cluster, judge(state, controller, partitions, least, adding, silent), older_than_s)
+    found = await _with_unregistered(cluster, judge(state, controller, partitions, least, adding, silent), voting)
+    return await _with_hanging(cluster, found, older_than_s)
+
+
+async def _with_unregistered(cluster: Cluster, found: Health, voting: set[int]) -> Health:
+    """Adds the voters without a registration. Apache Kafka's voters need none, so a node must prove to be Logeion's."""
+    registered = {one.node for one in found.nodes}
+    answering = registered - {*found.fenced, *found.silent}
+    if voting <= registered or not answering:
+        return found
+    from msgspec.structs import replace
+
+    from logeion.errors import ClusterAuthorizationFailedError
+
+    from .lifecycle.survey import BROKER_EPOCH, setting
+
+    try:
+        ours = bool(await setting(cluster, min(answering), BROKER_EPOCH))
+    except ClusterAuthorizationFailedError:
+        ours = not voting.isdisjoint(registered)
+    return replace(found, unregistered=tuple(sorted(voting - registered))) if ours else found
 
 
 async def _with_hanging(cluster: Cluster, found: Health, older_than_s: float | None) -> Health:
@@ -114,8 +136,8 @@ def health(wait_s: float | None, older_than_s: float, output: str, bootstrap: st
 
     The exit code is 0 for a healthy cluster. Otherwise it is 10, and the command lists the problems.
 
-    The cluster is healthy if the metadata quorum has a leader, every node answers, every partition has a leader
-    and all of its replicas in sync, and no transaction hangs.
+    The cluster is healthy if the metadata quorum has a leader, every voter and node runs, every partition has a
+    leader and all of its replicas in sync, and no transaction hangs.
     """
     found = _healthy_within(wait_s, older_than_s, bootstrap, timeout_s)
     if output == "json":
@@ -167,6 +189,7 @@ def _health_object(found: Health) -> dict[str, Any]:
         "controller": found.controller,
         "nodes": [node.node for node in found.nodes],
         "fenced": list(found.fenced),
+        "unregistered": list(found.unregistered),
         "silent": list(found.silent),
         "topics": found.topics,
         "partitions": found.partitions,

@@ -41,4 +41,6 @@ def test_a_node_is_forgotten_for_as_long_as_it_does_not_run(tmp_path: Path) -> N
         until(lambda: logeion(cluster, "cluster", "health").returncode == UNHEALTHY, 20, "unhealthy")
         done = logeion(cluster, "cluster", "unregister", "3")
         assert (done.returncode, done.stdout) == (0, "node 3 is not registered any more\n"), done.stderr
+        until(lambda: "voter 3 is not registered" in logeion(cluster, "cluster", "health").stdout, 20, "the vote")
+        assert logeion(cluster, "cluster", "voters", "--remove", "3").returncode == 0
         until(lambda: healthy_nodes(cluster) == [1, 2], 20, "healthy without it")

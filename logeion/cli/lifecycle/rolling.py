@@ -18,12 +18,9 @@ from ..common import count
 from ..hints import again
 from ..terminal import note, person_at_stdin
 from .job import Job, resumable
-from .survey import Survey, named, setting, survey
+from .survey import BROKER_EPOCH, Survey, named, setting, survey
 from .switch import Switch
 from .waiting import until
-
-# A read-only setting of a node. It changes with each start.
-BROKER_EPOCH = "logeion.broker.epoch"
 
 
 def restart(job: Job, nodes: Sequence[int], switch: Switch, pause_s: float) -> None:

@@ -19,6 +19,8 @@ from ..hints import again
 from .planner import Layout, Move, Racks
 
 CORDONED = "cordoned.log.dirs"
+# A read-only setting of a node. It changes with each start.
+BROKER_EPOCH = "logeion.broker.epoch"
 LIST_CONFIG_RESOURCES = 74
 SILENT_S = 2.0
 
