@@ -38,7 +38,7 @@ from ..runtime.thespian_traps import install as install_traps
 from . import generation
 from .claim import Claim, StartError, claim, clear_run, erase
 from .options import Options, check_cluster, check_guarded, check_kind, check_tie, held_by, located, settings
-from .ports import Ports
+from .ports import Ports, check_addresses
 from .reloading import can_reload, reload
 from .restarts import Policy, Restarts
 from .secured import check_listeners
@@ -78,16 +78,7 @@ def run(
     outlets.install()
     try:
         check_tie(options.tied_to_fd)
-        loaded = settings(options, defaults)
-        config, directory = located(loaded.config)
-        if config.cluster.voters and loaded.origins["node.id"] == "default":
-            raise ConfigError("node.id is not set; each node of a cluster needs its own number")
-        check_listeners(config)
-        check_cluster(config)
-        shared_token(config)
-        if options.guarded:
-            check_guarded(config)
-        check_kind(options, directory, 1, held_by(directory))
+        config, directory = _checked_settings(options, defaults)
         held = claim(directory, options.fresh)
         # Imported only now, so that errors in the arguments are reported without delay.
         from .inspection import inspect
@@ -116,11 +107,43 @@ def run(
         if then is not None:
             then(directory, details)
 
-    reloaded = options.config_file if options.guarded else None
     try:
-        return Command(config, directory, held, ports, on_ready, options.tied_to_fd).run(reloaded)
+        return Command(config, directory, held, ports, on_ready, options.tied_to_fd).run(reloads=options.guarded)
     finally:
         held.release()
+
+
+def check(options: Options, defaults: Mapping[str, object]) -> int:
+    """The checks of a start that are possible while the node runs. Changes nothing; returns the exit code."""
+    from .inspection import inspect
+
+    try:
+        config, directory = _checked_settings(options, defaults)
+        check_addresses(config)
+        if held_by(directory):
+            inspect(directory, config.node.id)
+            generation.check(directory, config.cluster.generation)
+    except (ConfigError, StartError) as error:
+        return complain(error, config_file=options.config_file)
+    # A release that is installed only in part fails here.
+    preload()
+    print(f"node {config.node.id} passes the checks")
+    return 0
+
+
+def _checked_settings(options: Options, defaults: Mapping[str, object] | None) -> tuple[Config, Path]:
+    """The settings and the data directory. Raises ``ConfigError`` and ``StartError``."""
+    loaded = settings(options, defaults)
+    config, directory = located(loaded.config)
+    if config.cluster.voters and loaded.origins["node.id"] == "default":
+        raise ConfigError("node.id is not set; each node of a cluster needs its own number")
+    check_listeners(config)
+    check_cluster(config)
+    shared_token(config)
+    if options.guarded:
+        check_guarded(config)
+    check_kind(options, directory, 1, held_by(directory))
+    return config, directory
 
 
 def complain(error: Exception, say: Callable[[str, str], int] | None = None, config_file: Path | None = None) -> int:
@@ -179,8 +202,8 @@ class Command:
         keep_open(held.tree)
         self._wake_in, self._wake_out = host.wake_pipe()
 
-    def run(self, reloaded: Path | None = None) -> int:
-        """Returns the exit code. ``reloaded`` is the file of settings, if an operator's restart reads it again."""
+    def run(self, *, reloads: bool = False) -> int:
+        """Returns the exit code. With ``reloads``, an operator's restart runs the command line again."""
         host.lead_tree()
         install_traps(self.config.node.id)
         for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
@@ -196,15 +219,15 @@ class Command:
                 cause = self._await_ready()
                 served = served or not cause
             if not cause:
-                cause = self._watch_tree(reloaded)
+                cause = self._watch_tree(reloads)
             if cause in ("", RESTART):
                 self._drain()
                 self._stop_tree()
                 if not cause or self._stopped():
                     shutil.rmtree(self.directory / "run", ignore_errors=True)
                     return 0
-                if reloaded is not None:
-                    reload()
+                if reloads and self._held.lost() is None:
+                    reload(self._stopped)
             self._kill_tree()
             # The other nodes may be down by now.
             self._nodes = 1
@@ -363,7 +386,7 @@ class Command:
         readable = select.select(list(self._watch), [], [], 0)[0]
         return self._watch[readable[0]] if readable else ""
 
-    def _watch_tree(self, reloaded: Path | None) -> str:
+    def _watch_tree(self, reloads: bool) -> str:
         """Watch the tree until the command must stop, or the tree must be ended.
 
         Returns an empty text in the first case. In the second it returns the cause: the admin or the Supervisor has
@@ -386,7 +409,7 @@ class Command:
                 if self._stopped():
                     return ""
                 if isinstance(outage := orders.take(), outages.Stop):
-                    if outage.restart and reloaded is not None and not can_reload(reloaded):
+                    if outage.restart and reloads and not can_reload():
                         continue
                     log.warning("an operator %s this node", "restarts" if outage.restart else "stops")
                     return RESTART if outage.restart else ""

@@ -123,6 +123,15 @@ class Ports:
         return True
 
 
+def check_addresses(config: Config) -> None:
+    """Raises ``ConfigError`` for an address that this host does not have. The ports may be in use."""
+    for listener in config.listeners.all():
+        _probe(listener.bind, 0, "listeners.port")
+    _probe(config.http.bind, 0, "http.port")
+    if config.cluster.voters:
+        _probe([config.cluster.bind], 0, "cluster.port")
+
+
 def _probe(addresses: list[str], port: int, setting: str) -> None:
     for sock in bind(addresses, port, setting=setting):
         sock.close()

@@ -4,18 +4,19 @@ from __future__ import annotations
 
 import logging
 import os
+import signal
 import subprocess
 import sys
-from pathlib import Path
+from collections.abc import Callable
 
 log: logging.Logger = logging.getLogger(__name__)
 
 CHECK_S = 30.0
 
 
-def can_reload(config_file: Path) -> bool:
-    """Whether the release that is installed now can read the file. If not, the cause is logged."""
-    command = [sys.executable, "-m", "logeion", "config", "show", f"--config={config_file}"]
+def can_reload() -> bool:
+    """Whether the release that is installed now passes ``serve --check``. If not, the cause is logged."""
+    command = [*_command_line(), "--check"]
     try:
         done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=CHECK_S)
     except (OSError, subprocess.TimeoutExpired) as error:
@@ -28,9 +29,17 @@ def can_reload(config_file: Path) -> bool:
     return False
 
 
-def reload() -> None:
-    """Replace this program by the same command line. Returns only if that fails."""
+def reload(stopped: Callable[[], bool]) -> None:
+    """Replace this program by the same command line. Returns only if that fails, or if the command is ``stopped``."""
+    # The new program would not know of a SIGTERM that the handler has noted. The tree has ended, so SIGTERM may kill.
+    handler = signal.signal(signal.SIGTERM, signal.SIG_DFL)
     try:
-        os.execve(sys.executable, [sys.executable, *sys.orig_argv[1:]], os.environ)
+        if not stopped():
+            os.execve(sys.executable, _command_line(), os.environ)
     except OSError as error:
         log.error("%s cannot run, so the node keeps its settings and its release: %s", sys.executable, error)
+    signal.signal(signal.SIGTERM, handler)
+
+
+def _command_line() -> list[str]:
+    return [sys.executable, *sys.orig_argv[1:]]

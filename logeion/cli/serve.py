@@ -31,9 +31,16 @@ DEFAULTS = {"groups.offsets_partitions": 8, "transactions.state_partitions": 8}
 @click.option("--tied-to-fd", type=click.IntRange(0), hidden=True, help="Stop at the end of file of this pipe.")
 @click.option("--join", is_flag=True, help="For a new node: take a share of the existing partitions, once.")
 @click.option("--throttle", "rate", metavar="RATE", help="With --join: the most that each node copies, such as 10MB/s.")
+@click.option("--check", is_flag=True, help="Only check the settings and the files that they name. The node may run.")
 @profile_option
 def serve(
-    config_file: Path, data: Path | None, ready_file: Path | None, tied_to_fd: int | None, join: bool, rate: str | None
+    config_file: Path,
+    data: Path | None,
+    ready_file: Path | None,
+    tied_to_fd: int | None,
+    join: bool,
+    rate: str | None,
+    check: bool,
 ) -> None:
     """Run one node of a cluster until SIGTERM. Before the node stops, other nodes take over its partitions.
 
@@ -44,11 +51,13 @@ def serve(
     check_system()
     if rate is not None and not join:
         raise click.UsageError("--throttle needs --join")
-    from logeion.actors.tree.command import run
+    from logeion.actors.tree import command
     from logeion.actors.tree.options import Options
 
     options = Options(data=data, ready_file=ready_file, tied_to_fd=tied_to_fd, config_file=config_file, guarded=True)
-    sys.exit(run(options, DEFAULTS, _joining(rate) if join else None))
+    if check:
+        sys.exit(command.check(options, DEFAULTS))
+    sys.exit(command.run(options, DEFAULTS, _joining(rate) if join else None))
 
 
 def _joining(rate: str | None) -> Callable[[Path, dict[str, Any]], None]:

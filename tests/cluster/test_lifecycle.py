@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
+from logeion.actors.storage import identity
 from logeion.certificates import LOOPBACK, Authority
 from logeion.cli.main import cli
 from tests.cluster.broker import until
@@ -87,7 +88,17 @@ def test_a_secured_cluster_loses_all_its_first_nodes_and_keeps_its_records(clust
     lines.write_text("".join(f"{record[:4]}:{record}\n" for record in RECORDS))
     cluster.run("topic create orders -p 6 -r 2")
     cluster.ask("produce", "orders", str(lines), "-K", ":", cluster.profile())
-    for step in (refuse, join, drain, move_actors, restart, replace, decommission_a_lost_node):
+    for step in (
+        refuse,
+        join,
+        drain,
+        move_actors,
+        restart,
+        replace,
+        decommission_a_lost_node,
+        move_a_coordinator,
+        restore,
+    ):
         step(cluster)
     assert sorted(cluster.ask("consume", "orders", cluster.profile()).split()) == RECORDS
 
@@ -130,26 +141,28 @@ def drain(cluster: Secured) -> None:
     cluster.expect("replicas", {1: 6, 2: 6, 3: 6})
 
 
-def move_actors(cluster: Secured) -> None:
-    def runs(actor: str, node: int) -> bool:
-        trees = cluster.shown(f"tree {actor}")["nodes"]
-        return any((row["id"], row["node"]) == (actor, node) for tree in trees for row in tree["actors"])
+def runs(cluster: Secured, actor: str, node: int) -> bool:
+    trees = cluster.shown(f"tree {actor}")["nodes"]
+    return any((row["id"], row["node"]) == (actor, node) for tree in trees for row in tree["actors"])
 
+
+def move_actors(cluster: Secured) -> None:
     cluster.run("cluster reassign orders:0 --to 1,2 --wait")
     for name, node in (("partition/orders-0", 2), ("replica/orders-0@1", 3), ("partition/orders-0", 1)):
         cluster.run(f"actor move {name} {node} -y")
-        until(lambda name=name, node=node: runs(name.partition("@")[0], node), 20, f"{name} on node {node}")
+        until(lambda name=name, node=node: runs(cluster, name.partition("@")[0], node), 20, f"{name} on node {node}")
 
 
 def restart(cluster: Secured) -> None:
     cluster.run("cluster health --wait 30")
     failed = cluster.run("cluster restart 2 3 -y --run 'exit {node}'", 1)
     assert "exit code 2" in failed and "command: 2 3" in failed
-    cluster.edit(2, 'rack = "b"', 'rakc = "e"')
+    cluster.edit(2, 'rack = "b"', 'rack = "e"')
+    cluster.edit(2, "/users", "/mistyped")
     assert "node 2 has not restarted" in cluster.run("cluster restart 2 -y --wait 1s", 4)
-    until(lambda: "rakc" in cluster.tail(2), 30, "the cause in the log")
-    cluster.edit(2, "rakc", "rack")
-    cluster.run("cluster restart 2 -y")
+    until(lambda: "mistyped" in cluster.tail(2), 30, "the cause in the log")
+    cluster.edit(2, "/mistyped", "/users")
+    cluster.run("cluster upgrade 2 -y --finalise")
     cluster.expect("rack", {1: "a", 2: "e", 3: "c"})
 
 
@@ -167,6 +180,44 @@ def decommission_a_lost_node(cluster: Secured) -> None:
     cluster.run("cluster decommission 2 -y")
     cluster.expect("replicas", {3: 9, 4: 9})
     assert cluster.shown("cluster health --wait 30")["healthy"]
+
+
+def move_a_coordinator(cluster: Secured) -> None:
+    def consume(number: int) -> list[str]:
+        return cluster.ask("consume", "orders", "-g", "billing", "-n", str(number), cluster.profile()).split()
+
+    first = consume(100)
+    [node] = [one for one in (3, 4) if cluster.shown(f"actor move coordinator/billing {one} --dry-run")["moves"]]
+    cluster.run(f"actor move coordinator/billing {node} -y")
+    assert sorted(first + consume(300)) == RECORDS
+    assert runs(cluster, "coordinator/billing", node)
+
+
+def restore(cluster: Secured) -> None:
+    cluster.run(f"backup create {cluster.folder}/saved")
+    cluster.run("topic delete orders later -y")
+    cluster.run("cluster health --wait 30")
+    assert "400 records at the same offsets, 1 group" in cluster.run(f"backup restore {cluster.folder}/saved")
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "cause"),
+    [
+        ("/secret", "/gone", "/gone"),
+        ("id = 1", "id = 7", "data of node 1"),
+        ("voters", "generation = 1\nvoters", "recover"),
+    ],
+)
+def test_the_check_before_a_restart_finds_what_would_end_the_start(
+    tmp_path: Path, old: str, new: str, cause: str
+) -> None:
+    Served(tmp_path, "a")
+    file, data = tmp_path / "node-1.toml", tmp_path / "data-1"
+    data.mkdir()
+    (data / identity.NAME).write_text(identity.text(identity.Identity(node=1, directory_id="d")))
+    file.write_text(file.read_text().replace(old, new))
+    done = CliRunner().invoke(cli, f"serve --check --config {file}")
+    assert done.exit_code == 1 and cause in done.output
 
 
 @pytest.mark.timeout(150)
