@@ -177,7 +177,7 @@ class UncleanJudge(Judge):
             return
         # A host that lives is no use if its log is what was lost: that was told, and others are waited for.
         can = [node for node in newest.replicas if self.image.eligible(node) and (node, truth.key) not in self.failed]
-        if can:
+        if set(can) - set(newest.adding):
             raise Stuck(f"nobody leads {truth.directory} although {can} could, uncleanly: {newest}")
 
     def _partition_changed(self, before: PartitionChanged | None, record: PartitionChanged) -> None:

@@ -263,7 +263,7 @@ def elect_anybody(patch: pytest.MonkeyPatch) -> None:
 def unclean_unasked(patch: pytest.MonkeyPatch) -> None:
     """Unclean elections are held whatever the topic's configuration says."""
     honest = elections._elect
-    patch.setattr(elections, "_elect", lambda *given: honest(*given[:-1], True))
+    patch.setattr(elections, "_elect", lambda *given: honest(*given[:-1], given[2]))
 
 
 def eligible_passed_over(patch: pytest.MonkeyPatch) -> None:
