@@ -35,12 +35,15 @@ def roll(cluster: Mixed, run: Run, *arguments: str) -> None:
     began = time.monotonic()
     line = [sys.executable, "-m", "logeion", "cluster", *arguments, "--yes", "--wait", "5m", "-b", cluster.bootstrap]
     with subprocess.Popen(line, cwd=ROOT) as command:
-        while command.poll() is None:
-            for node in [node for node in cluster.sources if (cluster.folder / f"upgrade-{node}").exists()]:
-                del cluster.sources[node]
-                cluster.stop(node)
-                cluster.launch(node)
-            time.sleep(0.1)
+        try:
+            while command.poll() is None:
+                for node in [node for node in cluster.sources if (cluster.folder / f"upgrade-{node}").exists()]:
+                    del cluster.sources[node]
+                    cluster.stop(node)
+                    cluster.launch(node)
+                time.sleep(0.1)
+        finally:
+            command.kill()
     assert command.returncode == 0
     run.fault(began, "node_restart", keys=None, majority=True, note=arguments[0])
 
