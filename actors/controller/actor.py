@@ -25,7 +25,9 @@ from ..messages import (
 from ..messages.quorum import AppendEntries, Elapsed, InstallSnapshot, LeaderGone, Resign, Restarted, Told
 from ..metadata import MetadataImage
 from ..runtime.shell import ActorBase, Shell
+from ..storage import identity
 from . import machine, voters
+from .belonging import Belonging
 from .configs import GroupLimits
 from .entries import Commit, pack_records, pack_snapshot
 from .events import Acts, Ask, Asks, Compacted, Event, HostSeen, Learned, NotRelayed, Question, Relay, Relayed
@@ -75,6 +77,8 @@ class ControllerShell(Shell):
             self.system.secret()
         files = self.system.files
         self._known: voters.Addresses = voters.load(Path(spec.data_dir), files) if config.cluster.voters else {}
+        stored = identity.read(Path(spec.data_dir), spec.node, files) if config.cluster.voters else None
+        self._belonging = Belonging("" if stored is None else stored.cluster_id)
         self.storage: VoterStorage | None = None
         self._events: deque[Event] = deque()
         self._asks: list[Ask] = []
@@ -109,6 +113,7 @@ class ControllerShell(Shell):
             lambda: self.member.image,
             lambda: self.member.applied,
             lambda committed: self._post(Learned(committed)),
+            lambda: self._belonging.known(self.member),
         )
         storage = self._new_storage()
         if self._founders() or storage.exists:
@@ -341,7 +346,7 @@ class ControllerShell(Shell):
 
     def _carry_out(self, acts: Acts) -> None:
         for send in acts.raft.before:
-            self.peers.tell(send.to, send.message)
+            self.peers.tell(send.to, self._belonging.stamped(self.member, send.message))
         if acts.raft.writes:
             assert self.storage is not None
             try:
@@ -352,7 +357,7 @@ class ControllerShell(Shell):
                 self._full(error)
                 return
         for send in acts.raft.after:
-            self.peers.tell(send.to, send.message)
+            self.peers.tell(send.to, self._belonging.stamped(self.member, send.message))
         self._tell_leader()
         for commit in acts.publish:
             self.publish(commit)
@@ -439,8 +444,7 @@ class ControllerShell(Shell):
             self._callers[lane.peer.node] = lane
             self._hear(cast(Told, message))
         elif isinstance(message, Subscribe):
-            if voter and not self.member.votes:
-                refusal = f"node {self.spec.node} has no vote itself"
+            if voter and (refusal := self._belonging.refusal(self.member, message)):
                 lane.reply(request, Refused(code=NotControllerError.code, reason=refusal))
             elif not self.subscribers.subscribe(lane, request, message.from_offset):
                 self.loop.call_later(BEHIND_S, self.subscribers.explain, lane)
@@ -460,6 +464,8 @@ class ControllerShell(Shell):
 
     def _hear(self, message: Told) -> None:
         """Take a message of the quorum. A node without a metadata log takes only those that make it a voter."""
+        if self._belonging.is_foreign(self.member, message):
+            return
         if self.member.raft is not None:
             self._post(message)
         elif (

@@ -20,7 +20,7 @@ LEADERLESS_S = 3.0
 class Observer:
     """Follows the metadata log at a voter.
 
-    ``addresses`` are the voters' cluster ports, ``image`` and ``applied`` what is known here.
+    ``addresses`` are the voters' cluster ports, ``image``, ``applied`` and ``cluster`` what is known here.
     """
 
     def __init__(
@@ -31,7 +31,9 @@ class Observer:
         image: Callable[[], MetadataImage],
         applied: Callable[[], int],
         on_committed: Callable[[Committed], None],
+        cluster: Callable[[], str],
     ) -> None:
+        self._cluster = cluster
         self._loop = loop
         self._dial = dial
         self._addresses = addresses
@@ -54,6 +56,7 @@ class Observer:
                 image=self._image,
                 applied=self._applied,
                 take=self._take,
+                cluster=self._cluster,
                 on_open=self._opened,
                 first_s=FIRST_RETRY_S,
                 longest_s=LAST_RETRY_S,

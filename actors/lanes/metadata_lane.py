@@ -36,6 +36,7 @@ class MetadataLane:
         take: Callable[[Committed], None],
         on_open: Callable[[Lane], None] = lambda lane: None,
         on_closed: Callable[[], None] = lambda: None,
+        cluster: Callable[[], str] = lambda: "",
         first_s: float = FIRST_S,
         longest_s: float,
         subscribe_s: float = SUBSCRIBE_S,
@@ -44,6 +45,7 @@ class MetadataLane:
         self._image = image
         self._applied = applied
         self._take = take
+        self._cluster = cluster
         self._opened = on_open
         self._gone = on_closed
         self._subscribe_s = subscribe_s
@@ -69,7 +71,7 @@ class MetadataLane:
 
     def _on_open(self, lane: Lane) -> None:
         # By callback: the records after the answer may come in the same read, and must be taken after it.
-        message = Subscribe(from_offset=self._applied())
+        message = Subscribe(from_offset=self._applied(), cluster=self._cluster())
         if self._suspicion is None:
             lane.call(message, on_reply=self._on_subscribed, timeout_s=self._subscribe_s)
         else:

@@ -9,9 +9,13 @@ from .base import Message
 
 
 class Subscribe(Message, frozen=True, kw_only=True):
-    """Node or Gateway to Controller: send the metadata log from this offset, then everything that commits."""
+    """Node or Gateway to Controller: send the metadata log from this offset, then everything that commits.
+
+    Another node's Controller names its ``cluster``, if it knows the id.
+    """
 
     from_offset: int
+    cluster: str = ""
 
 
 class Committed(Message, frozen=True, kw_only=True):

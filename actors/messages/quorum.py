@@ -4,6 +4,8 @@ An *entry* is one proposal: a record batch that is there whole or not at all. It
 ``offset .. offset + count``. So a place in the log is named by the offset at which an entry ends (0: the start), and
 "the entry before" is the pair (end, term). Every message carries its sender's term. A voter answers a message of an
 older term with its own, newer term.
+
+``cluster`` is the cluster id in the sender's log: empty if that log has none yet, None from an older release.
 """
 
 from __future__ import annotations
@@ -52,6 +54,7 @@ class AskVote(Message, frozen=True, kw_only=True):
     transfer: bool = False
     end: int
     last_term: int
+    cluster: str | None = None
 
 
 class VoteAnswered(Message, frozen=True, kw_only=True):
@@ -86,6 +89,7 @@ class AppendEntries(Message, frozen=True, kw_only=True):
     entries: list[Entry] = []
     committed: int = 0
     sure: bool = False
+    cluster: str | None = None
 
 
 class EntriesAppended(Message, frozen=True, kw_only=True):
@@ -117,6 +121,7 @@ class InstallSnapshot(Message, frozen=True, kw_only=True):
     size: int
     position: int
     data: bytes = b""
+    cluster: str | None = None
 
 
 class SnapshotReceived(Message, frozen=True, kw_only=True):
