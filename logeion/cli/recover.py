@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from .common import CliError, F, check_system, confirm, file_errors, yes_option
+from .common import CliError, F, check_system, confirm, connection_options, count, file_errors, run_client, yes_option
 from .terminal import say
 
 if TYPE_CHECKING:
@@ -111,13 +111,32 @@ def apply(files: tuple[Path, ...], lost: tuple[int, ...], config_file: Path, dat
 
 @recover.command()
 @_node_options
+@click.option("--discard", is_flag=True, help="Do not ask the cluster, and give up the records that it lacks.")
 @yes_option
-def rejoin(config_file: Path, data: Path | None, yes: bool) -> None:
-    """Let a lost node join the recovered cluster with its old disk."""
+@connection_options
+def rejoin(config_file: Path, data: Path | None, discard: bool, yes: bool, bootstrap: str, timeout_s: float) -> None:
+    """Let a lost node join the recovered cluster with its old disk.
+
+    The command refuses if the disk has records that the cluster lacks.
+    """
     with _stopped(config_file, data) as survivor:
         _check_generation(survivor, survivor.generation)
-        say("This disk may hold the only copy of some records, which the next start deletes. Copy the directory first.")
+        if not discard:
+            _check_no_loss(survivor.report(), bootstrap, timeout_s)
         _follow(survivor, yes)
+
+
+def _check_no_loss(report: Report, bootstrap: str, timeout_s: float) -> None:
+    from .rejoining import only_here
+
+    if found := run_client(bootstrap, timeout_s, lambda cluster: only_here(cluster, report)):
+        for line in found:
+            say(line)
+        raise CliError(
+            f"this disk may have the only copy of records in {count(len(found), 'partition')}",
+            "copy the data directory, which `logeion log dump --records` reads; then add --discard",
+        )
+    say("the cluster has all records of this disk, or will get them from it")
 
 
 def _report(file: Path) -> Report:

@@ -56,7 +56,8 @@ class Site(Served):
             producer.commit_transaction()
 
     def healthy(self) -> None:
-        run("cluster", "health", "--wait", "60", "-b", self.bootstrap)
+        said = run("cluster", "health", "--wait", "60", "-b", self.bootstrap)
+        assert "unhealthy" not in said, said
 
     def logs(self, topic: str) -> set[bytes]:
         return {(self.folder / f"data-{node}/{topic}-0/{0:020}.log").read_bytes() for node in self.nodes}
@@ -125,11 +126,13 @@ def test_one_survivor_with_old_metadata_and_two_empty_hosts_become_a_whole_clust
 @pytest.mark.timeout(240)
 def test_lost_voters_that_return_stay_out_until_they_rejoin(site: Site) -> None:
     site.send("orders", b"before")
-    until(lambda: len(site.logs("orders")) == 1, 30)
+    site.send("quiet", b"before")
+    until(lambda: len(site.logs("orders")) == len(site.logs("quiet")) == 1, 30)
     site.kill(1)
     site.send("orders", b"only on the lost nodes", 2)
     report = site.report(1)
     site.next_generation(1)
+    assert "not recovered" in site.recover("rejoin", 1, "-y", "-b", site.bootstrap, code=1)
     site.recover("apply", 1, *LOST, report, "-y")
     site.start(1)
     until(lambda: "another cluster.generation" in site.tail(1), 30)
@@ -141,12 +144,54 @@ def test_lost_voters_that_return_stay_out_until_they_rejoin(site: Site) -> None:
     site.launch(2)
     assert site._running.pop(2).wait(30) == 1 and "logeion recover rejoin" in site.tail(2)
     for node in (2, 3):
-        site.recover("rejoin", node, "-y")
+        refusal = site.recover("rejoin", node, "-y", "-b", site.bootstrap, code=1)
+        assert "orders-0: offsets" in refusal and "quiet" not in refusal
+    site.recover("rejoin", 2, "-y", "--discard")
+    shutil.rmtree(site.folder / "data-3/orders-0")
+    site.recover("rejoin", 3, "-y", "-b", site.bootstrap)
     site.start(2, 3)
     site.healthy()
     site.send("orders", b"after")
     assert values(site.bootstrap, "orders") == [b"before", b"after"]
     until(lambda: len(site.logs("orders")) == 1, 30)
+
+
+@pytest.mark.timeout(240)
+def test_two_survivors_outlast_a_new_cluster_of_empty_voters_and_recover(tmp_path: Path) -> None:
+    site = Site(tmp_path, "abcd", SETTINGS, voters=3)
+    try:
+        site.start(1, 2, 3, 4)
+        run("topic", "create", "orders", "-r", "4", "-b", site.bootstrap)
+        site.send("orders", b"before")
+        until(lambda: len(site.logs("orders")) == 1, 30)
+        site.stop(1)
+        site.send("orders", b"only on the broker", 4)
+        for node in (4, 2, 3):
+            site.kill(node, lose=node != 4)
+        meet_a_new_cluster(site)
+        reports = [site.report(1), site.report(4)]
+        site.next_generation(1, 2, 3, 4)
+        for node in (1, 4):
+            site.recover("apply", node, *LOST, *reports, "-y")
+        site.start(1, 4)
+        site.send("orders", b"after")
+        assert values(site.bootstrap, "orders") == [b"before", b"only on the broker", b"after"]
+    finally:
+        site.destroy()
+
+
+def meet_a_new_cluster(site: Site) -> None:
+    before = [site.recover("inspect", node) for node in (1, 4)]
+    site.start(2, 3)
+    assert "voter 1 is not registered" in run("cluster", "health", "-b", site.bootstrap)
+    run("topic", "create", "orders", "-r", "2", "-b", site.bootstrap)
+    site.launch(4)
+    until(lambda: "does not have the metadata log" in site.tail(4), 30)
+    site.launch(1)
+    until(lambda: "belongs to another cluster" in site.tail(1), 30)
+    for node in site.nodes:
+        site.kill(node, lose=node in (2, 3))
+    assert [site.recover("inspect", node) for node in (1, 4)] == before
 
 
 def image() -> MetadataImage:
