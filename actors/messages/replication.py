@@ -47,6 +47,7 @@ class Slice(Message, frozen=True, kw_only=True):
     applied: int = 0
     throttle: int = 0
     recovering: bool = False
+    elr: list[int] = []
 
 
 class WantedLeader(msgspec.Struct, frozen=True, array_like=True, gc=False):

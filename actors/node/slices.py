@@ -67,6 +67,7 @@ def make_slice(
         applied=applied,
         throttle=0 if topic is None else throttle_of(image, topic, state, peers.node, among),
         recovering=state.recovering,
+        elr=state.elr,
     )
 
 

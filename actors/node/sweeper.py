@@ -10,10 +10,14 @@ from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
+from logeion.log import held
 from logeion.log.files import Files
 from logeion.log.names import DELETED
+from logeion.log.store import Store
+from logeion.wire.errors import StorageError
 
 from ..lanes.kept_lane import raise_errors
+from ..metadata import Key
 from ..runtime.system import System
 from . import directories
 from .events import AnyEvent, DirectoryRemoved, RemoveDirectory, Stray
@@ -62,7 +66,9 @@ class Sweeper:
                     log.warning("%s: is assigned to other nodes by now, and removed", one.path)
                     self._step(Stray(topic_id=one.topic_id, partition=one.partition))
             left = await self._off_loop(directories.leftovers, self._data_dir)
-        except OSError as error:
+            noted = await self._off_loop(lambda files: held.noted(Store(files, str(self._data_dir))))
+            await self._off_loop(self._forget, [key for key in noted if key not in machine.locals])
+        except (OSError, StorageError) as error:
             log.warning("%s: cannot be swept: %s", self._data_dir, error)
         else:
             self._aside.extend(left)
@@ -98,7 +104,15 @@ class Sweeper:
         system = self._system
         return await system.loop.run_in_executor(self._thread, partial(work, *arguments, files=system.files))
 
+    def _forget(self, keys: list[Key], files: Files) -> None:
+        try:
+            held.forget(Store(files, str(self._data_dir)), keys)
+        except StorageError as error:
+            log.warning("%s", error)
+
     def _put_aside(self, some: list[RemoveDirectory], files: Files) -> list[Path | OSError | None]:
+        # The notes go first: a note without its directory means damage.
+        self._forget([(one.topic_id, one.partition) for one in some], files)
         results: list[Path | OSError | None] = []
         for one in some:
             suffix = directories.FAILED if one.keep else DELETED

@@ -110,7 +110,13 @@ class Resigned(msgspec.Struct, frozen=True, gc=False):
     """Another epoch has begun: all waiting requests are refused, and nothing will be appended here any more."""
 
 
-Effect = Write | Sync | Commit | Answer | Refuse | Notify | SendLog | Tell | Drop | ProposeIsr | Resigned
+class GiveUp(msgspec.Struct, frozen=True, gc=False):
+    """This log has lost committed records: end as a replica whose storage is lost."""
+
+    reason: str
+
+
+Effect = Write | Sync | Commit | Answer | Refuse | Notify | SendLog | Tell | Drop | ProposeIsr | Resigned | GiveUp
 
 
 def refusal(error: KafkaError, epoch: int = -1) -> Refused:

@@ -61,6 +61,7 @@ from .effects import (
     Commit,
     Drop,
     Effect,
+    GiveUp,
     Mail,
     Notify,
     ProposeIsr,
@@ -402,6 +403,8 @@ class LeaderService:
                     _lane(effect.lane).close(effect.reason)
                 case ProposeIsr():
                     self._propose_isr(effect)
+                case GiveUp():
+                    self._fatal(StorageError(f"{self.log.store.directory}: {effect.reason}", self.log.store.directory))
                 case Resigned():
                     log.info("%s resigns: epoch %d is over", self.name, self.machine.epoch)
                 case _:

@@ -37,7 +37,7 @@ from ..messages import (
     Slice,
     Watermark,
 )
-from .effects import Drop, Effect, ProposeIsr, SendLog, Tell
+from .effects import Drop, Effect, GiveUp, ProposeIsr, SendLog, Tell
 from .followers import NEVER, Follower
 from .isr import Isr
 
@@ -162,10 +162,10 @@ class Replication(abc.ABC):
             epoch, end = self._epoch_end(fetch.last_epoch)
             if epoch < fetch.last_epoch or end < fetch.offset:
                 follower.offset = -1
-                effects.append(Tell(lane, self._nothing(diverging_epoch=epoch, diverging_end=end)))
+                effects.append(self._cut(lane, fetch, end, self._nothing(diverging_epoch=epoch, diverging_end=end)))
                 return
         if fetch.offset > self.end:
-            effects.append(Tell(lane, self._nothing(code=OffsetOutOfRangeError.code)))
+            effects.append(self._cut(lane, fetch, self.end, self._nothing(code=OffsetOutOfRangeError.code)))
             return
         follower.offset = fetch.offset
         follower.high_watermark, follower.log_start = fetch.high_watermark, fetch.log_start
@@ -176,6 +176,16 @@ class Replication(abc.ABC):
             self._park(follower, fetch, now)
             if follower.high_watermark < self.high_watermark or follower.log_start < self.log_start:
                 self._watermark_moved(now)
+
+    def _cut(self, lane: Hashable, fetch: FetchLog, end: int, answer: LogFetched) -> Effect:
+        """Have the follower cut its log at ``end``, unless it would lose committed records and can lead instead (D9).
+
+        An unclean election leaves no other replica in ISR or ELR, so its followers do cut.
+        """
+        if fetch.high_watermark > max(end, self.high_watermark) and fetch.node in (*self.isr, *self.slice.elr):
+            lost = f"the committed offsets {end} to {fetch.high_watermark - 1}"
+            return GiveUp(f"{lost} are lost here; node {fetch.node} has them, so this replica is copied anew")
+        return Tell(lane, answer)
 
     def _fetch_objection(self, fetch: FetchLog) -> int:
         if self.resigned:

@@ -9,10 +9,11 @@ from concurrent.futures import Executor
 from functools import lru_cache
 from typing import Generic, NoReturn, Protocol, TypeVar
 
+from logeion.log import held
 from logeion.log.config import LogConfig
 from logeion.log.log import Log
 from logeion.log.opening import has_to_be_checked
-from logeion.log.store import DamageError
+from logeion.log.store import DamageError, Store
 from logeion.wire.errors import CorruptMessageError, KafkaStorageError, StorageError
 
 from ..exit_codes import EXIT_CRASH, EXIT_DAMAGED, EXIT_STORAGE
@@ -103,7 +104,7 @@ class LogShell(Shell, Generic[S]):
                 self.serving.configure(self._configs.configs)
             if self._slice is not None:
                 self.serving.slice_changed(self._slice)
-            self._guard_markers()
+            self._tell_log_of_replicas()
         except StorageError as error:
             await self._cannot_start(error)
 
@@ -142,9 +143,12 @@ class LogShell(Shell, Generic[S]):
     def open_log(self) -> Log:
         """The log, recovered. Raises what ``Log.open`` raises."""
         spec = self.spec
+        config = _log_config(tuple(spec.configs.items()))
+        if spec.slice is not None and len(spec.slice.replicas) > 1:
+            self._refuse_gone(spec.slice, config)
         found = Log.open(
             self._directory,
-            _log_config(tuple(spec.configs.items())),
+            config,
             files=self.system.files,
             now_ms=self.system.now_ms(),
             topic_id=spec.topic_id,
@@ -153,6 +157,16 @@ class LogShell(Shell, Generic[S]):
         for warning in found.warnings:
             log.warning("%s: %s", spec.actor, warning)
         return found
+
+    def _refuse_gone(self, slice: Slice, config: LogConfig) -> None:
+        """A log that is gone must not begin as a new one (docs/replication.md, D8)."""
+        files, key = self.system.files, (slice.topic_id, slice.partition)
+        if not held.is_gone(Store(files, self._directory), key):
+            return
+        if config.flush == "ack" or (self.spec.node in (*slice.isr, *slice.elr) and not slice.recovering):
+            raise DamageError(f"{self._directory}: {held.GONE}", self._directory)
+        # A power cut may take a log that was never synced. The Controller no longer counts on this one.
+        held.forget(Store(files, self.spec.data_dir), [key])
 
     def on_node(self, request: int, message: AnyMessage) -> None:
         """Take over the topic's configuration or the partition's state, as Node sends it."""
@@ -167,12 +181,16 @@ class LogShell(Shell, Generic[S]):
             self._slice = message
             if self.serving is not None:
                 self.serving.slice_changed(message)
-            self._guard_markers()
+            self._tell_log_of_replicas()
 
-    def _guard_markers(self) -> None:
+    def _tell_log_of_replicas(self) -> None:
         slice = self._slice or self.spec.slice
         if self.serving is not None and slice is not None:
-            self.serving.log.keeps_markers = len(slice.isr) < len(slice.replicas)
+            opened = self.serving.log
+            opened.keeps_markers = len(slice.isr) < len(slice.replicas)
+            if len(slice.replicas) > 1:
+                opened.durability.replica = (slice.topic_id, slice.partition)
+                opened.durability.note_held(opened.durable_end)
 
     async def stop(self) -> None:
         """Mark the log as cleanly closed, if it could be opened."""

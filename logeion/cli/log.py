@@ -1,6 +1,6 @@
 """``logeion log``: reads a partition's files without a broker.
 
-All commands but ``accept-cut`` only read, and can be used while the broker runs.
+All commands but ``accept-cut`` and ``accept-loss`` only read, and can be used while the broker runs.
 """
 
 from __future__ import annotations

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from logeion.wire.errors import StorageError
 
-from . import checkpoints, epochs, names
+from . import checkpoints, epochs, held, names
 from .segment import Segment
 from .segments import Segments
 from .store import Store
@@ -48,6 +48,9 @@ class Durability:
         self.doubt: tuple[int, int] | None = (certain, end) if certain < end else None
         self.told_end: int = told_end
         self.failed: StorageError | None = None
+        # The topic id and partition of a replicated log, and whether the log has its note (see ``held``).
+        self.replica: tuple[str, int] | None = None
+        self._noted = False
         # The small files that may have been written without a sync, because the recovery point was 0.
         self._loose: set[str] = set() if synced else {names.METADATA, names.EPOCHS}
         self._rolls = bool(synced)
@@ -60,9 +63,20 @@ class Durability:
         self._since_point += size
         self._since_told += size
 
+    def note_held(self, durable_end: int) -> None:
+        """Write the note of a replicated log, before the log confirms its first record."""
+        if self._noted or self.replica is None or not durable_end:
+            return
+        try:
+            held.note(self._store, self.replica)
+            self._noted = True
+        except StorageError as error:
+            self._store.warn(str(error))  # the next record brings another attempt
+
     def note_synced(self, end: int, *, sealed: bool) -> None:
         """All below ``end`` is on the device, ``sealed``: closed segments too. Raises ``StorageError``."""
         self.synced_end = max(self.synced_end, end)
+        self.note_held(end)
         if self._since_point >= CHECKPOINT_BYTES or sealed:
             self.write_recovery_point(self.synced_end)
             self._since_point = 0

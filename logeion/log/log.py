@@ -243,6 +243,8 @@ class Log:
         self.durability.note_written(written)
         self._unsynced_records += run.next_offset - self.end_offset
         self.end_offset = run.next_offset
+        if self.config.flush != "ack":
+            self.durability.note_held(self.end_offset)
         base = self.segment_files.active.base
         if len(self._ends) < _REMEMBERED_ENDS:
             self._ends.extend((batch.last_offset + 1, base, batch.position + batch.size) for batch in run.placed)

@@ -195,6 +195,14 @@ def scrubbed(store: Store, config: LogConfig, *, replicated: bool = False) -> Sc
     return scrub
 
 
+def _begin_again(survey: Survey) -> None:
+    """Write the files without which a log counts as gone (see ``held``)."""
+    if not survey.bases:
+        survey.store.replace(names.stem(survey.start) + names.LOG, b"", durable=True)
+    if names.STATE not in survey.sizes:
+        survey.store.replace(names.STATE, b"", durable=True)
+
+
 def accept_loss(store: Store, config: LogConfig) -> list[Hole]:
     """Remove the damaged batches, and keep all others at their offsets. Returns what is lost."""
     lock = take_lock(store)
@@ -210,6 +218,7 @@ def accept_loss(store: Store, config: LogConfig) -> list[Hole]:
                 # Consumers have seen the lost offsets, so new records get later ones.
                 store.replace(names.stem(hole.end) + names.LOG, b"", durable=True)
             _leave_out(survey, hole)
+        _begin_again(Survey(store, config))
         finish(scrubbed(store, config))
         return lost
     finally:

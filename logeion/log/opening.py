@@ -29,7 +29,7 @@ def open_log(
     replicated: bool,
 ) -> Log:
     """See ``Log.open``."""
-    _make_directory(store, create)
+    make_directory(store, create)
     lock_fd = take_lock(store)
     log: Log | None = None
     try:
@@ -114,7 +114,8 @@ def _settle(log: Log, log_start: int, failure: checkpoints.Failure | None) -> No
     log.write_state()
 
 
-def _make_directory(store: Store, create: bool) -> None:
+def make_directory(store: Store, create: bool = True) -> None:
+    """Make the log's directory if it is missing. Raises ``StorageError``."""
     if store.files.exists(store.directory):
         return
     if not create:

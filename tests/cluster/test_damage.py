@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import json
 import re
+import shutil
+import subprocess
+import sys
 import urllib.request
 from pathlib import Path
 
@@ -56,11 +60,11 @@ def restored(cluster: Cluster, sound: bytes) -> None:
     cluster.wait_healthy()
 
 
-def read(cluster: Cluster) -> list[bytes | None]:
+def read(cluster: Cluster, count: int = len(VALUES)) -> list[bytes | None]:
     consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "none", "enable.auto.commit": False})
     consumer.assign([TopicPartition("orders", 0, 0)])
     try:
-        return [message.value() for message in consumer.consume(len(VALUES), 30)]
+        return [message.value() for message in consumer.consume(count, 30)]
     finally:
         consumer.close()
 
@@ -88,3 +92,45 @@ def test_a_consumer_does_not_skip_a_missing_segment_but_waits_for_another_leader
         segments(cluster, cluster.leader(KEY).node)[1].unlink()
         assert read(cluster) == VALUES
         restored(cluster, sound)
+
+
+def test_a_leader_whose_directory_is_deleted_is_copied_anew(tmp_path: Path) -> None:
+    with running_cluster(tmp_path) as cluster:
+        sound, leader = fill(cluster), cluster.leader(KEY)
+        shutil.rmtree(cluster.folder_of(leader.node, KEY))
+        cluster.kill(leader)
+        restored(cluster, sound)
+        assert read(cluster) == VALUES
+        assert "has had records, but its files are gone" in cluster.tail(5_000)
+
+        admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
+        admin.delete_topics(["orders"])["orders"].result(20)
+        until(
+            lambda: not any(list(cluster.folder_of(node).glob("*.held")) for node in cluster.nodes), 10, what="no notes"
+        )
+        fill(cluster)
+        assert sum(metric(cluster, node, "damage_found_total") for node in cluster.nodes) == 1
+
+
+def accept_loss(directory: Path, *flags: str) -> subprocess.CompletedProcess[str]:
+    command = [sys.executable, "-m", "logeion", "log", "accept-loss", str(directory), *flags]
+    return subprocess.run(command, capture_output=True, text=True, stdin=subprocess.DEVNULL, timeout=30, check=False)
+
+
+def test_accept_loss_gives_up_only_the_batch_that_no_replica_has(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, environment=QUICK) as cluster:
+        fill(cluster)
+        assert "no broker has found damage" in accept_loss(cluster.folder_of(1, KEY), "--yes").stderr
+        for node in cluster.nodes:
+            flip(segments(cluster, node)[0], 510_000)
+        until(lambda: cluster.tail(5_000).count("cannot be restored yet") >= 3, seconds=20, what="three failed repairs")
+        [last] = cluster.isr(KEY)
+        directory, damaged = cluster.folder_of(last, KEY), content(cluster, last)
+        assert accept_loss(directory).returncode and content(cluster, last) == damaged
+        # The command is refused while the node makes another attempt.
+        said = until(lambda: accept_loss(directory, "--yes", "-o", "json").stdout, seconds=20, what="accept-loss")
+        [lost] = json.loads(said)["lost"]
+        assert lost["start"] <= 25 < lost["end"] <= lost["start"] + 2
+        restored(cluster, content(cluster, last))
+        left = VALUES[: lost["start"]] + VALUES[lost["end"] :]
+        assert read(cluster, len(left)) == left

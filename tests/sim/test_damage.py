@@ -26,6 +26,11 @@ SEEDS = int(os.environ.get("LOGEION_DAMAGE_SEEDS", "12"))
 BATCHES = 60
 
 
+def distrust_disks(stage: Stage) -> None:
+    for name in ("logged", "holds_truth", "watermark", "started", "acknowledged"):
+        setattr(stage.judge, name, lambda *arguments, **keywords: None)
+
+
 class Rotting(Stage):
     """Several segments in two leader epochs. The judges of each step are off, because they trust the disks."""
 
@@ -36,8 +41,7 @@ class Rotting(Stage):
         self.leader().kill()
         self.send(self.writer, BATCHES // 2)
         self.settle()
-        for name in ("logged", "holds_truth", "watermark", "started", "acknowledged"):
-            setattr(self.judge, name, lambda *arguments, **keywords: None)
+        distrust_disks(self)
         self.first, self.others = self.leader().host, self.followers()
         self.nodes = [self.first, *self.others]
         self.sound = self.content(self.first)
@@ -171,12 +175,19 @@ def test_a_log_that_begins_too_late_after_a_power_cut_is_mended(how: str) -> Non
     stage.restored()
 
 
-def test_followers_keep_the_committed_records_that_a_leader_without_a_directory_makes_them_cut() -> None:
-    stage = Rotting(scrub_ms=0)
+def test_a_follower_keeps_the_committed_records_that_an_operator_has_given_up() -> None:
+    stage = Rotting(scrub_ms=0, nodes=5, voters=5, replicas=2, min_isr=1)
+    away, disk = stage.down(stage.others[0]), stage.hosts[stage.first].disk
+    stage.wait(lambda: stage.isr == [stage.first])
     stage.leader().kill()
-    stage.hosts[stage.first].disk.remove(stage.path)
-    stage.wait(lambda: not stage.content(stage.others[0]))
-    kept = stage.hosts[stage.others[0]].disk.names[stage.path + ".cut"]
+    disk.remove(stage.path)
+    away.start()
+    stage.follower(away.number)
+    stage.wait(lambda: stage.events(stage.first, "unrestored") and f"{stage.path}/.lock" not in disk.locks)
+    assert stage.content(away.number) == stage.sound
+    mending.accept_loss(Store(ProcessFiles(disk), stage.path), LogConfig())
+    stage.wait(lambda: not stage.content(away.number))
+    kept = away.disk.names[stage.path + ".cut"]
     assert b"".join(kept[name].data for name in sorted(kept)) == stage.sound
 
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from functools import partial
 
-from logeion.log import checkpoints, mending, names
+from logeion.log import checkpoints, held, mending, names
 from logeion.log.config import LONG_MAX
-from logeion.log.opening import take_lock
+from logeion.log.opening import make_directory, take_lock
 from logeion.log.scrub import Scrub
 from logeion.log.survey import Hole, Survey
 from logeion.wire.errors import StorageError
@@ -54,9 +54,17 @@ class Mender:
 
     async def _locked(self, cause: str) -> str:
         copy, store, run = self._copy, self._copy.store, self._copies.run
+        gone = bool(copy.peers) and await run(held.is_gone, store, copy.key)
+        if gone:
+            await run(make_directory, store)
         lock = await run(take_lock, store)
         try:
             await run(mending.begin, store, copy.config, cause)
+            if gone:
+                return (
+                    f"{store.directory}: {held.GONE}: start the other replicas, stop this node and copy the directory "
+                    f"from another replica, or give all records up: logeion log accept-loss {store.directory}"
+                )
             if not await run(has_topic_id, copy):
                 await run(
                     partial(store.replace, durable=True), names.METADATA, checkpoints.encode_topic_id(copy.key[0])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from logeion.actors.messages import (
     LogFetched,
@@ -12,6 +13,7 @@ from logeion.actors.messages import (
 from logeion.actors.partition.effects import (
     Commit,
     Drop,
+    GiveUp,
     ProposeIsr,
     SendLog,
     Sync,
@@ -94,6 +96,21 @@ def test_where_the_logs_part_is_all_a_diverging_follower_is_told(
     assert machine.followers[2].end == -1 and machine.high_watermark == 10
     machine.persisted("lane2", Persisted(epoch=7, incarnation=1, durable_end=offset), 0.0)
     assert machine.followers[2].end == -1
+
+
+@pytest.mark.parametrize(
+    ("isr", "elr", "committed", "effect"),
+    [([1, 2], [], 21, GiveUp), ([1], [2], 21, GiveUp), ([1, 2], [], 20, Tell), ([1, 3], [], 25, Tell)],
+    ids=["in the ISR", "in the ELR", "nothing committed is cut", "after an unclean election"],
+)
+def test_a_leader_gives_up_if_a_follower_that_can_lead_would_cut_committed_records(
+    isr: list[int], elr: list[int], committed: int, effect: type
+) -> None:
+    machine = leader(epochs=EpochCache([(3, 0), (7, 20)]), end=40, synced_end=40, high_watermark=10)
+    machine.set_min_insync(2, 0.0)
+    machine.slice_changed(replace(machine.slice, isr=isr, elr=elr, partition_epoch=machine.partition_epoch + 1), 0.0)
+    asked = replace(fetch(2, 25, last_epoch=3), high_watermark=committed)
+    assert [type(one) for one in machine.fetched("lane2", asked, 0.0)] == [effect]
 
 
 def test_an_offset_below_the_start_is_out_of_range_even_if_it_diverges() -> None:
