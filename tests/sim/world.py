@@ -66,6 +66,7 @@ class Settings(msgspec.Struct, kw_only=True):
     slow_disk: float = 0.003
     raft_bytes: int = 1_048_576
     scrub_ms: int = 0
+    compact: bool = False
     snapshot_bytes: int = 1_048_576
     assigned: list[int] = []
     # For how long a follower's shell still reads the lanes that its machine has given up.
@@ -98,6 +99,7 @@ class Settings(msgspec.Struct, kw_only=True):
         allowed = {"unclean.leader.election.enable": "true"} if self.unclean == "on" else {}
         return {
             **allowed,
+            **({"cleanup.policy": "compact"} if self.compact else {}),
             "min.insync.replicas": str(self.min_isr),
             "logeion.flush": self.flush,
             "segment.bytes": str(self.segment_bytes),
