@@ -17,7 +17,7 @@ import msgspec
 Work = TypeVar("Work")
 
 
-class Held(msgspec.Struct, Generic[Work], gc=False):
+class Held(msgspec.Struct, Generic[Work]):
     """One batch on its way to the partition; ``idempotent``: the log would recognise a second copy."""
 
     work: Work

@@ -14,7 +14,7 @@ from ..messages import AlterPartition, FetchStands, LogFetched, Message, Refused
 Ticket = Hashable
 
 
-class Mail(msgspec.Struct, gc=False):
+class Mail(msgspec.Struct):
     """One batch that waits to be appended; ``batch`` is the shell's, the machine never looks at it.
 
     ``deadline`` is in seconds of the machine's clock.
@@ -37,7 +37,7 @@ class Written(msgspec.Struct, frozen=True, gc=False):
     append_time_ms: int = -1
 
 
-class Write(msgspec.Struct, frozen=True, gc=False):
+class Write(msgspec.Struct, frozen=True):
     """Append these batches, in this order, with one write; then call ``written`` with one result for each."""
 
     batches: list[Mail]
@@ -53,27 +53,27 @@ class Commit(msgspec.Struct, frozen=True, gc=False):
     high_watermark: int
 
 
-class Answer(msgspec.Struct, frozen=True, gc=False):
+class Answer(msgspec.Struct, frozen=True):
     """Reply to this ticket."""
 
     ticket: Ticket
     message: Message
 
 
-class Refuse(msgspec.Struct, frozen=True, gc=False):
+class Refuse(msgspec.Struct, frozen=True):
     """Reply to this mail, which is not appended."""
 
     mail: Mail
     message: Refused
 
 
-class Notify(msgspec.Struct, frozen=True, gc=False):
+class Notify(msgspec.Struct, frozen=True):
     """Reply to this ticket with ``state()`` as it is when the effect is carried out."""
 
     ticket: Ticket
 
 
-class SendLog(msgspec.Struct, frozen=True, gc=False):
+class SendLog(msgspec.Struct, frozen=True):
     """Send ``message`` to a follower, with whole batches of the log from ``offset`` on.
 
     The first batch is always sent; further batches only up to ``max_bytes``.
@@ -85,14 +85,14 @@ class SendLog(msgspec.Struct, frozen=True, gc=False):
     message: LogFetched
 
 
-class Tell(msgspec.Struct, frozen=True, gc=False):
+class Tell(msgspec.Struct, frozen=True):
     """Send this message to a follower."""
 
     lane: Hashable
     message: LogFetched | Watermark | FetchStands
 
 
-class Drop(msgspec.Struct, frozen=True, gc=False):
+class Drop(msgspec.Struct, frozen=True):
     """Close a follower's lane."""
 
     lane: Hashable

@@ -33,7 +33,7 @@ SMALL = 16_384
 NOTHING_S = 1.0
 
 
-class _Place(msgspec.Struct, gc=False):
+class _Place(msgspec.Struct):
     """``offset`` begins at byte ``position`` of the segment."""
 
     offset: int

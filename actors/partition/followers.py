@@ -17,7 +17,7 @@ from ..messages import FetchLog
 NEVER = float("-inf")
 
 
-class Follower(msgspec.Struct, gc=False):
+class Follower(msgspec.Struct):
     """One follower in one leader epoch.
 
     - ``offset``: the follower's log end at its last fetch on ``lane`` that agreed with the leader's log; -1 before.

@@ -43,7 +43,7 @@ from .replication import CHECK_S, SLEPT_S, Replication
 ACKS_ALL, ACKS_NONE, ACKS_LEADER = -1, 0, 1
 
 
-class _Waiter(msgspec.Struct, order=True, gc=False):
+class _Waiter(msgspec.Struct, order=True):
     """An append that is written but not yet as durable as asked; ordered by the end it waits for."""
 
     end: int

@@ -31,7 +31,7 @@ from .effects import Mail, Refuse, Written
 from .transactions import Transactions
 
 
-class Batch(msgspec.Struct, gc=False):
+class Batch(msgspec.Struct):
     """One received batch: its frame is given back once it is written or refused. See ``Append.enlisted_at``."""
 
     frame: Frame

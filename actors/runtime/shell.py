@@ -54,6 +54,7 @@ from ..messages import (
     Work,
 )
 from .attendant import Asked, Attendant, crash
+from .collector import Collector
 from .supervisor_lane import SupervisorEnd
 from .system import System
 from .thespian_traps import own_logging, printable, restore_fault_signals
@@ -364,6 +365,7 @@ class ActorBase(Actor):
             self._shell = self.shell(self._spec, loop, supervisor.tell, system)
             self._shell.attendant = Attendant(self._shell)
             self._main = loop.create_task(self._shell.live())
+            Collector(loop)
             loop.run_forever()
         except BaseException as error:
             log.critical("actor ends actor=%s error=%s", self._spec.actor, error, exc_info=error)

@@ -1,0 +1,33 @@
+"""Frees ended actors and closed connections, which are cycles of references.
+
+Python looks at its oldest objects only after a hundred collections of young ones. In a node that can take days.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import sys
+import time
+
+LOOK_S = 30.0
+# A collection is due after a growth by so many blocks, and by this share of what the process has allocated itself.
+BLOCKS_MIN, GROWTH = 2_000, 0.25
+# The share of the time that collections may take.
+TIME_SHARE = 0.0005
+
+
+class Collector:
+    """Collects all garbage of a process that has grown."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+        self._inherited = self._alive = sys.getallocatedblocks()
+        loop.call_later(LOOK_S, self._look)
+
+    def _look(self) -> None:
+        began = time.thread_time()
+        if sys.getallocatedblocks() - self._alive > max(BLOCKS_MIN, GROWTH * (self._alive - self._inherited)):
+            gc.collect()
+            self._alive = sys.getallocatedblocks()
+        self._loop.call_later(max(LOOK_S, (time.thread_time() - began) / TIME_SHARE), self._look)
