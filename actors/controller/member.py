@@ -87,7 +87,7 @@ class Surroundings(msgspec.Struct, frozen=True, kw_only=True):
 
     ``machine`` makes a controller's machine for an image. ``reachable`` tells whether a node's address is known.
     ``pack`` and ``pack_image`` make the bytes of an entry and of a snapshot. ``cluster_id`` names a new cluster. A
-    snapshot is due after ``snapshot_bytes`` of entries.
+    snapshot is due after ``snapshot_bytes`` of entries at the latest.
     """
 
     machine: Callable[[MetadataImage], ControllerMachine]
@@ -558,10 +558,12 @@ class Member:
     def snapshot(self) -> Snapshot | None:
         """A new snapshot, if one is due. The shell stores it and then sends ``Compacted``.
 
-        If the shell cannot store it, the next one is due only after another ``snapshot_bytes`` of entries.
+        If the shell cannot store it, the next one is due only after as many entries again.
         """
         raft = self.raft
-        if raft is None or self._since_snapshot < self._around.snapshot_bytes or self.applied != raft.committed:
+        if raft is None or self.applied != raft.committed:
+            return None
+        if self._since_snapshot < snapshot_after(len(raft.log.snapshot.data), self._around.snapshot_bytes):
             return None
         self._since_snapshot = 0
         end = self.applied
@@ -582,6 +584,11 @@ class Member:
         tail = snapshot.end if not raft.peers else self._snapshot_before
         self._snapshot_before = snapshot.end
         self._run(Compact(snapshot.end, snapshot.data, tail), now, acts)
+
+
+def snapshot_after(last_size: int, most: int) -> int:
+    """After how many bytes of entries a snapshot is due. Entries stay in memory, so a small cluster keeps few."""
+    return min(most, max(64 * 1024, 8 * last_size))
 
 
 def lonely_s(settings: Settings) -> float:

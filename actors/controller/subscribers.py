@@ -16,7 +16,7 @@ from .entries import Commit
 log: logging.Logger = logging.getLogger(__name__)
 
 # Recent records kept in memory; a subscriber that is further behind gets a snapshot of the image instead.
-RECENT_RECORDS = 10_000
+RECENT_RECORDS = 1_000
 # Limit for the subscribers of one host: its Node and its gateways, and for a moment those whose lane is dead.
 SUBSCRIBERS_MAX = 1_000
 
