@@ -25,6 +25,7 @@ from ..messages import (
     TopicsGone,
     UseKafkaFormat,
     WriterOpened,
+    leader_socket,
 )
 from ..messages.groups import IDLE, KAFKA_FORMAT, UPKEEP
 from ..offsets_topic import coordinator_socket, index_socket
@@ -85,7 +86,7 @@ class CoordinatorShell(CompanionShell):
         spec = self.spec
         assert spec.topic_id is not None and spec.partition is not None
         deadline = self.loop.time() + START_S
-        name = f"partition-{spec.topic_id}-{spec.partition}"
+        name = leader_socket(spec.topic_id, spec.partition)
         partition = await self._dial(name, deadline)
         if spec.group is None:
             self.index = IndexService(self, partition, settings_of(self.config), self.topics)

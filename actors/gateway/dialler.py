@@ -25,6 +25,7 @@ from ..messages import (
     PartitionWanted,
     ResumeAppends,
     VerifyTransaction,
+    leader_socket,
 )
 from ..metadata import Key
 from .state import GatewayState
@@ -146,7 +147,7 @@ class Dialler:
 
     async def _reach(self, key: Key) -> None:
         """Dial until the leader that Node named answers."""
-        path = socket_path(self._run_dir, f"partition-{key[0]}-{key[1]}")
+        path = socket_path(self._run_dir, leader_socket(*key))
         dial = partial(
             self._gateway.system.dial,
             path,

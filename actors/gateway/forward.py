@@ -17,7 +17,7 @@ from logeion.wire.errors import ConfigError
 from ..lanes.kept_lane import raise_errors, reach
 from ..lanes.lane import Lane
 from ..lanes.stream import Frame
-from ..messages import AnyMessage, VerifyTransaction
+from ..messages import AnyMessage, VerifyTransaction, leader_socket
 from .verification import verify
 
 if TYPE_CHECKING:
@@ -51,7 +51,7 @@ class Forward:
 
     async def _reach(self) -> None:
         topic_id, partition = self._link.key
-        target = f"partition-{topic_id}-{partition}"
+        target = leader_socket(topic_id, partition)
         dial = partial(self._gateway.system.dial_host, self._host, self._port, target, on_closed=self._gone)
         try:
             self.lane = await reach(dial, self._is_newest, longest_s=LONGEST_S)

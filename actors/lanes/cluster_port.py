@@ -27,6 +27,7 @@ from logeion.host import notice_lost_peer
 from logeion.wire.errors import ConfigError
 
 from ..config import Config, show_address
+from ..messages import LEADER_SOCKETS
 from . import handshake
 from .cluster_tls import MARK, ClusterTls
 from .handover import connect_inbox, send_socket
@@ -51,7 +52,7 @@ STRANGERS_MAX, STRANGERS_PER_ADDRESS, PASSING_MAX = 1024, 512, 1024
 HOLD_S = 1.5
 LOOK_S = 0.005
 FRESH_NS = 20_000_000
-HELD = b"partition-"
+HELD: bytes = LEADER_SOCKETS.encode()
 ACCEPTS = 64
 REST_S = 1.0
 COMPLAIN_S = 1.0

@@ -4,6 +4,13 @@ from __future__ import annotations
 
 from .base import Message
 
+LEADER_SOCKETS = "partition-"
+
+
+def leader_socket(topic_id: str, partition: int) -> str:
+    """The name under which the leader of this partition listens."""
+    return f"{LEADER_SOCKETS}{topic_id}-{partition}"
+
 
 class Append(Message, frozen=True, kw_only=True):
     """Gateway to Partition: append the payload, one record batch, in this epoch; ``acks`` is -1, 0 or 1.

@@ -12,7 +12,7 @@ from logeion.wire.errors import ConfigError
 from ..exit_codes import EXIT_MOVED
 from ..lanes.kept_lane import raise_errors
 from ..lanes.lane import Lane, LaneError, RefusedError, socket_path
-from ..messages import AlterPartition, AnyMessage, DescribeLog, PartitionAltered
+from ..messages import AlterPartition, AnyMessage, DescribeLog, PartitionAltered, leader_socket
 from ..storage.openings import Openings
 from ..storage.shell import LogShell
 from ..topic_names import INTERNAL_TOPICS
@@ -100,7 +100,8 @@ class PartitionShell(LogShell[LeaderService]):
     def _path(self) -> Path:
         if self._early is not None:
             return self._early.listener.path
-        return socket_path(self.spec.run_dir, f"partition-{self.spec.topic_id}-{self.spec.partition}")
+        assert self.spec.topic_id is not None and self.spec.partition is not None
+        return socket_path(self.spec.run_dir, leader_socket(self.spec.topic_id, self.spec.partition))
 
     async def _lead(self, early: EarlyMessages | None = None) -> None:
         """Recover, begin the epoch, serve."""

@@ -14,7 +14,7 @@ import logging
 from ..lanes.carrier import Carrier
 from ..lanes.kept_lane import raise_errors
 from ..lanes.lane import Lane, LaneError, LaneTimeout, OnClosed, OnMessage
-from ..messages import LEADERS, FindLeaders, LeadersFound, WantedLeader
+from ..messages import LEADERS, FindLeaders, LeadersFound, WantedLeader, leader_socket
 from ..runtime.system import System
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -29,7 +29,7 @@ PAUSE_EACH_S = 0.0002
 
 def name_of(leader: WantedLeader) -> str:
     """The name under which this leader listens."""
-    return f"partition-{leader.topic_id}-{leader.partition}"
+    return leader_socket(leader.topic_id, leader.partition)
 
 
 class Finder:

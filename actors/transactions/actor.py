@@ -32,10 +32,6 @@ APPENDS, APPEND_MS, BATCH_BYTES = 4, 10_000, 1_048_576
 TICK_S, IDLE_TICK_S = 0.1, 60.0
 
 
-def _leader_socket(topic_id: str, partition: int) -> str:
-    return f"partition-{topic_id}-{partition}"
-
-
 class TransactionShell(CompanionShell):
     """Loads the machine from the log, appends its records and carries out its effects.
 
@@ -51,7 +47,7 @@ class TransactionShell(CompanionShell):
         spec = self.spec
         assert spec.epoch is not None
         self._epoch = spec.epoch
-        self._leaders = LeaderLanes(self.system, spec.node, spec.run_dir, _leader_socket, self.suspicion)
+        self._leaders = LeaderLanes(self.system, spec.node, spec.run_dir, m.leader_socket, self.suspicion)
         self._topics: Topics = Topics(self.system, spec.run_dir, lambda: self._leaders.follow(self._topics.image))
         self._markers = Markers(self.loop, self._topics, self._leaders, spec.epoch, self._marked)
         self._append = m.Append(
@@ -66,7 +62,7 @@ class TransactionShell(CompanionShell):
         spec, deadline = self.spec, self.loop.time() + START_S
         assert spec.topic_id is not None and spec.partition is not None
         self._topics.start()
-        self._partition = await self._dial(_leader_socket(spec.topic_id, spec.partition), deadline)
+        self._partition = await self._dial(m.leader_socket(spec.topic_id, spec.partition), deadline)
         opening = m.OpenWriter(epoch=self._epoch, writer=WRITER, incarnation=spec.incarnation)
         opened: m.WriterOpened = await self._ask(self._partition, opening, deadline)
         stored = records.decode_all(await self._read(opened.end))

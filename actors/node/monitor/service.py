@@ -103,7 +103,7 @@ class Monitor:
         if partition is None or partition.leader != node:
             raise LaneError(f"node {node} does not lead the partition any more")
         directory = self.data_dir / f"{image.topics[message.topic_id].name}-{wanted.partition}"
-        leader, epoch = f"partition-{message.topic_id}-{wanted.partition}", partition.leader_epoch
+        leader, epoch = m.leader_socket(message.topic_id, wanted.partition), partition.leader_epoch
         state = await self.peers.ask(node, leader, m.Watch(epoch=epoch, offset=-1), m.Advanced, LEADER_S)
         low, high = max(wanted.low, state.log_start), min(wanted.high, state.high_watermark)
         if message.time_ms is not None:
