@@ -61,8 +61,11 @@ class Inspector:
 
     def is_stopping(self, actor: str) -> bool:
         """Whether Node has asked for this actor's end, as it does when a follower becomes the leader."""
-        machine = self._shell.machine
+        machine, workers = self._shell.machine, self._shell.workers
         process = machine.processes.get(actor) or machine.companions.processes.all.get(actor)
+        # Node ends a worker that has actors only if the worker hangs.
+        if actor in workers.all and not workers.all[actor].actors:
+            process = workers.processes.all.get(actor)
         return process is not None and process.state == "stopping"
 
     # Questions to the processes

@@ -16,7 +16,7 @@ from typing import Any
 import msgspec
 
 from ..coordinator.actor import CoordinatorShell
-from ..exit_codes import EXIT_CRASH, EXIT_MOVED
+from ..exit_codes import EXIT_CRASH, EXIT_LOST, EXIT_MOVED
 from ..messages import (
     ActorEntry,
     ActorExited,
@@ -206,7 +206,7 @@ class WorkerShell(Shell):
         self._paused.discard(resident)
         restarts = self._restarts.pop(spec.actor, 0) + 1
         log.log(
-            logging.INFO if status in (0, -9, EXIT_MOVED) else logging.WARNING,
+            logging.INFO if status in (0, -9, EXIT_MOVED, EXIT_LOST) else logging.WARNING,
             "actor exited actor=%s incarnation=%s status=%s",
             spec.actor,
             spec.incarnation,

@@ -14,7 +14,7 @@ from logeion.console.shapes import Event, Level
 
 from ... import messages as m
 from ... import metadata as md
-from ...exit_codes import EXIT_MOVED
+from ...exit_codes import EXIT_LOST, EXIT_MOVED
 from ...security_metadata import AclChanged, CredentialChanged, QuotaChanged
 
 # The events that are kept of each kind. So a storm of one kind does not push out its cause.
@@ -144,6 +144,11 @@ class Chronicle:
         actor, status = exit.actor, exit.status
         if wanted or status in (0, EXIT_MOVED):
             self._note("debug", "actor.ended", f"{actor} has ended on node {self._node}", actor=actor)
+            return
+        if status == EXIT_LOST:
+            # At a change of the leader, a companion may notice the leader's end before Node asks for its own.
+            text = f"{actor} has ended on node {self._node}, because it has lost touch with its partition"
+            self._note("info", "actor.ended", text, actor=actor)
             return
         incarnation, since = self._failed.get(actor, (-1, now))
         if incarnation == exit.incarnation:

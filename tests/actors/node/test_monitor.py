@@ -9,6 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from logeion.actors import messages as m
+from logeion.actors.exit_codes import EXIT_LOST
 from logeion.actors.metadata import ConfigChanged, MetadataImage, PartitionChanged, TopicCreated
 from logeion.actors.node.monitor import event_log
 from logeion.actors.node.monitor.chronicle import KEPT, Chronicle
@@ -91,3 +92,10 @@ def test_a_burst_of_events_is_logged_later_and_in_order(caplog: pytest.LogCaptur
     with caplog.at_level(logging.INFO, event_log.log.name):
         asyncio.run(run())
     assert caplog.messages == [f"{number} %s" for number in range(150)] and caplog.records[-1].created == 1
+
+
+def test_an_actor_that_ends_by_order_or_with_its_leader_has_not_failed() -> None:
+    chronicle = quiet()
+    chronicle.exited(m.ActorExited(actor="replica/orders-0", incarnation=1, status=-9), 0, wanted=True)
+    chronicle.exited(m.ActorExited(actor="coordinator/billing", incarnation=2, status=EXIT_LOST), 0)
+    assert chronicle.counts == {"actor.ended": 2} and not chronicle.failures
