@@ -263,13 +263,16 @@ class ControllerShell(Shell):
     def _full(self, error: StorageError) -> None:
         """Drop the failed step and refuse all requests.
 
-        The process goes on from what the disk holds, once there is room.
+        The process goes on from what the disk holds, once there is room. Meanwhile it follows another voter like an
+        observer, so that this node's gateways name the right leaders.
         """
         assert self.storage is not None
         log.error("the controller decides nothing until there is room on the disk: %s", error)
         self.storage.close(clean=False)
         self.storage = None
         refusal = Refused(code=KafkaStorageError.code, reason=str(error))
+        # The new member knows nothing, so it needs a subscription from the start.
+        self.observer.want(False)
         self.member = self._new_member(refusal)
         self._events.clear()
         # Requests that the member has not seen yet are answered with the others below.
@@ -302,7 +305,7 @@ class ControllerShell(Shell):
                 self._carry_out(self.member.step(event, self.loop.time()))
         finally:
             self._turning = False
-        self.observer.want(self.member.closed is None and self.member.follows)
+        self.observer.want(self.member.follows and (self.member.closed is None or bool(self.config.cluster.voters)))
         self._look_around()
         self._arm()
 

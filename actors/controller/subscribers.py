@@ -57,6 +57,8 @@ class Subscribers:
             self._kept = 0
             self._end = commit.next_offset
         else:
+            if commit.offset < self._end:
+                commit = Commit(self._end, commit.records[self._end - commit.offset :], commit.next_offset)
             self._remember(commit)
         self._tell(self._message(commit))
         self._answer_early()

@@ -85,6 +85,14 @@ class Disturb(Message, frozen=True, kw_only=True):
     how: How
 
 
+class DiskFull(Message, frozen=True, kw_only=True):
+    """Partition to Node: the leader of this epoch has no room for records, so another replica should lead."""
+
+    topic_id: str
+    partition: int
+    epoch: int
+
+
 class AwaitReady(Message, frozen=True, kw_only=True):
     """The command to Node: answer with Ready once clients can be served and ``nodes`` nodes are unfenced."""
 
@@ -113,6 +121,7 @@ AnyHostMessage = (
     | Configure
     | LogLevels
     | Suspect
+    | DiskFull
     | Disturb
     | AwaitReady
     | Ready

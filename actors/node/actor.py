@@ -59,6 +59,7 @@ from .events import (
     Wanted,
 )
 from .figures import cluster_metrics, cluster_row, node_metrics
+from .full_disk import hand_over
 from .http import AdminPort
 from .http_access import open_guard
 from .local import LEADER
@@ -458,6 +459,8 @@ class NodeShell(Shell):
                 self._step(message)
             case m.ReadFailed():
                 self.repairs.suspect((message.topic_id, message.partition), message.offset)
+            case m.DiskFull():
+                self._hand_over(message)
             case m.AlterPartition():
                 self._alter(lane, request, message)
             case m.Suspect():
@@ -483,6 +486,13 @@ class NodeShell(Shell):
             case _:
                 refusal = f"node does not answer {type(message).__name__}"
                 lane.reply(request, m.Refused(code=InvalidRequestError.code, reason=refusal))
+
+    def _hand_over(self, full: m.DiskFull) -> None:
+        """Ask the other voters, because this host's Controller has the same disk. The leader repeats its report."""
+        request = hand_over(self.machine.image, self.spec.node, self.machine.broker_epoch, full)
+        if request is not None and self._detours is not None:
+            for voter in self.machine.beats.voters:
+                self._detours.call(voter, request, lambda reply: None)
 
     def _alter(self, lane: Lane, request: int, message: m.AlterPartition) -> None:
         """Relay a leader's ISR proposal to the Controller, with this node's broker epoch."""

@@ -341,7 +341,7 @@ class NodeMachine:
             self.emit(Register())
         match event:
             case GrantFailed() | DownFailed():
-                if event.code in (0, NotControllerError.code):
+                if event.code in (0, NotControllerError.code, KafkaStorageError.code):
                     self.beats.stay_home()
                 for key in self.starts.refused(event, now):
                     self.reconcile(key, now)

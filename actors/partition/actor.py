@@ -12,7 +12,7 @@ from logeion.wire.errors import ConfigError
 from ..exit_codes import EXIT_MOVED
 from ..lanes.kept_lane import raise_errors
 from ..lanes.lane import Lane, LaneError, RefusedError, socket_path
-from ..messages import AlterPartition, AnyMessage, DescribeLog, PartitionAltered, leader_socket
+from ..messages import AlterPartition, AnyMessage, DescribeLog, DiskFull, PartitionAltered, leader_socket
 from ..storage.openings import Openings
 from ..storage.shell import LogShell
 from ..topic_names import INTERNAL_TOPICS
@@ -22,6 +22,8 @@ from .moving import settle
 
 # How long the controller has for an AlterPartition before it is asked again.
 ALTER_S = 3.0
+# The least time between two reports of a full disk.
+FULL_AGAIN_S = 0.25
 
 
 class PartitionShell(LogShell[LeaderService]):
@@ -31,6 +33,7 @@ class PartitionShell(LogShell[LeaderService]):
     openings: Openings | None = None
     _early: EarlyMessages | None = None
     _opening: asyncio.Task[None] | None = None
+    _full_at = float("-inf")
 
     def __init__(self, *surroundings: Any) -> None:
         super().__init__(*surroundings)
@@ -121,6 +124,7 @@ class PartitionShell(LogShell[LeaderService]):
                 propose=self._propose,
                 syncs=self.syncs,
                 early=early,
+                on_full=self._report_full,
             )
         )
         assert self.serving is not None
@@ -141,6 +145,14 @@ class PartitionShell(LogShell[LeaderService]):
         else:
             self._asked.append((self.node_lane, request))
             self._needed()
+
+    def _report_full(self) -> None:
+        """Ask for another leader. This one serves reads meanwhile: the other disks may be full too."""
+        spec, now = self.spec, self.loop.time()
+        assert spec.topic_id is not None and spec.partition is not None and spec.epoch is not None
+        if self.node_lane is not None and now >= self._full_at + FULL_AGAIN_S:
+            self._full_at = now
+            self.node_lane.tell(DiskFull(topic_id=spec.topic_id, partition=spec.partition, epoch=spec.epoch))
 
     def _propose(self, message: AlterPartition, on_altered: OnAltered) -> None:
         """Send an ISR proposal to the controller, through Node."""

@@ -96,7 +96,8 @@ class LeaderService:
 
     ``slice`` None is a partition with one replica. ``propose`` asks the controller for another ISR. ``fatal`` is told
     the ``StorageError`` after which this replica must end. ``syncs`` is what the logs of one process share. Raises
-    ``StorageError``. ``early`` has listened at the path already; its messages come by ``take_over``.
+    ``StorageError``. ``early`` has listened at the path already; its messages come by ``take_over``. ``on_full`` is
+    called for each batch that finds no room on the disk.
     """
 
     def __init__(
@@ -112,6 +113,7 @@ class LeaderService:
         propose: Callable[[AlterPartition, OnAltered], None] = _nobody,
         syncs: SharedSyncs | None = None,
         early: EarlyMessages | None = None,
+        on_full: Callable[[], None] = lambda: None,
     ) -> None:
         assert hello.epoch is not None
         loop = system.loop
@@ -143,7 +145,7 @@ class LeaderService:
             now=loop.time(),
         )
         self.feeder: Feeder = Feeder(log, system, self._cannot_feed)
-        self.writer: Writer = Writer(log, hello.epoch)
+        self.writer: Writer = Writer(log, hello.epoch, on_full)
         self.syncer: LogSyncer = LogSyncer(log, system, done=self._synced, fatal=fatal, syncs=syncs)
         self._listener: LaneListener | None = None
         self._state_file = StateFile(log.store.files, log.store.directory)

@@ -6,7 +6,7 @@ The leader's machine and the checks of each batch decide which batches may be ap
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import msgspec
 
@@ -41,8 +41,9 @@ class Batch(msgspec.Struct):
 class Writer:
     """Appends to one log in one leader epoch. The ``batch`` of each mail is a ``Batch`` or a ``WriteMarker``."""
 
-    def __init__(self, log: Log, epoch: int) -> None:
+    def __init__(self, log: Log, epoch: int, on_full: Callable[[], None]) -> None:
         self._log = log
+        self._on_full = on_full
         self._epoch = epoch
         self._new_batches = self._new_bytes = 0
         self._refusals = Refusals()
@@ -123,6 +124,8 @@ class Writer:
                     continue
                 if isinstance(info, StorageError) and (log.failed is not None or not is_full(info)):
                     broken = info
+                elif isinstance(info, StorageError):
+                    self._on_full()
                 result = as_kafka(info)
             settled.append(result)
         for item in mail:

@@ -56,6 +56,14 @@ def test_a_replica_on_a_failing_disk_leaves_the_isr_until_heal(cluster, run, top
     logged(cluster, f"node-{node}/{topic}-0", "(on purpose)", *words)
 
 
+def test_a_leader_with_a_full_disk_hands_over_and_its_node_learns_the_new_leader(cluster, topic, send):
+    node = cluster.leader(topic)
+    cluster.inflict("disk-full", node)
+    send()
+    eventually(lambda: (f"partition/{topic}-0", node) not in [(a["id"], a["node"]) for a in cluster.actors()], "leads")
+    assert cluster.leader(topic) != node
+
+
 def test_a_slow_disk_delays_acknowledgements(cluster, topic, send):
     cluster.inflict("disk-slow", 1, 2, 3, delay_ms=250)
     began = time.monotonic()
