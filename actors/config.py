@@ -56,7 +56,7 @@ class StorageSection(Section, frozen=True, kw_only=True):
     """How durable an append is before it is acknowledged, unless the topic sets ``logeion.flush``."""
 
     flush: Literal["ack", "interval", "os"] = "ack"
-    # The size of the metadata log at which a snapshot replaces it.
+    # The size of the metadata log at which a snapshot replaces it, at the latest.
     metadata_snapshot_bytes: Bytes = 4_194_304
 
 

@@ -94,6 +94,8 @@ class Log:
         self.keeps_markers: bool = False
         self._used = True
         self._ends: list[tuple[int, int, int]] = []
+        # Only a leader asks for the watermark's position, and only that question empties ``_ends``.
+        self._ends_max = 0
         self._position: tuple[int, int] | None = None
         # A last stable offset, with its segment and position.
         self._stable_at = (-1, (0, 0))
@@ -246,7 +248,7 @@ class Log:
         if self.config.flush != "ack":
             self.durability.note_held(self.end_offset)
         base = self.segment_files.active.base
-        if len(self._ends) < _REMEMBERED_ENDS:
+        if len(self._ends) < self._ends_max:
             self._ends.extend((batch.last_offset + 1, base, batch.position + batch.size) for batch in run.placed)
         if self.snapshots.is_due_after(len(run.placed), written, len(self.producers), now_ms):
             self._interim_snapshot()
@@ -422,6 +424,7 @@ class Log:
     def watermark_position(self) -> tuple[int, int]:
         """(segment, position): the high watermark as a base offset and a byte position in that segment's file."""
         if self._position is None:
+            self._ends_max = _REMEMBERED_ENDS
             passed = bisect_left(self._ends, (self.high_watermark + 1,))
             found = self._ends[passed - 1] if passed else None
             del self._ends[:passed]

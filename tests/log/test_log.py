@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from pathlib import Path
 
 import pytest
@@ -629,3 +630,14 @@ def test_header_of_a_stored_batch_keeps_what_the_client_sent() -> None:
     log.append(view, header, epoch=2, now_ms=NOW)
     stored = read_header(batches_of(log)[0][1])
     assert (stored.crc, stored.producer_id, stored.producer_epoch, stored.count) == (header.crc, 5, 1, 2)
+
+
+def test_a_follower_keeps_no_memory_for_each_batch(tmp_path: Path) -> None:
+    log = open_log(None, tmp_path / "orders-0", segment_bytes=1 << 20)
+    rest = bytes(batch(b"a")[0])[8:]
+    rest = rest[:4] + bytes(4) + rest[8:]  # leader epoch 0
+    before = sys.getallocatedblocks()
+    for offset in range(2_000):
+        log.advance_high_watermark(log.append_fetched(memoryview(offset.to_bytes(8) + rest), now_ms=NOW))
+    assert sys.getallocatedblocks() - before < 1_000
+    log.close()

@@ -480,3 +480,13 @@ def test_nobody_is_told_that_a_change_was_made_already_while_it_can_be_undone() 
 
 def test_whom_to_follow_is_who_votes_then_who_did_then_anybody() -> None:
     assert voters.to_follow(2, {5: 0, 2: 0}, {1: 0, 2: 0, 5: 0}, {9: 0, 1: 0, 4: 0}) == [5, 1, 4, 9]
+
+
+def test_a_small_cluster_makes_a_snapshot_long_before_the_configured_size() -> None:
+    joined = Net().member(4)
+    joined.join(Stored(0, None, Snapshot(0, 0, (1, 2, 3, 4))), Settings(), 4, 0.0)
+    data = pack_records([record(1)], 0)
+    entries = [Entry(offset, 1, 1, data) for offset in range(70_000 // len(data))]
+    append = AppendEntries(term=1, voter=1, sent=0.0, prev_end=0, prev_term=0, entries=entries, committed=len(entries))
+    joined.step(append, 0.1)
+    assert joined.snapshot() is not None
