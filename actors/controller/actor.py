@@ -60,7 +60,7 @@ class ControllerShell(Shell):
     voters.
 
     A disk that fails ends the process, because only a new start reads what the disk really holds. While the disk is
-    only full, requests are refused.
+    only full, requests are relayed to another leader, or refused.
     """
 
     machine_class: type[ControllerMachine] = ControllerMachine
@@ -261,10 +261,10 @@ class ControllerShell(Shell):
             )
 
     def _full(self, error: StorageError) -> None:
-        """Drop the failed step and refuse all requests.
+        """Drop the failed step and refuse the waiting requests.
 
         The process goes on from what the disk holds, once there is room. Meanwhile it follows another voter like an
-        observer, so that this node's gateways name the right leaders.
+        observer, so that this node's gateways name the right leaders and its heartbeats reach the quorum's leader.
         """
         assert self.storage is not None
         log.error("the controller decides nothing until there is room on the disk: %s", error)

@@ -130,7 +130,7 @@ class Member:
         self.image: MetadataImage = image
         self.applied: int = 0
         self.raft: Raft | None = None
-        # The refusal for every request until ``join``; None if requests are taken.
+        # Until ``join``: the refusal for requests while no other node is known to lead.
         self.closed = closed
         self._around = around
         self._now = LONG_AGO
@@ -349,7 +349,7 @@ class Member:
 
     def _take(self, asks: list[Ask], now: float, acts: Acts) -> None:
         for ask in asks:
-            if self.closed is not None:
+            if self.closed is not None and self.leader in (-1, self.me):
                 acts.answers.append(Answer(ask.ticket, self.closed))
             elif ask.relayed and self.leader != self.me:
                 refusal = Refused(code=NotControllerError.code, reason=f"node {self.me} does not lead the quorum")

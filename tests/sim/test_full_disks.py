@@ -1,0 +1,27 @@
+"""A voter whose disk is full, and the partitions that its node leads (L15)."""
+
+from __future__ import annotations
+
+from tests.sim.stage import Stage
+
+
+def test_a_leader_with_a_full_disk_hands_over() -> None:
+    stage = Stage()
+    producer, full = stage.producer(), stage.leader().host
+    stage.hosts[full].disk.full = True
+    stage.send(producer)
+    assert full not in stage.isr
+    stage.calm()
+
+
+def test_a_leader_with_a_full_disk_goes_on_serving_while_its_isr_changes() -> None:
+    stage = Stage(nodes=5, voters=5, replicas=2)
+    stage.send(stage.producer(), 3)
+    leader, [follower] = stage.leader(), stage.followers()
+    stage.hosts[leader.host].disk.full = True
+    host = stage.down(follower)
+    stage.run(stage.engine.time + 3.0)
+    host.start()
+    stage.run(stage.engine.time + 5.0)
+    assert stage.leader() is leader and follower in stage.isr
+    stage.calm()
