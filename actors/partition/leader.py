@@ -158,7 +158,7 @@ class LeaderService:
     @property
     def lost(self) -> bool:
         """Whether the log is fenced for good."""
-        return self.log.failed is not None
+        return self.log.durability.lost
 
     @property
     def gateways(self) -> list[Lane]:

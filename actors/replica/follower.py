@@ -127,7 +127,7 @@ class FollowerService:
     @property
     def lost(self) -> bool:
         """Whether the log is fenced for good."""
-        return self.log.failed is not None
+        return self.log.durability.lost
 
     def rest(self) -> bool:
         """Close the log's files until its next use; see ``storage/open_logs.py``."""

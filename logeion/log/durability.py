@@ -21,7 +21,7 @@ from logeion.wire.errors import StorageError
 from . import checkpoints, epochs, held, names
 from .segment import Segment
 from .segments import Segments
-from .store import Store
+from .store import Store, is_out_of_files
 
 # The log grows by about this much between two recovery points. A start has to read what was appended after the last.
 CHECKPOINT_BYTES = 64 * 1024 * 1024
@@ -198,13 +198,21 @@ class Durability:
 
     # Failure
 
+    @property
+    def lost(self) -> bool:
+        """Whether the log is fenced for good. After a lack of descriptors the next start can use it."""
+        return self.failed is not None and not is_out_of_files(self.failed)
+
     def fail(self, error: StorageError) -> None:
         """Fence the log in memory: only a new start can bring files and memory together again."""
         self.failed = self.failed or error
 
     def fail_sync(self, error: StorageError) -> None:
         """Fence the log, here and for later starts: see ``Log.note_sync_failed``."""
-        if self.failed is not None:
+        if self.lost:
+            return
+        if is_out_of_files(error):
+            self.fail(error)
             return
         self.failed = StorageError(
             f"{error}; the log takes no more records, and only those before offset {self.synced_end} are surely on the "

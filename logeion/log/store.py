@@ -26,6 +26,12 @@ def is_full(error: StorageError) -> bool:
     return isinstance(cause, OSError) and cause.errno in FULL
 
 
+def is_out_of_files(error: StorageError) -> bool:
+    """Whether a file could not be opened for lack of descriptors: the device was not even asked."""
+    cause = error.__cause__
+    return isinstance(cause, OSError) and cause.errno in (errno.EMFILE, errno.ENFILE)
+
+
 def failed(error: OSError, doing: str, path: str) -> StorageError:
     """The typed error for a failed system call."""
     reason = error.strerror or str(error)

@@ -246,22 +246,26 @@ async def test_a_compaction_that_cannot_be_undone_ends_the_replica(tmp_path: Pat
         leader.log.store.files = Files()
 
 
-@running
-async def test_a_sync_that_finds_no_descriptor_ends_the_replica_but_does_not_condemn_its_directory(
-    tmp_path: Path,
+@pytest.mark.parametrize("call", ["duplicate", "sync_dir"])
+def test_a_sync_that_finds_no_descriptor_ends_the_replica_but_does_not_condemn_its_directory(
+    tmp_path: Path, call: str
 ) -> None:
+    running(lambda tmp_path: sync_without_descriptors(tmp_path, call))(tmp_path)
+
+
+async def sync_without_descriptors(tmp_path: Path, call: str) -> None:
     async with serving(tmp_path) as (leader, lane, ended):
         await lane.request(append(), [batch(b"before")], timeout_s=5)
 
-        class Exhausted(Files):
-            def duplicate(self, fd: int) -> int:
-                raise OSError(errno.EMFILE, "Too many open files")
+        def exhausted(*_: object) -> None:
+            raise OSError(errno.EMFILE, "Too many open files")
 
-        leader.log.store.files = Exhausted()
+        leader.log.store.files = type("Exhausted", (Files,), {call: exhausted})()
+        leader.log.store.names_dirty = True
         asked = asyncio.ensure_future(lane.request(append(), [batch(b"unsynced")], timeout_s=1))
         while not ended:
             await asyncio.sleep(0.01)
-        assert "Too many open files" in str(ended[0])
+        assert "Too many open files" in str(ended[0]) and not leader.lost
         assert not asked.done() and leader.machine.high_watermark == 1
         asked.cancel()
         leader.log.store.files = Files()
