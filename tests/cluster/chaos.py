@@ -44,6 +44,8 @@ HEAL_S = 60.0
 QUIET_S, LONG_QUIET_S, LONG = (0.1, 0.5), (1.0, 3.0), 0.25
 # When all faults rotate, how many do not wait for the one before to heal.
 COMBINED = 0.2
+# The metadata log keeps the records of more faults than this.
+LEADERS_EVERY = 4
 
 
 class Outcome(msgspec.Struct, kw_only=True):
@@ -116,6 +118,8 @@ class Chaos:
             self.outcome.controls.setdefault(name, []).append(_ms(struck.control_s))
         if heal:
             self.rest()
+            if len(self.keys) % LEADERS_EVERY == 0:
+                self.run.note_leaders()
 
     def rest(self) -> None:
         """The quiet between two faults."""

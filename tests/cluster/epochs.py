@@ -225,8 +225,8 @@ def leaders(folders: Iterable[Path]) -> dict[str, set[tuple[int, int]]]:
 
 def _metadata(folder: Path) -> Iterator[_Topic | _Partition]:
     for path in (*sorted(folder.glob("*.checkpoint")), *sorted(folder.glob("*.log"))):
-        data = path.read_bytes()
-        with contextlib.suppress(LogeionError):
+        with contextlib.suppress(LogeionError, FileNotFoundError):
+            data = path.read_bytes()
             for at, header in iter_headers(data):
                 verify_crc(data, header, at)
                 batch = memoryview(data)[at : at + header.size]

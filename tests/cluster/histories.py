@@ -139,6 +139,7 @@ class Run:
         self.replicas = self.batches = self.gone = 0
         nodes = cluster.nodes
         self.tail = Tail((node, key, cluster.folder_of(node, key)) for node in nodes for key in self.keys)
+        self._led: dict[str, set[tuple[int, int]]] = {}
         self._first = 1_000
         self._closed = False
         self.history = History(folder / "run.jsonl", OWN_PROCESSES)
@@ -207,6 +208,11 @@ class Run:
     def fault(self, began: float, what: str, **more: Any) -> None:
         """A fault that began then and is over now."""
         self.history.write("fault", "ok", self.proc, began, {"what": what, **more})
+
+    def note_leaders(self) -> None:
+        """Remember the leaders of all epochs, before a snapshot replaces their records. The cluster must be whole."""
+        for key, found in leaders(self.cluster.folder_of(node) for node in self.cluster.nodes).items():
+            self._led.setdefault(key, set()).update(found)
 
     def finish(self) -> None:
         """No more sends, all is answered; then everybody reads to the end, and the raw logs are noted."""
@@ -309,7 +315,7 @@ class Run:
         self.tail.end()
         assert not self.tail.failure, self.tail.failure
         view = self.cluster.view(self.cluster.nodes[0])
-        led = leaders(self.cluster.folder_of(node) for node in self.cluster.nodes)
+        self.note_leaders()
         for number, end in ends.items():
             key = f"{self.topic}-{number}"
             final: set[Batch] = set()
@@ -323,7 +329,7 @@ class Run:
                 self.batches += len(found)
                 raw = {"key": key, "replica": node, "start": found[0][0] if found else 0, "hw": end, "batches": found}
                 self.history.write("replica", "ok", self.proc, began, raw)
-            of = sorted(led.get(key, ()))
+            of = sorted(self._led.get(key, ()))
             gone = self.tail.strays(key, final, dict(of))
             self.gone += len(gone)
             told = {"key": key, "leaders": of, "gone": gone}

@@ -114,6 +114,9 @@ def shown(runs: list[Run]) -> str:
     head = ("fault", "clean, 3 hosts", "clean, 5 hosts", "in other rounds", "pause p50 ms", "p99", "most")
     effects = sum((Counter(one.effects) for one in every if one.outcome.valid is True), Counter())
     lines += [table(head, [_row(name, every) for name in names]), f"in clean rounds: {dict(effects)}"]
+    clean = [one.outcome for one in every if one.outcome.valid is True]
+    dated, acked = sum(one.dated for one in clean), sum(one.acked for one in clean)
+    lines.append(f"checked for a deposed leader: {dated} of their {acked} acknowledgements")
     return "\n".join([*lines, f"together: {headline(every)}"])
 
 
