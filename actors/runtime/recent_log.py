@@ -5,17 +5,20 @@ from __future__ import annotations
 import logging
 import re
 import threading
-from collections import deque
 from collections.abc import Callable
+
+import msgspec
 
 from logeion.console.steering import Line
 
 from ..messages import ErrorLogged
+from ..recent import Recent
 from .actor_loop import current_actor
 
 LINES_MAX, TEXT_MAX, SUMMARY_MAX = 1_000, 4_000, 300
 # The text of an exception may quote bytes of a record or of a key. The quote may be cut short.
 _BYTES = re.compile(r"""(?<![\w'"./-])b(?:'(?:[^'\\\n]|\\.)*'?|"(?:[^"\\\n]|\\.)*"?)""")
+_PACKS = msgspec.msgpack.Decoder(list[tuple[int, tuple[str, Line]]])
 
 
 def without_bytes(text: str) -> str:
@@ -31,7 +34,7 @@ class RecentLog(logging.Handler):
         self._process = process
         self._on_error = on_error
         self._thread = threading.get_ident()
-        self._lines: deque[tuple[str, Line]] = deque(maxlen=LINES_MAX)
+        self._lines: Recent[tuple[str, Line]] = Recent(LINES_MAX, _PACKS)
 
     def emit(self, record: logging.LogRecord) -> None:
         try:
@@ -44,7 +47,7 @@ class RecentLog(logging.Handler):
         running = current_actor()
         actor = self._process if running is None else running.actor
         line = Line(int(record.created * 1e6), record.levelname.lower(), text)
-        self._lines.append((actor, line))
+        self._lines.add(line.at_us, (actor, line))
         if record.levelno >= logging.ERROR and record.thread == self._thread:
             summary = text.rpartition("\n")[2].removeprefix(f"actor ends actor={actor} error=")
             self._on_error(ErrorLogged(actor=actor, summary=summary[:SUMMARY_MAX], line=line))
@@ -52,8 +55,11 @@ class RecentLog(logging.Handler):
     def of(self, actor: str, after_us: int) -> list[Line]:
         """The newer lines that this actor has logged, and the lines of the process that name the actor."""
         named = re.compile(rf"(?:^|[ =]){re.escape(actor)}(?:$|[\s:,])")
+        assert self.lock is not None
+        with self.lock:
+            lines = self._lines.since(after_us + 1)
         return [
             line
-            for speaker, line in list(self._lines)
-            if line.at_us > after_us and (speaker == actor or (speaker == self._process and named.search(line.text)))
+            for speaker, line in lines
+            if speaker == actor or (speaker == self._process and named.search(line.text))
         ]

@@ -6,15 +6,18 @@ Every node sees the changes of the metadata log. Only an actor's own node sees t
 from __future__ import annotations
 
 import bisect
-from collections import Counter, defaultdict, deque
+from collections import Counter, defaultdict
 from collections.abc import Callable
 from typing import get_args
+
+import msgspec
 
 from logeion.console.shapes import Event, Level
 
 from ... import messages as m
 from ... import metadata as md
 from ...exit_codes import EXIT_LOST, EXIT_MOVED
+from ...recent import Recent
 from ...security_metadata import AclChanged, CredentialChanged, QuotaChanged
 
 # The events that are kept of each kind. So a storm of one kind does not push out its cause.
@@ -24,6 +27,7 @@ OWN = ("actor.", "group.", "replica.")
 # The upper bounds of the histogram of gaps, in seconds.
 GAPS = (0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0)
 FAILED_MAX = 20_000
+_PACKS = msgspec.msgpack.Decoder(list[tuple[int, tuple[int, Event]]])
 _LEVELS: tuple[Level, ...] = get_args(Level)
 _SECURITY: dict[type, str] = {AclChanged: "an ACL", CredentialChanged: "a user's credential", QuotaChanged: "a quota"}
 
@@ -33,7 +37,7 @@ class Chronicle:
 
     def __init__(self, node: int, now_ms: Callable[[], int], write: Callable[[Event], None]) -> None:
         self._node, self._now_ms, self._write = node, now_ms, write
-        self._kept: dict[str, deque[tuple[int, Event]]] = defaultdict(lambda: deque(maxlen=KEPT))
+        self._kept: dict[str, Recent[tuple[int, Event]]] = defaultdict(lambda: Recent(KEPT, _PACKS))
         self._number = 0
         # The nodes that are not fenced, and their broker epochs.
         self._inside: dict[int, int] = {}
@@ -53,8 +57,8 @@ class Chronicle:
             (number, event)
             for kind, kept in self._kept.items()
             if not own or kind.startswith(OWN)
-            for number, event in kept
-            if event.at_ms >= asked.since_ms and event.level in levels and (match in kind or match in event.text)
+            for number, event in kept.since(asked.since_ms)
+            if event.level in levels and (match in kind or match in event.text)
         )
         return [event for _, event in found[-asked.limit :]]
 
@@ -63,7 +67,7 @@ class Chronicle:
     ) -> None:
         event = Event(self._now_ms(), self._node, level, kind, text, fields)
         self._number += 1
-        self._kept[kind].append((self._number, event))
+        self._kept[kind].add(event.at_ms, (self._number, event))
         self.counts[kind] += 1
         if logged:
             self._write(event)
