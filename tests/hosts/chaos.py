@@ -52,7 +52,8 @@ class Round(Chaos):
     def __init__(self, cluster: HostCluster, number: int, seed: int) -> None:
         folder = cluster.folder / f"round-{number}"
         folder.mkdir()
-        super().__init__(cluster, HostRun(cluster, folder, f"load{number}", PARTITIONS), seed * 1000 + number)
+        run = HostRun(cluster, folder, f"load{number}", PARTITIONS)
+        super().__init__(cluster, run, seed * results.ROUNDS_MAX + number)
         self.faults = HostFaults(cluster, self.run, self.chance)
         self.samples: list[results.Sample] = []
         self.interrupted = False

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import argparse
 import datetime
 import functools
+import itertools
 import math
 import statistics
 import sys
@@ -21,6 +23,16 @@ from tests.tools import ROOT
 FILE = ROOT / "bench/results/hosts.jsonl"
 WARM_UP_S, SAMPLES_MIN = 600, 20
 MIB = 1 << 20
+# A round's seed is its run's seed times this, plus the round's number.
+ROUNDS_MAX = 1000
+# The faults whose pauses are also shown together. A node restarts as a whole after its Supervisor or admin is killed.
+LOSSES = {
+    "any process": [
+        f"{one}_kill" for one in ["leader", "replica", "coordinator", "worker", "gateway", "controller", "node_actor"]
+    ],
+    "any node": ["supervisor_kill", "admin_kill", "node_kill"],
+    "any host": ["power_one", "unplug"],
+}
 
 
 class Sample(NamedTuple):
@@ -69,6 +81,10 @@ def read(path: Path) -> dict[str, Run]:
     return runs
 
 
+def seed_of(run: Run) -> int | None:
+    return run[0][0].outcome.seed // ROUNDS_MAX if run[0] else None
+
+
 def headline(rounds: list[Round]) -> str:
     outcomes = [one.outcome for one in rounds]
     seconds, acked = sum(one.seconds for one in outcomes), sum(one.acked for one in outcomes)
@@ -82,8 +98,9 @@ def headline(rounds: list[Round]) -> str:
 
 
 def growth(samples: list[Sample]) -> str:
-    """The slope of a node's memory after the warm-up, with its standard error."""
-    warm = [one for one in samples if one.at_s >= samples[0].at_s + WARM_UP_S]
+    """The slope of a node's memory in the second half of a run, with its standard error."""
+    warm_up_s = max(WARM_UP_S, (samples[-1].at_s - samples[0].at_s) / 2) if samples else 0
+    warm = [one for one in samples if one.at_s >= samples[0].at_s + warm_up_s]
     if len(warm) < SAMPLES_MIN:
         return "the run is too short to tell"
     hours, sizes = [one.at_s / 3600 for one in warm], [one.memory / MIB for one in warm]
@@ -96,9 +113,11 @@ def growth(samples: list[Sample]) -> str:
 def _row(name: str, rounds: list[Round]) -> list[object]:
     """Only faults of clean rounds count as passed. The pauses are those of all rounds."""
     counts: Counter[int | None] = Counter()
-    for one in rounds:
-        counts[one.hosts if one.outcome.valid is True else None] += one.outcome.counts.get(name, 0)
-    pauses = percentiles([gap / 1000 for one in rounds for gap in one.outcome.gaps.get(name, ())])
+    gaps = []
+    for one, fault in itertools.product(rounds, LOSSES.get(name, [name])):
+        counts[one.hosts if one.outcome.valid is True else None] += one.outcome.counts.get(fault, 0)
+        gaps += one.outcome.gaps.get(fault, ())
+    pauses = percentiles([gap / 1000 for gap in gaps])
     return [name, counts[3], counts[5], counts[None], *(round(pauses.get(p, 0)) for p in ("p50", "p99", "p100"))]
 
 
@@ -111,6 +130,7 @@ def shown(runs: list[Run]) -> str:
         lines.append(f"  left behind after {end.seconds} s: {end.left_behind or 'nothing'}" if end else "  no end")
     every = [one for rounds, _ in runs for one in rounds]
     names = sorted({name for one in every for name in one.outcome.counts})
+    names += [loss for loss, faults in LOSSES.items() if set(faults) & set(names)]
     head = ("fault", "clean, 3 hosts", "clean, 5 hosts", "in other rounds", "pause p50 ms", "p99", "most")
     effects = sum((Counter(one.effects) for one in every if one.outcome.valid is True), Counter())
     lines += [table(head, [_row(name, every) for name in names]), f"in clean rounds: {dict(effects)}"]
@@ -121,4 +141,8 @@ def shown(runs: list[Run]) -> str:
 
 
 if __name__ == "__main__":
-    print(shown(list(read(Path(sys.argv[1]) if sys.argv[1:] else FILE).values())))
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("file", type=Path, nargs="?", default=FILE)
+    parser.add_argument("--seeds", type=int, nargs="+", help="only the runs with these seeds")
+    wanted = parser.parse_args()
+    print(shown([run for run in read(wanted.file).values() if not wanted.seeds or seed_of(run) in wanted.seeds]))

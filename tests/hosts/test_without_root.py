@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import os
+import sys
+
 import pytest
 
 from tests.cluster.chaos import Outcome
-from tests.hosts import plants, results
+from tests.hosts import chaos, plants, results
 
 
 @pytest.mark.parametrize("name", plants.PLANTS)
@@ -26,3 +29,14 @@ def test_the_growth_of_memory_leaves_out_the_warm_up() -> None:
     cold = [results.Sample(0, 0, 1.0)]
     warm = [results.Sample(at, 2 * results.MIB * at // 3600, 1.0) for at in range(results.WARM_UP_S, 3600, 10)]
     assert results.growth(cold + warm).endswith("+2.0 ± 0.0 MiB an hour")
+
+
+def test_without_root_the_run_says_why_and_can_fall_back_to_processes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(os, "geteuid", lambda: 1000)
+    monkeypatch.setattr(os, "execv", lambda _, command: sys.exit(" ".join(command)))
+    monkeypatch.setattr(sys, "argv", ["chaos", "--hosts", "5"])
+    with pytest.raises(SystemExit, match="need root"):
+        chaos.main()
+    sys.argv.append("--or-processes")
+    with pytest.raises(SystemExit, match=r"-m tests\.cluster\.chaos .*--nodes=5"):
+        chaos.main()
