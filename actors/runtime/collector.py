@@ -10,6 +10,8 @@ import gc
 import sys
 import time
 
+from logeion import host
+
 LOOK_S = 30.0
 # A collection is due after a growth by so many blocks, and by this share of what the process has allocated itself.
 BLOCKS_MIN, GROWTH = 2_000, 0.25
@@ -18,7 +20,7 @@ TIME_SHARE = 0.0005
 
 
 class Collector:
-    """Collects all garbage of a process that has grown."""
+    """Collects all garbage of a process that has grown. Returns free memory, so that a peak does not stay."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
@@ -30,4 +32,5 @@ class Collector:
         if sys.getallocatedblocks() - self._alive > max(BLOCKS_MIN, GROWTH * (self._alive - self._inherited)):
             gc.collect()
             self._alive = sys.getallocatedblocks()
+        host.give_back_memory()
         self._loop.call_later(max(LOOK_S, (time.thread_time() - began) / TIME_SHARE), self._look)

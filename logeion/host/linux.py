@@ -416,6 +416,12 @@ def dirty_bytes() -> int:
         return int(source.read().partition(b"\nDirty:")[2].split(None, 1)[0]) * 1024
 
 
+def give_back_memory() -> None:
+    """Return the heap's free pages to the system. glibc keeps those that lie between used ones; musl does not."""
+    if hasattr(_libc, "malloc_trim"):
+        _libc.malloc_trim(ctypes.c_size_t(0))
+
+
 def sync_names(fd: int) -> None:
     """Wait until the names in this open directory are on the device."""
     os.fsync(fd)

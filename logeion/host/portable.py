@@ -471,6 +471,10 @@ def dirty_bytes() -> int:
     return 0
 
 
+def give_back_memory() -> None:
+    """POSIX has no call for that."""
+
+
 def sync_names(fd: int) -> None:
     sync_data(fd)
 
