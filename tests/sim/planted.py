@@ -75,7 +75,7 @@ PLANTS: dict[str, Plant] = {
     "unclean election while an ELR member lives": Plant(plants.eligible_passed_over, 1159, **UNCLEAN),
     "suffix kept after an unclean election": Plant(plants.suffix_kept, 87, **UNCLEAN),
     "other history's suffix not seen by the leader": Plant(plants.suffix_unseen, 4),
-    "torn batch kept by recovery": Plant(plants.torn_kept, 284),
+    "torn batch kept by recovery": Plant(plants.torn_kept, 503),
     "older metadata snapshot taken by a gateway": Plant(plants.older_snapshot, 1279, **GATEWAYS),
     "produce acked though its lane closed": Plant(plants.success_without_answer, 31, **GATEWAYS),
     "fetch answered above the watermark": Plant(plants.read_to_the_end, 63, **GATEWAYS),
