@@ -459,16 +459,17 @@ class Producer:
             if self._stage:
                 self._drainer = self.background.loop.create_task(self._give_when_there_is_room())
 
-    def _give(self) -> None:
-        """Moves staged records to the core producer, as long as its buffer has room."""
+    def _give(self) -> bool:
+        """Moves staged records to the core producer. Returns False if its buffer has no room for the next one."""
         place, stage = self._core.place, self._stage
-        freed = 0
+        freed, fits = 0, True
         while stage:
             future, topic, value, key, headers, partition, stamp, size = stage[0]
             try:
                 batch, index = place(topic, value, key, headers, partition, stamp)
                 future.given(batch, index, stamp)
             except BufferFullError:
+                fits = False
                 break
             except (
                 Exception,
@@ -486,13 +487,15 @@ class Producer:
             self._scheduled = bool(stage)
             if freed:
                 self._room.notify_all()
+        return fits
 
     async def _give_when_there_is_room(self) -> None:
         try:
             while self._stage:
-                *_, size = self._stage[0]
-                await self._core.room(size)
-                self._give()
+                # A record may also be left because another thread has staged it just now.
+                if not self._give():
+                    *_, size = self._stage[0]
+                    await self._core.room(size)
         finally:
             self._drainer = None
 

@@ -8,6 +8,7 @@ import sys
 
 import logeion
 from logeion.testing import Broker, Faults, TopicFactory
+from tests.cluster.broker import until
 
 MIB = 1 << 20
 # The defaults: 32 MiB of records that are not acknowledged, 32 MiB that were fetched ahead.
@@ -111,3 +112,26 @@ def test_a_consumer_with_a_slow_loop_holds_what_its_buffer_says(
     print(f"stalled {stalled / MIB:.0f} MiB, in all {grown / MIB:.0f} MiB above {found['before'] / MIB:.0f}")
     assert found["seen"] == 150_000
     assert grown < 3.0 * BUFFER
+
+
+def test_a_record_that_comes_just_after_a_hand_over_does_not_wait_for_a_half_empty_buffer(
+    logeion_broker: Broker, logeion_topic: TopicFactory, faults: Faults
+) -> None:
+    topic = logeion_topic()
+    with logeion.connect(logeion_broker.bootstrap) as client, client.producer(buffer_memory=400_000) as producer:
+        producer.send(topic, b"first").result(10)
+        faults.delay("Produce", 3600)
+        give = producer._give
+
+        def overtaken() -> object:
+            del producer._give
+            result = give()
+            producer.send(topic, b"late")
+            return result
+
+        producer._give = overtaken
+        producer.send(topic, bytes(200_000))
+        try:
+            until(lambda: producer._core.unacknowledged == 2, 10.0, "both records are in the buffer")
+        finally:
+            faults.clear()
