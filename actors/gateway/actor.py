@@ -36,13 +36,25 @@ class GatewayShell(Shell):
         # Until the metadata is known, clients wait in the sockets' backlog.
         while not await self.gateway.wait_until(lambda: bool(self.gateway.image.cluster_id), 10.0):
             log.warning("waiting for the controller")
-        # A restarted Controller knows only its snapshot at first. Old ACLs and passwords must not decide anything.
-        if config.acls.enabled or any(listener.uses_sasl for listener in config.listeners.all()):
-            while not await self.gateway.confirmation.catch_up():
-                log.warning("waiting for the leader of the metadata quorum, which knows the newest users and ACLs")
+        await self._catch_up()
         self.port: Port = self.serve_port(sockets)
         log.info("listening on %s", ", ".join(self.port.addresses))
         self.on_node_lane()
+
+    async def _catch_up(self) -> None:
+        """Wait for the newest metadata (G8): a restarted Controller knows only its snapshot at first."""
+        config = self.config
+        secured = config.acls.enabled or any(listener.uses_sasl for listener in config.listeners.all())
+        while (secured or config.cluster.voters) and not await self.gateway.confirmation.catch_up():
+            if not secured and self._knows_its_leaders():
+                return
+            log.warning("waiting for the leader of the metadata quorum, which knows the newest topics, users and ACLs")
+
+    def _knows_its_leaders(self) -> bool:
+        """Whether leaders run on this host, all in the epochs that the image names. They can serve without a quorum."""
+        image, leaders = self.gateway.image, self.gateway.leaders
+        states = ((image.partition(*key), epoch) for key, epoch in leaders.items())
+        return bool(leaders) and all(state is not None and state.leader_epoch >= epoch for state, epoch in states)
 
     async def bind_port(self) -> list[socket.socket]:
         """The sockets of all listeners, the same ports again after a restart."""
