@@ -50,3 +50,26 @@ def test_no_host_is_fenced_because_the_leading_controller_hangs(seed: int) -> No
     end = stage.engine.time + 3.0
     stage.wait(lambda: len(stage.isr) < 3 or stage.engine.time > end)
     assert stage.isr == [1, 2, 3]
+
+
+def test_no_gateway_answers_from_an_old_snapshot_after_a_power_cut_of_all_hosts() -> None:
+    stage = Stage(gateways=1, snapshot_bytes=600)
+    known = stage.controller().next_offset
+    hosts = [stage.down(node, power=True) for node in stage.hosts]
+    for host in hosts:
+        host.start()
+    stage.wait(lambda: any(one.serves for one in stage.gateways()))
+    assert all(one.gateway.applied > known for one in stage.gateways() if one.serves)
+    stage.calm()
+
+
+def test_a_gateway_that_restarts_without_a_quorum_serves_the_leaders_of_its_host() -> None:
+    stage = Stage(gateways=1)
+    node = stage.leader().host
+    for other in stage.followers():
+        stage.down(other)
+    stage.run(stage.engine.time + 2.0)
+    old = stage.a_gateway(node)
+    old.kill()
+    stage.wait(lambda: any(one is not old and one.serves for one in stage.gateways()))
+    assert stage.key in stage.a_gateway(node).gateway.leaders
