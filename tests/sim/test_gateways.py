@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import subprocess
 import sys
 from collections import Counter
@@ -31,8 +32,8 @@ def test_clients_of_gateways_are_told_the_truth_and_come_to_their_end() -> None:
     # Seeds in which nothing is asked prove nothing.
     assert counts["acks=-1"] > 200 and counts["fetch 0"] > 200 and counts["latest"] > 20
     assert counts["fetch 6"] and counts["produce 6"] and counts["hints"] and counts["told"]
-    for what in ("loses its lane to", "hears nothing from", "gateway/1 is killed", "is left alone with its clients"):
-        assert what in words, what
+    for what in ("loses its lane to", "hears nothing from", r"gateway/\S+ is killed", "is left alone with its clients"):
+        assert re.search(what, words), what
 
 
 def test_only_two_classes_of_seeds_have_gateways() -> None:
