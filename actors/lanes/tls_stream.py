@@ -2,7 +2,7 @@
 
 What waits to leave is gathered into one buffer a process, file ranges too, and is encrypted from there. So a connection
 holds no copy of a response. If the socket is full, OpenSSL keeps one record and must be offered the same bytes again.
-Those bytes stay at the front of the queue until then. Where the kernel encrypts, file ranges leave by ``sendfile``.
+Those bytes stay at the front of the queue until then.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import socket
 import ssl
 from typing import Any
 
-from logeion.host import cork, kernel_encrypts, read_into, wake_at
+from logeion.host import cork, read_into, wake_at
 from logeion.wire.buffers import FileRange
 
 from .stream import FrameStream
@@ -39,7 +39,6 @@ class TlsStream(FrameStream):
 
     def __init__(self, loop: asyncio.AbstractEventLoop, sock: ssl.SSLSocket, **options: Any) -> None:
         self._tls = sock
-        self._in_kernel = kernel_encrypts(sock)
         self._reads_soon = False
         self._wakes_at = 1
         super().__init__(loop, sock, **options)
@@ -90,7 +89,7 @@ class TlsStream(FrameStream):
     # Out
 
     def _send_file(self, part: FileRange) -> int:
-        return super()._send_file(part) if self._in_kernel else self._send_memory()
+        return self._send_memory()
 
     def _send_memory(self) -> int:
         data = _gathered[: self._gather()]
@@ -119,8 +118,6 @@ class TlsStream(FrameStream):
             room = _gathered[have : have + len(part)]
             if not isinstance(part, FileRange):
                 room[:] = memoryview(part)[: len(room)]
-            elif self._in_kernel:
-                break
             elif read_into(part.fd, room, part.position) < len(room):
                 raise OSError(0, "the file ended before the end of a range")
             have += len(room)

@@ -284,16 +284,6 @@ def wake_at(sock: socket.socket, size: int) -> None:
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, size)
 
 
-def kernel_encrypts(sock: socket.socket) -> bool:
-    """Whether OpenSSL has given the kernel the keys for what this socket sends (kernel TLS)."""
-    sol_tls, tls_tx, header_size = 282, 1, 4
-    try:
-        # The header names the version and the cipher.
-        return any(sock.getsockopt(sol_tls, tls_tx, header_size))
-    except OSError:
-        return False
-
-
 def prepare_stream(sock: socket.socket, buffer: int) -> None:
     """Set the socket's buffers to so many bytes (0: as they are), and let small frames of TCP leave at once."""
     if buffer:

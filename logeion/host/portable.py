@@ -367,11 +367,6 @@ def wake_at(sock: socket.socket, size: int) -> None:
     """Nothing: the socket is readable with every byte, which only costs more turns."""
 
 
-def kernel_encrypts(sock: socket.socket) -> bool:
-    """Never: macOS has no kernel TLS."""
-    return False
-
-
 def prepare_stream(sock: socket.socket, buffer: int) -> None:
     """macOS refuses large buffers, and any option once the peer has gone. The next read tells of that."""
     for option in (socket.SO_SNDBUF, socket.SO_RCVBUF):
