@@ -35,12 +35,7 @@ install: $(VENV)/.installed ## make .venv with everything in it (does nothing wh
 
 .PHONY: test
 test: install ## the whole test suite (TESTS=tests/wire for a part)
-	$(PY) -m pytest -n 4 --dist worksteal -m 'not alone' $(TESTS) || case $$? in \
-		$(NO_TESTS)) ;; \
-		1) echo 'What has failed beside others is tried alone, which decides:'; \
-			$(PY) -m pytest --last-failed --last-failed-no-failures none -m 'not alone' $(TESTS) ;; \
-		*) exit 1 ;; \
-	esac
+	$(PY) -m pytest -n 4 --dist worksteal -m 'not alone' $(TESTS) || test $$? = $(NO_TESTS)
 	$(PY) -m pytest -m alone $(TESTS) || test $$? = $(NO_TESTS)
 
 .PHONY: check

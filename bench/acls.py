@@ -47,7 +47,7 @@ def broker_with(acls: bool) -> Iterator[tuple[WireClient, list[int]]]:
     with tempfile.TemporaryDirectory(prefix="logeion-bench-") as folder:
         settings = Path(folder, "node.toml")
         settings.write_text('[storage]\nflush = "os"\n' + acls * "[acls]\nenabled = true\nallow_if_no_acl = true\n")
-        with running_broker(Path(folder), "--config", str(settings), shared=True) as broker:
+        with running_broker(Path(folder), "--config", str(settings)) as broker:
             with WireClient(broker.bootstrap) as client, logeion.Admin(bootstrap_servers=broker.bootstrap) as admin:
                 admin.create_acls(ACLS if acls else ())
                 client.create(NAME, 2)

@@ -383,7 +383,8 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
         settings = folder / "settings.toml"
-        settings.write_text("[groups]\nconsumer_heartbeat_interval_ms = 300\n")
+        # A process for each actor shows what one Coordinator, or the index, takes of memory and time.
+        settings.write_text("[node]\nworkers = 1000\n[groups]\nconsumer_heartbeat_interval_ms = 300\n")
         for part in wanted:
             with running_broker(folder / part, "--config", str(settings)) as broker:
                 produced(broker, "t", 1)

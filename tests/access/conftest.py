@@ -14,6 +14,6 @@ def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Broker]:
     """Resources without ACLs are open, so a test needs no password, and its ACLs close only its own resources."""
     folder = tmp_path_factory.mktemp("guarded")
     (folder / "node.toml").write_text("[acls]\nenabled = true\nallow_if_no_acl = true\n")
-    with running_broker(folder, "--config", str(folder / "node.toml"), shared=True) as broker:
+    with running_broker(folder, "--config", str(folder / "node.toml")) as broker:
         yield broker
         assert "Traceback" not in broker.log.read_text(), broker.tail()

@@ -131,5 +131,5 @@ def secured_broker(files: Secrets, more: str = "", *flags: str) -> Iterator[Brok
     """``more`` continues the settings."""
     settings = files.folder / "node.toml"
     settings.write_text(files.settings() + more)
-    with running_broker(files.folder / "broker", "--config", str(settings), *flags, shared=True) as broker:
+    with running_broker(files.folder / "broker", "--config", str(settings), *flags) as broker:
         yield broker

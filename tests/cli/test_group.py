@@ -20,7 +20,7 @@ from tests.interop.members.driver import MemberProcess
 
 @pytest.fixture(scope="module")
 def bootstrap(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    with running_broker(tmp_path_factory.mktemp("cli"), shared=True) as broker:
+    with running_broker(tmp_path_factory.mktemp("cli")) as broker:
         yield broker.bootstrap
 
 

@@ -24,7 +24,7 @@ from tests.cluster.broker import running_broker, until
 
 @pytest.fixture(scope="module")
 def bootstrap(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    with running_broker(tmp_path_factory.mktemp("publishing"), shared=True) as broker:
+    with running_broker(tmp_path_factory.mktemp("publishing")) as broker:
         logeion(broker.bootstrap, "topic", "create", "orders", "-p", "1")
         yield broker.bootstrap
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import os
 import random
-import signal
 import uuid
 from collections.abc import Awaitable, Callable, Iterator
 from typing import Any
@@ -198,7 +197,7 @@ def test_killed_partitions_cost_a_pause_and_nothing_else(bootstrap: str, broker:
             for number in range(3000):
                 sent.append(producer.send_nowait(topic, b"%d" % number, partition=number % 2))
                 if number in (1000, 2000):
-                    os.kill(broker.pid_of(f"partition {topic}-{number % 2}"), signal.SIGKILL)
+                    broker.kill(f"partition/{topic}-{number % 2}")
                 await asyncio.sleep(0)
             for delivery in sent:
                 await delivery

@@ -11,6 +11,7 @@ import struct
 import subprocess
 import sys
 import time
+import urllib.request
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -37,19 +38,14 @@ def until(condition: Callable[[], Any], seconds: float, what: str = "") -> Any:
 
 
 class Broker:
-    """One ``logeion up``. ``flags`` are appended to the command.
+    """One ``logeion up``. ``flags`` are appended to the command."""
 
-    Tests find an actor by the title of its process, so each actor has a worker of its own. With ``shared``, the actors
-    share workers, as they do for users.
-    """
-
-    def __init__(self, folder: Path, *flags: str, shared: bool = False) -> None:
+    def __init__(self, folder: Path, *flags: str) -> None:
         folder.mkdir(parents=True, exist_ok=True)
         self.data = folder / "data"
         self.ready_file = folder / "ready"
         self.log = folder / "log"
         self.flags = flags
-        self._settings = {} if shared else {"LOGEION_NODE__WORKERS": "1000"}
         self.process: subprocess.Popen[bytes] | None = None
         # How long the last start took.
         self.took = 0.0
@@ -61,13 +57,7 @@ class Broker:
         command = [sys.executable, "-m", "logeion", "up", "--port", "0", "--admin-port", "0"]
         command += ["--data", str(self.data), "--ready-file", str(self.ready_file), *self.flags]
         with self.log.open("ab") as log:
-            process = subprocess.Popen(
-                command,
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=subprocess.STDOUT,
-                env=os.environ | self._settings,
-            )
+            process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=subprocess.STDOUT)
         self.process = process
         until(lambda: self.ready_file.exists() or process.poll() is not None, READY_S, "ready")
         assert process.poll() is None, f"up ended with {process.returncode}:\n{self.tail()}"
@@ -117,6 +107,29 @@ class Broker:
         """The one process of this name, once there is exactly one."""
         return int(until(lambda: self.pids(name) if len(self.pids(name)) == 1 else None, 5.0, name)[0])
 
+    def actors(self) -> dict[str, dict[str, Any]]:
+        """The actors as the admin HTTP lists them, by id."""
+        with urllib.request.urlopen(f"http://{self.admin}/api/actors", timeout=READY_S) as answer:
+            return {row["id"]: row for row in json.load(answer)}
+
+    def process_of(self, actor: str) -> int:
+        """The process in which an actor such as ``partition/orders-0`` runs, once it does. Others may share it."""
+
+        def running() -> int | None:
+            with contextlib.suppress(OSError, KeyError):
+                row = self.actors()[actor]
+                if row["state"] == "running" and row["pid"] in self.processes():
+                    return int(row["pid"])
+            return None
+
+        return int(until(running, READY_S, f"{actor} runs"))
+
+    def kill(self, actor: str) -> None:
+        """``kill -9`` of the process in which this actor runs; returns when that process is gone."""
+        pid = self.process_of(actor)
+        os.kill(pid, signal.SIGKILL)
+        until(lambda: pid not in self.processes(), STOP_S, f"the process of {actor} ends")
+
     def serves(self) -> bool:
         """Whether the Kafka port answers a request now."""
         host, _, port = self.bootstrap.rpartition(":")
@@ -157,9 +170,9 @@ def gone(before: dict[int, str], seconds: float = 2.0) -> None:
 
 
 @contextlib.contextmanager
-def running_broker(folder: Path, *flags: str, shared: bool = False) -> Iterator[Broker]:
+def running_broker(folder: Path, *flags: str) -> Iterator[Broker]:
     """A broker that serves; stopped at the end, with the proof that no process is left."""
-    broker = Broker(folder, *flags, shared=shared)
+    broker = Broker(folder, *flags)
     try:
         broker.start()
         yield broker

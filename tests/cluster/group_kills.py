@@ -8,9 +8,7 @@ from __future__ import annotations
 
 import argparse
 import contextlib
-import os
 import random
-import signal
 import sys
 import tempfile
 import threading
@@ -23,7 +21,7 @@ import kafka
 from kafka.admin import KafkaAdminClient, NewTopic
 
 from tests.checker.groups import Assignment, Commit, Delivery, Verdict, judge
-from tests.cluster.broker import Broker, running_broker, until
+from tests.cluster.broker import Broker, running_broker
 from tests.interop.members.driver import MemberProcess, until_owned, until_told
 
 # The new protocol's members beat and lapse as the broker says: as often as the others do here.
@@ -93,11 +91,6 @@ class Outcome(NamedTuple):
     longest_s: float
 
 
-def coordinator_pid(broker: Broker, group: str) -> int | None:
-    pids = broker.pids(f"coordinator {group} ")
-    return pids[0] if len(pids) == 1 else None
-
-
 class Population:
     """The members: who is there now, and everybody who ever was."""
 
@@ -154,14 +147,13 @@ def run(
         )
         producing = Producing(broker.bootstrap, topic, PER_SECOND)
         for _ in range(kills):
-            pid = until(lambda: coordinator_pid(broker, group), 10, f"a coordinator\n{broker.tail()}")
             counts = [len(one.of("commit")) for one in population.there]
-            os.kill(pid, signal.SIGKILL)
+            broker.kill(f"coordinator/{group}")
             killed = time.monotonic()
             first_kill = first_kill or killed
             if churn or chance.random() < 0.2:
                 # The next kill finds the group in the middle of something.
-                until(lambda pid=pid: coordinator_pid(broker, group) not in (None, pid), 20, broker.tail())
+                broker.process_of(f"coordinator/{group}")
                 if churn:
                     if chance.random() < 0.4:
                         population.churn(chance)

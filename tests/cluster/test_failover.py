@@ -32,14 +32,21 @@ def test_every_node_lists_the_processes_that_run(cluster: Cluster) -> None:
     create_topic(cluster.bootstrap, "listed", 3, 3, IN_SYNC)
     cluster.wait_healthy()
 
-    def listed_as_they_run() -> dict[int, tuple[int, str]] | None:
+    def listed_as_they_run() -> list[tuple[int, int, str]] | None:
         """A spare that was forked a moment ago goes by its Supervisor's title still."""
-        running = {actor.pid: (actor.node, actor.kind) for actor in cluster.actors() if actor.kind not in UNLISTED}
-        listed = {row["pid"]: (node, row["kind"]) for node in cluster.nodes for row in cluster.rows(node)}
+        running = sorted(
+            (one.pid, one.node, one.kind) for one in cluster.actors() if one.kind not in (*UNLISTED, "worker")
+        )
+        listed = sorted(
+            (row["pid"] or 0, node, row["kind"])
+            for node in cluster.nodes
+            for row in cluster.rows(node)
+            if row["kind"] != "worker"
+        )
         return running if listed == running else None
 
     running = until(listed_as_they_run, 10.0, "every node lists the processes that run")
-    assert len([1 for _, kind in running.values() if kind == "partition"]) >= 3
+    assert len([1 for _, _, kind in running if kind == "partition"]) >= 3
 
 
 # What strikes, how often, and how many milliseconds no record may be acknowledged, also on a busy machine. The load,

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import json
-import os
 import re
-import signal
 import subprocess
 import time
 from collections.abc import Iterator
@@ -15,6 +13,7 @@ from typing import Any
 import pytest
 
 from logeion.actors.coordinator.stored import is_msgpack
+from logeion.testing.disturb import disturb
 from logeion.wire import apis, errors
 from logeion.wire.records import Record, read_records
 from tests.actors.coordinator.test_machine import subscription
@@ -87,7 +86,7 @@ def migrated(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Broker,
         join_classic(broker, "classic")
         join_consumer(broker, "mixed")
         join_classic(broker, "mixed")
-        until(lambda: not broker.pids("logeion[1] coordinator idle"), 30, "an idle Coordinator ends")
+        until(lambda: "coordinator/idle" not in broker.actors(), 30, "an idle Coordinator ends")
         assert formats(broker) == {"msgpack"}
         before = described(broker)
         finalise(broker, 2, UPGRADE)
@@ -113,13 +112,13 @@ def test_migrated_groups_are_the_same_after_a_restart(migrated: tuple[Broker, li
     assert Position(broker.bootstrap, "t", "idle").stable() == 7
 
 
-@pytest.mark.parametrize("victim", ["coordinator __consumer_offsets-0", "partition __consumer_offsets-0"])
+@pytest.mark.parametrize("victim", ["index/__consumer_offsets-0", "partition/__consumer_offsets-0"])
 def test_pending_offsets_outlive_the_actors_of_their_group(broker: Broker, victim: str) -> None:
     position = Position(broker.bootstrap, "t")
     position.commit(1)
     commits, aborts = Committer(position, 5), Committer(position, 3)
     assert commits.commit(2) == aborts.commit(3) == 0
-    os.kill(broker.pid_of(f"logeion[1] {victim}"), signal.SIGKILL)
+    broker.kill(victim)
     assert (position.fetch(), position.fetch(stable=False)) == ((UNSTABLE, -1), (0, 1))
     join_classic(broker, position.group)
     assert position.fetch() == (UNSTABLE, -1), "a new Coordinator has loaded the pending offsets"
@@ -136,15 +135,15 @@ def test_offsets_that_reach_the_log_after_the_abort_are_refused(broker: Broker, 
     join_classic(broker, position.group)
     producer = Committer(position, version)
     assert producer.commit(1) == 0
-    coordinator = broker.pid_of(f"logeion[1] coordinator {position.group}")
+    coordinator = f"coordinator/{position.group}"
     with ThreadPoolExecutor() as pool, WireClient(broker.bootstrap) as wire:
         end = wire.latest("__consumer_offsets", 0)
-        os.kill(coordinator, signal.SIGSTOP)
+        assert not disturb(broker.data, coordinator, "pause", 20)
         late = pool.submit(producer.commit, 2, add=False, **producer.ids)
         time.sleep(0.3)  # nothing may happen: the verified commit waits for its Coordinator
         producer.end(commit=False)
         until(lambda: wire.latest("__consumer_offsets", 0) > end, 20, "the marker")
-        os.kill(coordinator, signal.SIGCONT)
+        assert not disturb(broker.data, coordinator, "resume", 20)
         assert late.result() == error.code
     assert position.fetch() == (0, -1)
 

@@ -37,7 +37,7 @@ def test_many_partitions_stop_cleanly_keep_their_records_and_are_deleted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, flush: str
 ) -> None:
     monkeypatch.setenv("LOGEION_NODE__WORKERS", "1")
-    with running_broker(tmp_path, shared=True) as broker:
+    with running_broker(tmp_path) as broker:
         create_topic(broker.bootstrap, "many", COUNT, 1, {"logeion.flush": flush})
         assert [write_to_each(broker.bootstrap) for _ in range(2)] == [{0}, {1}]
         assert broker.stop() == 0

@@ -95,7 +95,7 @@ def test_what_was_acknowledged_is_seen_after_restarts_of_the_partition_and_of_a_
         with contextlib.ExitStack() as stack:
             clients = at_each_gateway(broker, stack)
             offset = produce(clients[0])
-            os.kill(broker.pid_of(f"partition {TOPIC}-1"), signal.SIGKILL)
+            broker.kill(f"partition/{TOPIC}-1")
             # The old leader's last record, then the new one's first.
             assert not missed(clients, offset)
             assert not missed(clients, produce(clients[1]))

@@ -56,7 +56,7 @@ def bootstrap(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     settings = folder / "settings.toml"
     # Members of the new protocol beat as often as the broker says: for tests, as often as the others do.
     settings.write_text("[groups]\nconsumer_heartbeat_interval_ms = 300\n")
-    with running_broker(folder, "--config", str(settings), shared=True) as broker:
+    with running_broker(folder, "--config", str(settings)) as broker:
         yield broker.bootstrap
 
 

@@ -27,7 +27,7 @@ INTERNAL = (
 
 @pytest.fixture
 def source(tmp_path: Path) -> Iterator[str]:
-    with running_broker(tmp_path / "source", shared=True) as broker:
+    with running_broker(tmp_path / "source") as broker:
         yield broker.bootstrap
 
 
