@@ -9,13 +9,33 @@ import msgspec
 from .operations import ClusterState, NodeState, PartitionState
 from .transaction_info import HangingTransaction
 
+# What the error of a probe says about a leader.
+_CAUSES = {
+    "REQUEST_TIMED_OUT": "does not answer",
+    "KAFKA_STORAGE_ERROR": "cannot write: its disk is full, fails or hangs",
+    "OFFSET_NOT_AVAILABLE": "waits for its followers or the controller",
+}
+
+
+class Stalled(msgspec.Struct, frozen=True):
+    """A partition whose leader could take no record. ``error`` is the name of Kafka's error."""
+
+    state: PartitionState
+    error: str
+
+    def __str__(self) -> str:
+        if self.state.leader < 0:
+            return f"{_name(self.state)} has no leader"
+        cause = _CAUSES.get(self.error, f"does not serve ({self.error})")
+        return f"{_name(self.state)} takes no records: the leader on node {self.state.leader} {cause}"
+
 
 class Health(msgspec.Struct, frozen=True):
     """The state of a cluster's health.
 
-    A cluster is healthy if its metadata quorum has a leader, no node is fenced or silent, and every partition has a
-    leader and all of its replicas in sync. Replicas that a reassignment still adds do not count. No transaction
-    may hang. ``unregistered`` are the voters that should be nodes too, and are not.
+    A cluster is healthy if its metadata quorum has a leader, no node is fenced or silent, and every partition has all
+    of its replicas in sync and a leader that could take records. Replicas that a reassignment still adds do not count.
+    No transaction may hang. ``unregistered`` are the voters that should be nodes too, and are not.
     """
 
     cluster_id: str | None
@@ -30,11 +50,11 @@ class Health(msgspec.Struct, frozen=True):
     under_replicated: tuple[PartitionState, ...]
     hanging: tuple[HangingTransaction, ...] = ()
     unregistered: tuple[int, ...] = ()
+    stalled: tuple[Stalled, ...] = ()
 
     @property
     def healthy(self) -> bool:
-        troubles = (self.unregistered, self.fenced, self.silent, self.offline, self.under_replicated, self.hanging)
-        return self.controller is not None and not any(troubles)
+        return not self.problems
 
     @property
     def problems(self) -> list[str]:
@@ -48,6 +68,7 @@ class Health(msgspec.Struct, frozen=True):
             f"node {one.node} does not answer at {one.host}:{one.port}" for one in self.nodes if one.node in self.silent
         ]
         found += [f"{_name(one)} has no leader" for one in self.offline]
+        found += map(str, self.stalled)
         found += [
             f"{_name(one)} refuses acks=all: in sync {_nodes(one.in_sync)} of replicas {_nodes(one.replicas)}"
             for one in self.under_min_isr

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from logeion.wire.apis import (
+    PROBE_REPLICA_ID,
     ListOffsetsPartition,
     ListOffsetsPartitionResponse,
     ListOffsetsRequest,
@@ -56,9 +57,7 @@ async def list_offsets(
     async def find(item: tuple[Topic | None, ListOffsetsPartition]) -> ListOffsetsPartitionResponse:
         topic, asked = item
         try:
-            found = await _find(
-                gateway, topic, asked, version, deadline, began, request.isolation_level == READ_COMMITTED
-            )
+            found = await _find(gateway, topic, asked, version, deadline, began, request)
         except KafkaError as error:
             code = error.code
             if code == OffsetNotAvailableError.code and version < NOT_AVAILABLE_SINCE:
@@ -88,7 +87,7 @@ async def _find(
     version: int,
     deadline: Deadline,
     began: float,
-    read_committed: bool,
+    request: ListOffsetsRequest,
 ) -> OffsetFound:
     if topic is None:
         raise UnknownTopicOrPartitionError("there is no such topic")
@@ -112,6 +111,7 @@ async def _find(
     def message(epoch: int) -> FindOffset:
         if epoch < needed:
             raise NotLeaderOrFollowerError("the partition's new leader is not ready yet")
-        return FindOffset(epoch=epoch, timestamp=timestamp, read_committed=read_committed)
+        read_committed, probe = request.isolation_level == READ_COMMITTED, request.replica_id == PROBE_REPLICA_ID
+        return FindOffset(epoch=epoch, timestamp=timestamp, read_committed=read_committed, probe=probe)
 
     return await ask_partition(gateway, topic.topic_id, asked.partition_index, message, OffsetFound, deadline)

@@ -99,11 +99,15 @@ class Advanced(Message, frozen=True, kw_only=True):
 
 
 class FindOffset(Message, frozen=True, kw_only=True):
-    """Gateway to Partition: ListOffsets; ``timestamp`` is milliseconds or a special value (-1 … -6)."""
+    """Gateway to Partition: ListOffsets; ``timestamp`` is milliseconds or a special value (-1 … -6).
+
+    A ``probe`` is refused while the leader could take no records.
+    """
 
     epoch: int
     timestamp: int
     read_committed: bool = False
+    probe: bool = False
 
 
 class OffsetFound(Message, frozen=True, kw_only=True):

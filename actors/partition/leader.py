@@ -18,6 +18,7 @@ from logeion.wire.errors import (
     ConfigError,
     InvalidRequestError,
     KafkaError,
+    KafkaStorageError,
     StorageError,
     UnknownServerError,
 )
@@ -276,6 +277,8 @@ class LeaderService:
         match message:
             case FindOffset():
                 self._check(message.epoch)
+                if message.probe and (obstacle := self.obstacle()):
+                    raise KafkaStorageError(obstacle)
                 return self._find(message.timestamp, read_committed=message.read_committed)
             case FindEpochEnd():
                 self._check(message.epoch)
@@ -294,6 +297,10 @@ class LeaderService:
                 self.configure(message.configs)
                 return Done()
         raise InvalidRequestError(f"a partition does not answer {type(message).__name__}")
+
+    def obstacle(self) -> str:
+        """Why the disk keeps this leader from taking records now; empty if it does not."""
+        return "a sync of the log hangs" if self.log.config.flush == "ack" and self.syncer.overdue else ""
 
     def described(self) -> LogDescribed:
         """The log's figures."""

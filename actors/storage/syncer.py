@@ -22,6 +22,8 @@ INLINE_BATCHES = 1
 INLINE_BYTES = 262_144
 # The loop also syncs a few logs in a row, if each has grown by at most so much.
 SMALL_BYTES = 32_768
+# A sync that has run for this long makes the cluster unhealthy.
+OVERDUE_S = 10.0
 
 
 def _nothing() -> None:
@@ -57,6 +59,7 @@ class LogSyncer:
         # The size of the log when the last sync began.
         self._prepared_size = 0
         self._runs = False
+        self._began = 0.0
         self._again = False
         self._drained: Callable[[], None] | None = None
 
@@ -64,6 +67,11 @@ class LogSyncer:
     def runs(self) -> bool:
         """Whether a sync of the log is under way."""
         return self._runs
+
+    @property
+    def overdue(self) -> bool:
+        """Whether the sync under way seems to hang."""
+        return self._runs and self._loop.time() > self._began + OVERDUE_S
 
     def sync(self, batches: int, size: int) -> None:
         """Sync all that is written; ``batches`` and ``size`` (bytes) tell how much of it is new."""
@@ -123,7 +131,7 @@ class LogSyncer:
             if job.urgent:
                 self._loop.call_soon(self._done, self._log.synced_end)
             return False
-        self._runs = True
+        self._runs, self._began = True, self._loop.time()
         return True
 
     def note(self, job: Job) -> Callable[[], None]:

@@ -77,7 +77,19 @@ async def examine(cluster: Cluster, older_than_s: float | None = OLDER_THAN_S) -
     least = await operations.min_in_sync(one.topic for one in partitions)
     silent = await operations.silent(node for node in state.nodes if not node.fenced)
     found = await _with_unregistered(cluster, judge(state, controller, partitions, least, adding, silent), voting)
-    return await _with_hanging(cluster, found, older_than_s)
+    return await _with_hanging(cluster, await _with_stalled(cluster, found, partitions), older_than_s)
+
+
+async def _with_stalled(cluster: Cluster, found: Health, partitions: list[PartitionState]) -> Health:
+    """Adds the leaders that could take no records. Without a controller, no leader can confirm that it still leads."""
+    from msgspec.structs import replace
+
+    from logeion.client.probe import stalled
+
+    if found.controller is None:
+        return found
+    away = {-1, *found.fenced, *found.silent}
+    return replace(found, stalled=tuple(await stalled(cluster, [one for one in partitions if one.leader not in away])))
 
 
 async def _with_unregistered(cluster: Cluster, found: Health, voting: set[int]) -> Health:
@@ -110,7 +122,7 @@ async def _with_hanging(cluster: Cluster, found: Health, older_than_s: float | N
         UnsupportedVersionError,
     )
 
-    if older_than_s is None or found.controller is None or found.silent or found.offline:
+    if older_than_s is None or found.controller is None or found.silent or found.offline or found.stalled:
         return found
     try:
         hanging = await TransactionAdmin(cluster).hanging_transactions(older_than_s=older_than_s)
@@ -136,8 +148,8 @@ def health(wait_s: float | None, older_than_s: float, output: str, bootstrap: st
 
     The exit code is 0 for a healthy cluster. Otherwise it is 10, and the command lists the problems.
 
-    The cluster is healthy if the metadata quorum has a leader, every voter and node runs, every partition has a
-    leader and all of its replicas in sync, and no transaction hangs.
+    The cluster is healthy if the metadata quorum has a leader, every voter and node runs, all replicas are in sync,
+    every partition's leader answers and could take records, and no transaction hangs. The check writes no record.
     """
     found = _healthy_within(wait_s, older_than_s, bootstrap, timeout_s)
     if output == "json":
@@ -194,6 +206,7 @@ def _health_object(found: Health) -> dict[str, Any]:
         "topics": found.topics,
         "partitions": found.partitions,
         "offline": [_partition_object(one) for one in found.offline],
+        "stalled": [{**_partition_object(one.state), "error": one.error} for one in found.stalled],
         "under_min_isr": [_partition_object(one) for one in found.under_min_isr],
         "under_replicated": [_partition_object(one) for one in found.under_replicated],
         "hanging_transactions": [hanging_object(one) for one in found.hanging],

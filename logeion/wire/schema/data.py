@@ -20,6 +20,10 @@ from ..fields import (
     Uuid,
 )
 
+# A ListOffsets request with this ``replica_id`` also asks whether the leader could take records. If the leader could
+# not, Logeion answers KAFKA_STORAGE_ERROR. Apache Kafka answers such a request as it answers a follower.
+PROBE_REPLICA_ID = -100
+
 
 class PartitionProduceData(Struct):
     """An element of ``ProduceRequest.topic_data.partition_data``."""
