@@ -8,10 +8,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from typing import Any
 
-try:
-    import re2
-except ImportError:  # pragma: no cover - no wheel for this machine
-    re2 = None
+import re2
 
 LENGTH_MAX = 32_767
 # The bytes of one compiled pattern. This also bounds the time of a match: about 3 ms for the worst pattern and name.
@@ -20,8 +17,6 @@ MEMORY_MAX = 256 * 1024
 
 def compiled(pattern: str) -> Any:
     """The compiled pattern, which has ``fullmatch``; raises ValueError that says what is wrong with the pattern."""
-    if re2 is None:
-        raise ValueError("patterns need the package google-re2, which is not installed on the broker")
     if len(pattern) > LENGTH_MAX:
         raise ValueError(f"a pattern of {len(pattern)} characters, {LENGTH_MAX} are allowed")
     options = re2.Options()
