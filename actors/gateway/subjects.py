@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from logeion.wire.errors import ConfigError
 
-_PART = r"((?:\\.|[^\\/])*+)"
+_PART = r"((?:\\.|[^\\/])*)"
 _RULE = rf"\s*(?:DEFAULT|RULE:{_PART}/{_PART}/([LU]?))\s*(?:,\s*|\Z)"
 # In a replacement, as in Java: an escaped character, a group by its name, a group by its number.
 _REFERENCE = r"\\(.)|\$\{(\w+)\}|\$([0-9]{1,9})"

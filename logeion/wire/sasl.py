@@ -15,12 +15,15 @@ PLAIN, OAUTHBEARER = "PLAIN", "OAUTHBEARER"
 Conversation = Generator[bytes, bytes, None]
 """A client's side: it yields each message and is sent the broker's answer. It ends when the client is authenticated."""
 
+# How often a group may repeat, because each repetition takes memory. A possessive group would take none, but Python
+# before 3.11.5 matches such groups wrongly.
+REPEATS = 16_384
 # A user's name as RFC 5801 writes it, and the header that SCRAM and OAUTHBEARER share. Kafka has no channel binding.
-NAME = r"(?:[^\x00=,]|=2C|=3D)++"
+NAME = rf"(?:[^\x00=,]++|=2C|=3D){{1,{REPEATS}}}"
 GS2_HEADER = rf"[ny],(?:a=(?P<acts_as>{NAME}))?,"
 
 _KEY, _VALUE = r"[A-Za-z]++", r"[\x20-\x7e\t\r\n]*+"
-_BEARER_MESSAGE = rf"{GS2_HEADER}\x01(?P<pairs>(?:{_KEY}={_VALUE}\x01)*+)\x01"
+_BEARER_MESSAGE = rf"{GS2_HEADER}\x01(?P<pairs>(?:{_KEY}={_VALUE}\x01){{0,{REPEATS}}})\x01"
 _BEARER = r"(?i:bearer) ++([A-Za-z0-9._~+/-]++=*+)"
 
 # The client's answer to a broker that has refused its token.

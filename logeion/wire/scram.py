@@ -12,7 +12,7 @@ import hmac
 from dataclasses import dataclass, field
 
 from .errors import SaslAuthenticationFailedError
-from .sasl import GS2_HEADER, NAME, Conversation, check_acts_as, escape, parse, unescape
+from .sasl import GS2_HEADER, NAME, REPEATS, Conversation, check_acts_as, escape, parse, unescape
 
 SHA_256, SHA_512 = "SCRAM-SHA-256", "SCRAM-SHA-512"
 HASHES: dict[str, str] = {SHA_256: "sha256", SHA_512: "sha512"}
@@ -25,9 +25,9 @@ ITERATIONS_MIN, ITERATIONS_MAX = 4096, 16_384
 CLIENT_ITERATIONS_MAX = 1_000_000
 
 _NONCE = r"r=(?P<nonce>[\x21-\x2b\x2d-\x7e]++)"
-_BASE64 = r"(?:[A-Za-z0-9+/]{4})*+(?:[A-Za-z0-9+/]{3}=|[A-Za-z0-9+/]{2}==)?"
+_BASE64 = rf"(?:[A-Za-z0-9+/]{{4}}){{0,{REPEATS}}}(?:[A-Za-z0-9+/]{{3}}=|[A-Za-z0-9+/]{{2}}==)?"
 # Unknown extensions are ignored. The attribute m marks an extension that must not be ignored, and p is the proof.
-_EXTENSIONS = r"(?:,(?![mp]=)[A-Za-z]++=[^\x00,]++)*+"
+_EXTENSIONS = rf"(?:,(?![mp]=)[A-Za-z]++=[^\x00,]++){{0,{REPEATS}}}"
 _CLIENT_FIRST = rf"(?P<header>{GS2_HEADER})(?P<bare>n=(?P<user>{NAME}),{_NONCE}{_EXTENSIONS})"
 _SERVER_FIRST = rf"{_NONCE},s=(?P<salt>{_BASE64}),i=(?P<iterations>[1-9][0-9]{{0,9}}){_EXTENSIONS}"
 _CLIENT_FINAL = rf"(?P<bare>c=(?P<header>{_BASE64}),{_NONCE}{_EXTENSIONS}),p=(?P<proof>{_BASE64})"
