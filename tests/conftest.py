@@ -34,6 +34,7 @@ IMPORTED = pytest.StashKey[set[str]]()
 
 
 def pytest_configure(config: pytest.Config) -> None:
+    config.pluginmanager.import_plugin("tests.skips")
     config.stash[IMPORTED] = set()
     # Collecting the tests and simulating worlds make many objects and little garbage.
     gc.set_threshold(50_000)

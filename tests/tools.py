@@ -1,7 +1,6 @@
 """Outside tools that some tests need (kcat, node, a JDK, root): absent, the test is skipped and says why.
 
-With LOGEION_REQUIRE_ALL=1, as in `.ci/run`, an absent tool is a failure: a suite that skips what it cannot run is
-green for nothing.
+With LOGEION_REQUIRE_ALL=1, as in `.ci/run`, such a skip is a failure (see skips.py).
 """
 
 from __future__ import annotations
@@ -34,9 +33,7 @@ def pairs(rows: Iterable[A], columns: Sequence[B]) -> list[tuple[A, B]]:
 
 
 def missing(reason: str) -> NoReturn:
-    """Skip this test for a reason that a person can act on, or fail it where everything is required."""
-    if os.environ.get("LOGEION_REQUIRE_ALL") == "1":
-        pytest.fail(f"{reason} (LOGEION_REQUIRE_ALL=1)", pytrace=False)
+    """Skip this test for a reason that a person can act on."""
     pytest.skip(reason)
 
 

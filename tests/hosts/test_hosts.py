@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import subprocess
 import sys
 from pathlib import Path
@@ -17,20 +16,10 @@ from tests.tools import ROOT
 pytestmark = [pytest.mark.alone, pytest.mark.timeout(600)]
 
 SLICE = ("clock_jump", "power_one", "split_halves", "disk_sync_error", "split_one_way", "power_all", "damage")
-# Anomalies that only say that something took too long.
-LATE = ("stuck", "no failover")
-# From this load average for each core on, a missed deadline says nothing about the product.
-OVERLOADED = 5
-
-
-def skip_if_overloaded(what: str) -> None:
-    if (load := os.getloadavg()[0]) > OVERLOADED * len(os.sched_getaffinity(0)):
-        pytest.skip(f"no verdict at a load average of {load:.0f}: {what}")
 
 
 @pytest.fixture(scope="module", autouse=True)
 def _possible() -> None:
-    # This skips even with LOGEION_REQUIRE_ALL=1, for no package can give a kernel namespaces or FUSE.
     if obstacle := sandbox.obstacle():
         pytest.skip(obstacle)
 
@@ -44,8 +33,6 @@ def failures(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
 
 @pytest.mark.parametrize("name", controls.NAMES)
 def test_the_control_shows_that(failures: dict[str, str], name: str) -> None:
-    if failures[name]:
-        skip_if_overloaded(failures[name])
     assert not failures[name], failures[name]
 
 
@@ -65,9 +52,6 @@ def test_faults_of_hosts_lose_no_acknowledged_record(tmp_path: Path) -> None:
     rounds, end = chaos.run(tmp_path, *arguments)
     shown = results.shown([(rounds, end)])
     assert end.left_behind == []
-    assert all(name.startswith(LATE) for one in rounds for name in one.outcome.anomalies), shown
-    if end.code:
-        skip_if_overloaded(shown)
     assert end.code == 0, shown
     outcome = rounds[0].outcome
     assert outcome.counts == dict.fromkeys(SLICE, 1)

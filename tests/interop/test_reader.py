@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
-from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+from confluent_kafka import Consumer, Producer, TopicPartition
 
 import logeion
 
@@ -81,10 +81,7 @@ def test_positions_that_an_open_transaction_commits_are_waited_for(bootstrap: st
     client.admin.create_topic(topic, partitions=1)
     write(client, topic, 0, [b"%d" % number for number in range(5)])
     producer = Producer({"bootstrap.servers": bootstrap, "transactional.id": topic})
-    try:
-        producer.init_transactions(20)
-    except KafkaException as error:
-        pytest.skip(f"this broker serves no transactions: {error}")
+    producer.init_transactions(20)
     other = Consumer({"bootstrap.servers": bootstrap, "group.id": group})
     producer.begin_transaction()
     producer.send_offsets_to_transaction([TopicPartition(topic, 0, 3)], other.consumer_group_metadata(), 20)

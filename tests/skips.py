@@ -1,0 +1,53 @@
+"""With LOGEION_REQUIRE_ALL=1, as in `.ci/run`, a test that does not pass has failed.
+
+That holds for skips, for skipped modules and for expected failures. ``ALLOWED`` has the only exceptions.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Generator
+
+import pytest
+
+# The beginning of a test's id, and the beginning of the reason that its skip must give. Only what the kernel or the
+# file system denies stands here: all that a package can give is installed by `.ci/run`.
+ALLOWED = (
+    ("tests/actors/lanes/test_cluster_port.py::", "this kernel has no IPv6"),
+    ("tests/actors/storage/test_cold.py::", "this file system keeps its pages"),
+    ("tests/cluster/test_disk_faults.py::", "cannot mount a tmpfs here"),
+    ("tests/cluster/test_surroundings.py::", "cannot mount a tmpfs here"),
+    ("tests/hosts/test_hosts.py::", "test hosts need namespaces, veth, routing rules, TUN, FUSE and loop devices"),
+    ("tests/log/test_files.py::", "no ext4 here"),
+)
+REQUIRED = os.environ.get("LOGEION_REQUIRE_ALL") == "1"
+
+Report = pytest.TestReport | pytest.CollectReport
+
+
+def judged(report: Report) -> Report:
+    if not REQUIRED:
+        return report
+    if hasattr(report, "wasxfail"):
+        what = f"is expected to fail ({report.wasxfail})"
+        del report.wasxfail  # pytest counts no failure that has this attribute
+    elif report.skipped:
+        reason = report.longrepr[2].removeprefix("Skipped: ")
+        if any(report.nodeid.startswith(test) and reason.startswith(allowed) for test, allowed in ALLOWED):
+            return report
+        what = f"was skipped ({reason})"
+    else:
+        return report
+    report.outcome = "failed"
+    report.longrepr = f"{report.nodeid} {what}; LOGEION_REQUIRE_ALL=1 allows only the skips that tests/skips.py lists"
+    return report
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_makereport() -> Generator[None, Report, Report]:
+    return judged((yield))
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_make_collect_report() -> Generator[None, Report, Report]:
+    return judged((yield))
