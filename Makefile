@@ -9,8 +9,6 @@ VENV := .venv
 BIN := $(VENV)/bin
 PY := $(BIN)/python
 TESTS ?= tests
-# What pytest ends with if it has selected none.
-NO_TESTS := 5
 SEED ?= 0
 SEEDS ?= 10000
 FRAMES ?= 1000000
@@ -35,8 +33,7 @@ install: $(VENV)/.installed ## make .venv with everything in it (does nothing wh
 
 .PHONY: test
 test: install ## the whole test suite (TESTS=tests/wire for a part)
-	$(PY) -m pytest -n 4 --dist worksteal -m 'not alone' $(TESTS) || test $$? = $(NO_TESTS)
-	$(PY) -m pytest -m alone $(TESTS) || test $$? = $(NO_TESTS)
+	$(PY) -m pytest -n 4 --dist worksteal -ra $(TESTS)
 
 .PHONY: check
 check: install ## lint, format, types, layers, links, documents, wheel
@@ -135,6 +132,7 @@ plots: install ## draw bench/results into docs/images
 
 .PHONY: bench
 bench: tools ## every figure of docs/performance.md (an hour; `python -m bench.compare --help` for parts)
+	$(PY) -m bench.limits
 	$(PY) -m bench.compare
 	$(PY) -m bench.tls
 	$(PY) -m bench.handshakes

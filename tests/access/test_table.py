@@ -28,7 +28,6 @@ def test_an_api_without_a_rule_is_not_served(monkeypatch: pytest.MonkeyPatch) ->
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has all of 127.0.0.0/8")
-@pytest.mark.timeout(240)
 def test_each_client_is_denied_and_shown_the_same_as_by_kafka(guarded: Broker) -> None:
     assert table(guarded.bootstrap) == KAFKA["table"]
 

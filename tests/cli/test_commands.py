@@ -165,7 +165,7 @@ def test_ctrl_c_in_the_demo_leaves_nothing_behind(tmp_path: Path) -> None:
     demo.send_signal(signal.SIGINT)
     assert demo.wait(30) == 130
     assert demo.stderr.read().strip() == b""
-    until(lambda: not any(process.is_running() for process in below), 5, "no process left")
+    until(lambda: not any(process.is_running() for process in below), 30, "no process left")
     assert list(tmp_path.iterdir()) == []
 
 

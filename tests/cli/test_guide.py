@@ -7,8 +7,6 @@ import re
 import sys
 from pathlib import Path
 
-import pytest
-
 from tests.cli.terminals import Session
 from tests.cluster.broker import running_broker
 
@@ -30,7 +28,6 @@ def as_lines(text: str) -> list[str]:
     return [line.rstrip() for line in ANSI.sub("", text).splitlines() if line.strip()]
 
 
-@pytest.mark.timeout(240)  # twenty commands, each a process, also on a busy machine
 def test_every_example_prints_what_the_page_says(tmp_path: Path) -> None:
     found = examples()
     assert len(found) >= 15

@@ -15,7 +15,6 @@ from tests.client.transactions import committed
 from tests.cluster.broker import running_broker
 
 
-@pytest.mark.timeout(120)  # each command is a process
 def test_an_open_transaction_is_listed_described_and_aborted(
     kafka_bootstrap: str, logeion_client: Client, logeion_topic: TopicFactory
 ) -> None:
@@ -35,7 +34,6 @@ def test_an_open_transaction_is_listed_described_and_aborted(
     assert unknown.returncode == 3 and "transaction ls" in unknown.stderr
 
 
-@pytest.mark.timeout(120)
 def test_a_transaction_that_its_coordinator_has_lost_is_reported_and_aborted(tmp_path: Path) -> None:
     with running_broker(tmp_path) as broker:
         with connect(broker.bootstrap) as client:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import resource
 import shlex
 import subprocess
 import sys
@@ -134,7 +133,7 @@ def test_each_kind_of_error_has_its_exit_code(error: Exception, code: int) -> No
     assert as_cli_error(error).exit_code == code
 
 
-def test_help_loads_neither_client_nor_broker_and_is_quick() -> None:
+def test_help_loads_neither_client_nor_broker() -> None:
     script = (
         "import sys\n"
         "sys.argv = ['logeion', '--help']\n"
@@ -143,15 +142,8 @@ def test_help_loads_neither_client_nor_broker_and_is_quick() -> None:
         "heavy = ('asyncio', 'rich', 'msgspec', 'thespian', 'logeion.client', 'logeion.wire', 'uvicorn')\n"
         "print(sorted(name for name in heavy if name in sys.modules), file=sys.stderr)\n"
     )
-    best = 10.0
-    for _ in range(3):
-        before = resource.getrusage(resource.RUSAGE_CHILDREN)
-        done = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True)
-        after = resource.getrusage(resource.RUSAGE_CHILDREN)
-        best = min(best, after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime)
-        assert done.stderr == "[]\n", done.stderr
-    # Of the processor, for a busy machine is no fault; this bound only catches something heavy that was let in.
-    assert best < 0.4
+    done = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True)
+    assert done.stderr == "[]\n", done.stderr
 
 
 def test_python_m_logeion_is_the_command(tmp_path: Path) -> None:

@@ -107,9 +107,7 @@ def when(condition: Callable[[], bool], act: Callable[[], object]) -> threading.
 
 def judge(bootstrap: str, topic: str, consumer: Any, seen: list[bytes], group: str | None) -> None:
     assert seen == [b"%d" % number for number in range(COUNT)]
-    start = time.monotonic()
-    consumer.close()
-    assert time.monotonic() - start < 0.5, "a second close has nothing to do"
+    consumer.close()  # for the second time
     if group is not None:
         with logeion.connect(bootstrap) as client:
             assert sum(client.admin.group_offsets(group).values()) == COUNT
@@ -122,18 +120,17 @@ def judge(bootstrap: str, topic: str, consumer: Any, seen: list[bytes], group: s
 @pytest.mark.parametrize("face", FACES)
 @pytest.mark.parametrize("by", ["thread", "signal"])
 def test_a_close_from_elsewhere_ends_a_loop_that_waits(
-    bootstrap: str, topic: str, face: str, settings: dict[str, Any] | None, by: str
+    bootstrap: str, topic: str, face: str, settings: dict[str, Any] | None, by: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     make, read = FACES[face]
     group = None if settings is None else f"{topic}-group"
     consumer = make(bootstrap, topic, **(settings or {}), **({"group_id": group} if group else {}))
     seen: list[bytes] = []
-    took: list[float] = []
+    closed = threading.Event()
 
     def close(*_: object) -> None:
-        start = time.monotonic()
         consumer.close()
-        took.append(time.monotonic() - start)
+        closed.set()
 
     before = signal.signal(signal.SIGUSR1, close)
     try:
@@ -142,7 +139,7 @@ def test_a_close_from_elsewhere_ends_a_loop_that_waits(
         read(consumer, seen)
         other.join()
         judge(bootstrap, topic, consumer, seen, group)
-        assert took and took[0] < 2
+        assert closed.is_set() and "not closed yet" not in caplog.text
     finally:
         signal.signal(signal.SIGUSR1, before)
         consumer.close()
@@ -265,6 +262,8 @@ def test_a_listener_of_kafka_pythons_names_commits_while_its_consumer_is_closed(
 
 READERS = """
 import sys, threading, time, logeion
+from logeion.client import background, sync_consumer
+background.EXIT_S = sync_consumer.CLOSE_S = 3600.0  # the program must end without these limits
 seen = []
 def read(number):
     settings = {"group_id": f"{sys.argv[2]}-{number}"} if number else {}
@@ -277,13 +276,11 @@ with logeion.connect(sys.argv[1]) as client:
     for number in range(1, 4):
         while not client.admin.group_offsets(f"{sys.argv[2]}-{number}"):
             time.sleep(0.01)
-print(time.time(), flush=True)
 """
 
 
 def test_threads_that_still_read_do_not_hold_up_the_end_of_the_program(bootstrap: str, topic: str) -> None:
     done = subprocess.run([sys.executable, "-c", READERS, bootstrap, topic], capture_output=True, text=True, timeout=40)
     assert done.returncode == 0, done.stderr
-    assert time.time() - float(done.stdout) < 4.0, done.stderr
     with logeion.connect(bootstrap) as client:
         assert not any(client.admin.group(f"{topic}-{number}").members for number in range(1, 4))

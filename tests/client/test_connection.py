@@ -14,6 +14,7 @@ from logeion.client.connection import API_VERSIONS, THROTTLE_MAX_S, Connection, 
 from logeion.client.errors import ConnectError, ConnectionLostError, DeadlineError
 from logeion.wire.apis import ApiVersion, ApiVersionsResponse, MetadataRequest, MetadataRequestTopic, MetadataResponse
 from logeion.wire.codec import encode_response, parse_header, unsupported_api_versions
+from tests import waiting_clock
 
 METADATA = 3
 Answer = Callable[[bytes], bytes | Awaitable[bytes] | None]
@@ -57,7 +58,7 @@ def with_peer(answers: list[Answer], work: Callable[[Address], Awaitable[None]])
         finally:
             server.close()
 
-    asyncio.run(asyncio.wait_for(main(), 20))
+    waiting_clock.run(asyncio.wait_for(main(), 20))
 
 
 async def opened(address: Address) -> Connection:
@@ -265,7 +266,7 @@ def test_a_refused_connection_answers_the_four_questions() -> None:
                 assert part in str(caught.value)
             assert advice in caught.value.hint
 
-    asyncio.run(main())
+    waiting_clock.run(main())
 
 
 def test_a_name_that_no_host_can_have_is_said_so() -> None:
@@ -273,4 +274,4 @@ def test_a_name_that_no_host_can_have_is_said_so() -> None:
         with pytest.raises(ConnectError, match=r"known from metadata.*this is not a valid host name"):
             await Connection.open(Address("a..b", 1), client_id="test", timeout_s=5, learned_from="metadata")
 
-    asyncio.run(main())
+    waiting_clock.run(main())

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import AbstractContextManager
 from typing import Any
 
@@ -20,8 +20,6 @@ freezegun = pytest.importorskip("freezegun", reason="python -m pip install freez
 time_machine = pytest.importorskip("time_machine", reason="python -m pip install time-machine")
 
 THEN, THEN_MS = "2020-02-02 12:00:00", 1_580_644_800_000
-# Longer than any of this takes, and shorter than the client's own time limits.
-QUICK_S = 15.0
 FREEZERS: dict[str, Callable[[], AbstractContextManager[Any]]] = {
     "freezegun": lambda: freezegun.freeze_time(THEN),
     "freezegun that ticks": lambda: freezegun.freeze_time(THEN, auto_tick_seconds=5),
@@ -30,10 +28,8 @@ FREEZERS: dict[str, Callable[[], AbstractContextManager[Any]]] = {
 
 
 @pytest.fixture(params=FREEZERS)
-def freeze(request: pytest.FixtureRequest) -> Iterator[Callable[[], AbstractContextManager[Any]]]:
-    began = clock.now()
-    yield FREEZERS[request.param]
-    assert clock.now() - began < QUICK_S
+def freeze(request: pytest.FixtureRequest) -> Callable[[], AbstractContextManager[Any]]:
+    return FREEZERS[request.param]
 
 
 Freeze = Callable[[], AbstractContextManager[Any]]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from typing import Any
 
 import pytest
@@ -15,6 +14,7 @@ from logeion.client.groups import Groups
 from logeion.client.positions import TopicPartition
 from logeion.client.subscriber import Subscriber
 from logeion.errors import IllegalGenerationError, OffsetOutOfRangeError
+from tests import waiting_clock
 from tests.client.fakes import HEARTBEAT, JOIN_GROUP, LEAVE_GROUP, OFFSET_COMMIT, FakeCluster
 from tests.client.test_reading import A0, A1, reader, run, until
 
@@ -46,9 +46,9 @@ def test_questions_about_a_group_find_its_new_coordinator_when_the_old_one_is_go
         assert await groups.offsets("g") == {A0: 7}
         gone(cluster, 1)
         cluster.coordinator = 2
-        began = time.monotonic()
+        began = waiting_clock.now()
         assert await groups.offsets("g") == {A0: 7}
-        assert time.monotonic() - began < 2.0
+        assert waiting_clock.now() - began < 2.0
 
     run(work())
 
@@ -214,9 +214,9 @@ def test_a_coordinator_that_does_not_answer_holds_up_a_close_for_seconds_and_is_
         await one(records)
         await one(records)
         cluster.before = before
-        began = time.monotonic()
+        began = waiting_clock.now()
         await records.close()
-        assert time.monotonic() - began < 2.0
+        assert waiting_clock.now() - began < 2.0
         assert cluster.count(OFFSET_COMMIT) == cluster.count(LEAVE_GROUP) == 1 and revoked == [A0]
 
     run(work())

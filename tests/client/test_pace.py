@@ -16,6 +16,7 @@ from logeion.client.addresses import Address
 from logeion.client.cluster import Cluster
 from logeion.client.errors import ConnectError
 from logeion.client.pace import FORGOTTEN_S, OVER_S, Pace, Troubles
+from tests import waiting_clock
 from tests.cluster.broker import running_broker
 from tests.ports import free_ports
 
@@ -125,7 +126,7 @@ def test_many_that_want_a_broker_try_it_a_few_times_and_have_it_soon(monkeypatch
         await cluster.close()
         return tried, took
 
-    tried, took = asyncio.run(main())
+    tried, took = waiting_clock.run(main())
     # 20 at once before anybody knows that it is away are one: they share the connection.
     assert 3 <= tried <= 7 and took < 1.5
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import threading
-import time
 import zlib
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from typing import Any, cast
@@ -34,6 +33,7 @@ from logeion.wire.apis import (
     TopicProduceResponse,
 )
 from logeion.wire.records import read_records
+from tests import waiting_clock
 
 Work = Callable[[], Coroutine[Any, Any, None]]
 
@@ -128,7 +128,7 @@ class FakeBroker:
 
 
 def run(work: Work) -> None:
-    asyncio.run(asyncio.wait_for(work(), 10))
+    waiting_clock.run(work())
 
 
 async def until(condition: Callable[[], object]) -> None:
@@ -336,10 +336,10 @@ def test_a_record_in_flight_fails_at_its_deadline_though_the_request_may_take_lo
     async def work() -> None:
         async with broker.started(delivery_timeout_ms=50, linger_ms=0) as producer:
             broker.hold = True
-            began = time.monotonic()
+            began = waiting_clock.now()
             with pytest.raises(DeadlineError, match=r"not delivered within 0.05 s.*may have stored the records"):
                 await producer.send("t", b"x")
-            assert time.monotonic() - began < 2.0
+            assert waiting_clock.now() - began < 2.0
             broker.answer()
             assert (await producer.send("t", b"y")).offset == 2
 

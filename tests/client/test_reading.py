@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import time
 from collections.abc import Callable, Coroutine
 from typing import Any
 
@@ -16,13 +15,14 @@ from logeion.client.subscriber import Subscriber, typed
 from logeion.client.topics import DecodeError, Topic
 from logeion.errors import CorruptMessageError, OffsetOutOfRangeError, TopicAuthorizationFailedError
 from logeion.wire.records import Record, build_batch
+from tests import waiting_clock
 from tests.client.fakes import FETCH, FakeCluster
 
 A0, A1 = TopicPartition("a", 0), TopicPartition("a", 1)
 
 
 def run(work: Coroutine[Any, Any, None]) -> None:
-    asyncio.run(asyncio.wait_for(work, 20))
+    waiting_clock.run(work)
 
 
 async def until(condition: Callable[[], bool]) -> None:
@@ -172,8 +172,8 @@ def test_a_position_that_is_gone_is_said_until_somebody_seeks_and_costs_no_fetch
 async def fetches(cluster: FakeCluster, records: Subscriber[Any, Any]) -> int:
     """How many in half a second, while a program catches every error and goes on."""
     before = cluster.count(FETCH)
-    end = time.monotonic() + 0.5
-    while time.monotonic() < end:
+    end = waiting_clock.now() + 0.5
+    while waiting_clock.now() < end:
         with contextlib.suppress(TopicAuthorizationFailedError, OffsetOutOfRangeError):
             await records.fill(0.05)
     return cluster.count(FETCH) - before

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from typing import Any
 
 import pytest
@@ -13,6 +12,7 @@ from logeion.client.consumer import Consumer
 from logeion.client.positions import Position, Start, TopicPartition
 from logeion.client.subscriber import Subscriber
 from logeion.errors import OffsetOutOfRangeError
+from tests import waiting_clock
 from tests.client.fakes import FETCH, HEARTBEAT, OFFSET_FETCH, OFFSET_FOR_LEADER_EPOCH, FakeCluster
 from tests.client.test_reading import A0, reader, run, until
 
@@ -199,11 +199,11 @@ def test_one_partition_without_a_leader_does_not_slow_down_the_others() -> None:
             await cluster.refresh()
             seen = cluster.refreshes
             await until(lambda: cluster.refreshes >= seen + 4)  # the pauses between two looks have grown by then
-            began, before = time.monotonic(), cluster.count(FETCH)
+            began, before = waiting_clock.now(), cluster.count(FETCH)
             for number in range(20):
                 cluster.write("a", 0, [b"%d" % number])
                 await consumer.getmany()
-            assert time.monotonic() - began < 1.0 and cluster.count(FETCH) - before >= 20
+            assert waiting_clock.now() - began < 1.0 and cluster.count(FETCH) - before >= 20
 
     run(work())
 

@@ -24,7 +24,6 @@ def needs_tansu() -> None:
     require_file(TANSU_VENV / "fetched.txt", "make tools")
 
 
-@pytest.mark.timeout(240)
 def test_the_clients_tests_pass_on_tansu() -> None:
     needs_tansu()
     # Most of it waits for Tansu's groups, so it waits for several at once.

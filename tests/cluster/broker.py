@@ -18,8 +18,9 @@ from typing import Any
 
 import psutil
 
-READY_S = 20.0
-STOP_S = 20.0
+# These deadlines only end a test that hangs. They say nothing about speed.
+READY_S = STOP_S = 60.0
+ANSWER_S = 20.0
 
 
 def until(condition: Callable[[], Any], seconds: float, what: str = "") -> Any:
@@ -105,7 +106,7 @@ class Broker:
 
     def pid_of(self, name: str) -> int:
         """The one process of this name, once there is exactly one."""
-        return int(until(lambda: self.pids(name) if len(self.pids(name)) == 1 else None, 5.0, name)[0])
+        return int(until(lambda: self.pids(name) if len(self.pids(name)) == 1 else None, READY_S, name)[0])
 
     def actors(self) -> dict[str, dict[str, Any]]:
         """The actors as the admin HTTP lists them, by id."""
@@ -134,8 +135,7 @@ class Broker:
         """Whether the Kafka port answers a request now."""
         host, _, port = self.bootstrap.rpartition(":")
         try:
-            with socket.create_connection((host.strip("[]"), int(port)), 0.5) as sock:
-                sock.settimeout(0.5)
+            with socket.create_connection((host.strip("[]"), int(port)), ANSWER_S) as sock:
                 sock.sendall(struct.pack(">ihhih", 10, 18, 0, 7, -1))
                 answer = sock.recv(8)
         except OSError:
@@ -162,7 +162,7 @@ def alive(pid: int, title: str) -> bool:
         return False
 
 
-def gone(before: dict[int, str], seconds: float = 2.0) -> None:
+def gone(before: dict[int, str], seconds: float = ANSWER_S) -> None:
     """Fails unless all these processes have ended in time."""
     until(
         lambda: not [pid for pid, title in before.items() if alive(pid, title)], seconds, f"no process left: {before}"

@@ -22,10 +22,8 @@ from logeion.wire.apis import MetadataRequest
 from logeion.wire.codec import decode_response, encode_request
 from logeion.wire.fields import Struct
 from tests.cluster.actors import Actor, Processes, lives
-from tests.cluster.broker import until
+from tests.cluster.broker import ANSWER_S, READY_S, STOP_S, until
 
-READY_S = 30.0
-STOP_S = 30.0
 # How long a node may take to answer a question of the tests; a stopped one never does.
 ASK_S = 2.0
 METADATA, METADATA_VERSION = 3, 12
@@ -160,7 +158,7 @@ class Cluster:
         self.must_be_gone()
         return code
 
-    def must_be_gone(self, seconds: float = 2.0) -> None:
+    def must_be_gone(self, seconds: float = ANSWER_S) -> None:
         """Fails unless all that ever ran here has ended, and nobody listens where it did."""
         until(lambda: not self.remains(), seconds, f"nothing left, but there is {self.remains()}")
         for node, details in self.details.items():
@@ -258,7 +256,7 @@ class Cluster:
             ]
         return []
 
-    def actor(self, kind: str, *, node: int = 0, name: str = "", seconds: float = 5.0) -> Actor:
+    def actor(self, kind: str, *, node: int = 0, name: str = "", seconds: float = READY_S) -> Actor:
         """The one such actor, once there is exactly one."""
 
         def one() -> Actor | None:
@@ -281,7 +279,7 @@ class Cluster:
         self._seen |= found
         return found
 
-    def leader(self, key: str, seconds: float = 10.0) -> Actor:
+    def leader(self, key: str, seconds: float = READY_S) -> Actor:
         """The Partition process of the newest epoch of ``topic-number``."""
 
         def newest() -> Actor | None:
@@ -327,7 +325,7 @@ class Cluster:
             len(one.replicas) - 1 for one in partitions
         )
 
-    def wait_healthy(self, seconds: float = 30.0) -> None:
+    def wait_healthy(self, seconds: float = READY_S) -> None:
         """Return once ``healthy``."""
         deadline = time.monotonic() + seconds
         while not self.healthy():
@@ -355,7 +353,7 @@ class Cluster:
         """kill -9 of these, at once; those that share a process crash alone."""
         for actor in actors:
             if actor.shared:
-                disturb(self.folder_of(actor.node), actor.shared, "kill", ASK_S)
+                disturb(self.folder_of(actor.node), actor.shared, "kill", ANSWER_S)
                 continue
             signals.send([actor.pid], signal.SIGKILL)
 
@@ -370,14 +368,14 @@ class Cluster:
         for pid in victims:
             self._stopped.pop(pid, None)
             signals.send([pid], signal.SIGKILL)
-        until(lambda: not any(lives(*one) for one in victims.items()), 5.0, "the killed nodes are gone")
+        until(lambda: not any(lives(*one) for one in victims.items()), STOP_S, "the killed nodes are gone")
 
     def pause(self, *actors: Actor) -> None:
         """SIGSTOP of these; those that share a process stand still alone."""
         self._pause({actor.pid: actor.started for actor in actors if not actor.shared})
         for actor in actors:
             if actor.shared:
-                disturb(self.folder_of(actor.node), actor.shared, "pause", ASK_S)
+                disturb(self.folder_of(actor.node), actor.shared, "pause", ANSWER_S)
                 self._held.append(actor)
 
     def pause_node(self, node: int) -> None:
@@ -397,7 +395,7 @@ class Cluster:
                 signals.send([pid], signal.SIGCONT)
         self._stopped.clear()
         for actor in self._held:
-            disturb(self.folder_of(actor.node), actor.shared, "resume", ASK_S)
+            disturb(self.folder_of(actor.node), actor.shared, "resume", ANSWER_S)
         self._held.clear()
 
 

@@ -82,7 +82,7 @@ class Deployment:
         self.must_be_empty(number)
 
     def must_be_empty(self, number: int) -> None:
-        until(lambda: not self.hosts.pids(number), 5.0, f"no process left on host {number}")
+        until(lambda: not self.hosts.pids(number), 30.0, f"no process left on host {number}")
 
 
 class Client:

@@ -37,6 +37,8 @@ class Waits(NamedTuple):
     acks_1_p99_ms: float
     fetch_ms: float
     fetch_p99_ms: float
+    # The answers to acks=1 or to fetches, whichever are fewer, during the longest wait of acks=all.
+    answered_meanwhile: int
 
 
 class Asking(threading.Thread):
@@ -44,7 +46,8 @@ class Asking(threading.Thread):
 
     def __init__(self, address: str, ask: Callable[[RawClient], None]) -> None:
         super().__init__(daemon=True)
-        self.waits: list[float] = []
+        # When each question was asked and answered.
+        self.waits: list[tuple[float, float]] = []
         self.error: BaseException | None = None
         self._over = threading.Event()
         self._address, self._ask = address, ask
@@ -56,7 +59,7 @@ class Asking(threading.Thread):
                 while not self._over.wait(0.01):
                     began = time.monotonic()
                     self._ask(client)
-                    self.waits.append(time.monotonic() - began)
+                    self.waits.append((began, time.monotonic()))
         except (OSError, RuntimeError) as error:
             self.error = error
 
@@ -66,7 +69,7 @@ class Asking(threading.Thread):
         self.join(30)
         if self.error is not None:
             raise self.error
-        return [wait * 1000 for wait in self.waits]
+        return [(end - began) * 1000 for began, end in self.waits]
 
 
 def hang(cluster: Cluster, key: str) -> Waits:
@@ -94,10 +97,13 @@ def hang(cluster: Cluster, key: str) -> Waits:
     for one in asking:
         one.waits.clear()
     cluster.pause(follower)
-    time.sleep(STOPPED_S)
+    over = time.monotonic() + STOPPED_S
+    until(lambda: asking[0].error or any(began > over for began, _ in asking[0].waits), 30, "acks=all goes on")
     cluster.resume_all()
     acks_all, acks_1, fetches = (one.end() for one in asking)
-    return Waits(max(acks_all), max(acks_1), quantile(acks_1, 0.99), max(fetches), quantile(fetches, 0.99))
+    held, freed = asking[0].waits[acks_all.index(max(acks_all))]
+    meanwhile = min(sum(held < began and end < freed for began, end in one.waits) for one in asking[1:])
+    return Waits(max(acks_all), max(acks_1), quantile(acks_1, 0.99), max(fetches), quantile(fetches, 0.99), meanwhile)
 
 
 def main() -> int:
@@ -112,6 +118,7 @@ def main() -> int:
             found.append(hang(cluster, f"{TOPIC}-0"))
             print(found[-1], flush=True)
     worst = Waits(*(max(column) for column in zip(*found, strict=True)))
+    worst = worst._replace(answered_meanwhile=min(one.answered_meanwhile for one in found))
     print(f"the worst of {len(found)}: {worst}")
     return 0 if worst.acks_all_ms < HELD_MAX_S * 1000 else 1
 

@@ -19,7 +19,7 @@ from tests.cluster.cluster import running_cluster
 from tests.cluster.histories import Run, create_topic
 from tests.tools import AS_ON_A_MAC
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(120)]
+pytestmark = pytest.mark.slow
 
 
 def test_nodes_find_no_more_than_a_mac_has() -> None:

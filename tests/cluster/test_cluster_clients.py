@@ -21,7 +21,7 @@ from tests.cluster.histories import create_topic
 from tests.interop.conftest import need_java
 from tests.interop.peers import java
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(120)]
+pytestmark = pytest.mark.slow
 
 IN_SYNC = {"min.insync.replicas": "2"}
 UNHEALTHY = 10
@@ -111,14 +111,14 @@ def read(cluster: Cluster, topic: str, count: int) -> list[int]:
 
 def moved(cluster: Cluster, topic: str) -> int:
     """Have the next replica of partition 0 lead by preference; where it leads then."""
-    before = until(lambda: cluster.partition(f"{topic}-0"), 5)
+    before = until(lambda: cluster.partition(f"{topic}-0"), 30)
     replicas = [*before.replicas[1:], before.replicas[0]]
     nodes = ",".join(map(str, replicas))
     done = logeion(cluster, "cluster", "reassign", f"{topic}:0", "--to", nodes, "--wait")
     assert done.returncode == 0, done.stderr
     elected = logeion(cluster, "cluster", "elect", f"{topic}:0")
     assert elected.returncode == 0, elected.stderr
-    until(lambda: cluster.partition(f"{topic}-0").leader == replicas[0], 5, f"node {replicas[0]} leads")
+    until(lambda: cluster.partition(f"{topic}-0").leader == replicas[0], 30, f"node {replicas[0]} leads")
     return int(replicas[0])
 
 
@@ -327,7 +327,7 @@ def test_kafkas_own_tools_move_replicas_and_leaders_and_see_the_quorum(cluster: 
     assert f"LeaderId:               {leader}" in status and status.count('"id"') == 3
     assert "Feature: metadata.version" in tool("features", "describe")
 
-    before = until(lambda: cluster.partition("tooled-0"), 5)
+    before = until(lambda: cluster.partition("tooled-0"), 30)
     wanted = [*before.replicas[1:], before.replicas[0]]
     plan = tmp_path / "plan.json"
     plan.write_text(json.dumps({"version": 1, "partitions": [{"topic": "tooled", "partition": 0, "replicas": wanted}]}))

@@ -81,7 +81,7 @@ def committed(admin: Any, group: str) -> dict[tuple[str, int], int]:
 def test_an_idle_coordinator_goes_and_what_it_knew_is_answered_without_it(broker: Broker, admin: Any) -> None:
     admin.create_topics([NewTopic("t", 1, 1)])
     commit(broker, "simple", "t", 7)
-    until(lambda: not coordinators(broker), 5, "an idle coordinator ends")
+    until(lambda: not coordinators(broker), 30, "an idle coordinator ends")
     assert committed(admin, "simple") == {("t", 0): 7}
     assert admin.describe_groups(["simple"])["simple"]["group_state"] == "Empty"
     assert [one["group_id"] for one in admin.list_groups()] == ["simple"]
@@ -119,7 +119,7 @@ def test_a_group_outlives_the_gateway(broker: Broker, admin: Any, start: Callabl
     until_owned([member], {("t", 0), ("t", 1)}, 20)
     port = broker.bootstrap
     broker.kill("gateway/1")
-    until(broker.serves, 5)
+    until(broker.serves, 30)
     assert broker.bootstrap == port
     producer = kafka.KafkaProducer(bootstrap_servers=broker.bootstrap)
     producer.send("t", b"after", partition=1).get(10)

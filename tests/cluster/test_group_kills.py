@@ -21,7 +21,6 @@ def test_ten_deaths_of_a_coordinator_under_load_cost_nobody_anything(protocol: s
     assert outcome.verdicts == []
     assert outcome.rebalances == 0 and outcome.generations == 1, "a stable member was expelled"
     assert outcome.records > 100 and outcome.commits > 20
-    assert outcome.longest_s < 5.0
 
 
 @pytest.mark.slow

@@ -23,8 +23,6 @@ from tests.interop.peers import java
 from tests.interop.pending_offsets import UNSTABLE, Committer, Position, answered
 from tests.interop.wire_client import WireClient
 
-pytestmark = pytest.mark.timeout(180)
-
 UPGRADE, UNSAFE_DOWNGRADE = 1, 3
 SESSION_MS = 600_000
 

@@ -15,7 +15,7 @@ from tests.cluster.actors import Actor
 from tests.cluster.broker import until
 from tests.cluster.cluster import Cluster, exchange, running_cluster
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(60)]
+pytestmark = pytest.mark.slow
 
 CREATE_TOPICS, CREATE_TOPICS_VERSION = 19, 7
 # What a hang of Node or Supervisor may cost on an idle machine, and what the tests allow on one that is not.

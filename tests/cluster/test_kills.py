@@ -1,4 +1,4 @@
-"""kill -9 of anything, and what must be true a second later."""
+"""kill -9 of anything, and what must be true afterwards. bench/limits.py checks how soon."""
 
 from __future__ import annotations
 
@@ -8,16 +8,13 @@ import signal
 import socket
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
 import psutil
 import pytest
 
-from tests.cluster.broker import Broker, gone, running_broker, until
-
-SECOND = 1.0
+from tests.cluster.broker import READY_S, STOP_S, Broker, gone, running_broker, until
 
 
 @pytest.fixture
@@ -46,52 +43,43 @@ def whole(broker: Broker) -> bool:
 FIXED = ("admin", "logger", "supervisor", "controller", "node", "gateway")
 
 
-@pytest.mark.alone
 @pytest.mark.parametrize("name", FIXED)
-def test_serves_within_a_second_of_the_death_of_any_process(broker: Broker, name: str) -> None:
+def test_serves_again_after_the_death_of_any_process(broker: Broker, name: str) -> None:
     victims = kill(broker, f"logeion[1] {name}")
     gone(victims)
-    until(lambda: broker.serves() and whole(broker), SECOND, f"serving after the end of {name}\n{broker.tail()}")
+    until(lambda: broker.serves() and whole(broker), READY_S, f"serving after the end of {name}\n{broker.tail()}")
     assert broker.process is not None and broker.process.poll() is None
 
 
-@pytest.mark.alone
-def test_serves_within_a_second_of_the_death_of_all_processes_at_once(broker: Broker) -> None:
+def test_serves_again_after_the_death_of_all_processes_at_once(broker: Broker) -> None:
     victims = kill(broker, *(f"logeion[1] {name}" for name in FIXED))
     gone(victims)
-    until(lambda: broker.serves() and whole(broker), SECOND, f"serving\n{broker.tail()}")
+    until(lambda: broker.serves() and whole(broker), READY_S, f"serving\n{broker.tail()}")
 
 
-@pytest.mark.alone
 def test_the_death_of_the_command_takes_all_along_and_a_second_one_starts_at_once(broker: Broker) -> None:
-    first = broker.took
     before = broker.processes()
     os.kill(broker.pid, signal.SIGKILL)
     assert broker.process is not None
     broker.process.wait()
-    began = time.monotonic()
     broker.start()
-    took = time.monotonic() - began
-    gone(before, 0.1)
+    gone(before)
     assert broker.serves()
-    assert took < first + SECOND
 
 
-@pytest.mark.alone
-def test_no_process_outlives_the_command_by_a_second(broker: Broker) -> None:
+def test_no_process_outlives_the_command(broker: Broker) -> None:
     before = broker.processes()
     os.kill(broker.pid, signal.SIGKILL)
-    gone(before, SECOND)
+    gone(before)
 
 
-@pytest.mark.alone
 @pytest.mark.parametrize("name", ["controller", "node", "gateway", "supervisor", "admin"])
 def test_a_real_fault_ends_a_process_instead_of_repeating_for_ever(broker: Broker, name: str) -> None:
     pid = broker.pid_of(f"logeion[1] {name}")
     title = broker.processes()[pid]
     os.kill(pid, signal.SIGSEGV)
     gone({pid: title})
-    until(lambda: broker.serves() and whole(broker), SECOND, f"serving after the fault of {name}\n{broker.tail()}")
+    until(lambda: broker.serves() and whole(broker), READY_S, f"serving after the fault of {name}\n{broker.tail()}")
 
 
 @pytest.mark.parametrize("name", ["controller", "node", "logger"])
@@ -105,11 +93,9 @@ def test_a_stopped_process_does_not_freeze_the_others(broker: Broker, name: str)
         os.kill(pid, signal.SIGCONT)
 
 
-def test_a_stop_is_clean_and_quick_even_with_a_stopped_process(broker: Broker) -> None:
+def test_a_stop_is_clean_even_with_a_stopped_process(broker: Broker) -> None:
     os.kill(broker.pid_of("logeion[1] node"), signal.SIGSTOP)
-    began = time.monotonic()
     assert broker.stop() == 0
-    assert time.monotonic() - began < 6
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
@@ -120,17 +106,14 @@ def test_a_signal_stops_cleanly_and_leaves_no_process_and_no_socket(broker: Brok
     assert not (broker.data / "run").exists() or not list((broker.data / "run").glob("*.sock"))
 
 
-@pytest.mark.alone
-def test_a_second_signal_ends_it_now(broker: Broker) -> None:
+def test_a_second_signal_ends_a_stop_that_hangs(broker: Broker) -> None:
     os.kill(broker.pid_of("logeion[1] controller"), signal.SIGSTOP)
     before = broker.processes()
     os.kill(broker.pid, signal.SIGTERM)
-    until(lambda: not broker.pids("gateway"), 3.0)
-    began = time.monotonic()
+    until(lambda: not broker.pids("gateway"), STOP_S)
     os.kill(broker.pid, signal.SIGTERM)
     assert broker.process is not None
-    assert broker.process.wait(5) == 0
-    assert time.monotonic() - began < SECOND
+    assert broker.process.wait(STOP_S) == 0
     gone(before, 0.0)
 
 
@@ -160,7 +143,7 @@ def test_children_hold_nothing_of_their_parents(broker: Broker) -> None:
 
 def test_a_second_up_on_the_same_data_is_refused_with_the_reason(broker: Broker) -> None:
     command = [sys.executable, "-m", "logeion", "up", "--port", "0", "--admin-port", "0", "--data", str(broker.data)]
-    second = subprocess.run(command, capture_output=True, text=True, timeout=10, stdin=subprocess.DEVNULL)
+    second = subprocess.run(command, capture_output=True, text=True, timeout=READY_S, stdin=subprocess.DEVNULL)
     assert second.returncode == 1
     assert f"pid {broker.pid}" in second.stderr and "try:" in second.stderr
     assert broker.serves()
@@ -171,7 +154,7 @@ def test_fresh_erases_only_a_directory_of_ours(tmp_path: Path) -> None:
     precious.parent.mkdir()
     precious.write_text("years")
     command = [sys.executable, "-m", "logeion", "up", "--fresh", "--port", "0", "--admin-port", "0", "--data"]
-    done = subprocess.run([*command, str(precious.parent)], capture_output=True, text=True, timeout=10)
+    done = subprocess.run([*command, str(precious.parent)], capture_output=True, text=True, timeout=READY_S)
     assert done.returncode == 1 and "try:" in done.stderr
     assert precious.read_text() == "years"
 
@@ -182,7 +165,7 @@ def test_a_taken_port_is_named_and_ends_the_command(tmp_path: Path) -> None:
         taken.listen()
         port = taken.getsockname()[1]
         command = [sys.executable, "-m", "logeion", "up", "--port", str(port), "--admin-port", "0", "--data"]
-        done = subprocess.run([*command, str(tmp_path / "data")], capture_output=True, text=True, timeout=20)
+        done = subprocess.run([*command, str(tmp_path / "data")], capture_output=True, text=True, timeout=READY_S)
     assert done.returncode == 1
     assert str(port) in done.stderr and "try:" in done.stderr
     assert "Traceback" not in done.stderr
@@ -198,7 +181,7 @@ def test_a_pipe_behind_the_command_ends_with_it(tmp_path: Path) -> None:
     process.stdout.readline()
     process.send_signal(signal.SIGKILL)
     process.stdout.read()
-    process.wait(5)
+    process.wait(STOP_S)
     process.stdout.close()
 
 

@@ -220,7 +220,6 @@ def test_the_check_before_a_restart_finds_what_would_end_the_start(
     assert done.exit_code == 1 and cause in done.output
 
 
-@pytest.mark.timeout(150)
 def test_a_node_of_one_machine_restarts_within_its_command(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 2, "--no-restart") as nodes:
         before = nodes.actors("node")

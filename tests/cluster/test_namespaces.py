@@ -38,7 +38,6 @@ def hosts() -> Iterator[Hosts]:
         made.remove()
 
 
-@pytest.mark.timeout(240)
 @pytest.mark.slow
 def test_three_hosts_lose_nothing_while_one_is_cut_off_and_one_dies(hosts: Hosts, tmp_path: Path) -> None:
     deployment = Deployment(hosts, tmp_path)

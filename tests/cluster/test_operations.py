@@ -21,7 +21,7 @@ from logeion.wire.schema.topics import (
 from tests.cluster.broker import until
 from tests.cluster.served import Served, served
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(90)]
+pytestmark = pytest.mark.slow
 
 CREATE_TOPICS, CREATE_TOPICS_VERSION = 19, 7
 # What a machine that tests something else beside may take for an election.

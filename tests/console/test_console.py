@@ -22,7 +22,6 @@ from tests.console.browser import PHONE, address, chromium, running, token
 from tests.console.traffic import commit
 from tests.tools import ROOT, require_tool
 
-pytestmark = pytest.mark.timeout(120)
 expect.set_options(timeout=30_000)
 
 MARKUP = """"><img src=x onerror=alert(1)><script>alert(1)</script>&amp;?#%"""

@@ -74,7 +74,6 @@ def site(tmp_path: Path) -> Iterator[Site]:
         cluster.destroy()
 
 
-@pytest.mark.timeout(240)
 def test_one_survivor_with_old_metadata_and_two_empty_hosts_become_a_whole_cluster(site: Site) -> None:
     site.transact(b"before")
     with connect(site.bootstrap) as client:
@@ -123,7 +122,6 @@ def test_one_survivor_with_old_metadata_and_two_empty_hosts_become_a_whole_clust
         assert client.admin.cluster().cluster_id == cluster_id
 
 
-@pytest.mark.timeout(240)
 def test_lost_voters_that_return_stay_out_until_they_rejoin(site: Site) -> None:
     site.send("orders", b"before")
     site.send("quiet", b"before")
@@ -156,7 +154,6 @@ def test_lost_voters_that_return_stay_out_until_they_rejoin(site: Site) -> None:
     until(lambda: len(site.logs("orders")) == 1, 30)
 
 
-@pytest.mark.timeout(240)
 def test_two_survivors_outlast_a_new_cluster_of_empty_voters_and_recover(tmp_path: Path) -> None:
     site = Site(tmp_path, "abcd", SETTINGS, voters=3)
     try:

@@ -51,13 +51,23 @@ def hearing() -> str:
 
 
 def must_hear(wanted: str) -> None:
-    until(lambda: hearing() == wanted, 5.0, f"the hosts hear {wanted}")
+    until(lambda: hearing() == wanted, 30.0, f"the hosts hear {wanted}")
 
 
-def travel_times(notes: int) -> list[float]:
+def travel_times(notes: int, at_least: int = 0) -> list[float]:
+    """Sends notes to host 2. Waits until all of them, or ``at_least``, have arrived and no more follow."""
+    ask("heard", host=2)
     ask("send", [address(2)] * notes)
-    time.sleep(3 * SILENCE_S)  # nothing may happen
-    return [seconds for _, seconds in ask("heard", host=2)]
+    times: list[float] = []
+
+    def settled() -> bool:
+        time.sleep(SILENCE_S)  # nothing may happen
+        heard = ask("heard", host=2)
+        times.extend(seconds for _, seconds in heard)
+        return len(times) >= (at_least or notes) and not heard
+
+    until(settled, 30.0, "the notes arrive")
+    return times
 
 
 class Controls:
@@ -130,7 +140,7 @@ class Controls:
 
     def the_relay_loses_packets(self) -> None:
         self._network.worsen([(1, 2)], loss=0.3)
-        assert 45 < len(travel_times(100)) < 90
+        assert len(travel_times(100, at_least=46)) < 90
         self._network.heal()
         assert len(travel_times(100)) == 100
 
@@ -187,14 +197,14 @@ class Controls:
         self._await_ahead(0.5)
 
     def _await_ahead(self, seconds: float) -> None:
-        until(lambda: abs(ask("clocks_apart") - ask("clocks_apart", host=2) - seconds) < 0.05, 3.0, f"{seconds} s")
+        until(lambda: abs(ask("clocks_apart") - ask("clocks_apart", host=2) - seconds) < 0.05, 30.0, f"{seconds} s")
 
     def a_slow_processor_runs_a_fifth_of_the_time(self) -> None:
         with self._host.slowed(faults.SLOWER):
             share = ask("share", 1.0)
         # On a busy machine a process waits for a core even to be stopped.
         assert 0.1 < share < 0.6, share
-        until(lambda: ask("share", 0.3) > 0.7, 5.0, "the full speed")
+        until(lambda: ask("share", 0.3) > 0.7, 30.0, "the full speed")
 
     def no_file_can_be_opened(self) -> None:
         with self._host.out_of_files():

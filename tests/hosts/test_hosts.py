@@ -13,7 +13,7 @@ from tests.cluster.broker import until
 from tests.hosts import chaos, controls, results, sandbox
 from tests.tools import ROOT
 
-pytestmark = [pytest.mark.alone, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.timeout(600)
 
 SLICE = ("clock_jump", "power_one", "split_halves", "disk_sync_error", "split_one_way", "power_all", "damage")
 
@@ -24,16 +24,10 @@ def _possible() -> None:
         pytest.skip(obstacle)
 
 
-@pytest.fixture(scope="module")
-def failures(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
-    folder = tmp_path_factory.mktemp("controls")
-    assert sandbox.enter(folder, "tests.hosts.controls") == 0
-    return json.loads((folder / "controls.json").read_text())
-
-
-@pytest.mark.parametrize("name", controls.NAMES)
-def test_the_control_shows_that(failures: dict[str, str], name: str) -> None:
-    assert not failures[name], failures[name]
+def test_a_probe_feels_each_fault_of_hosts(tmp_path: Path) -> None:
+    assert sandbox.enter(tmp_path, "tests.hosts.controls") == 0
+    failures = json.loads((tmp_path / "controls.json").read_text())
+    assert failures == dict.fromkeys(controls.NAMES, ""), "".join(failures.values())
 
 
 def test_a_killed_sandbox_leaves_nothing(tmp_path: Path) -> None:

@@ -42,7 +42,6 @@ def values_without(bootstrap: str, topic: str, value: bytes) -> list[bytes | Non
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(120)
 def test_a_replaced_value_does_not_stay_in_the_active_segment(bootstrap: str, make_topic: MakeTopic) -> None:
     topic = make_topic(cleanup_policy="compact", max_compaction_lag_ms=str(LAG_MS), min_cleanable_dirty_ratio="1.0")
     producer = Producer({"bootstrap.servers": bootstrap})
@@ -63,7 +62,6 @@ def test_a_replaced_value_does_not_stay_in_the_active_segment(bootstrap: str, ma
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(180)
 def test_retention_goes_on_over_a_segment_that_compaction_has_emptied(bootstrap: str, make_topic: MakeTopic) -> None:
     topic = make_topic(cleanup_policy="compact,delete", segment_bytes=str(1 << 20), min_cleanable_dirty_ratio="0.01")
     client, old_ms = Confluent(bootstrap), int(time.time() * 1000) - 2 * HOUR_MS
@@ -77,7 +75,6 @@ def test_retention_goes_on_over_a_segment_that_compaction_has_emptied(bootstrap:
     assert values_without(bootstrap, topic, expired) == [kept]
 
 
-@pytest.mark.timeout(120)
 def test_only_a_part_of_the_jitter_is_taken_off_a_segments_time(bootstrap: str, make_topic: MakeTopic) -> None:
     """Retention removes whole segments, so the records that stay show where a segment began."""
     topic = make_topic(segment_ms=str(25 * YEAR_MS), segment_jitter_ms=str(25 * YEAR_MS))

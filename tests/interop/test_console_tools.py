@@ -34,7 +34,6 @@ def tool(bootstrap: str) -> object:
     return run
 
 
-@pytest.mark.timeout(180)
 def test_the_console_tools_make_a_topic_fill_read_change_and_delete_it(tool: object, topic_name: str) -> None:
     assert callable(tool)
     about = ("--topic", topic_name)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import subprocess
-import time
 import uuid
 from collections.abc import Iterator
 from typing import Any
@@ -64,10 +63,8 @@ def test_forgotten_partitions_are_silent_and_a_session_without_any_is_over(clien
     client.produce(topic, 0)
     client.produce(topic, 1)
     assert list(told(client.fetch({}, session=(number, 1), forget=[(topic, 0)]))) == [1]
-    began = time.monotonic()
-    last = client.fetch({}, session=(number, 2), forget=[(topic, 1)], wait_ms=5_000)
+    last = client.fetch({}, session=(number, 2), forget=[(topic, 1)], wait_ms=3_600_000)  # nothing to wait for
     assert (last.error_code, last.session_id, last.responses) == (0, 0, [])
-    assert time.monotonic() - began < 3, "nothing is asked for, and yet it waits"
     assert client.fetch({}, session=(number, 3)).error_code == SESSION_NOT_FOUND
 
 
@@ -83,10 +80,8 @@ def test_ids_and_epochs_that_do_not_fit_are_refused(client: WireClient, topic: s
 
 def test_a_session_ends_with_the_last_epoch_and_with_the_next_full_fetch(client: WireClient, topic: str) -> None:
     number = client.fetch({(topic, 0): 0}, session=(0, 0)).session_id
-    began = time.monotonic()
-    closed = client.fetch({}, session=(number, -1), wait_ms=5_000)
+    closed = client.fetch({}, session=(number, -1), wait_ms=3_600_000)  # nothing to wait for
     assert (closed.error_code, closed.session_id, closed.responses) == (0, 0, [])
-    assert time.monotonic() - began < 3, "a session that ends has nothing to wait for"
     assert client.fetch({}, session=(number, 1)).error_code == SESSION_NOT_FOUND
     number = client.fetch({(topic, 0): 0}, session=(0, 0)).session_id
     renewed = client.fetch({(topic, 1): 0}, session=(number, 0))
@@ -124,7 +119,6 @@ def test_partitions_take_turns_when_an_answer_has_no_room_for_all(client: WireCl
     assert served[0] == 0 and len(served) == 3 and len(set(served[1:])) == 2
 
 
-@pytest.mark.timeout(120)  # a JVM, and a group's first coordinator
 def test_java_s_consumer_reads_on_in_its_session(client: WireClient, topic: str, bootstrap: str) -> None:
     require_tool("java", "apt-get install openjdk-17-jdk-headless")
     require_file(KAFKA_LIBS, "make tools")

@@ -19,7 +19,6 @@ from tests.interop.wire_client import WireClient
 ILLEGAL_GENERATION, UNKNOWN_MEMBER, OLD_EPOCH, INVALID_STATE, UNKNOWN_ID, ABORTABLE = 22, 25, 47, 48, 49, 120
 
 
-@pytest.mark.timeout(120)
 @pytest.mark.parametrize("name", STORIES)
 def test_only_the_committed_copy_and_its_offset_count(
     name: str, bootstrap: str, make_topic: Callable[..., str]

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
-
 from tests.sim.cluster_world import MOVING, ClusterWorld, drawn, run_seed
 from tests.sim.quorum_judge import newest_set
 
@@ -14,7 +12,6 @@ def test_a_seed_of_the_class_moves_voters_and_no_other_does() -> None:
     assert [seed for seed in range(100) if drawn(seed).moves_voters] == [seed for seed in range(100) if seed % 16 == 3]
 
 
-@pytest.mark.timeout(180)
 def test_the_quorum_moves_and_ends_whole() -> None:
     worlds: list[ClusterWorld] = [run_seed(seed) for seed in SEEDS]
     words = "\n".join("\n".join(world.engine.trace) for world in worlds)

@@ -12,8 +12,6 @@ import logeion
 from logeion import host, testing
 from tests.steering.conftest import Commands, eventually
 
-pytestmark = pytest.mark.timeout(180)
-
 
 @pytest.fixture
 def send(cluster):

@@ -14,8 +14,6 @@ from logeion.actors.runtime.ailments import Ailments
 from logeion.console.steering import Fault, Target
 from tests.steering.conftest import eventually
 
-pytestmark = pytest.mark.timeout(180)
-
 
 @pytest.fixture(scope="module")
 def topic(shared):

@@ -11,7 +11,6 @@ import logeion
 from tests.steering.conftest import eventually
 from tests.tools import require_tool
 
-pytestmark = pytest.mark.timeout(180)
 AT_PROMPT = r"logeion>\s+\S+ │ \w+ │.*\s*\Z"
 
 

@@ -2,14 +2,11 @@
 
 import re
 
-import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
 
 import logeion
 from tests.steering.conftest import eventually
 from tests.tools import ROOT
-
-pytestmark = pytest.mark.timeout(180)
 
 
 def walk(run, title):

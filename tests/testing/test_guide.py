@@ -12,7 +12,6 @@ from tests.tools import ROOT
 pytest_plugins = ["pytester"]
 
 
-@pytest.mark.timeout(120)
 def test_the_guides_programs_pass(pytester: pytest.Pytester) -> None:
     guide = (ROOT / "docs" / "testing.md").read_text(encoding="utf-8")
     programs = re.findall(r"^```python\n(.*?)^```", guide, re.MULTILINE | re.DOTALL)

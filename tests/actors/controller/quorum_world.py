@@ -6,7 +6,6 @@ import asyncio
 import contextvars
 import os
 import socket
-import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -27,6 +26,7 @@ from logeion.actors.lanes.stream import Frame
 from logeion.actors.metadata import MetadataImage
 from logeion.actors.runtime.shell import ActorSpec
 from logeion.wire.errors import DuplicateVoterError, VoterNotFoundError
+from tests import waiting_clock
 
 SECRET = b"correct horse battery staple"
 # Several hosts share this process's one loop, and this machine its cores with others.
@@ -37,12 +37,12 @@ _hello: contextvars.ContextVar[m.Hello] = contextvars.ContextVar("hello")
 
 async def until(condition: Callable[[], Any], seconds: float = 10.0, what: str = "") -> Any:
     """Poll until the condition holds; its value."""
-    deadline = time.monotonic() + seconds
+    deadline = waiting_clock.now() + seconds
     while True:
         value = condition()
         if value:
             return value
-        assert time.monotonic() < deadline, f"not within {seconds} s: {what or condition}"
+        assert waiting_clock.now() < deadline, f"not within {seconds} s: {what or condition}"
         await asyncio.sleep(0.002)
 
 
@@ -272,7 +272,7 @@ async def quorum(
 
 
 def run(test: Callable[[], Awaitable[None]]) -> None:
-    asyncio.run(asyncio.wait_for(test(), 60))  # type: ignore[arg-type]
+    waiting_clock.run(test(), 60)
 
 
 async def ids(follower: Follower) -> int:

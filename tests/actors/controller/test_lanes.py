@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import shutil
-import time
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -16,6 +15,7 @@ from logeion.actors.controller.raft.effects import Write
 from logeion.actors.lanes.lane import Lane, LaneError, RefusedError, dial, socket_path
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.messages.quorum import Resign, Restarted
+from tests import waiting_clock
 from tests.actors.controller.quorum_world import as_actor, change, ids, ids_in_the_end, quorum, run, until
 
 
@@ -58,9 +58,9 @@ def test_the_first_election_does_not_wait_for_a_timeout(tmp_path: Path, monkeypa
     async def test() -> None:
         monkeypatch.setattr("tests.actors.controller.quorum_world.ELECTION_MS", 5_000)
         async with quorum(tmp_path, monkeypatch) as world:
-            began = time.monotonic()
+            began = waiting_clock.now()
             await world.leader()
-            assert time.monotonic() - began < 2.5
+            assert waiting_clock.now() - began < 2.5
 
     run(test)
 
@@ -72,9 +72,9 @@ def test_a_leader_is_killed_and_another_goes_on_where_it_was(tmp_path: Path, mon
             follower = await world.others(old)[0].follow()
             granted = [await ids(follower) for _ in range(5)]
             old.kill()
-            began = time.monotonic()
+            began = waiting_clock.now()
             granted.append(await ids_in_the_end(follower))
-            assert time.monotonic() - began < 5.0
+            assert waiting_clock.now() - began < 5.0
             assert granted == sorted(set(granted)), "nothing is given away twice"
             assert (await world.leader()) is not old
             await old.start()
@@ -95,10 +95,10 @@ def test_a_leader_that_stops_hands_over_at_once(tmp_path: Path, monkeypatch: pyt
             await ids(follower)
             shell, old.shell = old.shell, None
             assert shell is not None
-            began = time.monotonic()
+            began = waiting_clock.now()
             await shell.stop()
             await world.leader()
-            assert time.monotonic() - began < 2.0, "well before an election timeout of five seconds"
+            assert waiting_clock.now() - began < 2.0, "well before an election timeout of five seconds"
             await ids_in_the_end(follower)
 
     run(test)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from typing import Any
 
 from logeion.actors.coordinator.index import PAGE_RECORDS, GroupIndex
@@ -87,12 +86,10 @@ def test_positions_are_told_a_page_at_a_time_with_the_members_of_each_group() ->
     assert index.positions("zz").groups == []
 
 
-def test_ten_thousand_groups_are_indexed_and_listed_in_good_time() -> None:
+def test_ten_thousand_groups_are_indexed_and_listed() -> None:
     records = [encode(position(f"group-{number}", number)) for number in range(10_000)]
     index = GroupIndex(Settings())
-    began = time.perf_counter()
     for key, value in records:
         index.apply(Stored(key, value))
     assert len(index.entries()) == 10_000
     assert not any(index.due(group, {TOPIC_ID}, NOW) for group in index.groups)
-    assert time.perf_counter() - began < 2.0

@@ -19,6 +19,7 @@ from logeion.log.log import Log
 from logeion.wire.batch import iter_headers
 from logeion.wire.errors import StorageError
 from logeion.wire.records import Record, build_batch
+from tests import waiting_clock
 
 TOPIC = "b" * 32
 
@@ -37,12 +38,12 @@ def running(test: Callable[[World], Awaitable[None]]) -> Callable[[Path], None]:
         async def bounded() -> None:
             world = World(tmp_path)
             try:
-                await asyncio.wait_for(test(world), 30)
+                await test(world)
             finally:
                 world.close()
             assert not world.ended, [str(error) for error in world.ended]
 
-        asyncio.run(bounded())
+        waiting_clock.run(bounded())
 
     run.__name__ = test.__name__
     run.__doc__ = test.__doc__

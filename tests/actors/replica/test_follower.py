@@ -230,9 +230,9 @@ async def test_without_flush_nothing_is_synced_for_an_acknowledgement(world: Wor
     await world.agreed(2)
 
 
-@pytest.mark.alone
 @running
 async def test_a_follower_that_lost_its_disk_is_out_of_the_isr_before_it_is_fed(world: World) -> None:
+    world.settings = ReplicaSection(lag_time_max_ms=60_000)  # only the lost disk may shrink the ISR
     await world.lead(1, isr=[1, 2])
     world.follow(2)
     await world.append(batch(b"a"))
@@ -240,7 +240,8 @@ async def test_a_follower_that_lost_its_disk_is_out_of_the_isr_before_it_is_fed(
     world.directory(2).rename(world.root / "lost")
     world.follow(2)
     await world.agreed(2)
-    assert [proposal.isr for proposal in world.proposals[:2]] == [[1], [1, 2]]
+    await until(lambda: len(world.proposals) >= 2)
+    assert [proposal.isr for proposal in world.proposals] == [[1], [1, 2]]
 
 
 @running
