@@ -100,7 +100,7 @@ class Dialler:
                 link.runs(epoch)
             if lane is not None and lane.peer is not None and (lane.peer.epoch or 0) < epoch:
                 # The link then wants a lane to the new leader, if something waits for it.
-                lane.close("a newer leader serves")
+                lane.retire("a newer leader serves")
             self._dial(key)
             self._gateway.changed([key])
         elif isinstance(message, PartitionStopped):

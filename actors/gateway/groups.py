@@ -70,10 +70,10 @@ class Site:
         self.leaving: bool = False
 
     def close(self) -> None:
-        """The process has ended: close the lane to it."""
+        """The process has ended: close the lane to it, after its last answers."""
         self.leaving = True
         if self.lane is not None:
-            self.lane.close("this coordinator has ended")
+            self.lane.retire("this coordinator has ended")
 
 
 class Groups(CoordinatorTopic):
@@ -164,7 +164,9 @@ class Groups(CoordinatorTopic):
     def close(self) -> None:
         """Close all lanes."""
         for site in [*self._coordinators.values(), *self._indexes.values()]:
-            site.close()
+            site.leaving = True
+            if site.lane is not None:
+                site.lane.close()
 
     # Asking
 

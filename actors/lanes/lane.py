@@ -58,6 +58,10 @@ OnMessage = Callable[["Lane", int, AnyMessage, Frame], None]
 OnLane = Callable[["Lane"], None]
 OnClosed = Callable[["Lane", str], None]
 
+# A retired lane looks so often whether its last answers have come. The looks are counted, not timed: a process that was
+# not scheduled for a while has not read its sockets either.
+LAST_LOOKS, LAST_LOOK_S = 100, 0.002
+
 _myself: Hello | None = None
 
 
@@ -243,6 +247,16 @@ class Lane:
             self._carrier = None
             carrier.leave(self._number, reason)
             self._over(reason)
+
+    def retire(self, reason: str, looks: int = LAST_LOOKS) -> None:
+        """Close the lane after its last answers, or after a short wait for them.
+
+        The news of a peer's end comes by another connection, and can overtake the answers that the peer has sent.
+        """
+        if looks and not self.closed and self.unanswered:
+            self.loop.call_later(LAST_LOOK_S, self.retire, reason, looks - 1)
+        else:
+            self.close(reason)
 
     # Receiving
 

@@ -313,7 +313,13 @@ class FrameStream:
     def _fail(self, error: OSError) -> None:
         """Close soon, but not now: the caller of ``write`` is not prepared for ``on_closed``."""
         self._broken = True
-        self.loop.call_soon(self.close, f"{error.strerror or error}")
+        self.loop.call_soon(self._close_broken, f"{error.strerror or error}")
+
+    def _close_broken(self, reason: str) -> None:
+        """A write to an actor that has ended fails while that actor's last answers are still unread."""
+        if self.trusted:
+            self._on_readable()
+        self.close(reason)
 
     def _flush(self) -> None:
         budget = TURN_BYTES

@@ -69,8 +69,10 @@ class LeaderLanes:
 
     def close(self) -> None:
         """Close all lanes."""
-        for key in list(self._routes):
+        for key, route in list(self._routes.items()):
             self._drop(key, "closed here")
+            if route.lane is not None:
+                route.lane.close()
 
     def _send(self, route: _Route, lane: Lane, message: Message, on_reply: OnReply, timeout_s: float) -> None:
         if route.leader != self._node:
@@ -115,7 +117,7 @@ class LeaderLanes:
         if route.dialling is not None:
             route.dialling.cancel()
         if route.lane is not None:
-            route.lane.close(reason)
+            route.lane.retire(reason)
         for _, on_reply, _ in route.waiting:
             self._system.loop.call_soon(on_reply, LaneClosed(reason))
         route.waiting.clear()

@@ -44,6 +44,10 @@ class SimLane(Lane):
     def congested(self) -> bool:
         return False
 
+    @property
+    def unanswered(self) -> int:
+        return len(self.port._calls)
+
     def call(
         self,
         message: m.Message,

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from logeion.actors.gateway.groups import Site
 from logeion.actors.lanes import calls, carrier
 from logeion.actors.lanes import lane as lanes
 from logeion.actors.lanes.blocking_lane import BlockingLane
@@ -315,5 +316,27 @@ def test_a_command_without_a_loop_can_ask(tmp_path: Path) -> None:
         await until(lambda: answers)
         thread.join()
         assert answers == [Pong()]
+
+    run(tmp_path, body)
+
+
+@pytest.mark.parametrize("news", ["from Node", "by a write that fails"])
+def test_the_last_answer_of_an_actor_arrives_although_the_news_of_its_end_is_faster(tmp_path: Path, news: str) -> None:
+    async def body(server: Server, path: Path) -> None:
+        site = Site(1, path)
+        lane = site.lane = await connected(path)
+        replies: list[object] = []
+        for _ in range(2):
+            lane.call(StateChanged(state="silent"), on_reply=replies.append, timeout_s=60)
+        await until(lambda: len(server.unanswered) == 2)
+        far, request = server.unanswered[0]
+        far.reply(request, Done())
+        if news == "from Node":
+            site.close()
+        else:
+            far.close()
+            lane.tell(Ping())
+        await until(lambda: lane.closed)
+        assert [type(reply) for reply in replies] == [Done, LaneClosed]
 
     run(tmp_path, body)
