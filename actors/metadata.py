@@ -20,6 +20,7 @@ from .security_metadata import AclChanged, CredentialChanged, QuotaChanged, Secu
 METADATA_VERSION = "metadata.version"
 CORDONED = "cordoned.log.dirs"
 QUORUM, ADDRESS = "quorum", "address"
+LOSS, HISTORY = "loss", "history"
 # The topic configs that name its throttled replicas (KIP-73).
 THROTTLED = frozenset(("leader.replication.throttled.replicas", "follower.replication.throttled.replicas"))
 
@@ -102,6 +103,15 @@ class TopicDeleted(MetadataEntry, frozen=True, kw_only=True):
     topic_id: str
 
 
+class LogEnd(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """How far the log of a node's replica reaches. ``epoch`` is the leader epoch of its last record, or -1."""
+
+    node: int
+    epoch: int
+    start: int
+    end: int
+
+
 class PartitionChanged(MetadataEntry, frozen=True, kw_only=True):
     """The whole state of one partition; it replaces the state before.
 
@@ -109,6 +119,10 @@ class PartitionChanged(MetadataEntry, frozen=True, kw_only=True):
     ``last_known`` is the last leader once ISR and ELR are empty (KIP-966). ``recovering``: the leader was elected
     uncleanly, and is alone in the ISR until it reports that it serves. ``adding`` and ``removing`` are the replicas of
     a reassignment under way (KIP-455).
+
+    The last three fields serve the comparison of logs (docs/replication.md, C8 and L16). ``restarted`` are the members
+    of the ELR whose nodes have started again. ``ends`` is what the replicas have reported since the last leader went.
+    No member of ISR or ELR has a record of a leader epoch between the two of ``epoch_gap``.
     """
 
     topic_id: str
@@ -123,6 +137,18 @@ class PartitionChanged(MetadataEntry, frozen=True, kw_only=True):
     recovering: bool = False
     adding: list[int] = []
     removing: list[int] = []
+    restarted: tuple[int, ...] = ()
+    ends: tuple[LogEnd, ...] = ()
+    epoch_gap: tuple[int, int] | None = None
+
+    @property
+    def compares(self) -> bool:
+        """Whether the next leader may have to be found by a comparison of logs."""
+        return self.leader < 0 and bool(self.restarted)
+
+    def has_reported(self, node: int) -> bool:
+        """Whether the end of this node's log is known."""
+        return any(end.node == node for end in self.ends)
 
 
 class ConfigChanged(MetadataEntry, frozen=True, kw_only=True):
@@ -131,6 +157,7 @@ class ConfigChanged(MetadataEntry, frozen=True, kw_only=True):
     The resources are ``topic``, ``group`` and ``client-metrics`` by name, and ``broker`` by id, or "" for all brokers.
     The resource ``quorum`` is not for clients: it holds the ``address`` (HOST:PORT) of each voter, by the voter's id. A
     release that does not know ``quorum`` keeps the record and ignores it, so it needs no level of metadata.version.
+    The same holds for ``loss`` and ``history``: see ``controller/losses.py`` and ``controller/history.py``.
     """
 
     resource: str
@@ -408,6 +435,11 @@ class MetadataImage:
     def configs_of(self, resource: str, name: str) -> Mapping[str, str]:
         """What was set on this resource (``topic`` by name), without any default."""
         return self._configs.get((resource, name), _NOTHING)
+
+    @property
+    def losses(self) -> Mapping[str, str]:
+        """The losses that no operator has acknowledged: a sentence for each partition or node."""
+        return self.configs_of(LOSS, "")
 
     def defaults_with(self, changes: Iterable[ConfigChanged]) -> dict[str, str]:
         """The ``defaults`` as they will be once these changes of broker settings are applied."""
