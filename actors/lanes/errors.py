@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from logeion.wire.error_base import Portable
+from logeion.wire.error_base import ERRORS, Portable
 
 
 class LaneError(Portable):
@@ -31,7 +31,7 @@ class RefusedError(LaneError):
     """
 
     def __init__(self, code: int, reason: str, leader_epoch: int = -1, records: Sequence[tuple[int, str]] = ()) -> None:
-        super().__init__(f"{reason} (code {code})")
+        super().__init__(f"{reason} ({ERRORS[code].name if code in ERRORS else code})")
         self.code = code
         self.reason = reason
         self.leader_epoch = leader_epoch

@@ -68,8 +68,14 @@ class CompanionShell(Shell):
 
     def lost(self, reason: str) -> NoReturn:
         """End the process, because its partition or index is in doubt. Node starts the next incarnation."""
-        log.warning("%s ends: %s", self.spec.actor, reason)
+        log.info("%s ends: %s", self.spec.actor, reason)
         self.system.exit(EXIT_LOST)
+
+    def fail(self, error: BaseException, *, starting: bool = False) -> NoReturn:
+        """A leader that resigns or ends during a request is no failure of its companion."""
+        if isinstance(error, LaneError):
+            self.lost(str(error))
+        super().fail(error, starting=starting)
 
     async def _ask(self, lane: Lane, message: Message, deadline: float) -> Any:
         try:

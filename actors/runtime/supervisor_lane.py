@@ -117,6 +117,8 @@ class NodeEnd:
                 data = self._lane.recv(65536)
             except (BlockingIOError, InterruptedError):
                 break
+            except ConnectionResetError:
+                data = b""  # Node has ended before it read our last messages
             except OSError as error:
                 self._close(error.strerror or str(error))
                 break

@@ -33,7 +33,7 @@ from ..partition.actor import PartitionShell
 from ..replica.actor import ReplicaShell
 from ..replica.finder import Finder
 from ..runtime.attendant import crash
-from ..runtime.resident import Resident
+from ..runtime.resident import KILLED, Resident
 from ..runtime.shell import ActorBase, ActorSpec, Shell
 from ..storage.open_logs import OpenLogs
 from ..storage.openings import Openings
@@ -63,6 +63,10 @@ MANY = 100
 def shell_of(spec: ActorSpec) -> type[Shell]:
     """The class of this actor's shell."""
     return TransactionShell if (spec.kind, spec.topic) == ("coordinator", TRANSACTIONS_TOPIC) else SHELLS[spec.kind]
+
+
+# The exit statuses that are no failures, as the log tells them.
+_PLAIN_ENDS = {0: "cleanly", KILLED: "by order", EXIT_MOVED: "to move", EXIT_LOST: "without its partition"}
 
 
 class WorkerShell(Shell):
@@ -150,7 +154,10 @@ class WorkerShell(Shell):
 
     def _start(self, message: StartActor) -> None:
         self._highest = max(self._highest, message.incarnation)
-        if self._leaving or message.actor in self.residents:
+        if self._leaving:
+            self._tell(ActorExited(actor=message.actor, incarnation=message.incarnation, status=0))
+            return
+        if message.actor in self.residents:
             log.warning("start refused actor=%s incarnation=%s", message.actor, message.incarnation)
             self._tell(ActorExited(actor=message.actor, incarnation=message.incarnation, status=EXIT_CRASH))
             return
@@ -206,11 +213,11 @@ class WorkerShell(Shell):
         self._paused.discard(resident)
         restarts = self._restarts.pop(spec.actor, 0) + 1
         log.log(
-            logging.INFO if status in (0, -9, EXIT_MOVED, EXIT_LOST) else logging.WARNING,
-            "actor exited actor=%s incarnation=%s status=%s",
+            logging.INFO if status in _PLAIN_ENDS else logging.WARNING,
+            "actor exited actor=%s incarnation=%s %s",
             spec.actor,
             spec.incarnation,
-            status,
+            _PLAIN_ENDS.get(status, f"status={status}"),
         )
         self._tell(ActorExited(actor=spec.actor, incarnation=spec.incarnation, restarts=restarts, status=status))
         self._entitle()

@@ -86,9 +86,10 @@ class Chronicle:
         for node in sorted(self._inside.keys() - inside.keys()):
             broker = image.brokers.get(node)
             if broker is None:
-                self._note("warning", "node.unregistered", f"node {node} is unregistered", node=node)
+                self._note("info", "node.unregistered", f"node {node} is unregistered", node=node)
             elif broker.broker_epoch == self._inside[node]:
-                self._note("warning", "node.fenced", f"node {node} is fenced", node=node)
+                level: Level = "info" if node in image.shutting_down else "warning"
+                self._note(level, "node.fenced", f"node {node} is fenced", node=node)
         self._inside = inside
 
     def record(self, image: md.MetadataImage, record: md.MetadataRecord) -> None:
@@ -98,7 +99,7 @@ class Chronicle:
             case md.PartitionChanged():
                 before = image.partition(record.topic_id, record.partition)
                 if before is not None:
-                    self._partition(image.topics[record.topic_id].name, before, record)
+                    self._partition(image.topics[record.topic_id].name, before, record, image.shutting_down)
             case md.TopicCreated(name=name):
                 self._note("info", "topic.created", f"topic {name} is created", logged, topic=name)
             case md.TopicDeleted() if record.topic_id in image.topics:
@@ -117,7 +118,8 @@ class Chronicle:
             case _ if type(record) in _SECURITY:
                 self._note("info", "security.changed", f"{_SECURITY[type(record)]} has changed", logged)
 
-    def _partition(self, topic: str, before: md.PartitionChanged, now: md.PartitionChanged) -> None:
+    def _partition(self, topic: str, before: md.PartitionChanged, now: md.PartitionChanged, stopping: set[int]) -> None:
+        """What a planned stop or a reassignment does to a partition is no warning."""
         name = f"{topic}-{now.partition}"
         logged = self._node == (now.leader if now.leader >= 0 else self._quorum_leader)
 
@@ -125,7 +127,7 @@ class Chronicle:
             self._note(level, f"partition.{kind}", text, logged, topic=topic, partition=now.partition, **fields)
 
         if now.leader < 0 <= before.leader:
-            note("error", "offline", f"{name} has no leader")
+            note("info" if before.leader in stopping else "error", "offline", f"{name} has no leader")
         elif now.leader >= 0 and now.leader_epoch != before.leader_epoch:
             unclean = now.recovering and not before.recovering
             text = f"node {now.leader} leads {name} in epoch {now.leader_epoch}" + " and may lack records" * unclean
@@ -134,7 +136,8 @@ class Chronicle:
             self._failed.pop(f"{'replica' if now.leader == self._node else 'partition'}/{name}", None)
         for node in before.isr:
             if node not in now.isr:
-                note("warning", "isr_shrunk", f"node {node} has left the ISR of {name}", node=node, isr=now.isr)
+                level: Level = "info" if node in stopping or node not in now.replicas else "warning"
+                note(level, "isr_shrunk", f"node {node} has left the ISR of {name}", node=node, isr=now.isr)
         for node in now.isr:
             if node not in before.isr:
                 note("info", "isr_expanded", f"node {node} has joined the ISR of {name}", node=node, isr=now.isr)

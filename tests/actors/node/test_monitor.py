@@ -41,6 +41,20 @@ def test_every_node_knows_a_failover_and_only_the_new_leader_logs_it() -> None:
     assert [event.node for event in logged] == [2, 2]
 
 
+@pytest.mark.parametrize(("stopping", "levels"), [({1, 2}, {"info"}), (set(), {"error", "warning"})])
+def test_a_lost_leader_is_an_error_unless_its_stop_was_planned(stopping: set[int], levels: set[str]) -> None:
+    chronicle, known = quiet(), image()
+    known.shutting_down = stopping
+    chronicle.record(known, replace(STATE, leader=-1, isr=[]))
+    assert {event.level for event in chronicle.events(m.ListEvents())} == levels
+
+
+def test_a_replica_that_was_moved_away_is_no_warning() -> None:
+    chronicle = quiet()
+    chronicle.record(image(), replace(STATE, replicas=[1, 3], isr=[1, 3]))
+    assert {event.level for event in chronicle.events(m.ListEvents())} == {"info"}
+
+
 def test_a_storm_keeps_its_cause_and_no_event_has_a_settings_value() -> None:
     chronicle = quiet()
     chronicle.record(image(), ConfigChanged(resource="broker", name="1", key="a.key", value="a secret"))

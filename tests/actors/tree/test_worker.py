@@ -5,13 +5,17 @@ from __future__ import annotations
 import asyncio
 import threading
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any, ClassVar, NoReturn
 
 import pytest
 
 from logeion.actors.config import Config
-from logeion.actors.messages import ActorsListed, Message, StartActor, StopActor
+from logeion.actors.exit_codes import EXIT_LOST
+from logeion.actors.lanes.lane import RefusedError
+from logeion.actors.messages import ActorExited, ActorsListed, Message, StartActor, StopActor
 from logeion.actors.runtime import resident as module
+from logeion.actors.runtime.companion import CompanionShell
 from logeion.actors.runtime.shell import ActorSpec, Shell
 from logeion.actors.runtime.system import System
 from logeion.actors.tree.worker import SHELLS, WorkerShell
@@ -110,3 +114,22 @@ async def test_the_followers_of_a_worker_share_one_finder(tmp_path, monkeypatch)
     for incarnation in (1, 2):
         start(worker, incarnation)
     assert await finders.get() is await finders.get() is not None
+
+
+@pytest.mark.anyio
+async def test_a_planned_stop_makes_no_start_a_failure(tmp_path, monkeypatch, caplog):
+    class Overtaken(CompanionShell):
+        tells_node = False
+
+        async def start(self):
+            raise RefusedError(6, "this leader has resigned")
+
+    monkeypatch.setitem(SHELLS, "partition", Overtaken)
+    worker, said = worker_in(tmp_path), asyncio.Queue()
+    worker.node_lane = SimpleNamespace(tell=lambda one: isinstance(one, ActorExited) and said.put_nowait(one.status))
+    start(worker, 1)
+    assert await said.get() == EXIT_LOST
+    await worker.stop()
+    start(worker, 2)
+    assert await said.get() == 0
+    assert {record.levelname for record in caplog.records} <= {"DEBUG", "INFO"}
