@@ -11,7 +11,7 @@ from logeion.wire.apis import (
     IncrementalAlterConfigsResource,
     IncrementalAlterConfigsResponse,
 )
-from logeion.wire.errors import for_code
+from logeion.wire.errors import UnknownTopicOrPartitionError, for_code
 
 from .cluster import Cluster
 from .operations import PartitionState
@@ -104,7 +104,8 @@ async def _alter(cluster: Cluster, resources: list[IncrementalAlterConfigsResour
             await cluster.call(INCREMENTAL_ALTER_CONFIGS, request, node=node),
         )
         for one in answer.responses:
-            if one.error_code:
+            # A topic that was deleted meanwhile has no throttle, and needs none.
+            if one.error_code not in (0, UnknownTopicOrPartitionError.code):
                 raise for_code(one.error_code)(one.error_message or f"the settings of {one.resource_name!r}")
 
     await cluster.retrying(ask, what="a change of settings")

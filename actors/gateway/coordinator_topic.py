@@ -42,6 +42,8 @@ class CoordinatorTopic:
         self._name = name
         self._wanted = m.TopicToCreate(name=name, partitions=partitions, replication_factor=replicas, configs=configs)
         self._creating: asyncio.Task[None] | None = None
+        # Why the topic is missing, for clients.
+        self._missing = f"{name} does not exist yet"
 
     async def topic(self, deadline: Deadline) -> Topic:
         """The topic, created when it is first needed. Raises ``KafkaError``."""
@@ -50,7 +52,7 @@ class CoordinatorTopic:
             await asyncio.wait([self._begin_creating()], timeout=deadline.left)
             topic = self._gateway.image.topic(self._name)
         if topic is None:
-            raise CoordinatorNotAvailableError(f"{self._name} does not exist yet")
+            raise CoordinatorNotAvailableError(self._missing)
         return topic
 
     def _begin_creating(self) -> asyncio.Task[None]:
@@ -78,7 +80,9 @@ class CoordinatorTopic:
             await until_applied(gateway, reply.committed, deadline)
             await until_running(gateway, [reply.results[0].topic_id], deadline)
         except KafkaError as error:
-            log.warning("creating %s: %s", self._name, error)
+            before, self._missing = self._missing, f"{self._name} cannot be created: {error}"
+            if before != self._missing:
+                log.warning("%s", self._missing)
         finally:
             self._creating = None
 

@@ -259,7 +259,7 @@ async def _node_rows(cluster: Cluster) -> list[dict[str, Any]]:
             "node": one.node,
             "address": f"{one.host}:{one.port}",
             "rack": one.rack,
-            "state": "fenced" if one.fenced else _running_state(one.node in cordoned, one.node, partitions),
+            "state": "fenced" if one.fenced else _running_state(cordoned.get(one.node), one.node, partitions),
             "role": "controller" if one.node == leader else "voter" if one.node in voters else "broker",
             "leads": sum(partition.leader == one.node for partition in partitions),
             "replicas": sum(one.node in partition.replicas for partition in partitions),
@@ -268,7 +268,9 @@ async def _node_rows(cluster: Cluster) -> list[dict[str, Any]]:
     ]
 
 
-def _running_state(cordoned: bool, node: int, partitions: list[PartitionState]) -> str:
+def _running_state(cordoned: bool | None, node: int, partitions: list[PartitionState]) -> str:
+    if cordoned is None:
+        return "silent"
     if not cordoned:
         return "running"
     return "draining" if any(node in one.replicas for one in partitions) else "drained"

@@ -10,9 +10,16 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar
 from logeion.client.consumer import EARLIEST, LATEST, Consumer
 from logeion.client.groups import GroupInfo, GroupMember, Groups
 from logeion.client.positions import TopicPartition
-from logeion.errors import GroupIdNotFoundError, LogeionError, UnknownTopicOrPartitionError
+from logeion.errors import (
+    GroupAuthorizationFailedError,
+    GroupIdNotFoundError,
+    LogeionError,
+    UnknownTopicOrPartitionError,
+)
 
+from .common import count
 from .names import no_group
+from .terminal import note
 
 if TYPE_CHECKING:
     from logeion.client.cluster import Cluster
@@ -60,16 +67,24 @@ async def rows(cluster: Cluster, name: str) -> tuple[GroupInfo, list[Row]]:
 
 
 async def all_rows(cluster: Cluster) -> list[tuple[GroupInfo, list[Row]]]:
-    """Every group with its partitions, by name."""
+    """Every group that the user may describe with its partitions, by name."""
     groups = Groups(cluster)
+    denied = []
 
     async def known(name: str) -> GroupInfo | None:
         try:
             return await groups.describe(name)
         except GroupIdNotFoundError:
             return None  # it was deleted after it was listed
+        except GroupAuthorizationFailedError:
+            # The right to describe the cluster lists all groups.
+            denied.append(name)
+            return None
 
     found = await _together(known, [one.group for one in await groups.ls()])
+    if denied:
+        names = ", ".join(map(repr, sorted(denied)[:5])) + ", …" * (len(denied) > 5)
+        note(f"warning: this user may not describe {count(len(denied), 'group')}: {names}")
     infos = [info for info in found if info is not None]
     return list(zip(infos, await rows_of(infos, cluster), strict=True))
 

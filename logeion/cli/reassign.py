@@ -90,6 +90,7 @@ def reassign(
     async def work(cluster: Cluster) -> dict[TopicPartition, KafkaError | None]:
         from logeion.client.operations import Operations
         from logeion.client.throttling import Throttling, moves_of
+        from logeion.errors import UnknownTopicOrPartitionError
 
         from .names import named
 
@@ -103,6 +104,8 @@ def reassign(
         results = await operations.reassign(dict.fromkeys(wanted, target))
         if wait:
             await _done(operations, wanted, timeout_s, throttled=bool(moves))
+            deleted = set(wanted) - set(map(_key, await operations.partitions()))
+            results |= dict.fromkeys(deleted, UnknownTopicOrPartitionError("the topic was deleted during the move"))
         if moves and wait:
             await Throttling(cluster).lift(moves, rates=not await operations.reassignments())
         return results

@@ -78,3 +78,12 @@ def test_doctor_checks_what_it_may_and_takes_a_missing_right_for_no_problem(guar
     client.admin.delete_acls([denial])
     verdicts = {one["check"]: one["verdict"] for one in found}
     assert verdicts.items() >= {"address": "ok", "health": "warning", "hosts": "warning"}.items()
+
+
+def test_group_lag_shows_the_groups_that_the_user_may_describe(guarded, client, capsys):
+    client.admin.create_topic("lagging")
+    for name in ("shown", "hidden"):
+        run("group", "reset", name, "-t", "lagging", "--to-earliest", "-y", "-b", guarded.bootstrap, capsys=capsys)
+    client.admin.create_acls([Acl("*", "describe", "group", "hidden", deny=True)])
+    code, out, err = run("group", "lag", "-b", guarded.bootstrap, capsys=capsys)
+    assert code == 0 and "shown" in out and "may not describe 1 group: 'hidden'" in err

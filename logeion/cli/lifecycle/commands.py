@@ -97,6 +97,7 @@ def drain(nodes: list[int], rate: int | None, parallel: int, **job: Any) -> None
 
 @click.command()
 @_nodes(required=True)
+@click.option("-y", "--yes", is_flag=True, expose_value=False, help="Accepted as by drain; nothing is asked.")
 @output_option
 @connection_options
 def undrain(nodes: list[int], output: str, bootstrap: str, timeout_s: float) -> None:

@@ -122,8 +122,7 @@ class Mover:
         if ended:
             await self._operations.elect(one.where for one in ended)
         if self._pace.rate:
-            with contextlib.suppress(UnknownTopicOrPartitionError):
-                await self._throttling.lift(_sides(ended), rates=False)
+            await self._throttling.lift(_sides(ended), rates=False)
         self._moving = [one for one in self._moving if one.where in under_way]
         return ""
 

@@ -10,7 +10,7 @@ from logeion.client.admin import Admin
 from logeion.client.cluster import Cluster
 from logeion.client.operations import TOPIC_RESOURCE, NodeState, Operations, PartitionState, Reassignment
 from logeion.client.positions import TopicPartition
-from logeion.errors import UnsupportedVersionError
+from logeion.errors import KafkaError, UnsupportedVersionError
 from logeion.wire.apis import ListConfigResourcesRequest, ListConfigResourcesResponse
 from logeion.wire.errors import for_code
 
@@ -22,7 +22,6 @@ CORDONED = "cordoned.log.dirs"
 # A read-only setting of a node. It changes with each start.
 BROKER_EPOCH = "logeion.broker.epoch"
 LIST_CONFIG_RESOURCES = 74
-SILENT_S = 2.0
 
 
 class Survey(NamedTuple):
@@ -103,12 +102,14 @@ async def setting(cluster: Cluster, node: int, key: str) -> str:
     return "".join(one.value or "" for one in await Admin(cluster).broker_configs(node, [key]))
 
 
-async def known_as_cordoned(cluster: Cluster) -> set[int]:
-    """The cordoned nodes, without those that are silent or refuse to tell. This is for showing, not for plans."""
+async def known_as_cordoned(cluster: Cluster) -> dict[int, bool]:
+    """Whether each node is cordoned, without the nodes that are silent. This is for showing, not for plans."""
     nodes = list(cluster.metadata.brokers)
-    asked = (asyncio.wait_for(setting(cluster, node, CORDONED), SILENT_S) for node in nodes)
+    asked = (asyncio.wait_for(setting(cluster, node, CORDONED), cluster.connect_timeout_s) for node in nodes)
     marks = await asyncio.gather(*asked, return_exceptions=True)
-    return {node for node, mark in zip(nodes, marks, strict=True) if isinstance(mark, str) and mark}
+    # A node that refuses to tell, for lack of a right, runs.
+    answers = {node: mark for node, mark in zip(nodes, marks, strict=True) if isinstance(mark, str | KafkaError)}
+    return {node: isinstance(mark, str) and bool(mark) for node, mark in answers.items()}
 
 
 async def survey(cluster: Cluster) -> Survey:

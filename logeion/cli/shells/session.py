@@ -8,6 +8,7 @@ import os
 import shlex
 import signal
 from collections.abc import Sequence
+from itertools import pairwise
 
 import click
 from rich.text import Text
@@ -28,6 +29,7 @@ OWN = {
 # These commands take over their process, or are meant for another shell.
 OUTSIDE = ("up", "serve", "demo", "shell", "completion")
 OFFERED = {name: text for name, (_, text) in COMMANDS.items() if name not in OUTSIDE} | OWN
+OPERATORS = frozenset(("|", "||", "&&", ";", "<", ">", ">>"))
 WATCH_S = 2.0
 CAPTURED_MAX = 1024 * 1024
 
@@ -41,6 +43,14 @@ def resolve(words: Sequence[str]) -> tuple[click.Command, int]:
             return command, depth
         command = inner
     return command, len(words)
+
+
+def _refuse_operators(line: str, words: Sequence[str]) -> None:
+    """Raises a usage error for a pipe or a redirection. In quotes, or as an option's value, such a sign is text."""
+    options = [one for one in resolve(words)[0].params if isinstance(one, click.Option) and not one.is_flag]
+    for before, word in pairwise(words):
+        if word in OPERATORS and word in line.split() and not any(before in one.opts for one in options):
+            raise click.UsageError(f"this shell has no `{word}`: run `logeion {words[0]} …` in your system's shell")
 
 
 class _Capture(io.BytesIO):
@@ -73,7 +83,9 @@ class Session:
             note(f"error: {str(error).lower()}")
             return USAGE
         try:
-            return self._run(words[1:] if words[:1] == ["logeion"] else words)
+            words = words[1:] if words[:1] == ["logeion"] else words
+            _refuse_operators(line, words)
+            return self._run(words)
         except click.UsageError as error:
             note(f"error: {error.message}")
             return USAGE

@@ -1,0 +1,50 @@
+"""Commands that cannot do what was asked say why, and leave nothing behind."""
+
+import os
+import threading
+
+import pytest
+
+import logeion
+from logeion.cli.shells.session import Session
+from tests.steering.conftest import eventually
+
+
+def test_a_first_group_and_a_first_transaction_name_the_drained_node(cluster, run):
+    run("topic create few --replication-factor 1")
+    run("cluster drain 3 --yes")
+    assert "cluster undrain 3" in run.attempt("group reset first -t few --to-earliest --yes --timeout 3")[2]
+    with logeion.connect(cluster.bootstrap) as client, pytest.raises(logeion.errors.LogeionError, match="undrain 3"):
+        client.producer(transactional_id="first", max_block_ms=3000).begin_transaction()
+    run("cluster undrain 3 --yes")
+    run("group reset first -t few --to-earliest --yes")
+
+
+def test_a_topic_that_is_deleted_while_it_moves_leaves_no_throttle(cluster, run):
+    run("topic create old --partitions 1 --replication-factor 1")
+    with logeion.connect(cluster.bootstrap) as client:
+        with client.producer() as producer:
+            for _ in range(8):
+                producer.send("old", os.urandom(900_000))
+        target = cluster.leader("old") % 3 + 1
+
+        def delete():
+            eventually(lambda: len(client.admin.topic("old").partitions[0].replicas) == 2, "the move")
+            client.admin.delete_topic("old")
+
+        deleting = threading.Thread(target=delete)
+        deleting.start()
+        code, _, err = run.attempt(f"cluster reassign old --to {target} --throttle 1kB/s --wait")
+        deleting.join()
+        assert code == 1 and "deleted during the move" in err
+        assert "1000" not in [one.value for one in client.admin.broker_configs(target) if "throttled" in one.name]
+
+
+@pytest.mark.parametrize(
+    ("line", "code"),
+    [("consume orders | head", 2), ("consume t -f > file", 2), ("group describe '|'", 0), ("consume t -g |", 0)],
+)
+def test_the_shell_takes_no_pipe_for_a_name(line, code, monkeypatch):
+    monkeypatch.setattr("logeion.cli.profiles.keep", lambda profile: None)
+    monkeypatch.setattr(Session, "_command", lambda self, words: 0)
+    assert Session("127.0.0.1:1", 1, "table").run(line) == code
