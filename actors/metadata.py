@@ -24,6 +24,9 @@ LOSS, HISTORY = "loss", "history"
 # The topic configs that name its throttled replicas (KIP-73).
 THROTTLED = frozenset(("leader.replication.throttled.replicas", "follower.replication.throttled.replicas"))
 
+# The image remembers so many deleted topics.
+DELETED_MAX = 20_000
+
 T = TypeVar("T")
 
 Key = tuple[str, int]
@@ -222,6 +225,8 @@ class MetadataImage:
         self.shutting_down: set[int] = set()
         self.features: dict[str, int] = {}
         self.topics: dict[str, Topic] = {}
+        # The ids of the last deleted topics, oldest first. They prove a deletion to a node that was away.
+        self.deleted: dict[str, None] = {}
         # How many partitions all topics have together.
         self.partition_count: int = 0
         # The names of topics with throttled replicas. Mostly there are none, and then no replicas need counting.
@@ -278,6 +283,9 @@ class MetadataImage:
                 self._ids[record.name] = record.topic_id
                 self._metric_names[_metric_name(record.name)] = record.name
             case TopicDeleted():
+                self.deleted[record.topic_id] = None
+                if len(self.deleted) > DELETED_MAX:
+                    del self.deleted[next(iter(self.deleted))]
                 gone = self.topics.pop(record.topic_id, None)
                 if gone is not None:
                     self.partition_count -= len(gone.partitions)
@@ -505,6 +513,7 @@ class MetadataImage:
         for topic in self.topics.values():
             found.append(TopicCreated(topic_id=topic.topic_id, name=topic.name, internal=topic.internal))
             found += topic.partitions.values()
+        found += (TopicDeleted(topic_id=topic_id) for topic_id in self.deleted)
         found += self.set_configs()
         found += self.security.records()
         if self.next_producer_id:
