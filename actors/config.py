@@ -58,6 +58,8 @@ class StorageSection(Section, frozen=True, kw_only=True):
     flush: Literal["ack", "interval", "os"] = "ack"
     # The size of the metadata log at which a snapshot replaces it, at the latest.
     metadata_snapshot_bytes: Bytes = 4_194_304
+    # Producers are refused when only this much of the disk is free, or a sixteenth of a small disk; 0: no reserve.
+    reserve_bytes: Annotated[int, Meta(ge=0, le=2**40)] = 268_435_456
 
 
 class ClusterSection(Section, frozen=True, kw_only=True):

@@ -74,7 +74,7 @@ class IndexService:
         self._tail = Tail(
             partition,
             epoch=spec.epoch,
-            view=LogView(directory, descriptors=Descriptors(shell.system.files)),
+            view=LogView(directory, descriptors=Descriptors(shell.system.files, later=shell.loop.call_later)),
             on_batch=self._take,
             suspicion=shell.suspicion,
         )

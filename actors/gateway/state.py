@@ -94,7 +94,7 @@ class GatewayState:
         # By topic id.
         self.traffic: dict[str, Traffic] = defaultdict(Traffic)
         self.cold: ColdReads = ColdReads(self.system)
-        self.descriptors: Descriptors = Descriptors(self.system.files)
+        self.descriptors: Descriptors = Descriptors(self.system.files, later=loop.call_later)
         self.producer_ids: ProducerIds = ProducerIds()
         self.refusals: Refusals = Refusals()
         self.confirmation: Confirmation = Confirmation(self)

@@ -17,6 +17,7 @@ class LogDescribed(Message, frozen=True, kw_only=True):
 
     Records below ``synced_end`` survive a power cut. A leader adds its committed ISR and the state of each follower.
     It also tells of its open transactions: ``transaction_idle_ms`` is the longest time since one of them got a batch.
+    ``no_room`` is why the leader would refuse records now for lack of space, or empty.
     """
 
     size: int
@@ -31,6 +32,7 @@ class LogDescribed(Message, frozen=True, kw_only=True):
     last_stable: int = -1
     open_transactions: int = 0
     transaction_idle_ms: int = 0
+    no_room: str = ""
 
 
 class ListPositions(Message, frozen=True, kw_only=True):

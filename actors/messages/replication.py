@@ -79,6 +79,7 @@ class FetchLog(Message, frozen=True, kw_only=True):
     ``may_stand``: after that time the leader may say ``FetchStands`` instead of an empty answer.
     ``partition_epoch`` is that of the follower's ``Slice``. A replica that has left the ISR may join again only once it
     knows the epoch at which it left: late fetches of a process that died because its log was lost never do.
+    ``no_room``: as a leader, this replica would refuse producers for lack of space.
     """
 
     epoch: int
@@ -95,6 +96,7 @@ class FetchLog(Message, frozen=True, kw_only=True):
     wait_ms: int
     partition_epoch: int = -1
     may_stand: bool = False
+    no_room: bool = False
 
 
 class FetchStands(Message, frozen=True, kw_only=True):

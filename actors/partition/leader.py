@@ -53,6 +53,7 @@ from ..messages import (
 )
 from ..runtime.system import System
 from ..storage.leader_state import StateFile
+from ..storage.room import Room
 from ..storage.shared_syncs import SharedSyncs
 from ..storage.syncer import LogSyncer
 from ..storage.upkeep import Alarm, Upkeep
@@ -83,6 +84,8 @@ from .writer import Batch, Writer, as_kafka
 log: logging.Logger = logging.getLogger(__name__)
 
 LATEST, EARLIEST, NEWEST, EARLIEST_LOCAL, LATEST_TIERED, PENDING_UPLOAD = -1, -2, -3, -4, -5, -6
+# The least time between two warnings of a full disk.
+WARN_AGAIN_S = 60.0
 
 OnAltered = Callable[[PartitionAltered | int], None]
 """What the controller said to a proposal, or the code of its refusal (0: no answer)."""
@@ -98,7 +101,7 @@ class LeaderService:
     ``slice`` None is a partition with one replica. ``propose`` asks the controller for another ISR. ``fatal`` is told
     the ``StorageError`` after which this replica must end. ``syncs`` is what the logs of one process share. Raises
     ``StorageError``. ``early`` has listened at the path already; its messages come by ``take_over``. ``on_full`` is
-    called for each batch that finds no room on the disk.
+    called for each batch that finds no room on the disk, if all followers in the ISR have room.
     """
 
     def __init__(
@@ -146,7 +149,12 @@ class LeaderService:
             now=loop.time(),
         )
         self.feeder: Feeder = Feeder(log, system, self._cannot_feed)
-        self.writer: Writer = Writer(log, hello.epoch, on_full)
+        self._room = Room(system, log.store.directory)
+        self._on_full = on_full
+        # Whether each follower had room for producers at its last fetch.
+        self._has_room: dict[int, bool] = {}
+        self._warned_at = float("-inf")
+        self.writer: Writer = Writer(log, hello.epoch, self._room, self._full)
         self.syncer: LogSyncer = LogSyncer(log, system, done=self._synced, fatal=fatal, syncs=syncs)
         self._listener: LaneListener | None = None
         self._state_file = StateFile(log.store.files, log.store.directory)
@@ -225,6 +233,7 @@ class LeaderService:
             if lane.peer is None or lane.peer.node != message.node:
                 lane.close(f"a fetch in the name of node {message.node}")
             else:
+                self._has_room[message.node] = not message.no_room
                 self._run(self.machine.fetched(lane, message, self.loop.time()))
         elif type(message) is Watch:
             # Earlier batches of this lane are written before the watch is answered.
@@ -286,7 +295,9 @@ class LeaderService:
                 return EpochEndFound(leader_epoch=epoch, end_offset=end)
             case TrimLog():
                 self._check(message.epoch)
-                self._trimmed(self.log.delete_before(machine.trim_target(message.offset)))
+                start = self.log.delete_before(machine.trim_target(message.offset))
+                self.upkeep.deleted()
+                self._trimmed(start)
                 return LogTrimmed(low_watermark=machine.log_start)
             case ListProducers():
                 self._check(message.epoch)
@@ -318,6 +329,7 @@ class LeaderService:
             last_stable=self.log.last_stable_offset,
             open_transactions=len(idle_ms),
             transaction_idle_ms=max([0, *idle_ms]),
+            no_room=self._room.refusal() if self._room.measure().is_short else "",
         )
 
     def _check(self, epoch: int) -> None:
@@ -424,6 +436,19 @@ class LeaderService:
         self._carry_out(self.machine.written(mail, settled, self.log.end_offset, self.loop.time()))
         if broken is not None:
             self._fatal(broken)
+
+    def _full(self) -> None:
+        """A batch has found no room. If all disks are full, the leadership must not go round and round (L15)."""
+        if self.loop.time() >= self._warned_at + WARN_AGAIN_S:
+            self._warned_at = self.loop.time()
+            log.warning("%s refuses records: %s", self.name, self._room.measure().refusal())
+        if all(self._has_room.get(node) for node in self.machine.isr if node != self._node):
+            self._on_full()
+        self.loop.call_soon(self._make_room)
+
+    def _make_room(self) -> None:
+        if not self._closed:
+            self.upkeep.make_room()
 
     def _state(self) -> Advanced:
         """The log's present state, for gateways."""

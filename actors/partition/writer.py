@@ -27,6 +27,7 @@ from logeion.wire.markers import build_marker
 from ..lanes.stream import Frame
 from ..messages import WriteMarker
 from ..refusals import Refusals
+from ..storage.room import Room
 from .effects import Mail, Refuse, Written
 from .transactions import Transactions
 
@@ -41,7 +42,8 @@ class Batch(msgspec.Struct):
 class Writer:
     """Appends to one log in one leader epoch. The ``batch`` of each mail is a ``Batch`` or a ``WriteMarker``."""
 
-    def __init__(self, log: Log, epoch: int, on_full: Callable[[], None]) -> None:
+    def __init__(self, log: Log, epoch: int, room: Room, on_full: Callable[[], None]) -> None:
+        self._room = room
         self._log = log
         self._on_full = on_full
         self._epoch = epoch
@@ -61,23 +63,41 @@ class Writer:
         if not isinstance(batch, Batch):
             return
         if effect.message.code == NotEnoughReplicasError.code:
-            with contextlib.suppress(CorruptMessageError, KafkaError):
-                header = read_header(batch.frame.view)
-                # A duplicate is not remembered. Its producer may have the acknowledgement by another lane, and would
-                # then never send the batch again.
-                if header.producer_id >= 0 and not effect.mail.writer and self._log.producers.check(header) is None:
-                    self._refusals.note((None, header.producer_id, header.producer_epoch), header.base_sequence)
+            self._remember(effect.mail)
         batch.frame.release()
 
+    def _remember(self, mail: Mail) -> None:
+        """Let no later batch of its producer pass this refused one."""
+        if not isinstance(mail.batch, Batch) or mail.writer:
+            return
+        with contextlib.suppress(CorruptMessageError, KafkaError):
+            header = read_header(mail.batch.frame.view)
+            # A duplicate is not remembered. Its producer may have the acknowledgement by another lane, and would
+            # then never send the batch again.
+            if header.producer_id >= 0 and self._log.producers.check(header) is None:
+                self._refusals.note((None, header.producer_id, header.producer_epoch), header.base_sequence)
+
+    def _check_room(self, mail: Mail, header: BatchHeader) -> None:
+        """Producers have no room. Raise ``KafkaStorageError``, except for a duplicate or a coordinator with room."""
+        if mail.writer:
+            if self._room.for_coordinators > 0:
+                return
+        elif header.producer_id >= 0:
+            with contextlib.suppress(KafkaError):
+                if self._log.producers.check(header) is not None:
+                    return
+            self._refusals.note((None, header.producer_id, header.producer_epoch), header.base_sequence)
+        self._on_full()
+        raise KafkaStorageError(self._room.refusal())
+
     def _check_order(self, header: BatchHeader) -> None:
-        """Raise ``NotEnoughReplicasError`` for a batch behind one that was refused when too few replicas were in
-        sync."""
+        """Raise ``NotEnoughReplicasError`` for a batch behind one that was refused for lack of replicas or room."""
         producer = (None, header.producer_id, header.producer_epoch)
         if self._refusals.behind(producer, header.base_sequence):
             self._refusals.note(producer, header.base_sequence)
             raise NotEnoughReplicasError(
                 f"a batch of producer {header.producer_id} before this one was refused when too few replicas were in "
-                "sync: send that one first"
+                "sync, or the disk was full: send that one first"
             )
 
     def write(self, mail: Sequence[Mail], now_ms: int) -> tuple[list[Written | KafkaError], StorageError | None]:
@@ -87,12 +107,16 @@ class Writer:
         results: list[Written | KafkaError | None] = []
         batches: list[tuple[Data, BatchHeader]] = []
         view: Data
+        room = self._room.measure().for_producers
         for item in mail:
             batch = item.batch
             try:
                 if type(batch) is Batch:
                     view = batch.frame.view
                     header = _check_own(view, limit) if item.writer else check_produced(view, limit)
+                    if room <= 0:
+                        self._check_room(item, header)
+                    room -= len(view)
                     if self._refusals:
                         self._check_order(header)
                     if header.attributes & TRANSACTIONAL:
@@ -125,6 +149,7 @@ class Writer:
                 if isinstance(info, StorageError) and (log.failed is not None or not is_full(info)):
                     broken = info
                 elif isinstance(info, StorageError):
+                    self._remember(item)
                     self._on_full()
                 result = as_kafka(info)
             settled.append(result)

@@ -8,6 +8,7 @@ from ..lanes.lane import Lane, OnClosed, OnMessage, socket_path
 from ..messages import WantedLeader
 from ..storage import identity
 from ..storage.shell import LogShell
+from ..topic_names import INTERNAL_TOPICS
 from .finder import Finder, name_of
 from .follower import FollowerService
 
@@ -39,6 +40,7 @@ class ReplicaShell(LogShell[FollowerService]):
                 dial=self._dial,
                 fatal=self.fatal,
                 syncs=self.syncs,
+                internal=spec.topic in INTERNAL_TOPICS,
             )
         )
 

@@ -8,6 +8,8 @@ from collections.abc import Callable, Coroutine, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Protocol
 
+from msgspec.structs import replace
+
 from logeion.log import names
 from logeion.log.config import LogConfig
 from logeion.log.log import Log
@@ -55,6 +57,8 @@ log: logging.Logger = logging.getLogger(__name__)
 
 # The loop itself may sync a payload of at most this size: the follower's only other work is the next payload.
 INLINE_BYTES = 1_048_576
+# How often a follower without room looks at its disk again.
+ROOM_AGAIN_S = 2.0
 
 
 class DialLeader(Protocol):
@@ -70,7 +74,7 @@ class FollowerService:
     """Follows the partition's leader, and answers requests for the log's figures.
 
     ``fatal`` is told the ``StorageError`` after which this replica must end. ``syncs`` is what the logs of one process
-    share.
+    share. The log of an ``internal`` topic may use more of a full disk.
     """
 
     def __init__(
@@ -86,6 +90,7 @@ class FollowerService:
         dial: DialLeader,
         fatal: Callable[[StorageError], None],
         syncs: SharedSyncs | None = None,
+        internal: bool = False,
     ) -> None:
         loop = system.loop
         self.loop: asyncio.AbstractEventLoop = loop
@@ -98,7 +103,9 @@ class FollowerService:
         self._dialling: asyncio.Task[None] | None = None
         self._dialled = 0
         self._alarm: Alarm = Alarm(loop, self._tick)
-        self._closed = False
+        self._room_alarm: Alarm = Alarm(loop, self._look_for_room)
+        self._internal = internal
+        self._closed = self._held_up = False
         self._payload = memoryview(b"")
         self._appends = self._bytes = 0
         self.machine: ReplicaMachine = ReplicaMachine(
@@ -139,6 +146,7 @@ class FollowerService:
         self._listener.close()
         self._hang_up()
         self._alarm.cancel()
+        self._room_alarm.cancel()
         self.upkeep.close()
         self.syncer.close()
         self.log.close(clean=clean)
@@ -214,6 +222,7 @@ class FollowerService:
             self._run(self.machine.disconnected(dial, self.loop.time(), host_gone=host_gone))
             return
         self._lane = lane
+        self.upkeep.room.measure()
         self._run(self.machine.connected(dial, self.loop.time()))
 
     def _hang_up(self) -> None:
@@ -241,7 +250,9 @@ class FollowerService:
 
     def _do(self, effect: Effect) -> None:
         match effect:
-            case Fetch(message=message) | Report(message=message):
+            case Fetch():
+                self._fetch(effect)
+            case Report(message=message):
                 if self._lane is not None:
                     self._lane.tell(message)
             case Append():
@@ -266,7 +277,35 @@ class FollowerService:
                 if dial == self._dialled:
                     self._hang_up()
 
+    def _fetch(self, effect: Fetch) -> None:
+        message = effect.message
+        if self.upkeep.room.is_short:
+            message = replace(message, no_room=True)
+            self._room_alarm.set(self.loop.time() + ROOM_AGAIN_S)
+        else:
+            self._room_alarm.cancel()
+        if self._lane is not None:
+            self._lane.tell(message)
+
+    def _look_for_room(self) -> None:
+        self.upkeep.make_room()
+        if self.upkeep.room.measure().is_short:
+            self._room_alarm.set(self.loop.time() + ROOM_AGAIN_S)
+        elif self._lane is not None:
+            # The fetch that is parked at the leader says otherwise. The next lane brings a new fetch.
+            self._lane.close("the disk has room again")
+
+    def _no_room(self, cause: str) -> None:
+        if not self._held_up:
+            log.error("%s cannot append: %s", self.name, cause)
+        self._held_up = True
+        self._run(self.machine.append_failed(self.loop.time()))
+
     def _append(self) -> None:
+        room = self.upkeep.room.measure()
+        if (room.for_coordinators if self._internal else room.for_followers) <= 0:
+            self._no_room(room.refusal())
+            return
         now = self.loop.time()
         before, epoch = self.log.end_offset, self.log.epoch
         try:
@@ -276,12 +315,13 @@ class FollowerService:
             self._run(self.machine.append_failed(now))
             return
         except StorageError as error:
-            if self.lost or not is_full(error):
+            # If the log rolled, it has kept a part of the payload. Only a new start takes account of that part.
+            if self.lost or not is_full(error) or self.log.end_offset != before:
                 self._fatal(error)
-                return
-            log.error("%s cannot append: %s", self.name, error)
-            self._run(self.machine.append_failed(now))
+            else:
+                self._no_room(str(error))
             return
+        self._held_up = False
         if self.log.epoch != epoch:
             # A log that wakes compares its epoch with the one on disk, and the watermark may not move before it rests.
             self.log.write_state()
@@ -332,6 +372,7 @@ class FollowerService:
     def _trim(self, offset: int) -> None:
         try:
             self.machine.trimmed(self.log.delete_before(offset))
+            self.upkeep.deleted()
         except StorageError as error:
             if self.lost or not is_full(error):
                 self._fatal(error)

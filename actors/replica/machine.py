@@ -294,6 +294,8 @@ class ReplicaMachine:
     def append_failed(self, now: float) -> list[Effect]:
         """The payload was damaged or the disk is full; nothing of it was kept."""
         effects: list[Effect] = []
+        # The leader's log start counts all the same: deleted records may be what fills the disk.
+        self._take_watermark(effects)
         self._give_up(effects, now)
         return effects
 

@@ -25,7 +25,7 @@ WRITES = ("pwritev", "copy")
 # The operations that each fault strikes, and their error. Without an error they are slow.
 DISK: dict[str, tuple[tuple[str, ...], int]] = {
     "disk-slow": (SYNCS[:3], 0),
-    "disk-full": ((*WRITES, "mkdir"), errno.ENOSPC),
+    "disk-full": ((*WRITES, "mkdir", "space"), errno.ENOSPC),
     "disk-read-only": ((*WRITES, "mkdir", "ftruncate", "rename", "link", "unlink"), errno.EROFS),
     "write-error": (WRITES, errno.EIO),
     "sync-error": (SYNCS, errno.EIO),

@@ -1,14 +1,26 @@
-"""Files whose space a thread gives back: the kernel may take half a second to free a segment of one gigabyte."""
+"""How the files of actors get space and give it back.
+
+On a full disk the space comes from the node's reserve file. A thread gives back the space of large files: the kernel
+may take half a second to free a segment of one gigabyte.
+"""
 
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
+from typing import TypeVar
 
-from logeion.log.files import Files
+from logeion.log.files import Data, Files
 
+from . import reserve
+
+T = TypeVar("T")
+
+# How many pieces of the reserve one operation may take. Another program may be quicker to use a piece.
+DRAWS = 4
 LARGE_BYTES = 8 * 1024 * 1024
 # So many files are freed at a time. The caller itself waits for any further file.
 _places = threading.Semaphore(32)
@@ -47,6 +59,32 @@ def _held_open(path: str) -> Iterator[None]:
 
 class LargeFiles(Files):
     """The real disk for an event loop. The kernel frees a file when its last name and its last descriptor are gone."""
+
+    # The data directory whose reserve file these files may use.
+    data_dir: str | None = None
+
+    def _with_reserve(self, operation: Callable[..., T], *arguments: object, buffers: Sequence[Data] = ()) -> T:
+        for _ in range(DRAWS):
+            try:
+                return operation(*arguments)
+            except OSError as error:
+                if error.errno != errno.ENOSPC or self.data_dir is None:
+                    raise
+                if not reserve.draw(self.data_dir, sum(map(len, buffers))):
+                    raise
+        return operation(*arguments)
+
+    def open(self, path: str, flags: int, mode: int = 0o644) -> int:
+        return self._with_reserve(super().open, path, flags, mode)
+
+    def pwritev(self, fd: int, buffers: Sequence[Data], at: int) -> int:
+        return self._with_reserve(super().pwritev, fd, buffers, at, buffers=buffers)
+
+    def mkdir(self, path: str) -> None:
+        self._with_reserve(super().mkdir, path)
+
+    def rename(self, source: str, target: str) -> None:
+        self._with_reserve(super().rename, source, target)
 
     def close(self, fd: int) -> None:
         _close(fd)

@@ -37,6 +37,7 @@ class ResidentSystem(System):
     def __init__(self, loop: ActorLoop, config: Config, pool: ThreadPoolExecutor, exchange: Exchange | None) -> None:
         super().__init__(loop, config, exchange)
         self.files: OwnFiles = OwnFiles()
+        self.files.data_dir = config.node.data_dir
         self._process = loop.process
         self._pool = pool
         self._threads: list[SharedThreads] = []

@@ -49,8 +49,15 @@ class System:
         self.exchange = exchange
         self._config = config or Config()
         self._secret: bytes | None = None
-        self.files: Files = LargeFiles()
+        files = LargeFiles()
+        files.data_dir = config.node.data_dir if config else None
+        self.files: Files = files
         self.chance: random.Random = _chance
+
+    @property
+    def config(self) -> Config:
+        """The node's settings."""
+        return self._config
 
     # Lanes
 

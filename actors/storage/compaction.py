@@ -27,7 +27,7 @@ class Compaction:
 
     Only synced segments are compacted. Compaction itself may close a segment, so it calls ``sync``, which starts a sync
     in the background. ``fatal`` gets the error if a compaction fails after it has begun to replace files: then memory
-    and files disagree, and only the next start repairs that.
+    and files disagree, and only the next start repairs that. A compaction is given up once ``has_room`` says no.
     """
 
     def __init__(
@@ -39,7 +39,9 @@ class Compaction:
         now_ms: Callable[[], int],
         sync: Callable[[], None],
         fatal: Callable[[StorageError], None],
+        has_room: Callable[[], bool],
     ) -> None:
+        self._has_room = has_room
         self.turn_s = TURN_S
         self._log = of
         self._loop = loop
@@ -70,7 +72,14 @@ class Compaction:
     def _work(self, now_ms: int) -> Iterator[None]:
         # A look that finds no work must not keep the log from resting.
         if self._log.failed is not None or is_due(self._log, now_ms):
-            yield from self._log.compact_in_steps(now_ms)
+            look_at = self._loop.time()
+            for step in self._log.compact_in_steps(now_ms):
+                if self._loop.time() >= look_at:
+                    look_at = self._loop.time() + self.turn_s
+                    if not self._has_room():
+                        log.warning("compaction of %s waits for room on the disk", self._name)
+                        return
+                yield step
 
     def _turn(self) -> None:
         self._timer = None

@@ -115,6 +115,7 @@ class LogShell(Shell, Generic[S]):
 
     def _visit(self) -> None:
         assert self.serving is not None and self.open_logs is not None
+        self.serving.upkeep.make_room()
         if self.serving.log.resting:
             self.serving.upkeep.visit()
         elif self.serving.rest():

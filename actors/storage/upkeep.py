@@ -12,12 +12,15 @@ from logeion.wire.errors import StorageError
 
 from ..runtime.system import System
 from .compaction import Compaction
+from .room import Room
 from .syncer import LogSyncer
 
 log: logging.Logger = logging.getLogger(__name__)
 
 # Kafka's log.retention.check.interval.ms, in seconds.
 RETENTION_CHECK_S = 300.0
+# The least time between two checks while the disk is short of room.
+SHORT_CHECK_S = 1.0
 
 
 class Upkeep:
@@ -37,8 +40,16 @@ class Upkeep:
         fatal: Callable[[StorageError], None],
     ) -> None:
         loop = system.loop
+        self.room: Room = Room(system, of.store.directory)
+        self._hurried_at = float("-inf")
         self.compaction: Compaction = Compaction(
-            of, loop, name=name, now_ms=system.true_ms, sync=syncer.background, fatal=fatal
+            of,
+            loop,
+            name=name,
+            now_ms=system.true_ms,
+            sync=syncer.background,
+            fatal=fatal,
+            has_room=lambda: self.room.measure().for_compaction > 0,
         )
         self._log = of
         self._loop = loop
@@ -75,6 +86,20 @@ class Upkeep:
         self.compaction.arm()
         self._retain()
 
+    def make_room(self) -> None:
+        """Apply retention ahead of its time, if the disk is short of room."""
+        if self._loop.time() >= self._hurried_at + SHORT_CHECK_S and self.room.measure().is_short:
+            self._hurried_at = self._loop.time()
+            self._retain()
+
+    def deleted(self) -> None:
+        """Note that records were deleted. On a disk that is short of room their files go at once."""
+        if self.room.measure().is_short:
+            try:
+                retention.free_now(self._log)
+            except StorageError as error:
+                log.warning("removal of deleted records of %s: %s", self._name, error)
+
     def written(self) -> None:
         """Note that the log has grown. With flush=interval this plans the next sync; with flush=os, closed segments are
         synced, so that the next start is quick."""
@@ -105,6 +130,7 @@ class Upkeep:
                 self._log.producers.expire(now_ms - self._log.config.producer_id_expiration_ms)
         except StorageError as error:
             log.warning("retention of %s: %s", self._name, error)
+        self.deleted()
         self._moved(self._log.start_offset)
 
     def _sync_late(self) -> None:

@@ -15,6 +15,8 @@ from pathlib import Path
 
 from logeion.wire.errors import LogeionError
 
+from ..runtime import reserve
+
 META = "meta.properties"
 # The file that takes META's place in a directory that holds the directories of several nodes.
 NODES = "nodes.json"
@@ -91,6 +93,7 @@ def claim(directory: Path, fresh: bool, mark: str = META) -> Claim:
             os.ftruncate(lock, 0)
             os.pwrite(lock, str(os.getpid()).encode(), 0)
         _await_remains(directory, tree)
+        reserve.draw_for_start(str(directory if mark == META else directory / "node-1"))
         _make_run_dir(directory)
         if not fresh:
             _check_owner(directory)

@@ -29,7 +29,7 @@ from ..config import Config, advertised
 from ..exit_codes import EXIT_FAILED
 from ..lanes.lane import socket_path
 from ..node.http_access import console_address, shared_token, with_token
-from ..runtime import outages, outlets, signals
+from ..runtime import outages, outlets, reserve, signals
 from ..runtime.processes import end_descendants, reap
 from ..runtime.shell import FAILURE, ActorSpec
 from ..runtime.supervisor_lane import LIFE
@@ -191,6 +191,7 @@ class Command:
         self._child = child
         self._say = say
         self._stop_signals = 0
+        self._fill_at = 0.0
         # A pipe whose other end the starter of this command holds. When the starter ends, even by SIGKILL, the pipe
         # closes, and that tells the command to stop.
         self._tie = tied_to_fd
@@ -214,6 +215,7 @@ class Command:
         trees = Restarts(TREES)
         served = False
         while True:
+            reserve.draw_for_start(str(self.directory))
             cause = self._start()
             if not cause:
                 cause = self._await_ready()
@@ -336,6 +338,7 @@ class Command:
             except _Interrupted:
                 return "" if self._stopped() else self._ended()
             if ready is not None:
+                self._fill_reserve()
                 self._on_ready(self._details(ready), time.monotonic() - self.began)
                 return ""
             if time.monotonic() > deadline:
@@ -402,7 +405,7 @@ class Command:
         orders = outages.Orders(self.config, self.directory / "run", poll)
         try:
             while True:
-                events = poll.poll(hangs.wait_ms(time.monotonic()))
+                events = poll.poll(min(hangs.wait_ms(time.monotonic()), 1000 * reserve.FILL_S))
                 with contextlib.suppress(BlockingIOError):
                     os.read(self._wake_in, 4096)
                 reap()
@@ -420,9 +423,15 @@ class Command:
                 cause = self._ended() or hangs.turn({descriptor for descriptor, _ in events}, time.monotonic())
                 if cause or self._held.lost() is not None:
                     return cause or "the data directory is gone"
+                self._fill_reserve()
         finally:
             hangs.close()
             orders.close()
+
+    def _fill_reserve(self) -> None:
+        if time.monotonic() >= self._fill_at:
+            self._fill_at = time.monotonic() + reserve.FILL_S
+            reserve.fill(str(self.directory), self.config.storage.reserve_bytes)
 
     def _endure(self, outage: outages.Outage) -> None:
         """Keep the tree suspended, or dead, for as long as the fault lasts."""

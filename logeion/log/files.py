@@ -98,6 +98,11 @@ class Files:
         """How much the page cache has to write to devices, for all processes of the host."""
         return host.dirty_bytes()
 
+    def space(self, path: str) -> tuple[int, int]:
+        """The free bytes and the size of the file system that has this directory."""
+        found = os.statvfs(path)
+        return found.f_bavail * found.f_frsize, found.f_blocks * found.f_frsize
+
     def sync_dir(self, path: str) -> None:
         """Wait until the names in this directory are on the device."""
         fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import sys
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
@@ -10,6 +11,7 @@ from logeion.wire.errors import OffsetOutOfRangeError, StorageError
 
 from . import checkpoints, names
 from .segment import Segment
+from .store import is_full
 
 if TYPE_CHECKING:
     from .log import Log
@@ -48,14 +50,34 @@ def apply(log: Log, now_ms: int) -> int:
     if config.delete:
         number = max(_too_many(log), _too_old(log, now_ms))
         if number == len(log.segments):
-            log.roll()
+            _roll(log)
+            number = len(log.segments) - 1
         if number:
-            log.move_start(max(log.segments.peekitem(number)[0], log.start_offset))
-            with contextlib.suppress(StorageError):  # retention must be able to make room on a full disk
+            # Retention must be able to make room on a disk that takes no write.
+            with contextlib.suppress(StorageError):
+                log.move_start(max(log.segments.peekitem(number)[0], log.start_offset))
+            with contextlib.suppress(StorageError):
                 log.announce_start(log.start_offset)
     remove_below_start(log)
     log.segment_files.purge(now_ms, config.file_delete_delay_ms)
     return int(before - log.size)
+
+
+def free_now(log: Log) -> None:
+    """Give back the space of deleted records without ``file.delete.delay.ms``. Raises ``StorageError``."""
+    if log.active.size and log.start_offset >= log.end_offset:
+        _roll(log)
+        remove_below_start(log)
+    log.segment_files.purge(sys.maxsize, 0)
+
+
+def _roll(log: Log) -> None:
+    """Close the active segment, unless the disk is too full for that."""
+    try:
+        log.roll()
+    except StorageError as error:
+        if log.failed is not None or not is_full(error):
+            raise
 
 
 def remove_below_start(log: Log) -> None:

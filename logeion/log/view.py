@@ -7,9 +7,10 @@ sparse index and are confirmed by the batch header found there.
 
 from __future__ import annotations
 
+import contextlib
 import os
 from collections import OrderedDict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -25,6 +26,9 @@ from .names import INDEX, LOG, TXN_INDEX, parse, stem
 from .store import Store, failed
 from .txn_index import Ended
 from .walk import Walk
+
+# How often a cache looks for open files that were removed.
+SWEEP_S = 5.0
 
 
 class Descriptor:
@@ -86,9 +90,20 @@ class ByteRange(NamedTuple):
 
 
 class Descriptors:
-    """A bounded cache of open files, shared by all views of a process; the least recently used is closed first."""
+    """A bounded cache of open files, shared by all views of a process; the least recently used is closed first.
 
-    def __init__(self, files: Files | None = None, *, limit: int = 256) -> None:
+    A removed file keeps its space while it is open. With ``later``, a loop's ``call_later``, such files are closed.
+    """
+
+    def __init__(
+        self,
+        files: Files | None = None,
+        *,
+        limit: int = 256,
+        later: Callable[[float, Callable[[], None]], object] | None = None,
+    ) -> None:
+        self._later = later
+        self._sweep_due = False
         self.files: Files = files or Files()
         # A search needs a log and its index at once.
         self.limit: int = max(limit, 2)
@@ -114,7 +129,22 @@ class Descriptors:
         self._open[path] = descriptor
         while len(self._open) > self.limit:
             self._open.popitem(last=False)[1].release()
+        self._plan_sweep()
         return descriptor
+
+    def _plan_sweep(self) -> None:
+        if self._later is not None and self._open and not self._sweep_due:
+            self._sweep_due = True
+            self._later(SWEEP_S, self._sweep)
+
+    def _sweep(self) -> None:
+        for path, known in list(self._open.items()):
+            with contextlib.suppress(OSError):
+                if self.files.identity_at(path) == known.identity:
+                    continue
+            self.forget(path)
+        self._sweep_due = False
+        self._plan_sweep()
 
     def forget(self, path: str) -> None:
         """Drop one file from the cache."""

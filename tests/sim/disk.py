@@ -124,6 +124,8 @@ class HostDisk:
         self.durable: dict[str, dict[str, Inode]] = {}
         self.locks: dict[str, ProcessFiles] = {}
         self.full = False
+        # The free bytes that the disk tells of. A disk that is ``full`` fails without notice, as under a quota.
+        self.free = 1 << 39
         # Grows with every change of a name, also of a durable one: whoever has looked need not look again.
         self.changes = 0
         # Paths whose reads, writes or syncs fail: (kind, part of the path).
@@ -438,6 +440,9 @@ class ProcessFiles(Files):
         self.disk.locks[path] = self
         self._held[fd] = path
         return fd
+
+    def space(self, path: str) -> tuple[int, int]:
+        return self.disk.free, 1 << 40
 
     def boot_id(self) -> str:
         return f"boot-{self.disk.boot}"

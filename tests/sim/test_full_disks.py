@@ -25,3 +25,22 @@ def test_a_leader_with_a_full_disk_goes_on_serving_while_its_isr_changes() -> No
     stage.run(stage.engine.time + 5.0)
     assert stage.leader() is leader and follower in stage.isr
     stage.calm()
+
+
+def test_the_leader_stays_while_all_disks_are_full_and_hands_over_once_the_others_have_room() -> None:
+    stage = Stage()
+    producer = stage.producer()
+    stage.send(producer)
+    for host in stage.hosts.values():
+        host.disk.free = 200 << 20
+    stage.give(producer)
+    stage.run(stage.engine.time + 2.0)
+    leader = stage.leader()
+    stage.run(stage.engine.time + 5.0)
+    assert stage.leader() is leader and len(stage.isr) == 3
+    for node in stage.followers():
+        stage.hosts[node].disk.free = 1 << 39
+    stage.send(producer)
+    assert stage.leader().host != leader.host
+    stage.hosts[leader.host].disk.free = 1 << 39
+    stage.calm()

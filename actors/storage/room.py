@@ -1,0 +1,66 @@
+"""Who may still write as a disk fills up (docs/operating.md, "A full disk").
+
+Producers stop first, then followers, then compaction, and last the records of groups and transactions. What remains
+is for starts, deletions and the metadata log.
+"""
+
+from __future__ import annotations
+
+import errno
+import sys
+
+from ..runtime import reserve
+from ..runtime.system import System
+
+
+class Room:
+    """The room on the disk of one log, as ``measure`` last found it. The amounts are bytes, and may be negative."""
+
+    __slots__ = ("_directory", "_free", "_headroom", "_system")
+
+    def __init__(self, system: System, directory: str) -> None:
+        self._system, self._directory = system, directory
+        self._free, self._headroom = sys.maxsize, 0
+
+    def measure(self) -> Room:
+        """Ask the file system. If it tells no size, only a failed write shows that the disk is full."""
+        try:
+            free, size = self._system.files.space(self._directory)
+        except OSError as error:
+            self._free = 0 if error.errno == errno.ENOSPC else sys.maxsize
+        else:
+            self._free = free if size else sys.maxsize
+            self._headroom = reserve.headroom(self._system.config.storage.reserve_bytes, size)
+        return self
+
+    @property
+    def for_producers(self) -> int:
+        return self._free - self._headroom
+
+    @property
+    def for_followers(self) -> int:
+        """More than producers have, so that a follower with a disk like its leader's stays in sync."""
+        return self._free - self._headroom // 2
+
+    @property
+    def for_compaction(self) -> int:
+        return self._free - self._headroom // 4
+
+    @property
+    def for_coordinators(self) -> int:
+        """The room for internal topics, which includes half of the reserve file."""
+        if self.for_followers > 0:
+            return self._free
+        return self._free + reserve.above_half(self._system.config.node.data_dir, self._system.files)
+
+    @property
+    def is_short(self) -> bool:
+        """Whether producers are refused."""
+        return self.for_producers <= 0
+
+    def refusal(self) -> str:
+        """Why records are refused, and what helps."""
+        return (
+            f"No space left for records in {self._directory}: {self._free:,} bytes are free, and the node keeps "
+            f"{self._headroom:,} in reserve; delete records or topics, shorten a retention, or enlarge the disk"
+        )

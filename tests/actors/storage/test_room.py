@@ -1,0 +1,87 @@
+"""The reserve file, and who may write as a disk fills up."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+from logeion.actors.config import Config, NodeSection
+from logeion.actors.runtime import reserve
+from logeion.actors.runtime.system import System
+from logeion.actors.storage.compaction import Compaction
+from logeion.actors.storage.room import Room
+from logeion.log.config import LogConfig
+from logeion.log.files import Files
+from logeion.log.log import Log
+from logeion.wire.batch import read_header
+from logeion.wire.records import Record, build_batch
+from tests.actors.partition.test_leader import running
+
+MIB = 1 << 20
+SETTING = Config().storage.reserve_bytes
+
+
+class Told(Files):
+    free, disk_bytes = 0, 1 << 40
+
+    def space(self, path: str) -> tuple[int, int]:
+        return self.free, self.disk_bytes
+
+
+def test_the_reserve_file_follows_the_partitions_and_the_setting(tmp_path: Path) -> None:
+    def filled(setting: int) -> int:
+        reserve.fill(str(tmp_path), setting)
+        return (tmp_path / reserve.NAME).stat().st_size
+
+    assert filled(SETTING) == 2 * MIB
+    for number in range(64):
+        (tmp_path / f"logs-{number}").mkdir()
+    assert [filled(setting) for setting in (SETTING, 2 * MIB, 0)] == [3 * MIB, MIB, 0]
+    assert not reserve.draw(str(tmp_path))
+
+
+@running
+async def test_writers_stop_in_their_order_and_leave_half_of_the_reserve_file(tmp_path: Path) -> None:
+    system = System(asyncio.get_running_loop(), Config(node=NodeSection(data_dir=str(tmp_path))))
+    system.files = disk = Told()
+    reserve.fill(str(tmp_path), SETTING)
+
+    def writers(free_mib: int) -> str:
+        disk.free = free_mib * MIB
+        room = Room(system, str(tmp_path)).measure()
+        amounts = (room.for_producers, room.for_followers, room.for_compaction, room.for_coordinators)
+        return "".join("+" if amount > 0 else "-" for amount in amounts)
+
+    assert [writers(free) for free in (257, 256, 128, 64, 0)] == ["++++", "-+++", "--++", "---+", "---+"]
+    assert not reserve.draw(str(tmp_path), MIB), "one write may not take half"
+    while writers(0) != "----":
+        assert reserve.draw(str(tmp_path))
+    assert (tmp_path / reserve.NAME).stat().st_size == MIB
+    disk.disk_bytes = 0
+    assert writers(0) == "++++", "some file systems tell no size"
+
+
+@running
+async def test_a_compaction_that_runs_out_of_room_removes_its_files(tmp_path: Path) -> None:
+    log = Log.open(tmp_path, LogConfig.from_topic({"cleanup.policy": "compact"}), now_ms=1)
+    log.become_leader(0)
+    for number in range(20):
+        batch = build_batch([Record(0, 1, b"%d" % (number % 10), bytes(200_000))])
+        log.append(batch, read_header(batch), epoch=0, now_ms=1)
+    log.roll()
+    log.advance_high_watermark(log.sync())
+    size, errors = log.size, []
+
+    def copies() -> list[Path]:
+        return list(tmp_path.glob("*.cleaned"))
+
+    for has_room, left in ((lambda: not copies(), size), (lambda: True, size // 2)):
+        loop = asyncio.get_running_loop()
+        work = Compaction(log, loop, name="t", now_ms=lambda: 2, sync=log.sync, fatal=errors.append, has_room=has_room)
+        work.turn_s = 0
+        work.begin()
+        while work.busy:
+            await asyncio.sleep(0.01)
+        work.close()
+        assert (log.size, copies(), errors) == (left, [], [])
+    log.close()

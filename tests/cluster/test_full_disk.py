@@ -1,0 +1,171 @@
+"""The ways out of a full disk, on small real file systems."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+import signal
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
+
+from logeion.actors.runtime import reserve
+
+from ..tools import missing, require_root, require_tool
+from .broker import running_broker, until
+from .cluster import running_cluster
+from .histories import create_topic
+
+pytestmark = pytest.mark.timeout(240)
+
+MIB = 1 << 20
+WAIT_S = 60
+RECORD = 100_000
+
+
+@contextlib.contextmanager
+def small_disk(place: Path, kind: str) -> Iterator[Path]:
+    """A file system of 32 MiB."""
+    require_root()
+    place.mkdir(parents=True)
+    source = ["-o", "size=32m", "logeion-test"]
+    if kind == "ext4":
+        source = ["-o", "loop", f"{place}.image"]
+        mkfs = require_tool("mkfs.ext4", "apt-get install e2fsprogs")
+        subprocess.run([mkfs, "-qF", "-m0", "-b4096", source[-1], "32M"], check=True)
+    done = subprocess.run(["mount", "-t", kind, *source, place], capture_output=True, text=True)
+    if done.returncode:
+        missing(f"cannot mount {kind} here: {done.stderr.strip()}")
+    try:
+        yield place
+    finally:
+        subprocess.run(["umount", "-l", place], check=True)
+
+
+def take_the_rest(disk: Path) -> None:
+    """As another program would."""
+    with (disk / "other").open("ab", buffering=0) as file:
+        for size in (MIB, 4096):
+            with contextlib.suppress(OSError):
+                while file.write(bytes(size)):
+                    pass
+            os.fsync(file.fileno())
+    assert shutil.disk_usage(disk).free < reserve.PIECE
+
+
+def wait_for_room(disk: Path, mib: int) -> None:
+    until(lambda: shutil.disk_usage(disk).free > mib * MIB, WAIT_S, f"{mib} MiB are free")
+
+
+class Clients:
+    def __init__(self, bootstrap: str) -> None:
+        self.settings = {"bootstrap.servers": bootstrap, "log_level": 0}
+        self.admin = AdminClient(self.settings)
+        self.producer = Producer(self.settings | {"enable.idempotence": True, "batch.size": 3 * RECORD})
+        # The offset of each record that was delivered, or its error.
+        self.outcomes: list[object] = []
+
+    def offer(self, topic: str, count: int) -> None:
+        for _ in range(count):
+            self.producer.produce(
+                topic, bytes(RECORD), on_delivery=lambda error, sent: self.outcomes.append(error or sent.offset())
+            )
+
+    def send(self, topic: str, count: int) -> None:
+        self.offer(topic, count)
+        assert self.producer.flush(WAIT_S) == 0
+        assert all(isinstance(one, int) for one in self.outcomes)
+
+    def delete_records(self, topic: str) -> None:
+        (answer,) = self.admin.delete_records([TopicPartition(topic, 0, -1)]).values()
+        assert answer.result(WAIT_S).low_watermark > 0
+
+    def read_and_commit(self, topic: str) -> int:
+        """The offset of the next record of a group."""
+        settings = {"group.id": "readers", "auto.offset.reset": "earliest", "enable.auto.commit": False}
+        with contextlib.closing(Consumer(self.settings | settings)) as consumer:
+            consumer.subscribe([topic])
+            record = consumer.poll(WAIT_S)
+            assert record is not None and not record.error()
+            consumer.commit(record, asynchronous=False)
+            return record.offset()
+
+
+def test_producers_leave_the_reserve_and_go_on_in_order_after_a_deletion(tmp_path: Path) -> None:
+    with small_disk(tmp_path / "data", "tmpfs") as disk, running_broker(tmp_path) as broker:
+        create_topic(broker.bootstrap, "logs", 1, 1)
+        clients = Clients(broker.bootstrap)
+        clients.offer("logs", 400)
+        until(lambda: "No space left for records" in broker.tail(), WAIT_S, "a refusal")
+        assert MIB < shutil.disk_usage(disk).free <= 2 * MIB
+        assert (disk / reserve.NAME).stat().st_size == MIB
+        # All records are in the active segment, and the gateway now has its file open.
+        assert clients.read_and_commit("logs") == 0
+        clients.delete_records("logs")
+        clients.send("logs", 1)
+        assert clients.outcomes == list(range(401))
+
+
+@pytest.mark.parametrize("kind", ["tmpfs", "ext4"])
+def test_a_node_starts_serves_and_deletes_while_another_program_takes_all_space(tmp_path: Path, kind: str) -> None:
+    with small_disk(tmp_path / "data", kind) as disk, running_broker(tmp_path) as broker:
+        clients = Clients(broker.bootstrap)
+        for topic in ("trimmed", "expired", "deleted"):
+            create_topic(broker.bootstrap, topic, 1, 1)
+            clients.send(topic, 60)
+        for number in (signal.SIGKILL, signal.SIGTERM):
+            take_the_rest(disk)
+            broker.stop(number)
+            take_the_rest(disk)
+            broker.start()
+        clients = Clients(broker.bootstrap)
+        take_the_rest(disk)
+        clients.delete_records("trimmed")
+        wait_for_room(disk, 4)
+        take_the_rest(disk)
+        shorter = ConfigEntry("retention.ms", "1", incremental_operation=AlterConfigOpType.SET)
+        change = ConfigResource("topic", "expired", incremental_configs=[shorter])
+        (answer,) = clients.admin.incremental_alter_configs([change]).values()
+        answer.result(WAIT_S)
+        wait_for_room(disk, 4)
+        take_the_rest(disk)
+        clients.admin.delete_topics(["deleted"])["deleted"].result(WAIT_S)
+        wait_for_room(disk, 4)
+        clients.send("trimmed", 1)
+
+
+def test_groups_commit_and_transactions_end_on_a_disk_without_a_free_block(tmp_path: Path) -> None:
+    with small_disk(tmp_path / "data", "tmpfs") as disk, running_broker(tmp_path) as broker:
+        create_topic(broker.bootstrap, "logs", 1, 1)
+        clients = Clients(broker.bootstrap)
+        producer = Producer(clients.settings | {"transactional.id": "writer"})
+        producer.init_transactions(WAIT_S)
+        producer.begin_transaction()
+        for value in (b"one", b"two"):
+            producer.produce("logs", value)
+        assert producer.flush(WAIT_S) == 0
+        take_the_rest(disk)
+        producer.commit_transaction(WAIT_S)
+        assert [clients.read_and_commit("logs") for _ in range(2)] == [0, 1]
+        assert (disk / reserve.NAME).stat().st_size < MIB
+        (disk / "other").unlink()
+        until(lambda: (disk / reserve.NAME).stat().st_size == MIB, WAIT_S, "the reserve is whole again")
+
+
+def test_a_full_follower_obeys_a_deletion_and_catches_up(tmp_path: Path) -> None:
+    with small_disk(tmp_path / "data/node-3", "tmpfs") as disk, running_cluster(tmp_path) as cluster:
+        create_topic(cluster.bootstrap, "logs", 1, 3, {"segment.bytes": str(MIB)})
+        clients = Clients(cluster.bootstrap)
+        clients.send("logs", 100)
+        cluster.wait_healthy(WAIT_S)
+        take_the_rest(disk)
+        clients.send("logs", 10)
+        until(lambda: sorted(cluster.isr("logs-0")) == [1, 2], WAIT_S, "the full replica is out of sync")
+        (answer,) = clients.admin.delete_records([TopicPartition("logs", 0, 90)]).values()
+        answer.result(WAIT_S)
+        cluster.wait_healthy(WAIT_S)
