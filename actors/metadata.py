@@ -273,6 +273,7 @@ class MetadataImage:
             case FeatureLevelSet():
                 self._set_level(record.name, record.level)
             case TopicCreated():
+                self.deleted.pop(record.topic_id, None)
                 self.topics[record.topic_id] = Topic(
                     topic_id=record.topic_id,
                     name=record.name,
