@@ -91,6 +91,8 @@ class GroupMember(abc.ABC):
         self._unwanted.set()
         # Positions in partitions that were revoked or lost. A transaction with their uncommitted records must fail.
         self.given_up: dict[TopicPartition, Position] = {}
+        self.losses: int = 0  # how often the member has lost its partitions without a revocation
+        self.expelled: bool = False  # from such a loss until the next assignment
         self.wanted_back: bool = False
         self.back: asyncio.Event = asyncio.Event()
         self.last_back: float = clock.now()
@@ -143,14 +145,24 @@ class GroupMember(abc.ABC):
             await self.commit_offsets({one.tp: offset for one, offset in news.items()}, {}, deadline_s, epochs)
             for one, offset in news.items():
                 one.settled = one.committed = offset
+                one.stored = None
 
     def uncommitted(self) -> dict[Position, int]:
         """The offsets that ``commit`` would commit now."""
         known = self._cluster.metadata
         return {
-            one: one.done
+            one: offset
             for one in self._consumer.positions
-            if one.done >= 0 and one.done != one.committed and known.is_still(one.tp.topic, one.topic_id)
+            if (offset := one.progress) >= 0 and offset != one.committed and known.is_still(one.tp.topic, one.topic_id)
+        }
+
+    def standing(self) -> dict[TopicPartition, CommittedOffset]:
+        """The commit that changes nothing, for each partition with a valid position."""
+        known = self._cluster.metadata
+        return {
+            one.tp: CommittedOffset(*(one.stored or (one.settled, "", one.epoch_before(one.settled))))
+            for one in self._consumer.positions
+            if not isinstance(one.error, OffsetOutOfRangeError) and known.is_still(one.tp.topic, one.topic_id)
         }
 
     async def commit_offsets(
@@ -350,6 +362,7 @@ class GroupMember(abc.ABC):
             why = f"the program has not asked for a record within max_poll_interval_ms ({limit_ms})"
         self._forget(gone)
         if gone:
+            self.losses, self.expelled = self.losses + 1, True
             log.warning("a member of group %r lost its partitions: %s", self._membership.group, why)
             await self._tell(self._on_lost, gone)
 
@@ -401,6 +414,8 @@ class GroupMember(abc.ABC):
             for tp in partitions:
                 epoch = known[tp].leader_epoch if tp in known else -1
                 position = self._consumer.place(tp, committed.get(tp, 0), epoch=epoch)
+                if tp in known:
+                    position.stored = known[tp].offset, known[tp].metadata, epoch
                 if tp in nowhere:
                     position.error = nowhere[tp]
                 elif tp not in known and self._reset == "latest":
@@ -410,6 +425,7 @@ class GroupMember(abc.ABC):
         for topic in self._membership.topics:
             if topic in self._cluster.metadata.topics:
                 self._seen[topic] = self._cluster.metadata.topics[topic]
+        self.expelled = False
         await self._tell(self._on_assigned, partitions)
         self._consumer.release(partitions)
 

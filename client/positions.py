@@ -65,11 +65,15 @@ class Position:
         "next_fetch",
         "next_record",
         "out_of_range",
+        "passed",
         "paused",
         "quiet_until",
+        "records_end",
         "remade",
         "settled",
         "stop_at",
+        "stored",
+        "taken_end",
         "topic_id",
         "tp",
     )
@@ -86,7 +90,14 @@ class Position:
         self.batches: deque[tuple[memoryview, list[tuple[int, int]]]] = deque()
         self.buffered: int = 0
         self.done: int = -1  # the program has finished all records before this offset; -1: none
+        # The offsets after the last record and after the last batch that ``take`` has seen. Only markers, aborted
+        # records and gaps lie between the two.
+        self.records_end: int = -1
+        self.taken_end: int = -1
+        self.passed: int = -1  # the ``progress`` before the last ``take``
         self.committed: int = -1
+        # (offset, metadata, leader epoch) of the group's last commit, unless this position's progress was that commit.
+        self.stored: tuple[int, str, int] | None = None
         self.settled: int = offset  # the start or the last commit: after an aborted transaction, reading returns here
         self.error: LogeionError | None = None  # raised once the records before it are handed out
         self.out_of_range: bool = False  # the broker's answer; fetched records are handed out first
@@ -105,6 +116,12 @@ class Position:
         return self.stop_at is not None and self.next_record >= self.stop_at
 
     @property
+    def progress(self) -> int:
+        """The offset to commit: past the finished records, and the markers and aborted records after them; -1: none."""
+        done = self.done
+        return max(done, self.passed, self.taken_end if done >= self.records_end else -1)
+
+    @property
     def ahead(self) -> bool:
         """Whether the program has finished records that are not committed."""
         return self.done > self.settled
@@ -119,6 +136,7 @@ class Position:
     def follow(self, before: Position) -> None:
         """Takes over the state of ``before``, whose records this position reads again."""
         self.done, self.committed, self.settled = before.done, before.committed, before.settled
+        self.passed, self.records_end, self.stored = before.progress, self.next_record, before.stored
         self.epochs, self.topic_id = list(before.epochs), before.topic_id
 
     def epoch_before(self, offset: int) -> int:
@@ -205,7 +223,11 @@ class Position:
             records = [record for record in records if record.offset >= self.next_record]
         if self.stop_at is not None and records and records[-1].offset >= self.stop_at:
             records = [record for record in records if record.offset < self.stop_at]
-        self.next_record = max(self.next_record, after)
+        self.passed = self.progress
+        if records:
+            self.records_end = records[-1].offset + 1
+        if after > self.next_record:
+            self.next_record = self.taken_end = after
         return records, freed
 
 

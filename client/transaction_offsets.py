@@ -44,35 +44,60 @@ class Source:
         self._consumer = consumer
         self._member = consumer.member
         self._sent: dict[Position, int] = {}
+        self._losses, self._began_expelled = self._member.losses, self._member.expelled
+        self._chosen: dict[TopicPartition, CommittedOffset] = {}
 
     @property
     def identity(self) -> GroupIdentity:
         """The consumer's current identity in its group."""
         return GroupIdentity(self._member.group, *self._member.identity[:3])
 
-    def offsets(self) -> Offsets:
-        """The offsets after all records that were handed out.
+    def choose(self, offsets: Offsets) -> None:
+        """Notes offsets that the program sends for this group, so that no unchanged offset replaces them."""
+        for tp, one in offsets.items():
+            self._chosen[tp] = one if isinstance(one, CommittedOffset) else CommittedOffset(one)
 
-        Raises IllegalGenerationError if another member may process some of these records, too. The coordinator cannot
-        see that once this member has joined again.
+    def has_moved(self) -> bool:
+        """Whether the consumer has read anything that is not committed."""
+        self._consumer.finish()
+        return bool(self._member.uncommitted()) or any(one.ahead for one in self._member.given_up.values())
+
+    def offsets(self) -> Offsets:
+        """The offsets after all records that were handed out, in all of the consumer's partitions.
+
+        Unchanged offsets count too. With them the coordinator refuses an expelled member, and makes the next owner of
+        each partition wait for the transaction's end.
+
+        Raises IllegalGenerationError if another member may do the same work. The coordinator cannot see that once this
+        member has joined again, or has no partition left.
         """
         self._consumer.finish()
         self._sent = self._member.uncommitted()
         lost = [one for one in self._member.given_up.values() if one.ahead]
         if self.identity.generation < 0:
-            lost += self._sent
+            lost += self._consumer.reader.positions
         if lost:
             names = ", ".join(f"{one.tp.topic}[{one.tp.partition}]" for one in lost)
             raise IllegalGenerationError(f"a rebalance of group {self._member.group!r} took {names} from the consumer")
-        return {one.tp: CommittedOffset(offset, "", one.epoch_before(offset)) for one, offset in self._sent.items()}
+        # A transaction may begin before its consumer has joined again, if it then processes the new member's records.
+        if self._member.losses != self._losses or (self._began_expelled and not any(one.ahead for one in self._sent)):
+            raise IllegalGenerationError(
+                f"group {self._member.group!r} has expelled the consumer, which joins again when it reads on"
+            )
+        moved = {one.tp: CommittedOffset(offset, "", one.epoch_before(offset)) for one, offset in self._sent.items()}
+        return self._member.standing() | self._chosen | moved
 
     def committed(self) -> None:
         """Notes that the last ``offsets`` are committed."""
+        for tp, chosen in self._chosen.items():
+            if (reading := self._consumer.reader.at(tp)) is not None:
+                reading.stored = chosen.offset, chosen.metadata, chosen.leader_epoch
         for position, offset in self._sent.items():
             before = position.settled
             for one in (position, self._consumer.reader.at(position.tp)):  # a pause replaces the Position
                 if one is not None and one.settled == before:
                     one.settled = one.committed = offset
+                    one.stored = None
 
     async def rewind(self) -> None:
         """Makes the consumer hand out its uncommitted records again."""

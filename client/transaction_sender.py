@@ -80,8 +80,12 @@ class TransactionSender(Sender):
         async with self._turn:
             self._expect("send offsets", Phase.OPEN)
             self.state.raise_failure()
+            member = GroupIdentity(group) if isinstance(group, str) else group
+            for source in self._sources:
+                if source.identity.group == member.group:
+                    source.choose(offsets)
             try:
-                await self._ask.commit_offsets(offsets, GroupIdentity(group) if isinstance(group, str) else group)
+                await self._ask.commit_offsets(offsets, member)
             except LogeionError as error:
                 self.fail(error)
             except asyncio.CancelledError:
@@ -162,6 +166,10 @@ class TransactionSender(Sender):
         self._flushing += 1  # the records leave while the offsets are sent
         self.wake.set()
         try:
+            if not any(source.has_moved() for source in self._sources):
+                await self.flush()
+                if not self.state.started:
+                    return  # an empty transaction needs no fence, and costs no request
             for source in self._sources:
                 await self._send_offsets_of(source)
             await self.flush()

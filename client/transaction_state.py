@@ -38,6 +38,10 @@ FATAL = (
     UnsupportedVersionError,
 )
 FENCED = "close this producer; check that no other producer has its transactional_id, or raise transaction_timeout_ms"
+EXPIRED = (
+    "close this producer, and create a new one; a transactional id expires when it has had no transaction for the "
+    "broker's transactional.id.expiration.ms"
+)
 
 
 def check_settings(transactional_id: object, timeout_ms: int, max_version: int, idempotent: bool) -> None:
@@ -130,6 +134,8 @@ class TransactionState:
         hint = "close this producer, and create a new one"
         if isinstance(cause, ProducerFencedError | InvalidProducerEpochError):
             hint = FENCED
+        elif isinstance(cause, InvalidProducerIdMappingError):
+            hint = EXPIRED
         elif isinstance(cause, KafkaError) and cause.hint:
             hint = f"close this producer; {cause.hint}"
         self.failure = self._error(TransactionFatalError, "no more transactions are possible", cause, hint)

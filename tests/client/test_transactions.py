@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import copy
 import time
 import uuid
 from collections.abc import Iterator
@@ -12,6 +13,7 @@ import pytest
 
 import logeion
 from logeion import TopicPartition, TransactionFailedError, TransactionFatalError, TransactionStateError, errors
+from logeion.client.transaction_state import TransactionState
 from tests.client.transactions import committed, member
 from tests.cluster.broker import until
 
@@ -167,6 +169,60 @@ def test_a_transaction_fails_if_its_consumer_lost_the_partition_and_got_it_back(
         assert next(records).offset == 0, "the same record a second time"
     assert next(records).offset == 0
     assert committed(kafka_bootstrap, name) == []
+
+
+@pytest.mark.parametrize("protocol", ["classic", "consumer"])
+@pytest.mark.parametrize("noticed", ["never", "before the transaction", "in the transaction"])
+def test_an_expelled_member_commits_nothing_although_no_offset_moved(
+    kafka_bootstrap: str, name: str, source: str, protocol: str, noticed: str
+) -> None:
+    async def expel(one: Any) -> None:
+        """The member's task stands still, as in a frozen process, and the coordinator removes the member."""
+        one._task.cancel()
+        before = copy.deepcopy(one._membership)
+        await one._leave()
+        one._membership = before
+        if noticed != "never":
+            await one._lose()
+
+    async def work() -> None:
+        async with (
+            logeion.aio.connect(kafka_bootstrap) as client,
+            client.producer(transactional_id=name) as producer,
+            member(client, source, name, group_protocol=protocol) as consumer,
+        ):
+            await consumer.batch(1)
+            for value in (b"moved", b"timer"):
+                async with producer.transaction(consumer):
+                    await producer.send(name, value, partition=0)
+            if noticed != "in the transaction":
+                await expel(consumer.member)
+            with pytest.raises(TransactionFailedError):
+                async with producer.transaction(consumer):
+                    producer.send_nowait(name, b"zombie", partition=0)
+                    if noticed == "in the transaction":
+                        await expel(consumer.member)
+            async with producer.transaction(consumer):
+                pass
+            assert await consumer.committed() == {(source, 0): 1}
+
+    asyncio.run(work())
+    assert committed(kafka_bootstrap, name) == [b"moved", b"timer"]
+
+
+def test_an_unchanged_offset_does_not_replace_a_chosen_one(client: logeion.Client, name: str) -> None:
+    with member(client, name, name) as consumer, client.producer(transactional_id=name) as producer:
+        until(lambda: consumer.poll(0.05) or consumer.assignment, 30)
+        with producer.transaction(consumer):
+            producer.send_offsets_to_transaction({TopicPartition(name, 1): 5}, name)
+        with producer.transaction(consumer):
+            producer.send(name, b"timer")
+        assert consumer.committed() == {(name, 0): 0, (name, 1): 5}
+
+
+def test_the_error_for_a_forgotten_producer_names_the_expiry() -> None:
+    failure = TransactionState("idle").fail(errors.InvalidProducerIdMappingError("EndTxn"))
+    assert "transactional.id.expiration.ms" in failure.hint
 
 
 def test_chosen_offsets_count_only_with_their_commit(
