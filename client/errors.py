@@ -16,7 +16,7 @@ LogeionError
 
 from __future__ import annotations
 
-from logeion.wire.errors import LogeionError
+from logeion.wire.errors import KafkaError, LogeionError, for_code
 
 
 class ClientError(LogeionError):
@@ -80,3 +80,9 @@ class TransactionStateError(TransactionError):
 def said(error: BaseException) -> str:
     """The error's message without its hint, for use inside another error that has its own hint."""
     return error.message if isinstance(error, ClientError) else str(error)
+
+
+def refusal(code: int, what: str) -> KafkaError:
+    """The error for a broker's code that came without a text. It names what was asked for, and the cause."""
+    kind = for_code(code)
+    return kind(f"{what}: {(kind.__doc__ or '').strip()}")

@@ -70,12 +70,12 @@ def create(folder: Path, topics: tuple[str, ...], bootstrap: str, timeout_s: flo
 @backup.command()
 @_folder
 def verify(folder: Path) -> None:
-    """Check every byte of a back-up and list its topics, without a broker."""
-    from .backups import archive
+    """Check every byte and record of a back-up and list its topics, without a broker."""
+    from .backups import archive, contents
 
     with file_errors(folder):
         manifest = archive.read_manifest(folder)
-        archive.verify(folder, manifest.topics)
+        contents.check(folder, manifest.topics)
     rows = [(one.name, len(one.partitions), one.replicas, size_text(one.size)) for one in manifest.topics]
     print_table(["topic", "partitions", "replicas", "size"], rows)
     say(f"intact: {_summary(manifest.topics, manifest.shared)}, saved at {manifest.created}")
@@ -90,8 +90,8 @@ def verify(folder: Path) -> None:
     "-c", "--config", "configs", multiple=True, metavar="KEY=VALUE", help="A setting for all restored topics."
 )
 @click.option(
-    "--skip", multiple=True, type=click.Choice(("existing", "groups", *SHARED)),
-    help="Leave out the topics that exist, the group offsets, or a part of the cluster. Can be repeated.",
+    "--skip", multiple=True, type=click.Choice(("existing", "groups", "unreadable", *SHARED)),
+    help="Leave out existing topics, group offsets, unreadable batches, or a part of the cluster. Can be repeated.",
 )  # fmt: skip
 @click.option(
     "--passwords",
@@ -118,8 +118,11 @@ def restore(
     """
     from msgspec.structs import replace
 
-    from .backups import archive
+    from logeion.client.access import AccessAdmin
+
+    from .backups import archive, contents
     from .backups.restore import Restore, existing
+    from .backups.shared import new_users
 
     async def work(cluster: Cluster) -> None:
         there = await existing(cluster, chosen) if "existing" in skip else set()
@@ -138,16 +141,17 @@ def restore(
         shared = replace(manifest.shared, **{part: [] for part in SHARED if topics or part in skip})
         job = Restore(cluster, folder, wanted, shared)
         await job.check()
+        users = [one for one in await new_users(AccessAdmin(cluster), shared) if one.name in known]
         if not dry_run:
-            await job.run(known)
-        say(f"{'would restore' if dry_run else 'restored'} {_summary(wanted, replace(shared, users=[]))}")
+            await job.run(known, largest)
+        say(f"{'would restore' if dry_run else 'restored'} {_summary(wanted, replace(shared, users=users), 'user')}")
 
     settings = key_values(configs, "--config")
     with file_errors(folder):
         known = _passwords(passwords) if passwords else {}
         manifest = archive.read_manifest(folder)
         chosen = _chosen(manifest, topics) if topics else manifest.topics
-        archive.verify(folder, chosen)
+        largest = contents.check(folder, chosen, skip_unreadable="unreadable" in skip)
         _warn(manifest)
         run_client(bootstrap, timeout_s, work)
 
@@ -180,13 +184,13 @@ def _passwords(file: Path) -> dict[str, str]:
     return found
 
 
-def _summary(topics: list[SavedTopic], shared: Shared) -> str:
+def _summary(topics: list[SavedTopic], shared: Shared, user: str = "user name") -> str:
     numbers = {
         "group": len({one.group for topic in topics for one in topic.offsets}),
         "cluster setting": sum(len(one.values) for one in shared.settings),
         "ACL": len(shared.acls),
         "quota": len(shared.quotas),
-        "user name": len(shared.users),
+        user: len(shared.users),
     }
     first = f"{count(len(topics), 'topic')} ({size_text(sum(topic.size for topic in topics))})"
     return ", ".join([first, *(count(number, noun) for noun, number in numbers.items() if number)])

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 import random
+import re
 import threading
 import time
 import tracemalloc
@@ -18,10 +19,14 @@ from msgspec.structs import replace
 
 from logeion import Acl, Client, TopicPartition, aio, connect
 from logeion.cli.backups import archive, cut, refill, restore, shared
-from logeion.cli.common import CliError
+from logeion.cli.common import CliError, run_client
 from logeion.client.errors import DeadlineError
+from logeion.client.operations import Operations
+from logeion.testing import cluster
 from logeion.testing.plugin import TopicFactory
 from logeion.testing.secured import SecuredBroker, secured_broker
+from logeion.wire.batch import HEADER_SIZE, pack_batch, read_header
+from logeion.wire.records import Record, build_batch
 from tests.cluster.broker import until
 from tests.deploy.commands import records, run, values
 
@@ -77,7 +82,7 @@ def test_records_and_settings_come_back_although_the_settings_forbid_such_record
         producer = case.client.producer(compression_type=codec)
         case.send(b"", None, b"x" * 5000, by=producer, key=b"k", headers=[("a", None), ("a", b"1")], timestamp_ms=5)
     case.send(random.Random(1).randbytes(9000))
-    strict = {"message.timestamp.type": "LogAppendTime", "max.message.bytes": "2000"}
+    strict = {"message.timestamp.type": "LogAppendTime", "max.message.bytes": "2000", "segment.bytes": "4096"}
     case.admin.alter_topic(case.name, set_values=strict)
     case.send(b"stamped")
     assert "not kept: passwords" in case.save()
@@ -204,6 +209,34 @@ def test_every_damage_is_refused_before_anything_changes(case: Case) -> None:
     assert case.untouched()
 
 
+def test_an_unreadable_batch_is_found_before_a_restore_and_can_be_left_out(case: Case) -> None:
+    good = build_batch([Record(0, int(time.time() * 1000), None, b"one of two")])
+    short = pack_batch(replace(read_header(good), count=2, last_offset_delta=1), good[HEADER_SIZE:])
+    case.send(b"a")
+    run_client(case.bootstrap, 30, lambda to: refill._produce(to, TopicPartition(case.name, 0), short))
+    case.send(b"b")
+    case.save()
+    assert f"offsets 1 to 2 of {case.name}-0" in run("backup", "verify", case.folder, code=1)
+    assert "--skip unreadable" in case.restore(code=1)
+    assert case.untouched()
+    assert "are left out" in case.restore("--skip", "unreadable")
+    assert case.restored() == [b"a", b"b"]
+
+
+def test_a_back_up_during_a_reassignment_saves_the_replicas_of_the_target(tmp_path: Path) -> None:
+    with cluster() as nodes:
+        name = nodes.topic(replication_factor=1)
+        leader = nodes.leader(name)
+        address, target = nodes.address(leader), leader % 3 + 1
+        nodes.kill(target)
+        run_client(address, 60, lambda to: Operations(to).reassign({TopicPartition(name, 0): [target]}))
+        with connect(address) as client:
+            until(lambda: len(client.admin.topic(name).partitions[0].replicas) == 2, 30)
+            until(lambda: target not in client.admin.cluster().brokers, 30)
+        run("backup", "create", tmp_path, name, "-b", address)
+    assert archive.read_manifest(tmp_path).topics[0].replicas == 1
+
+
 def test_a_restore_that_cannot_succeed_changes_nothing(case: Case) -> None:
     case.send(b"a")
     case.admin.commit_group_offsets(case.name, {TopicPartition(case.name, 0): 0})
@@ -276,23 +309,28 @@ def test_a_secured_cluster_comes_back_in_a_new_cluster(tmp_path: Path, kafka_boo
         async with aio.connect(**broker.admin) as client:
             await shared.write_settings(client.admin, archive.Shared(settings))
 
-    with secured_broker({"topics.configs": "retention.ms=-1"}) as old, connect(**old.admin) as client:
+    kept = {"retention.ms": "-1", "min.compaction.lag.ms": "86400000", "delete.retention.ms": "9", "segment.ms": "8000"}
+    with (
+        secured_broker({"topics.configs": ",".join(map("=".join, kept.items()))}) as old,
+        connect(**old.admin) as client,
+    ):
         asyncio.run(configure(old))
         ada, bob = old.user("ada"), old.user("bob")
         acls = [Acl("ada", "read", "topic", "vau", prefixed=True), Acl("bob", "all", "cluster")]
         client.admin.create_acls(acls)
         client.admin.set_quota({"producer_byte_rate": 1e6}, user="<default>")
         client.producer().send("vault", b"gold").result()
+        assert re.search("with settings: .*cluster", run("backup", "create", saved, *profile(old, ada), code=6))
         assert "may not see vault" in run("backup", "create", saved, *profile(old, bob), code=6)
         assert "2 ACLs, 1 quota, 2 user names" in run("backup", "create", saved, *profile(old, old.admin))
     assert "--skip acls" in run("backup", "restore", saved, "-b", kafka_bootstrap, code=1)
     passwords.write_text(f"ada={ada['sasl_plain_password']}\n")
     with secured_broker() as new:
         said = run("backup", "restore", saved, "--passwords", passwords, *profile(new, new.admin))
-        assert "the user bob is not restored" in said
+        assert "the user bob is not restored" in said and "1 quota, 1 user\n" in said
         ada |= {"bootstrap_servers": new.bootstrap, "ssl_cafile": new.ca_file}
         assert "vault" in run("topic", "ls", *profile(new, ada))
         run("backup", "create", again, *profile(new, new.admin))
     before, after = archive.read_manifest(saved), archive.read_manifest(again)
     assert after.shared == archive.Shared(settings, acls, before.shared.quotas, before.shared.users[:1])
-    assert after.topics[0].settings == {"retention.ms": "-1"}
+    assert after.topics[0].settings == kept

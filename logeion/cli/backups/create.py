@@ -7,6 +7,7 @@ then be missing. So the end moves on, and the new records are copied too, until 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 from collections import defaultdict
 from collections.abc import Callable
@@ -18,16 +19,31 @@ from logeion.client.admin import Admin
 from logeion.client.cluster import Cluster
 from logeion.client.groups import Groups
 from logeion.client.metadata import TopicInfo
+from logeion.client.operations import Operations
 from logeion.client.positions import Aborted, TopicPartition
-from logeion.wire.errors import OffsetOutOfRangeError
+from logeion.client.scan import for_each
+from logeion.wire.errors import LogeionError, OffsetOutOfRangeError
 
 from ..progress import Progress
 from . import archive, cut, shared
 from .archive import Manifest, SavedOffset, SavedPartition, SavedTopic, Shared
-from .source import END, START, Source, for_each
+from .source import END, START, Source
 
 ROUNDS = 8
-INHERITED = ("cleanup.policy", "retention.ms", "retention.bytes")
+MOVES_S = 5.0
+# The settings that decide which records a topic keeps, and for how long.
+INHERITED = (
+    "cleanup.policy",
+    "delete.retention.ms",
+    "max.compaction.lag.ms",
+    "message.timestamp.type",
+    "min.cleanable.dirty.ratio",
+    "min.compaction.lag.ms",
+    "retention.bytes",
+    "retention.ms",
+    "segment.bytes",
+    "segment.ms",
+)
 
 Offsets = dict[str, list[SavedOffset]]
 
@@ -81,7 +97,8 @@ class Copy:
 async def create(cluster: Cluster, folder: Path, topics: list[TopicInfo], *, whole: bool) -> Manifest:
     """Saves these topics into a new folder. ``whole`` adds what belongs to the cluster."""
     of_cluster = await shared.read(cluster) if whole else Shared()
-    saved = [await _described(cluster, number, topic) for number, topic in enumerate(topics)]
+    replicas = await _replicas(cluster, topics)
+    saved = [await _described(cluster, number, topic, replicas[topic.name]) for number, topic in enumerate(topics)]
     numbers = {topic.name: topic.number for topic in saved}
     source = Source(cluster, topics)
     starts = await source.offsets(source.partitions, START)
@@ -101,7 +118,27 @@ async def create(cluster: Cluster, folder: Path, topics: list[TopicInfo], *, who
     return manifest
 
 
-async def _described(cluster: Cluster, number: int, topic: TopicInfo) -> SavedTopic:
+async def _replicas(cluster: Cluster, topics: list[TopicInfo]) -> dict[str, int]:
+    """Each topic's replication factor. During a reassignment the metadata lists old and new replicas together."""
+    counts = {(topic.name, one.index): len(one.replicas) for topic in topics for one in topic.partitions}
+    if max(counts.values(), default=0) > 1:
+        # A user without rights on the cluster, and a cluster without a quorum, still get their back-up.
+        with contextlib.suppress(LogeionError, TimeoutError):
+            async with asyncio.timeout(MOVES_S):
+                for move in await Operations(cluster).reassignments():
+                    counts[move.topic, move.partition] = len(move.replicas) - len(move.removing)
+    # A reassignment may have ended since ``topics`` were read.
+    now = {topic.name: topic for topic in await Admin(cluster).topics()}
+    return {
+        topic.name: min(
+            [counts[topic.name, one.index] for one in topic.partitions]
+            + [len(one.replicas) for one in now.get(topic.name, topic).partitions]
+        )
+        for topic in topics
+    }
+
+
+async def _described(cluster: Cluster, number: int, topic: TopicInfo, replicas: int) -> SavedTopic:
     own, inherited = {}, {}
     for one in await Admin(cluster).topic_configs(topic.name):
         if one.value is None or shared.THROTTLE in one.name:
@@ -110,7 +147,6 @@ async def _described(cluster: Cluster, number: int, topic: TopicInfo) -> SavedTo
             own[one.name] = one.value
         elif one.name in INHERITED:
             inherited[one.name] = one.value
-    replicas = min(len(one.replicas) for one in topic.partitions)
     return SavedTopic(number, topic.name, replicas, own, inherited, [], [])
 
 

@@ -14,12 +14,14 @@ from dataclasses import dataclass, field
 from typing import cast
 
 from logeion.client.cluster import Cluster
+from logeion.client.errors import refusal
 from logeion.client.positions import TopicPartition, aborts
+from logeion.client.scan import for_each
 from logeion.wire import apis
 from logeion.wire.batch import BatchHeader
-from logeion.wire.errors import OffsetOutOfRangeError, UnsupportedVersionError, for_code
+from logeion.wire.errors import OffsetOutOfRangeError, UnsupportedVersionError
 
-from .source import END, START, Source, for_each
+from .source import END, START, Source
 
 LIST_TRANSACTIONS = 66
 SEARCH_S, AGAIN_S = 10.0, 0.02
@@ -88,7 +90,7 @@ async def _committing(cluster: Cluster) -> set[int]:
         request = apis.ListTransactionsRequest(state_filters=["PrepareCommit"])
         answer = cast(apis.ListTransactionsResponse, await cluster.call(LIST_TRANSACTIONS, request, node=node))
         if answer.error_code:
-            raise for_code(answer.error_code)(f"the transactions of node {node}")
+            raise refusal(answer.error_code, f"the transactions of node {node}")
         found.update(one.producer_id for one in answer.transaction_states)
 
     with contextlib.suppress(UnsupportedVersionError):

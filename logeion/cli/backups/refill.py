@@ -9,14 +9,15 @@ from typing import cast
 
 from logeion.client.batches import SEQUENCE_LIMIT
 from logeion.client.cluster import Cluster
-from logeion.client.positions import RECORDS_BYTES_MAX, TopicPartition
+from logeion.client.errors import refusal
+from logeion.client.positions import TopicPartition
 from logeion.client.record_bytes import BATCH_OVERHEAD, size_bound
 from logeion.wire import apis
 from logeion.wire.errors import for_code
-from logeion.wire.records import Record, batch_records, build_batch
+from logeion.wire.records import Record, build_batch
 
 from ..common import CliError
-from . import archive
+from . import archive, contents
 
 PRODUCE, INIT_PRODUCER_ID = 0, 22
 
@@ -28,7 +29,7 @@ async def new_producer(cluster: Cluster) -> tuple[int, int]:
         request = apis.InitProducerIdRequest(transactional_id=None)
         answer = cast(apis.InitProducerIdResponse, await cluster.call(INIT_PRODUCER_ID, request))
         if answer.error_code:
-            raise for_code(answer.error_code)("a producer id for the restore")
+            raise refusal(answer.error_code, "a producer id for the restore")
         return answer.producer_id, answer.producer_epoch
 
     return await cluster.retrying(ask, what="a producer id")
@@ -57,10 +58,8 @@ class Refill:
         """The codec and the records of each new batch. Small batches are joined, because each costs a sync."""
         records: list[Record] = []
         codec, size = 0, BATCH_OVERHEAD
-        for header, batch in archive.batches(self._path, self._saved.size):
-            for record in batch_records(batch, header, max_bytes=RECORDS_BYTES_MAX):
-                if record.offset < self._saved.start:
-                    continue
+        for header, saved, _ in contents.decoded(self._path, self._saved):
+            for record in saved:
                 more = size_bound(record.key, record.value, record.headers)
                 if records and size + more > limit:
                     yield codec, records

@@ -14,6 +14,7 @@ from logeion.client.admin import CREATE_TOPICS
 from logeion.client.cluster import Cluster
 from logeion.client.groups import Groups
 from logeion.client.positions import TopicPartition
+from logeion.client.scan import for_each
 from logeion.wire import apis
 from logeion.wire.errors import GroupIdNotFoundError, InvalidReplicationFactorError, TopicAlreadyExistsError
 
@@ -24,7 +25,6 @@ from ..terminal import note, say
 from . import archive, shared
 from .archive import SavedOffset, SavedTopic, Shared
 from .refill import Refill, new_producer
-from .source import for_each
 
 BATCH_BYTES = 512 * 1024
 # The settings of a topic while it is filled. Its records may be older than the rules that the topic has today.
@@ -61,7 +61,7 @@ class Restore:
         """Raises an error for what would stop the restore half-way."""
         for topic in self._topics:
             try:
-                await self._validated(topic)
+                await self._settings(topic)
             except TopicAlreadyExistsError as error:
                 raise CliError(
                     f"the topic {topic.name} exists, and a restore overwrites nothing",
@@ -79,18 +79,28 @@ class Restore:
             if (await self._groups.describe(group)).members:
                 raise CliError(f"the group {group} has members", "stop its consumers, or add --skip groups")
 
-    async def run(self, passwords: Mapping[str, str]) -> None:
-        """Restores one topic after the other, so an interruption leaves at most one topic unfinished."""
+    async def run(self, passwords: Mapping[str, str], largest: Mapping[str, int]) -> None:
+        """Restores one topic after the other, so an interruption leaves at most one topic unfinished.
+
+        ``largest`` has the size of each topic's largest record.
+        """
         await shared.write_settings(self._admin, self._shared)
         for topic in self._topics:
-            await self._restore(topic)
+            await self._restore(topic, largest[topic.name])
         # Quotas come last, because they could slow the restore down.
         for user in await shared.write_access(self._admin, self._shared, passwords):
             note(f"warning: the user {user} is not restored for lack of a password: `{again(f'user create {user}')}`")
 
-    async def _validated(self, topic: SavedTopic) -> dict[str, str]:
+    async def _settings(self, topic: SavedTopic) -> tuple[dict[str, str], dict[str, str]]:
+        """The restored topic's own settings, and all its settings. Saved defaults that differ become its own."""
+        defaults = await self._validated(topic, {})
+        own = {key: value for key, value in topic.inherited.items() if defaults.get(key, value) != value}
+        own |= topic.settings
+        return own, await self._validated(topic, own) if own else defaults
+
+    async def _validated(self, topic: SavedTopic, own: Mapping[str, str]) -> dict[str, str]:
         """All settings that the topic would have in this cluster. Creates nothing, but raises what a creation would."""
-        configs = [apis.CreatableTopicConfig(key, value) for key, value in topic.settings.items()]
+        configs = [apis.CreatableTopicConfig(key, value) for key, value in own.items()]
         wanted = apis.CreatableTopic(topic.name, len(topic.partitions), topic.replicas, configs=configs)
         request = apis.CreateTopicsRequest([wanted], int(self._cluster.request_timeout_s * 1000), validate_only=True)
 
@@ -103,23 +113,26 @@ class Restore:
             raise CliError(f"this user may not read the settings of {topic.name}", "use a super user", NOT_AUTHORISED)
         return settings
 
-    async def _restore(self, topic: SavedTopic) -> None:
+    async def _restore(self, topic: SavedTopic, largest: int) -> None:
         name = topic.name
-        here = await self._validated(topic)
-        final = {key: value for key, value in topic.inherited.items() if here.get(key) != value} | topic.settings
+        final, here = await self._settings(topic)
         filling = {key: value for key, value in FILLING.items() if key in here}
+        # Each batch must fit into a segment, also if its codec makes it larger.
+        room = int(here["segment.bytes"]) // 2
+        limit = min(BATCH_BYTES, int(here["max.message.bytes"]), room)
+        if largest > room:
+            filling["segment.bytes"] = str(2 * largest)
         await self._admin.create_topic(
             name, partitions=len(topic.partitions), replication_factor=topic.replicas, configs=final | filling
         )
         try:
-            limit = min(BATCH_BYTES, int(here["max.message.bytes"]), int(here["segment.bytes"]))
             refills = await self._fill(topic, limit)
             await self._commit(topic, refills)
             await self._admin.alter_topic(name, set_values=final, unset=filling.keys() - final.keys())
         except BaseException:
             note(f"{name} is unfinished: run `{again(f'topic delete {name}')}`, and restore again with --skip existing")
             raise
-        _report(topic, refills, here | final)
+        _report(topic, refills, here)
 
     async def _fill(self, topic: SavedTopic, limit: int) -> list[Refill]:
         marks: dict[int, set[int]] = defaultdict(set)

@@ -5,13 +5,14 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Awaitable, Mapping
 
-from logeion.client.access import AccessAdmin, checked_result
+from logeion.client.access import AccessAdmin, User, checked_result
 from logeion.client.admin import BROKER_RESOURCE, DESCRIBE_CONFIGS, INCREMENTAL_ALTER_CONFIGS, SET, TOPIC_RESOURCE
 from logeion.client.cluster import Cluster
+from logeion.client.errors import refusal
 from logeion.client.metadata import TopicInfo
 from logeion.log.config import BROKER_NAMES
 from logeion.wire import apis
-from logeion.wire.errors import SecurityDisabledError, UnsupportedVersionError, for_code
+from logeion.wire.errors import SecurityDisabledError, UnsupportedVersionError
 
 from ..common import NOT_AUTHORISED, CliError, T
 from .archive import SavedSettings, Shared
@@ -58,7 +59,7 @@ async def _resources(admin: AccessAdmin, *kinds: int) -> list[tuple[int, str]]:
     answer = await admin.call(LIST_CONFIG_RESOURCES, apis.ListConfigResourcesRequest(list(kinds)))
     assert isinstance(answer, apis.ListConfigResourcesResponse)
     if answer.error_code:
-        raise for_code(answer.error_code)("the list of resources with settings")
+        raise refusal(answer.error_code, "the list of resources with settings")
     return [(one.resource_type, one.resource_name) for one in answer.config_resources]
 
 
@@ -105,10 +106,15 @@ async def write_settings(admin: AccessAdmin, saved: Shared, *, validate_only: bo
         checked_result(answer.responses[0])
 
 
+async def new_users(admin: AccessAdmin, saved: Shared) -> list[User]:
+    """The saved users that the cluster does not have."""
+    there = {user.name for user in await admin.users()} if saved.users else set()
+    return [user for user in saved.users if user.name not in there]
+
+
 async def write_access(admin: AccessAdmin, saved: Shared, passwords: Mapping[str, str]) -> list[str]:
     """Adds users, quotas and ACLs. Returns the users that are still missing, for lack of a password."""
-    there = {user.name for user in await admin.users()} if saved.users else set()
-    missing = [user for user in saved.users if user.name not in there]
+    missing = await new_users(admin, saved)
     for user in missing:
         if user.name in passwords:
             iterations = max(user.mechanisms.values())

@@ -2,42 +2,21 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
-from functools import partial
-from typing import TypeVar, cast
+from collections.abc import AsyncIterator
+from typing import cast
 
 from logeion.client.cluster import Cluster
+from logeion.client.errors import refusal
 from logeion.client.metadata import TopicInfo
-from logeion.client.positions import Aborted, TopicPartition, by_topic
+from logeion.client.positions import TopicPartition, by_topic
+from logeion.client.scan import Scan, for_each
 from logeion.wire import apis
-from logeion.wire.batch import BatchHeader, iter_headers, verify_crc
-from logeion.wire.errors import OffsetNotAvailableError, for_code
+from logeion.wire.batch import BatchHeader, verify_crc
 
 from ..common import CliError
 
-FETCH, LIST_OFFSETS = 1, 2
+LIST_OFFSETS = 2
 START, END = -2, -1
-FETCH_BYTES = 2**20
-AT_ONCE = 8
-
-T = TypeVar("T")
-
-
-async def for_each(items: Iterable[T], work: Callable[[T], Awaitable[None]]) -> None:
-    """Works on a few items at a time. The first error ends all work, and is raised."""
-    left = iter(items)
-
-    async def worker() -> None:
-        for item in left:
-            await work(item)
-
-    try:
-        async with asyncio.TaskGroup() as group:
-            for _ in range(AT_ONCE):
-                group.create_task(worker())
-    except ExceptionGroup as errors:
-        raise errors.exceptions[0] from None
 
 
 class Source:
@@ -71,7 +50,7 @@ class Source:
             for topic in answer.topics:
                 for one in topic.partitions:
                     if one.error_code:
-                        raise for_code(one.error_code)(f"the offsets of {topic.name}-{one.partition_index}")
+                        raise refusal(one.error_code, f"the offsets of {topic.name}-{one.partition_index}")
                     found[TopicPartition(topic.name, one.partition_index)] = one.offset
 
         async def ask_all() -> None:
@@ -87,32 +66,7 @@ class Source:
         self, tp: TopicPartition, start: int, end: int, *, committed: bool
     ) -> AsyncIterator[tuple[BatchHeader, memoryview, bool]]:
         """The batches between these offsets, and whether a consumer of this isolation level sees each batch."""
-        while start < end:
-            fetch = partial(self._fetch, tp, start, committed)
-            view, aborted = await self.cluster.retrying(fetch, what=f"the records of {tp.topic}-{tp.partition}")
-            for at, header in iter_headers(view):
-                if header.base_offset >= end:
-                    return
-                batch = view[at : at + header.size]
-                if header.next_offset > start:
-                    start = header.next_offset
-                    yield header, batch, aborted.shows(batch, header)
-
-    async def _fetch(self, tp: TopicPartition, offset: int, committed: bool) -> tuple[memoryview, Aborted]:
-        wanted = apis.FetchPartition(tp.partition, fetch_offset=offset, partition_max_bytes=FETCH_BYTES)
-        topic = apis.FetchTopic(tp.topic, self._ids[tp.topic], [wanted])
-        request = apis.FetchRequest(max_wait_ms=500, min_bytes=1, isolation_level=int(committed), topics=[topic])
-        answer = cast(apis.FetchResponse, await self.cluster.call(FETCH, request, node=await self._leader(tp)))
-        where = f"{tp.topic}-{tp.partition} at offset {offset}"
-        if answer.error_code:
-            raise for_code(answer.error_code)(where)
-        for one in (one for answered in answer.responses for one in answered.partitions):
-            if one.error_code:
-                raise for_code(one.error_code)(where)
-            view, reached = memoryview(cast(bytes, one.records or b"")), offset
-            for at, header in iter_headers(view):
-                verify_crc(view, header, at)
-                reached = header.next_offset
-            if reached > offset:
-                return view, Aborted((each.producer_id, each.first_offset) for each in one.aborted_transactions or ())
-        raise OffsetNotAvailableError(f"{where}: the leader sends no records")
+        scan = Scan(self.cluster, tp, self._ids[tp.topic], committed=committed)
+        async for header, batch, shown in scan.batches(start, end):
+            verify_crc(batch, header)
+            yield header, batch, shown

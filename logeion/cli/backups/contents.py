@@ -1,0 +1,53 @@
+"""The records in a back-up's files.
+
+A broker stores most batches without reading their records. So a faulty producer can leave a batch that nobody can read,
+although all checksums are right.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+from logeion.client.positions import RECORDS_BYTES_MAX
+from logeion.client.record_bytes import size_bound
+from logeion.wire.batch import BatchHeader
+from logeion.wire.errors import CorruptMessageError, LogeionError
+from logeion.wire.records import Record, batch_records
+
+from ..common import CliError
+from ..terminal import note
+from . import archive
+
+
+def decoded(path: Path, saved: archive.SavedPartition) -> Iterator[tuple[BatchHeader, list[Record], str]]:
+    """Each batch of a file with its saved records; or without records, and with the reason why it is unreadable."""
+    for header, batch in archive.batches(path, saved.size):
+        try:
+            records = batch_records(batch, header, max_bytes=RECORDS_BYTES_MAX)
+            if not all(-(2**63) <= one.timestamp < 2**63 for one in records):
+                raise CorruptMessageError("a timestamp has more than 64 bits")
+        except LogeionError as error:
+            yield header, [], str(error)
+        else:
+            yield header, [one for one in records if one.offset >= saved.start], ""
+
+
+def check(folder: Path, topics: list[archive.SavedTopic], *, skip_unreadable: bool = False) -> dict[str, int]:
+    """Checks the files, and reads them as a restore does. Returns the size of each topic's largest record."""
+    archive.verify(folder, topics)
+    largest = dict.fromkeys((topic.name for topic in topics), 0)
+    for topic in topics:
+        for index, saved in enumerate(topic.partitions):
+            for header, records, fault in decoded(archive.records_file(folder, topic.number, index), saved):
+                if fault:
+                    where = f"offsets {header.base_offset} to {header.last_offset} of {topic.name}-{index}"
+                    if not skip_unreadable:
+                        raise CliError(
+                            f"the batch with {where} was saved as its producer sent it, but is unreadable: {fault}",
+                            "`logeion backup restore --skip unreadable` restores all other records",
+                        )
+                    note(f"warning: {where} are left out: {fault}")
+                sizes = [size_bound(one.key, one.value, one.headers) for one in records]
+                largest[topic.name] = max([largest[topic.name], *sizes])
+    return largest
