@@ -28,7 +28,7 @@ from logeion.wire.records import Record
 
 from . import clock
 from .cluster import Cluster
-from .errors import ClosedError
+from .errors import ClosedError, refusal
 from .fetch_session import FetchSession
 from .forks import watch
 from .pace import Troubles
@@ -37,6 +37,7 @@ from .resets import EARLIEST as EARLIEST
 from .resets import LATEST as LATEST
 from .resets import Resets
 from .retries import advise
+from .scan import shifted
 
 FETCH, LIST_OFFSETS = 1, 2
 NO_LEADER = -1  # stands for the node id of a missing leader
@@ -128,13 +129,15 @@ class Consumer:
         ends = await self.offsets(topic, wanted, LATEST)
         begins = await self.offsets(topic, wanted, EARLIEST) if start.kind in ("start", "last", "offset") else {}
         times = await self.offsets(topic, wanted, start.value) if start.kind == "time" else {}
+        spans = {TopicPartition(topic, n): (begins[n], ends[n]) for n in wanted if start.kind == "last"}
+        lasts = await shifted(self._cluster, spans, -start.value, committed=bool(self._isolation))
         for index in wanted:
-            end = ends[index]
+            tp, end = TopicPartition(topic, index), ends[index]
             match start.kind:
                 case "start":
                     offset = begins[index]
-                case "last":
-                    offset = max(end - start.value, begins[index])
+                case "last" if start.value:
+                    offset = lasts[tp]
                 case "time":
                     offset = times[index] if times[index] >= 0 else end
                 case "offset":
@@ -145,7 +148,6 @@ class Consumer:
                         )
                 case _:
                     offset = end
-            tp = TopicPartition(topic, index)
             self.place(tp, offset, end if to_end else None)
 
     def place(self, tp: TopicPartition, offset: int, stop_at: int | None = None, *, epoch: int = -1) -> Position:
@@ -501,5 +503,4 @@ class Consumer:
 
 
 def _about(topic: str, partition: int, code: int) -> KafkaError:
-    kind = for_code(code)
-    return kind(f"{topic}[{partition}]: {(kind.__doc__ or '').strip()}")
+    return refusal(code, f"{topic}[{partition}]")

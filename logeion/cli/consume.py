@@ -100,8 +100,9 @@ def consume(
         async with Consumer(cluster, auto_offset_reset="earliest", isolation_level=isolation) as consumer:
             for topic in dict.fromkeys(topics):
                 await consumer.assign(topic, start, partitions=partitions or None, to_end=not follow)
-            _say_if_past_the_end(consumer, ", ".join(topics), start, begin or "", follow)
-            await _print(consumer, follow, line, count or sys.maxsize)
+            _check_offset(consumer, ", ".join(topics), start)
+            if not await _print(consumer, follow, line, count or sys.maxsize) and begin and start.kind == "time":
+                note(f"note: {', '.join(topics)!r} has no record from {begin.removeprefix('@')} or later")
 
     with writing():
         pass  # reports a closed stdout before anything is read
@@ -121,7 +122,8 @@ def _printer(form: str | None, output: str) -> Printer:
         raise click.UsageError(f"--format: {cause}") from None
 
 
-async def _print(consumer: Consumer, follow: bool, line: Printer, most: int) -> None:
+async def _print(consumer: Consumer, follow: bool, line: Printer, most: int) -> int:
+    """Returns the number of printed records."""
     total = _to_read(consumer) if not follow and not on_terminal() else 0
     done = 0
     with Progress(min(total, most)) as progress:
@@ -133,8 +135,9 @@ async def _print(consumer: Consumer, follow: bool, line: Printer, most: int) -> 
                 _write(b"".join([line(tp, record) for record in shown]))
                 done += len(shown)
                 if done == most:
-                    return
-            progress.at(done, f"{done:,} records")
+                    return done
+            progress.at(done if most < total else total - _to_read(consumer), f"{done:,} records")
+    return done
 
 
 async def _print_as_member(
@@ -174,8 +177,8 @@ def _to_read(consumer: Consumer) -> int:
     return sum(max(0, (one.stop_at or 0) - one.next_record) for one in consumer.positions)
 
 
-def _say_if_past_the_end(consumer: Consumer, topic: str, start: Start, begin: str, follow: bool) -> None:
-    """Raises CliError for an offset that no partition has reached. For a time without records prints only a note."""
+def _check_offset(consumer: Consumer, topic: str, start: Start) -> None:
+    """Raises CliError for an offset that no partition has reached."""
     positions = consumer.positions
     if start.kind == "offset" and all(one.next_record < start.value for one in positions):
         ends = max(one.next_record for one in positions)
@@ -184,8 +187,6 @@ def _say_if_past_the_end(consumer: Consumer, topic: str, start: Start, begin: st
             f"the longest ends at {ends}",
             "--from -10 begins with the last ten records of each",
         )
-    if start.kind == "time" and not follow and not _to_read(consumer):
-        note(f"note: {topic!r} has no record from {begin.removeprefix('@')} or later")
 
 
 def _write(lines: bytes) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 import click
@@ -199,6 +200,10 @@ def _partitions(partitions: list[TopicPartition]) -> str:
 @click.option("--to-offset", type=click.IntRange(min=0), metavar="N", help="To this offset.")
 @click.option("--to-time", metavar="TIME", help="To the first record from this time on, in ISO form or ms.")
 @click.option("--shift-by", type=int, metavar="N", help="Forward by N records, or back if N is negative.")
+@click.option(
+    "--committed", "read_committed", is_flag=True,
+    help="For a read_committed group: count no aborted records, and stop before open transactions.",
+)  # fmt: skip
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation. Without --yes, a script changes nothing.")
 @output_option
 @connection_options
@@ -210,6 +215,7 @@ def reset(
     to_offset: int | None,
     to_time: str | None,
     shift_by: int | None,
+    read_committed: bool,
     yes: bool,
     output: str,
     bootstrap: str,
@@ -223,6 +229,7 @@ def reset(
     async def work(cluster: Cluster, do_it: bool) -> list[tuple[str, int, int | None, int]]:
         from logeion.client.consumer import EARLIEST, LATEST
         from logeion.client.groups import Groups
+        from logeion.client.scan import shifted
 
         from .lag import bounds, describe
 
@@ -233,17 +240,21 @@ def reset(
             await describe(cluster, name)
         starts = await bounds(cluster, wanted, EARLIEST, all_of_them=True)
         ends = await bounds(cluster, wanted, LATEST, all_of_them=True)
-        times = await bounds(cluster, wanted, when, all_of_them=True) if when is not None else {}
+        found = await bounds(cluster, wanted, when, all_of_them=True) if when is not None else {}
+        if read_committed:
+            ends = await _stable_ends(cluster, ends)
+        if shift_by is not None:
+            now = {tp: min(max(committed.get(tp, 0), starts[tp]), ends[tp]) for tp in ends}
+            spans = {tp: (starts[tp], at) if shift_by < 0 else (at, ends[tp]) for tp, at in now.items()}
+            found = await shifted(cluster, spans, shift_by, committed=read_committed)
         moved = []
         for where in sorted(wanted & ends.keys()):
             if to_earliest:
                 target = starts[where]
             elif to_offset is not None:
                 target = to_offset
-            elif shift_by is not None:
-                target = committed.get(where, starts[where]) + shift_by
             else:
-                target = times.get(where, -1)
+                target = found.get(where, -1)
                 target = ends[where] if target < 0 else target
             moved.append((where, committed.get(where), min(max(target, starts[where]), ends[where])))
         if do_it:
@@ -269,6 +280,18 @@ def reset(
             run_client(bootstrap, timeout_s, lambda cluster: work(cluster, True))
             return
         note("nothing was changed; add --yes to move the positions")
+
+
+async def _stable_ends(cluster: Cluster, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
+    from logeion.client.consumer import LATEST, Consumer
+    from logeion.client.positions import TopicPartition, by_topic
+
+    async with Consumer(cluster, isolation_level="read_committed") as reader:
+        return {
+            TopicPartition(topic, index): end
+            for topic, indexes in by_topic(partitions).items()
+            for index, end in (await reader.offsets(topic, indexes, LATEST)).items()
+        }
 
 
 async def _state(groups: object, name: str) -> GroupInfo | None:

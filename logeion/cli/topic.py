@@ -85,7 +85,10 @@ def create(
 @output_option
 @connection_options
 def ls(internal: bool, output: str, bootstrap: str, timeout_s: float) -> None:
-    """List the topics, with the records and the size of one copy."""
+    """List the topics, with their number of offsets and the size of one copy.
+
+    Each record takes an offset, also an aborted or a compacted one. So does the end of a transaction.
+    """
 
     async def work(cluster: Cluster) -> tuple[list[TopicInfo], dict[str, TopicSize]]:
         from logeion.client.admin import Admin
@@ -99,7 +102,7 @@ def ls(internal: bool, output: str, bootstrap: str, timeout_s: float) -> None:
         print_json([_as_object(info) | sizes[info.name]._asdict() for info in shown])
         return
     print_table(
-        ["topic", "partitions", "replicas", "leaderless", "records", "size"],
+        ["topic", "partitions", "replicas", "leaderless", "offsets", "size"],
         [
             (
                 info.name,
