@@ -19,6 +19,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import NamedTuple, cast
 
+from logeion.addresses import canonical
 from logeion.wire.apis import APIS, ApiVersionsRequest, ApiVersionsResponse
 from logeion.wire.codec import decode_response, encode_request
 from logeion.wire.errors import LogeionError, UnsupportedVersionError, WireError, for_code
@@ -291,7 +292,9 @@ class Connection(asyncio.BufferedProtocol):
     async def _start_tls(self, context: ssl.SSLContext, timeout_s: float) -> None:
         assert self._socket is not None
         async with clock.timeout(timeout_s):
-            secured = await self._loop.start_tls(self._socket, self, context, server_hostname=self.address.host)
+            secured = await self._loop.start_tls(
+                self._socket, self, context, server_hostname=canonical(self.address.host)
+            )
         if secured is None:
             raise ConnectionLostError(f"{self._peer} closed the connection")
         # This transport pauses at its limit, and not above it.

@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Literal, Protocol, TypedDict
 
+from logeion.trust import new_context
 from logeion.wire.errors import ConfigError
 
 
@@ -98,7 +99,7 @@ def _login(settings: Mapping[str, Any]) -> Login:
 
 
 def _context(settings: Mapping[str, Any]) -> ssl.SSLContext:
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context = new_context(dials=True)
     context.check_hostname = settings.get("ssl_check_hostname", True)
     if not settings.get("ssl_cafile") and not settings.get("ssl_cadata"):
         context.load_default_certs()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ipaddress
 import os
 import secrets
 from collections.abc import Sequence
@@ -15,6 +14,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from logeion.addresses import canonical, ip_of
 from logeion.wire.errors import ConfigError
 
 LOOPBACK = ("localhost", "127.0.0.1", "::1")
@@ -122,10 +122,8 @@ def _named(common_name: str) -> x509.Name:
 
 
 def _host(host: str) -> x509.GeneralName:
-    try:
-        return x509.IPAddress(ipaddress.ip_address(host))
-    except ValueError:
-        return x509.DNSName(host)
+    address = ip_of(host)
+    return x509.DNSName(canonical(host)) if address is None else x509.IPAddress(address)
 
 
 def _save(files: Issued, certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey) -> None:

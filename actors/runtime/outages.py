@@ -104,7 +104,7 @@ def endure(config: Config, outage: Outage, begin: Callable[[], object], stopped:
         sock.setblocking(False)
         try:
             if cluster.voters:
-                sock.bind((cluster.bind, cluster.port))
+                sock.bind((cluster.bind.strip("[]"), cluster.port))
                 heard = [sock]
         except OSError as error:
             log.warning("`logeion chaos heal` cannot end this outage early: %s", error)

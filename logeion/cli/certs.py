@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ipaddress
 import json
 import re
 from pathlib import Path
@@ -10,12 +9,12 @@ from typing import NamedTuple
 
 import click
 
+from logeion.addresses import is_host
 from logeion.certificates import AUTHORITY_DAYS, DAYS, LOOPBACK, Authority, files_of
 from logeion.errors import ConfigError
 
 from .common import CliError, print_table
 
-_HOST_NAME = r"(\*\.)?[A-Za-z0-9_-]{1,63}(\.[A-Za-z0-9_-]{1,63})*"
 _USER = r"[A-Za-z0-9][A-Za-z0-9_.@-]{0,63}"
 
 
@@ -73,6 +72,8 @@ def certs(out: Path, nodes: tuple[str, ...], clients: tuple[str, ...], days: int
         _print_section("tls", out, wanted[0])
     if len(nodes) > 1:
         _print_section("cluster", out, wanted[1])
+    if nodes:
+        click.echo("\n# With these settings, clients log in by certificates. docs/security.md uses passwords instead.")
 
 
 def _of_node(number: int, text: str) -> list[Wanted]:
@@ -80,13 +81,8 @@ def _of_node(number: int, text: str) -> list[Wanted]:
         number, text = int(numbered[1]), numbered[2]
     hosts = tuple(host.strip() for host in text.split(","))
     for host in hosts:
-        try:
-            ipaddress.ip_address(host)
-        except ValueError:
-            if not re.fullmatch(_HOST_NAME, host):
-                raise click.BadParameter(
-                    f"{host!r} is no host name or address without a port", param_hint="--node"
-                ) from None
+        if not is_host(host.removeprefix("*.")):
+            raise click.BadParameter(f"{host!r} is no host name or address without a port", param_hint="--node")
     return [
         Wanted(f"node-{number}", "ca", f"listeners and admin HTTP at {', '.join(hosts)}", hosts),
         Wanted(f"cluster-{number}", "cluster-ca", f"the cluster port of node {number}", hosts),

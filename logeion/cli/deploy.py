@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import ipaddress
 import json
 import os
-import re
 import secrets
 from collections.abc import Sequence
 from importlib.resources import files
@@ -15,6 +13,7 @@ from string import Template
 import click
 
 from logeion.actors.config import is_any, show_address
+from logeion.addresses import canonical, ip_of, is_host
 
 from .common import CliError, file_errors
 from .terminal import say
@@ -24,23 +23,15 @@ SECRET, CONTAINER_SECRET = "/etc/logeion/cluster.secret", "/run/logeion/cluster.
 MODES = {"cluster.secret": 0o600, ".env": 0o600, "install.sh": 0o755}
 
 
-def _is_address(host: str) -> bool:
-    try:
-        ipaddress.ip_address(host)
-    except ValueError:
-        return False
-    return "%" not in host
-
-
 def _checked(context: click.Context, parameter: click.Parameter, hosts: tuple[str, ...]) -> tuple[str, ...]:
     for host in hosts:
-        if is_any(host) or not (_is_address(host) or re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9.-]{0,252}", host)):
+        if is_any(host) or not is_host(host) or "%" in host:
             raise click.BadParameter(f"{host!r} is not the name or address of a host, without a port")
-        if hosts.count(host) > 1:
+        if [canonical(other) for other in hosts].count(canonical(host)) > 1:
             raise click.BadParameter(f"{host} is named twice")
     if 0 < len(hosts) < 3:
         raise click.BadParameter("name three hosts or more, so that the cluster survives the loss of one")
-    return hosts
+    return tuple(host.strip("[]") for host in hosts)
 
 
 _hosts = click.argument("hosts", nargs=-1, required=True, callback=_checked)
@@ -119,7 +110,7 @@ def _settings(hosts: Sequence[str], secret: str) -> dict[str, str]:
             "node.toml",
             node=node,
             host=host,
-            bind=host if _is_address(host) else "0.0.0.0",
+            bind=host if ip_of(host) else "0.0.0.0",
             voters=voters,
             secret=secret,
         )
