@@ -20,6 +20,7 @@ from urllib.parse import SplitResult, urlsplit
 import jwt
 
 from logeion.addresses import is_loopback
+from logeion.trust import new_context
 from logeion.wire.errors import ConfigError, SaslAuthenticationFailedError
 
 from ..lanes.tls import load_authorities
@@ -165,7 +166,12 @@ class FetchedKeys:
 
     async def get(self, wanted: str | None) -> list[Key]:
         """The keys, fetched first if they are old or lack the wanted id."""
-        lacks, age = not _named(self._keys, wanted), time.monotonic() - self._tried
+        lacks = not _named(self._keys, wanted)
+        # The provider may have published the key just after the last fetch. So the token waits for the next fetch.
+        due = self._tried + min(FETCH_AGAIN_S, self._refresh_s)
+        while lacks and not self._failed and time.monotonic() < due:
+            await asyncio.sleep(due - time.monotonic())
+        age = time.monotonic() - self._tried
         if age >= self._refresh_s or ((lacks or self._failed) and age >= FETCH_AGAIN_S):
             if self._fetching is None or self._fetching.done():
                 self._fetching = asyncio.get_running_loop().run_in_executor(self._thread, self._refresh)
@@ -215,8 +221,9 @@ def _checked(address: str) -> SplitResult:
 
 
 def _trusting(ca_file: str) -> ssl.SSLContext:
-    if not ca_file:
-        return ssl.create_default_context()
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    load_authorities(context, "sasl.jwks_ca_file", ca_file)
+    context = new_context(dials=True)
+    if ca_file:
+        load_authorities(context, "sasl.jwks_ca_file", ca_file)
+    else:
+        context.load_default_certs()
     return context

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import http.server
 import json
@@ -138,12 +139,14 @@ async def accepts(checker: Tokens, signer: Signer) -> bool:
 async def test_an_unknown_key_is_fetched_but_not_for_every_token(
     provider: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr(tokens, "FETCH_AGAIN_S", 0.5)
     checker, second = Tokens(provider.settings), Signer("second")
     assert await accepts(checker, SIGNER)
     provider.jwks = second.jwks
-    assert not await accepts(checker, second) and provider.asked == 1
-    monkeypatch.setattr(tokens, "FETCH_AGAIN_S", 0)
-    assert await accepts(checker, second) and not await accepts(checker, SIGNER)
+    assert await accepts(checker, second) and provider.asked == 2
+    began = time.monotonic()
+    assert not any(await asyncio.gather(*(accepts(checker, SIGNER) for _ in range(20))))
+    assert 3 <= provider.asked <= 3 + (time.monotonic() - began) / tokens.FETCH_AGAIN_S
 
 
 @pytest.mark.asyncio
