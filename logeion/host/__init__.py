@@ -15,6 +15,7 @@ if PORTABLE:
     from .portable import (
         MORE,
         activity,
+        allowance,
         any_below,
         begin_writing,
         boot_id,
@@ -68,6 +69,7 @@ else:
     from .linux import (
         MORE,
         activity,
+        allowance,
         any_below,
         begin_writing,
         boot_id,
@@ -122,6 +124,7 @@ __all__ = [
     "PORTABLE",
     "MORE",
     "activity",
+    "allowance",
     "any_below",
     "begin_writing",
     "boot_id",

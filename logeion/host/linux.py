@@ -21,6 +21,8 @@ from pathlib import Path
 
 from setproctitle import setproctitle
 
+from . import cgroups
+
 PR_SET_PDEATHSIG, PR_SET_CHILD_SUBREAPER = 1, 36
 DESCRIPTORS_MAX = 1 << 20
 _libc = ctypes.CDLL(None, use_errno=True)
@@ -404,6 +406,17 @@ def dirty_bytes() -> int:
     """How much the page cache has to write to devices."""
     with open("/proc/meminfo", "rb") as source:
         return int(source.read().partition(b"\nDirty:")[2].split(None, 1)[0]) * 1024
+
+
+@functools.cache
+def allowance() -> tuple[int, int | None]:
+    """The cores that this process may use, and its limit on memory in bytes, if it has one."""
+    cores = min(os.cpu_count() or 1, len(os.sched_getaffinity(0)))
+    with contextlib.suppress(OSError):
+        texts = (os.fsdecode(Path("/proc/self", name).read_bytes()) for name in ("cgroup", "mountinfo"))
+        quota, most_bytes = cgroups.limits(*texts)
+        return min(cores, quota or cores), most_bytes
+    return cores, None
 
 
 def give_back_memory() -> None:

@@ -466,6 +466,12 @@ def dirty_bytes() -> int:
     return 0
 
 
+@functools.cache
+def allowance() -> tuple[int, int | None]:
+    """All cores, and no limit on memory: a Mac has no control groups."""
+    return os.cpu_count() or 1, None
+
+
 def give_back_memory() -> None:
     """POSIX has no call for that."""
 
