@@ -7,6 +7,7 @@ manifest.sha256   the manifest's checksum. It is written last, so a back-up with
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 from collections.abc import Iterator
 from pathlib import Path
@@ -17,6 +18,7 @@ import msgspec
 from logeion.client.access import Quota, User
 from logeion.client.acls import Acl
 from logeion.log.files import Files
+from logeion.volumes import contents
 from logeion.wire.batch import HEADER_SIZE, BatchHeader, read_header, verify_crc
 from logeion.wire.errors import ConfigError, CorruptMessageError
 
@@ -107,10 +109,12 @@ def checksum(path: Path) -> str:
 def begin(folder: Path) -> None:
     """Makes the folder of a new back-up, which only this user can read."""
     folder.mkdir(parents=True, exist_ok=True)
-    if any(folder.iterdir()):
+    if contents(folder):
         raise CliError(f"{folder} is not empty", "name a new folder for each back-up")
-    folder.chmod(0o700)
-    (folder / RECORDS).mkdir()
+    # A mounted volume belongs to root. So the folder's entries are private, too.
+    with contextlib.suppress(PermissionError):
+        folder.chmod(0o700)
+    (folder / RECORDS).mkdir(0o700)
 
 
 def finish(folder: Path, manifest: Manifest) -> None:
@@ -119,6 +123,8 @@ def finish(folder: Path, manifest: Manifest) -> None:
     files.sync_dir(str(folder / RECORDS))
     data = msgspec.json.format(msgspec.json.encode(manifest)) + b"\n"
     for name, content in ((MANIFEST, data), (SEAL, _seal(data))):
+        # ``replace_file`` writes into this file, and keeps its mode.
+        (folder / f"{name}.tmp").touch(0o600)
         files.replace_file(str(folder / name), content, durable=True)
         files.sync_dir(str(folder))
     files.sync_dir(str(folder.absolute().parent))
