@@ -102,19 +102,24 @@ class AclFilter(msgspec.Struct, frozen=True, gc=False):
 
     def select(self, image: SecurityImage) -> list[Acl]:
         """The selected ACLs, sorted."""
-        if self.names_pattern:
-            tables = [image.acls.get((self.resource_type, self.pattern_type, self.name or ""), {})]
-        else:
-            tables = [table for pattern, table in image.acls.items() if self._selects(*pattern)]
-        return sorted(
-            acl
-            for table in tables
-            for principal in (table if self.principal is None else (self.principal,))
-            for acl in table.get(principal, ())
-            if self.host in (None, acl.host)
-            and self.operation in (Operation.ANY, acl.operation)
-            and self.permission in (Permission.ANY, acl.permission)
-        )
+        return sorted(acl for some in self.scan(image) for acl in some)
+
+    def scan(self, image: SecurityImage) -> Iterator[list[Acl]]:
+        """The selected ACLs in small groups, some of them empty. The image may change between two groups."""
+        named = (self.resource_type, self.pattern_type, self.name or "")
+        for pattern in [named] if self.names_pattern else list(image.acls):
+            if not self._selects(*pattern):
+                yield []
+                continue
+            table = image.acls.get(pattern, {})
+            for principal in list(table) if self.principal is None else (self.principal,):
+                yield [
+                    acl
+                    for acl in table.get(principal, ())
+                    if self.host in (None, acl.host)
+                    and self.operation in (Operation.ANY, acl.operation)
+                    and self.permission in (Permission.ANY, acl.permission)
+                ]
 
     def _selects(self, kind: int, pattern_type: int, name: str) -> bool:
         if self.resource_type not in (ResourceType.ANY, kind):

@@ -222,7 +222,7 @@ def gateway(log: list[tuple[int, list[MetadataRecord]]], meter: Meter) -> None:
                 state.apply(offset, offset + len(records), records, snapshot=False)
         with meter.measures("gateway: describe all topics"):
             for topic in state.image.topics.values():
-                described(state, topic, 0)
+                await described(state, topic)
         for task in waiting:
             task.cancel()
         state.close()

@@ -15,7 +15,8 @@ from logeion.wire.errors import KafkaError, UnknownTopicOrPartitionError, for_co
 
 from ..messages import ListProducers, ProducersListed
 from .offsets import DEFAULT_MS
-from .requests import Deadline, ask_partition, each, told
+from .pace import paced
+from .requests import Deadline, ask_partition, each_once, told
 
 if TYPE_CHECKING:
     from logeion.wire.codec import RequestHeader
@@ -38,12 +39,16 @@ async def describe_producers(
             result.error_code, result.error_message = error.code, told(error)
         return result
 
-    items = [(topic.name, index) for topic in request.topics for index in topic.partition_indexes]
-    results = iter(await each(items, describe))
+    items = [
+        (topic.name, index) async for topic in paced(request.topics) async for index in paced(topic.partition_indexes)
+    ]
+    results = iter(await each_once(items, describe))
     return DescribeProducersResponse(
         topics=[
-            DescribeProducersTopicResult(name=topic.name, partitions=[next(results) for _ in topic.partition_indexes])
-            for topic in request.topics
+            DescribeProducersTopicResult(
+                name=topic.name, partitions=[next(results) async for _ in paced(topic.partition_indexes)]
+            )
+            async for topic in paced(request.topics)
         ]
     )
 
@@ -67,5 +72,5 @@ async def _producers(gateway: GatewayState, name: str, index: int, deadline: Dea
             coordinator_epoch=one.coordinator_epoch,
             current_txn_start_offset=one.transaction_start,
         )
-        for one in listed.producers
+        async for one in paced(listed.producers)
     ]

@@ -9,9 +9,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Hashable
 
-from logeion.wire.apis import Struct
 from logeion.wire.buffers import Buffer
-from logeion.wire.codec import RequestHeader, encode_response
 
 # Limits of the cache: the number of entries, the bytes of all entries, and the bytes of one.
 ENTRIES = 256
@@ -39,14 +37,13 @@ class Answers:
         _CORRELATION_ID.pack_into(fresh, _CORRELATION_AT, correlation_id)
         return [fresh]
 
-    def keep(self, state: Hashable, asked: Hashable, header: RequestHeader, body: Struct) -> list[Buffer]:
-        """Encode a response, cache it and return it."""
-        pieces = encode_response(header, body)
+    def keep(self, state: Hashable, asked: Hashable, pieces: list[Buffer]) -> None:
+        """Cache a copy of this encoded response, unless it is too large."""
+        if sum(map(len, pieces)) > LARGEST:
+            return
         frame = b"".join(pieces)  # type: ignore[arg-type]  # no records, so nothing but bytes
         if state != self._state or len(self._frames) >= ENTRIES or self._bytes + len(frame) > BYTES:
             self._state, self._bytes = state, 0
             self._frames.clear()
-        if len(frame) <= LARGEST:
-            self._frames[asked] = frame
-            self._bytes += len(frame)
-        return pieces
+        self._frames[asked] = frame
+        self._bytes += len(frame)

@@ -31,6 +31,7 @@ from logeion.wire.errors import (
 from .. import messages as m
 from .access.rights import CLUSTER, EVERYTHING, NOT_ASKED, Rights
 from .brokers import controller_among, endpoints
+from .pace import in_order, paced
 from .requests import Deadline, ask_partition, ask_replica, each, told
 
 if TYPE_CHECKING:
@@ -91,17 +92,17 @@ async def describe_log_dirs(
     image = gateway.image
     wanted: list[tuple[str, str, int]] = []
     if request.topics is None:
-        names = {topic.name: list(topic.partitions) for topic in image.topics.values()}
+        names = {topic.name: list(topic.partitions) async for topic in paced(list(image.topics.values()))}
     else:
         names = {}
-        for asked in request.topics:
+        async for asked in paced(request.topics):
             names.setdefault(asked.topic, []).extend(asked.partitions)
-    for name, partitions in sorted(names.items()):
+    async for name in paced(await in_order(names)):
         topic = image.topic(name)
         if topic is not None:
             wanted += [
                 (name, topic.topic_id, partition)
-                for partition in sorted(set(partitions) & topic.partitions.keys())
+                async for partition in paced(sorted(set(names[name]) & topic.partitions.keys()))
                 if gateway.node in topic.partitions[partition].replicas
             ]
     deadline = Deadline(TIMEOUT_S)
@@ -119,7 +120,7 @@ async def describe_log_dirs(
 
     figures = await each(wanted, describe)
     topics: dict[str, DescribeLogDirsTopic] = {}
-    for (name, _, partition), figure in zip(wanted, figures, strict=True):
+    async for (name, _, partition), figure in paced(zip(wanted, figures, strict=True)):
         if figure is not None:
             entry = topics.setdefault(name, DescribeLogDirsTopic(name=name, partitions=[]))
             lag = max(0, figure.high_watermark - figure.end)
@@ -142,9 +143,9 @@ async def alter_replica_log_dirs(
 ) -> AlterReplicaLogDirsResponse:
     """Handler of AlterReplicaLogDirs (KIP-113). A node has one data directory, so no replica can move to another."""
     codes: dict[str, dict[int, int]] = {}
-    for wanted in request.dirs:
-        for topic in wanted.topics:
-            for partition in topic.partitions:
+    async for wanted in paced(request.dirs):
+        async for topic in paced(wanted.topics):
+            async for partition in paced(topic.partitions):
                 code = _placing_code(gateway, wanted.path, topic.name, partition)
                 codes.setdefault(topic.name, {})[partition] = code
     return AlterReplicaLogDirsResponse(
@@ -153,10 +154,10 @@ async def alter_replica_log_dirs(
                 topic_name=name,
                 partitions=[
                     AlterReplicaLogDirPartitionResult(partition_index=partition, error_code=code)
-                    for partition, code in partitions.items()
+                    async for partition, code in paced(partitions.items())
                 ],
             )
-            for name, partitions in codes.items()
+            async for name, partitions in paced(codes.items())
         ]
     )
 

@@ -10,8 +10,7 @@ read-only rows:
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from logeion.wire.apis import (
@@ -34,6 +33,7 @@ from logeion.wire.errors import (
     InvalidConfigError,
     InvalidRequestError,
     KafkaError,
+    PolicyViolationError,
     UnknownTopicOrPartitionError,
     UnsupportedVersionError,
 )
@@ -43,7 +43,8 @@ from .. import resources
 from ..topic_names import check_name
 from .broker_configs import broker_rows, brokers_rows
 from .config_rows import VALUE_MAX, Row, client_metrics_rows, group_rows, logger_rows, topic_rows
-from .requests import Deadline, ask_through, told, until_applied
+from .pace import counted, paced
+from .requests import Deadline, ask_through, most_named, told, until_applied
 
 if TYPE_CHECKING:
     from logeion.wire.codec import RequestHeader
@@ -111,6 +112,11 @@ def _check_broker(gateway: GatewayState, name: str) -> None:
         raise InvalidRequestError(f"ask broker {name} itself: this is broker {gateway.node}")
 
 
+def _check_count(gateway: GatewayState, named: int) -> None:
+    if named > (most := most_named(gateway.config)):
+        raise PolicyViolationError(f"{named} resources in one request, {most} are allowed: split it into several")
+
+
 def _result(row: Row, synonyms: bool, documentation: bool) -> DescribeConfigsResourceResult:
     return DescribeConfigsResourceResult(
         name=row.name,
@@ -133,17 +139,25 @@ async def describe_configs(
     gateway: GatewayState, connection: Connection, header: RequestHeader, request: DescribeConfigsRequest
 ) -> DescribeConfigsResponse:
     """Handler of DescribeConfigs: the named keys of each resource, or all keys (null or an empty list)."""
+    known: dict[tuple[object, ...], DescribeConfigsResourceResult] = {}
+
+    def shared(row: Row) -> DescribeConfigsResourceResult:
+        # Most rows are the same for all topics. A million objects would hold up the garbage collector.
+        key = (row.name, row.type, row.doc, row.read_only, *row.layers)
+        if key not in known:
+            known[key] = _result(row, request.include_synonyms, request.include_documentation)
+        return known[key]
+
     results = []
-    for resource in request.resources:
+    async for resource in paced(request.resources):
         result = DescribeConfigsResult(
             error_message=None, resource_type=resource.resource_type, resource_name=resource.resource_name
         )
         try:
-            keys = resource.configuration_keys
+            _check_count(gateway, len(request.resources))
+            keys = {key async for key in paced(resource.configuration_keys or ())}
             result.configs = [
-                _result(row, request.include_synonyms, request.include_documentation)
-                for row in _rows(gateway, connection, resource)
-                if not keys or row.name in keys
+                shared(row) for row in _rows(gateway, connection, resource) if not keys or row.name in keys
             ]
         except KafkaError as error:
             result.error_code, result.error_message = error.code, told(error)
@@ -184,7 +198,7 @@ async def _alter(
     message = m.AlterConfigs(
         resource=KINDS[kind],
         name=name,
-        changes=[_change(*change) for change in changes],
+        changes=[_change(*change) async for change in paced(changes)],
         validate_only=validate_only,
         replace=replace,
     )
@@ -194,20 +208,20 @@ async def _alter(
 
 async def _alter_all(
     gateway: GatewayState,
-    resources: Iterable[tuple[int, str, Iterable[tuple[str, int, str | None]]]],
+    resources: Sequence[tuple[int, str, Iterable[tuple[str, int, str | None]]]],
     *,
     validate_only: bool,
     replace: bool,
 ) -> list[AlterConfigsResourceResponse]:
     """One response for each resource (kind, name, changes); a resource listed twice is refused, as in Kafka."""
     deadline = Deadline(TIMEOUT_S)
-    asked = [(kind, name, list(changes)) for kind, name, changes in resources]
-    count = Counter((kind, name) for kind, name, _ in asked)
+    count = await counted(one[:2] for one in resources)
     responses = []
-    for kind, name, changes in asked:
+    async for kind, name, changes in paced(resources):
         response = AlterConfigsResourceResponse(error_message=None, resource_type=kind, resource_name=name)
         responses.append(response)
         try:
+            _check_count(gateway, len(resources))
             if count[kind, name] > 1:
                 raise InvalidRequestError("this resource is listed more than once in this request")
             await _alter(gateway, kind, name, changes, validate_only=validate_only, replace=replace, deadline=deadline)
@@ -224,9 +238,12 @@ async def alter_configs(
         (
             one.resource_type,
             one.resource_name,
-            [(config.name, DELETE if config.value is None else SET, config.value) for config in one.configs],
+            [
+                (config.name, DELETE if config.value is None else SET, config.value)
+                async for config in paced(one.configs)
+            ],
         )
-        for one in request.resources
+        async for one in paced(request.resources)
     ]
     responses = await _alter_all(gateway, resources, validate_only=request.validate_only, replace=True)
     return AlterConfigsResponse(responses=responses)
@@ -240,9 +257,9 @@ async def incremental_alter_configs(
         (
             one.resource_type,
             one.resource_name,
-            [(config.name, config.config_operation, config.value) for config in one.configs],
+            [(config.name, config.config_operation, config.value) async for config in paced(one.configs)],
         )
-        for one in request.resources
+        async for one in paced(request.resources)
     ]
     responses = await _alter_all(gateway, resources, validate_only=request.validate_only, replace=False)
     return IncrementalAlterConfigsResponse(responses=responses)
@@ -265,5 +282,5 @@ async def list_config_resources(
         return ListConfigResourcesResponse(error_code=UnsupportedVersionError.code)
     found = [(kind, name) for kind in sorted(set(wanted)) for name in named[kind]]
     return ListConfigResourcesResponse(
-        config_resources=[ConfigResource(resource_name=name, resource_type=kind) for kind, name in found]
+        config_resources=[ConfigResource(resource_name=name, resource_type=kind) async for kind, name in paced(found)]
     )

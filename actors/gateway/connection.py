@@ -4,6 +4,8 @@ Produce and Fetch (``Direct`` handlers) run as soon as they arrive, several at a
 requests before it are answered, and later requests wait until it is answered, so that a client that pipelines sees its
 own changes. Reading stops while too many requests or bytes are under way, or while the client does not read its
 responses.
+
+A large request is decoded, handled and encoded in steps (``pace``). The requests behind it wait until it has started.
 """
 
 from __future__ import annotations
@@ -13,7 +15,7 @@ import logging
 import socket
 import struct
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Generator
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -22,20 +24,24 @@ from logeion.wire.buffers import Buffer
 from logeion.wire.codec import (
     API_VERSIONS,
     RequestHeader,
-    decode_request,
+    decode_request_in_steps,
+    decode_small_request,
     encode_response,
+    encode_response_in_steps,
     parse_header,
     unsupported_api_versions,
 )
 from logeion.wire.errors import EncodeError, KafkaError, UnknownApiError, UnknownVersionError, WireError
 
+from ..lanes.kept_lane import raise_errors
 from ..lanes.stream import Frame, FrameError
 from ..lanes.taps import taps
 from ..listeners import ANONYMOUS, Listener
 from .access.rules import guarded
-from .access.throttle import Throttle
+from .access.throttle import PRODUCE, Throttle
 from .client_trace import trace_client
 from .dispatch import HANDLERS, Direct
+from .pace import SMALL, begin_pace, finished
 from .strangers import recognise
 
 if TYPE_CHECKING:
@@ -49,6 +55,8 @@ PREFIX = 4
 
 # The shortest request header in bytes: API key, version and correlation id.
 SHORTEST = 8
+# The most bytes of a request other than Produce. Its strings and bytes are copied, but records are not.
+COPIED_MAX = 16_777_216
 
 _GUARDED = guarded(HANDLERS)
 
@@ -56,7 +64,7 @@ _GUARDED = guarded(HANDLERS)
 class Exchange:
     """One request, and its response's place in the connection's order."""
 
-    __slots__ = ("_body", "_frame", "_on_sent", "connection", "done", "header", "on_closed", "request", "size")
+    __slots__ = ("_body", "_frame", "_on_sent", "connection", "done", "header", "on_closed", "request", "size", "small")
 
     def __init__(self, connection: Connection, header: RequestHeader, frame: Frame) -> None:
         self.connection: Connection = connection
@@ -64,6 +72,8 @@ class Exchange:
         # The bytes of the request's frame.
         self.size: int = len(frame.view)
         self.request: Any = None
+        # Whether the response is known to be so small that one step encodes it.
+        self.small: bool = False
         # Called when the connection closes before the answer.
         self.on_closed: Callable[[], None] | None = None
         self._frame: Frame | None = frame
@@ -104,6 +114,11 @@ class Exchange:
     def drop(self) -> None:
         """Finish this request without a response (Produce with acks=0)."""
         self.answer(None)
+
+    def encode(self) -> Generator[None, None, None]:
+        """Encode the response in steps, so that ``take`` finds a frame. Raises EncodeError."""
+        if self._body is not None and not isinstance(self._body, list):
+            self._body = yield from encode_response_in_steps(self.header, self._body)
 
     def take(self) -> tuple[list[Buffer], Callable[[], None] | None]:
         """The response's frame (empty if there is none), and the function to call when it was sent.
@@ -155,7 +170,7 @@ class Connection:
         self.sasl: SaslSession | None = sasl
         self.client_id: str | None = None
         self.closed: bool = False
-        # Why the client was sent away, if its operator can mend that: another protocol, or too old a client.
+        # Why the client was sent away, if its operator can mend that: another protocol, or too large a request.
         self.complaint: str = ""
         self._opened = gateway.loop.time()
         self._on_closed = on_closed
@@ -167,6 +182,10 @@ class Connection:
         self._bytes_max = limits.in_flight_bytes
         self._requests_max = limits.in_flight_requests
         self._task: asyncio.Task[None] | None = None
+        # The task that encodes the next response, if that is large.
+        self._encoding: asyncio.Task[None] | None = None
+        # Whether a large Produce or Fetch is being started. A client with acks=0 may have closed its end already.
+        self._starting = False
         self._pumping = False
         self._handlers = HANDLERS if gateway.access is None else _GUARDED
         # Made at the first request after the cluster has got a quota.
@@ -217,8 +236,8 @@ class Connection:
         self._unstarted.clear()
         for exchange in exchanges:
             exchange.abandon()
-        if self._task is not None:
-            self._task.cancel()
+        for task in filter(None, (self._task, self._encoding)):
+            task.cancel()
         self._on_closed(self)
 
     # In -------------------------------------------------------------------------------------------------------------
@@ -231,7 +250,10 @@ class Connection:
                 self.complaint = stranger.what
                 self._stream.write([stranger.answer])
                 raise FrameError(stranger.what)
-            raise FrameError(f"a request of {size} bytes; {SHORTEST} to {self._frame_max} are allowed")
+            self.complaint = (
+                f"bad size: a request of {size} bytes; {SHORTEST} to {self._frame_max} are allowed (limits.frame_bytes)"
+            )
+            raise FrameError(self.complaint)
         return PREFIX + size
 
     def _on_frame(self, frame: Frame) -> None:
@@ -244,9 +266,8 @@ class Connection:
             header = parse_header(frame.view[PREFIX:])
         except WireError as error:
             frame.release()
-            if isinstance(error, UnknownApiError | UnknownVersionError):
-                self.complaint = f"the client is too old or too new: {error}"
-            self.close(f"bad request: {error}")
+            unknown = isinstance(error, UnknownApiError | UnknownVersionError)
+            self.refuse(f"the client is too old or too new: {error}" if unknown else f"bad request: {error}")
             return
         self.client_id = header.client_id
         if taps.on:
@@ -259,7 +280,7 @@ class Connection:
 
     def _regulate(self) -> None:
         """Stop reading while too much is under way; otherwise read on."""
-        busy = self._in_flight > self._bytes_max or len(self._exchanges) >= self._requests_max
+        busy = self._starting or self._in_flight > self._bytes_max or len(self._exchanges) >= self._requests_max
         if busy or self._stream.congested or (self._throttle is not None and self._throttle.paused):
             self._stream.pause_reading()
         elif self.gateway.load.full:
@@ -310,28 +331,58 @@ class Connection:
             self._stream.write(unsupported_api_versions(header.correlation_id))
             self._finish(exchange)
             return
+        if exchange.size > COPIED_MAX and header.api_key != PRODUCE:
+            self._refuse_request(header, f"{exchange.size} bytes; {COPIED_MAX} are allowed")
+            return
         try:
-            exchange.request = decode_request(header, exchange.view)
+            request = exchange.request = decode_small_request(header, exchange.view, SMALL)
         except WireError as error:
-            self.close(f"bad request of API {header.api_key} version {header.api_version}: {error}")
+            self._refuse_request(header, error)
             return
-        if self._throttle is not None:
-            self._throttle.started(header, exchange.request, exchange.size)
-        if type(handler) is Direct:
-            handler.call(self.gateway, exchange, exchange.request)
+        direct = type(handler) is Direct
+        if direct and request is not None:
+            if self._throttle is not None:
+                self._throttle.started(header, request, exchange.size)
+            exchange.small = True
+            handler.call(self.gateway, exchange, request)
             return
+        self._starting = direct
         self._task = self.gateway.loop.create_task(self._run(exchange, handler))
 
+    def _refuse_request(self, header: RequestHeader, cause: object) -> None:
+        self.refuse(f"bad {APIS[header.api_key].name} request of version {header.api_version}: {cause}")
+
+    def timing(self, work: Awaitable[Any]) -> Awaitable[Any]:
+        """The same work, with its CPU time counted against the client's quota."""
+        return work if self._throttle is None else self._throttle.timing(work)
+
     async def _run(self, exchange: Exchange, handler: Any) -> None:
+        begin_pace()
+        header = exchange.header
+        if exchange.request is None:
+            try:
+                exchange.request = await self.timing(finished(decode_request_in_steps(header, exchange.view)))
+            except WireError as error:
+                self._refuse_request(header, error)
+                return
+        if type(handler) is Direct:
+            if self._throttle is not None:
+                self._throttle.started(header, exchange.request, exchange.size)
+            await self.timing(handler.in_steps(self.gateway, exchange, exchange.request))
+            self._task, self._starting = None, False
+            self._pump()
+            return
         try:
-            handling = handler(self.gateway, self, exchange.header, exchange.request)
-            body = await (handling if self._throttle is None else self._throttle.timing(handling))
+            body = await self.timing(handler(self.gateway, self, header, exchange.request))
+        except EncodeError as error:
+            self._cannot_answer(header, error)
+            return
         except KafkaError as error:
-            self.close(f"API {exchange.header.api_key} failed: {error}")
+            self.close(f"API {header.api_key} failed: {error}")
             return
         self._task = None
         if body is None:
-            self.close(f"API {exchange.header.api_key} has no answer")
+            self.close(f"API {header.api_key} has no answer")
         else:
             exchange.answer(body)
 
@@ -345,15 +396,15 @@ class Connection:
             self._pump()
 
     def _send_next(self) -> bool:
-        if not self._exchanges or not self._exchanges[0].done:
+        if not self._exchanges or not self._exchanges[0].done or self._encoding is not None:
             return False
         exchange = self._exchanges[0]
         try:
+            if not exchange.small and not self._encode(exchange):
+                return False
             buffers, on_sent = exchange.take() if self._throttle is None else self._throttle.timed(exchange.take)
         except EncodeError as error:
-            # An answer that does not fit its version ends only this connection, not the gateway of all clients.
-            log.error("no answer to API %d version %d: %s", exchange.header.api_key, exchange.header.api_version, error)
-            self.close("the answer cannot be encoded")
+            self._cannot_answer(exchange.header, error)
             return False
         if taps.on and buffers:
             trace_client("out", self.peer, exchange.header, sum(map(len, buffers)))
@@ -361,6 +412,30 @@ class Connection:
         if not self.closed:
             self._finish(exchange)
         return True
+
+    def _encode(self, exchange: Exchange) -> bool:
+        """Whether one step has encoded the response. If not, a task does the other steps."""
+        steps = exchange.encode()
+        if next(steps, True) if self._throttle is None else self._throttle.timed(next, steps, True):
+            return True
+        self._encoding = self.gateway.loop.create_task(self._encode_rest(exchange.header, steps))
+        self._encoding.add_done_callback(raise_errors)
+        return False
+
+    async def _encode_rest(self, header: RequestHeader, steps: Generator[None, None, None]) -> None:
+        begin_pace()
+        try:
+            await self.timing(finished(steps))
+        except EncodeError as error:
+            self._cannot_answer(header, error)
+            return
+        self._encoding = None
+        self._pump()
+
+    def _cannot_answer(self, header: RequestHeader, error: EncodeError) -> None:
+        """An answer that is too large or does not fit its version ends only this connection, not the gateway."""
+        log.error("no answer to API %d version %d: %s", header.api_key, header.api_version, error)
+        self.close("the answer cannot be encoded")
 
     def _finish(self, exchange: Exchange) -> None:
         self._exchanges.popleft()

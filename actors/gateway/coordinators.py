@@ -19,6 +19,7 @@ from logeion.wire.errors import (
 
 from ..config import show_address
 from .brokers import endpoints
+from .pace import paced
 from .requests import Deadline, told
 
 if TYPE_CHECKING:
@@ -45,7 +46,7 @@ async def find_coordinator(
     deadline = Deadline(TIMEOUT_S)
     several = header.api_version >= SEVERAL_SINCE
     keys = request.coordinator_keys if several else [request.key]
-    found = [await _find(gateway, connection, request.key_type, key, deadline) for key in keys]
+    found = [await _find(gateway, connection, request.key_type, key, deadline) async for key in paced(keys)]
     if several:
         return FindCoordinatorResponse(coordinators=found)
     one = found[0]

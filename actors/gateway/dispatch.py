@@ -18,14 +18,14 @@ from .active_producers import describe_producers
 from .cluster import alter_replica_log_dirs, describe_cluster, describe_log_dirs
 from .configs import alter_configs, describe_configs, incremental_alter_configs, list_config_resources
 from .coordinators import find_coordinator
-from .fetch import fetch
+from .fetch import fetch, fetch_in_steps
 from .group_admin import consumer_group_describe, delete_groups, describe_groups, list_groups
 from .group_membership import consumer_group_heartbeat, heartbeat, join_group, leave_group, sync_group
 from .group_offsets import offset_commit, offset_delete, offset_fetch
 from .group_transactions import txn_offset_commit
 from .leaders_admin import alter_partition_reassignments, elect_leaders, list_partition_reassignments
 from .offsets import list_offsets
-from .produce import produce
+from .produce import produce, produce_in_steps
 from .producer_ids import init_producer_id
 from .quorum import add_raft_voter, describe_quorum, remove_raft_voter, unregister_broker, update_features
 from .records_admin import delete_records, offset_for_leader_epoch
@@ -52,11 +52,13 @@ class Direct(NamedTuple):
     """A handler without a task: ``call(gateway, exchange, request)`` ends in ``answer(body)`` or ``drop()``."""
 
     call: Callable[[GatewayState, Exchange, Any], None]
+    # The same for a large request. The connection starts its next request when this has returned.
+    in_steps: Callable[[GatewayState, Exchange, Any], Awaitable[None]]
 
 
 HANDLERS: dict[int, AsyncHandler | Direct] = {
-    0: Direct(produce),
-    1: Direct(fetch),
+    0: Direct(produce, produce_in_steps),
+    1: Direct(fetch, fetch_in_steps),
     2: list_offsets,
     3: metadata,
     8: offset_commit,

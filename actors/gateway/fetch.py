@@ -15,7 +15,8 @@ of these transactions, and the client drops them.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import asyncio
+from collections.abc import Callable, Coroutine, Generator
 from typing import TYPE_CHECKING
 
 from logeion.log.view import ByteRange, LogView
@@ -39,12 +40,15 @@ from logeion.wire.errors import (
     for_code,
 )
 
+from ..lanes.kept_lane import raise_errors
 from ..messages import Advanced, ReadFailed
 from .access.rights import READ, TOPIC
 from .brokers import tell_leader
 from .confirmation import PROMPT_S
 from .fetch_sessions import Visit
 from .links import Link, check_client_epoch
+from .pace import SMALL, begin_pace, finished, paced
+from .requests import most_named
 from .traffic import count_fetch
 
 if TYPE_CHECKING:
@@ -118,6 +122,11 @@ class FetchCall:
         if self.exchange.closed or self._asked:
             return
         reading = _Reading(self, final=final)
+        for _ in reading.read():
+            pass
+        self._decide(reading, final)
+
+    def _decide(self, reading: _Reading, final: bool) -> None:
         now = self.gateway.now_ms()
         enough = reading.failed or reading.size >= self.request.min_bytes or not self._topics
         if not enough and not final and now < self.deadline_ms:
@@ -131,6 +140,9 @@ class FetchCall:
             reading.release()
             self._be_certain(PROMPT_S, final=final)
             return
+        self._send_warm(reading)
+
+    def _send_warm(self, reading: _Reading) -> None:
         if reading.slices and not self._cold_done:
             self._cold_done = True
             if not self.gateway.cold.warm(reading.slices, lambda: self._send(reading)):
@@ -193,12 +205,76 @@ class FetchCall:
         gateway = self.gateway
         gateway.parked_fetches.park(self, self.deadline_ms, [(link.key, offset) for link, offset in waits])
         self.exchange.on_closed = self._left
+        self._arm(waits)
+        gateway.timers.arm(self.deadline_ms)
+
+    def _arm(self, waits: list[tuple[Link, int]]) -> None:
         for link, _offset in waits:
             link.arm()
-        gateway.timers.arm(self.deadline_ms)
 
     def _left(self) -> None:
         self.gateway.parked_fetches.leave(self)
+
+
+class LargeFetchCall(FetchCall):
+    """A fetch of many partitions. Tasks do in steps what costs a system call or a message for each partition."""
+
+    __slots__ = ("_task",)
+
+    def _spawn(self, work: Coroutine[None, None, None]) -> None:
+        self._task = self.gateway.loop.create_task(work)
+        self._task.add_done_callback(raise_errors)
+
+    def attempt(self, *, final: bool = False) -> None:
+        async def read() -> None:
+            pace, reading = begin_pace(), _Reading(self, final=final)
+            await self.exchange.connection.timing(finished(reading.read()))
+            await pace.rest()
+            self._asked = 0
+            if self.exchange.closed:
+                reading.release()
+            else:
+                self._decide(reading, final)
+
+        if not self.exchange.closed and not self._asked:
+            self._asked = 1
+            self._spawn(read())
+
+    def _ask(self, links: list[Link]) -> None:
+        async def ask() -> None:
+            async for link in paced(distinct):
+                link.refresh(self._told(link.key))
+
+        distinct = dict.fromkeys(links)
+        self._asked = len(distinct)
+        self._spawn(ask())
+
+    def _park(self, waits: list[tuple[Link, int]]) -> None:
+        super()._park(list(dict.fromkeys(waits)))
+
+    def _arm(self, waits: list[tuple[Link, int]]) -> None:
+        async def arm() -> None:
+            async for link, _offset in paced(waits):
+                if self not in self.gateway.parked_fetches:
+                    return
+                if link.away or link.offline is not None:
+                    # The partition went away between two steps, when this call was not parked and could not be woken.
+                    self._left()
+                    self.attempt(final=True)
+                    return
+                link.arm()
+
+        self._spawn(arm())
+
+    def _send_warm(self, reading: _Reading) -> None:
+        async def send() -> None:
+            async for at in paced(range(0, len(reading.slices), SMALL)):
+                warm = asyncio.Event()
+                if not self.gateway.cold.warm(reading.slices[at : at + SMALL], warm.set):
+                    await warm.wait()
+            self._send(reading)
+
+        self._spawn(send())
 
 
 class _Reading:
@@ -222,10 +298,15 @@ class _Reading:
         # Partitions to wait at, each with the offset that its high watermark must pass.
         self.waits: list[tuple[Link, int]] = []
         self.response = FetchResponse(responses=[])
+
+    def read(self) -> Generator[None, None, None]:
+        """Fill the response. Yields before each topic and each partition."""
+        call = self.call
         room = min(max(call.request.max_bytes, 0), RESPONSE_MAX)
         by_id = call.exchange.header.api_version >= IDS_SINCE
         access = call.gateway.access
         for name, topic, partitions in call._topics:
+            yield
             denial = None
             if access is not None and (topic is not None or not by_id):
                 denial = access.denial(call.exchange.connection, READ, TOPIC, name if topic is None else topic.name)
@@ -237,6 +318,7 @@ class _Reading:
                 answer.topic = name
             self.response.responses.append(answer)
             for asked in partitions:
+                yield
                 result = PartitionData(partition_index=asked.partition, high_watermark=-1)
                 results.append(result)
                 if denial is not None:
@@ -274,7 +356,8 @@ class _Reading:
         if code:
             raise for_code(code)(f"partition {topic.name}-{asked.partition}")
         link = gateway.link(topic, asked.partition)
-        epoch = topic.partitions[asked.partition].leader_epoch
+        # A snapshot may have replaced the image since ``topic`` was found.
+        epoch = gateway.image.topics[topic.topic_id].partitions[asked.partition].leader_epoch
         error = check_client_epoch(asked.current_leader_epoch, epoch)
         if error is not None:
             raise error
@@ -414,4 +497,17 @@ def fetch(gateway: GatewayState, exchange: Exchange, request: FetchRequest) -> N
         exchange.answer(FetchResponse(error_code=error.code, responses=[]))
         return
     gateway.confirmation.keep()
-    FetchCall(gateway, exchange, request, visit).attempt()
+    if visit.session_size > SMALL:
+        exchange.small = False
+    (FetchCall if exchange.small else LargeFetchCall)(gateway, exchange, request, visit).attempt()
+
+
+async def fetch_in_steps(gateway: GatewayState, exchange: Exchange, request: FetchRequest) -> None:
+    """Handler of a large Fetch. Not all versions have room for an error, so too large a fetch ends its connection."""
+    most = most_named(gateway.config)
+    for topics in (request.topics, request.forgotten_topics_data):
+        named = sum([len(topics[at].partitions) or 1 async for at in paced(range(len(topics)))])
+        if named > most:
+            exchange.connection.refuse(f"bad Fetch request: {named} partitions; {most} are allowed (limits.partitions)")
+            return
+    fetch(gateway, exchange, request)

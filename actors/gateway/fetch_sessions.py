@@ -77,7 +77,7 @@ class Session:
 class Visit:
     """One fetch: ``topics`` are the partitions to read, and ``settle`` fits the response to the session, if any."""
 
-    __slots__ = ("_by_id", "_epoch", "_opens", "_session", "_sessions", "topics")
+    __slots__ = ("_by_id", "_epoch", "_opens", "_session", "_sessions", "session_size", "topics")
 
     def __init__(
         self,
@@ -93,6 +93,7 @@ class Visit:
         self._by_id = by_id
         self._opens = opens
         self._session = session
+        self.session_size: int = len(session.parts) if session is not None else 0
         self._epoch = session.epoch if session is not None else 0
 
     def settle(self, response: FetchResponse, now_ms: int) -> None:
@@ -145,11 +146,14 @@ class Sessions:
         *,
         slots: int = SLOTS,
         partitions: int = PARTITIONS,
+        largest: int = PARTITIONS,
         idle_ms: int = EVICTION_MS,
     ) -> None:
         self._chance = chance
         self._slots = slots
         self._room = partitions
+        # The most partitions to which one session may grow.
+        self._largest = largest
         self._idle_ms = idle_ms
         # By id; the session that was unused for the longest time comes first.
         self._sessions: OrderedDict[int, Session] = OrderedDict()
@@ -184,7 +188,9 @@ class Sessions:
         if not session.parts:
             self._end(session.number)
             return Visit(self, [], by_id)
-        if self.partitions > self._room and not self._make_room(0, 0, now_ms, spared=session):
+        if len(session.parts) > self._largest or (
+            self.partitions > self._room and not self._make_room(0, 0, now_ms, spared=session)
+        ):
             self._end(session.number)
             raise FetchSessionIdNotFoundError(
                 f"there is no room for the {len(session.parts)} partitions of the session"

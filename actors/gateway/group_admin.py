@@ -26,7 +26,8 @@ from logeion.wire.errors import GroupIdNotFoundError, InvalidGroupIdError, Kafka
 
 from .. import messages as m
 from .access.rights import EVERYTHING, GROUP, NOT_ASKED, Rights
-from .requests import Deadline, each
+from .pace import paced
+from .requests import Deadline, each, each_once
 
 if TYPE_CHECKING:
     from logeion.wire.codec import RequestHeader
@@ -96,12 +97,12 @@ async def describe_groups(
                     member_metadata=one.metadata,
                     member_assignment=one.assignment,
                 )
-                for one in found.members
+                async for one in paced(found.members)
             ],
             authorized_operations=operations,
         )
 
-    return DescribeGroupsResponse(groups=await each(request.groups, describe))
+    return DescribeGroupsResponse(groups=await each_once(request.groups, describe))
 
 
 async def list_groups(
@@ -112,14 +113,14 @@ async def list_groups(
         entries = await gateway.groups.ask_all(m.ListGroups(), Deadline(TIMEOUT_S))
     except KafkaError as error:
         return ListGroupsResponse(error_code=error.code)
-    states = {state.lower() for state in request.states_filter}
-    types = {kind.lower() for kind in request.types_filter}
+    states = {state.lower() async for state in paced(request.states_filter)}
+    types = {kind.lower() async for kind in paced(request.types_filter)}
     return ListGroupsResponse(
         groups=[
             ListedGroup(
                 group_id=one.group, protocol_type=one.protocol_type, group_state=one.state, group_type=one.group_type
             )
-            for one in sorted(entries, key=lambda entry: entry.group)
+            async for one in paced(sorted(entries, key=lambda entry: entry.group))
             if (not states or one.state.lower() in states) and (not types or one.group_type in types)
         ]
     )
@@ -148,11 +149,11 @@ async def delete_groups(
     return DeleteGroupsResponse(results=await each(request.groups_names, delete))
 
 
-def _assignment(partitions: list[m.TopicPartitions]) -> ConsumerGroupAssignment:
+async def _assignment(partitions: list[m.TopicPartitions]) -> ConsumerGroupAssignment:
     return ConsumerGroupAssignment(
         topic_partitions=[
             ConsumerGroupTopicPartitions(topic_id=one.topic_id, topic_name=one.name, partitions=one.partitions)
-            for one in partitions
+            async for one in paced(partitions)
         ]
     )
 
@@ -189,13 +190,13 @@ async def consumer_group_describe(
                     client_host=one.client_host,
                     subscribed_topic_names=one.subscribed_topics,
                     subscribed_topic_regex=one.subscribed_regex,
-                    assignment=_assignment(one.owned),
-                    target_assignment=_assignment(one.target),
+                    assignment=await _assignment(one.owned),
+                    target_assignment=await _assignment(one.target),
                     member_type=CLASSIC_MEMBER if one.classic else CONSUMER_MEMBER,
                 )
-                for one in found.members
+                async for one in paced(found.members)
             ],
             authorized_operations=operations,
         )
 
-    return ConsumerGroupDescribeResponse(groups=await each(request.group_ids, describe))
+    return ConsumerGroupDescribeResponse(groups=await each_once(request.group_ids, describe))

@@ -6,6 +6,7 @@ refused if their data would not fit into one record of the group.
 
 from __future__ import annotations
 
+import logging
 from typing import TYPE_CHECKING
 
 from logeion.wire.apis import (
@@ -34,6 +35,8 @@ from logeion.wire.errors import (
 
 from .. import messages as m
 from .access.rights import EVERYTHING, Rights
+from .pace import paced
+from .requests import most_named
 
 if TYPE_CHECKING:
     from logeion.wire.codec import RequestHeader
@@ -41,6 +44,10 @@ if TYPE_CHECKING:
     from .connection import Connection
     from .state import GatewayState
 
+log: logging.Logger = logging.getLogger(__name__)
+
+# The most protocols of one member. Clients offer one for each of their assignors.
+MOST_PROTOCOLS = 1_000
 # The most bytes that can be stored of one member's metadata, or of the group leader's assignments for all. The error
 # code beyond it is the one that Kafka has for a group's record that is too large.
 MOST_BYTES = 2 * 1024 * 1024
@@ -68,6 +75,15 @@ def _check_group(group: str) -> None:
         raise InvalidGroupIdError("a group's id is empty")
 
 
+def _check_count(gateway: GatewayState, count: int, what: str, most: int = 0) -> None:
+    """The Coordinator decides a request in one step, in a worker that it shares with partitions."""
+    if count > (most := most or most_named(gateway.config)):
+        error = InvalidRequestError(f"{count} {what} in one request; {most} are allowed")
+        # Most of these responses have no room for the cause.
+        log.warning("a request about a group is refused: %s", error)
+        raise error
+
+
 def _check_size(size: int, what: str) -> None:
     if size > MOST_BYTES:
         raise UnknownServerError(f"{what} of {size} bytes cannot be stored; at most {MOST_BYTES} are allowed")
@@ -86,7 +102,9 @@ async def join_group(
         client_id=header.client_id or "",
         client_host=host_of(connection),
         protocol_type=request.protocol_type,
-        protocols=[m.GroupProtocol(name=one.name, metadata=bytes(one.metadata)) for one in request.protocols],
+        protocols=[
+            m.GroupProtocol(name=one.name, metadata=bytes(one.metadata)) async for one in paced(request.protocols)
+        ],
         session_timeout_ms=request.session_timeout_ms,
         rebalance_timeout_ms=rebalance_ms,
         require_member_id=version >= MEMBER_ID_SINCE and request.group_instance_id is None,
@@ -95,7 +113,10 @@ async def join_group(
     timeout_s = max(rebalance_ms, request.session_timeout_ms, 0) / 1000 + SLACK_S
     try:
         _check_group(request.group_id)
-        _check_size(sum(len(one.metadata) for one in request.protocols), "a member's metadata")
+        _check_count(gateway, len(request.protocols), "protocols", MOST_PROTOCOLS)
+        _check_size(
+            sum([len(one.name) + len(one.metadata) async for one in paced(request.protocols)]), "a member's metadata"
+        )
         joined = await gateway.groups.ask(request.group_id, message, m.GroupJoined, timeout_s)
     except KafkaError as error:
         joined = m.GroupJoined(code=error.code, member_id=request.member_id)
@@ -109,7 +130,7 @@ async def join_group(
         member_id=joined.member_id,
         members=[
             JoinGroupResponseMember(member_id=one.member_id, group_instance_id=one.instance_id, metadata=one.metadata)
-            for one in joined.members
+            async for one in paced(joined.members)
         ],
     )
 
@@ -125,11 +146,12 @@ async def sync_group(
         instance_id=request.group_instance_id,
         protocol_type=request.protocol_type,
         protocol=request.protocol_name,
-        assignments={one.member_id: bytes(one.assignment) for one in request.assignments},
+        assignments={one.member_id: bytes(one.assignment) async for one in paced(request.assignments)},
     )
     try:
         _check_group(request.group_id)
-        _check_size(sum(len(one.assignment) for one in request.assignments), "assignments")
+        _check_count(gateway, len(request.assignments), "assignments")
+        _check_size(sum([len(one.assignment) async for one in paced(request.assignments)]), "assignments")
         synced = await gateway.groups.ask(request.group_id, message, m.GroupSynced, SYNC_S)
     except KafkaError as error:
         synced = m.GroupSynced(code=error.code)
@@ -172,13 +194,15 @@ async def leave_group(
     several = header.api_version >= SEVERAL_LEAVE_SINCE
     if several:
         leaving = [
-            m.LeavingMember(member_id=one.member_id, instance_id=one.group_instance_id) for one in request.members
+            m.LeavingMember(member_id=one.member_id, instance_id=one.group_instance_id)
+            async for one in paced(request.members)
         ]
     else:
         leaving = [m.LeavingMember(member_id=request.member_id)]
     message = m.LeaveGroup(group=request.group_id, members=leaving)
     try:
         _check_group(request.group_id)
+        _check_count(gateway, len(leaving), "members")
         left = await gateway.groups.ask(request.group_id, message, m.GroupLeft, ANSWER_S)
     except KafkaError as error:
         return LeaveGroupResponse(error_code=error.code)
@@ -188,7 +212,7 @@ async def leave_group(
         error_code=left.code,
         members=[
             MemberResponse(member_id=one.member_id, group_instance_id=one.instance_id, error_code=one.code)
-            for one in left.members
+            async for one in paced(left.members)
         ],
     )
 
@@ -217,13 +241,15 @@ async def consumer_group_heartbeat(
         assignor=request.server_assignor,
         owned=None
         if owned is None
-        else [m.TopicPartitions(topic_id=one.topic_id, partitions=list(one.partitions)) for one in owned],
+        else [m.TopicPartitions(topic_id=one.topic_id, partitions=list(one.partitions)) async for one in paced(owned)],
     )
     try:
         _check_group(request.group_id)
         if not request.member_id and header.api_version > 0:
             raise InvalidRequestError("from version 1 on, a member must give its own id")
-        _check_size(sum(len(name) for name in request.subscribed_topic_names or ()), "a subscription")
+        _check_count(gateway, len(request.subscribed_topic_names or ()), "topics")
+        _check_count(gateway, sum([len(one.partitions) or 1 async for one in paced(owned or ())]), "partitions")
+        _check_size(sum([len(name) async for name in paced(request.subscribed_topic_names or ())]), "a subscription")
         answer = await gateway.groups.ask(request.group_id, message, m.ConsumerHeartbeatAnswered, ANSWER_S)
     except KafkaError as error:
         return ConsumerGroupHeartbeatResponse(error_code=error.code, error_message=str(error))
@@ -234,7 +260,7 @@ async def consumer_group_heartbeat(
         assignment = ConsumerGroupHeartbeatAssignment(
             topic_partitions=[
                 ConsumerGroupHeartbeatTopicPartitions(topic_id=one.topic_id, partitions=one.partitions)
-                for one in answer.assignment
+                async for one in paced(answer.assignment)
             ]
         )
     return ConsumerGroupHeartbeatResponse(

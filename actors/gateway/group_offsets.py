@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, NamedTuple
+
+from msgspec.structs import replace
 
 from logeion.wire.apis import (
     ZERO_UUID,
@@ -31,6 +33,7 @@ from logeion.wire.errors import (
     GroupIdNotFoundError,
     IllegalGenerationError,
     InvalidCommitOffsetSizeError,
+    InvalidRequestError,
     KafkaError,
     OffsetMetadataTooLargeError,
     UnknownTopicIdError,
@@ -39,7 +42,8 @@ from logeion.wire.errors import (
 )
 
 from .. import messages as m
-from .requests import Deadline, each
+from .pace import paced
+from .requests import Deadline, each_once, most_named
 
 if TYPE_CHECKING:
     from logeion.wire.codec import RequestHeader
@@ -60,6 +64,8 @@ GROUP_MISSING_SINCE = 9
 # All offsets of one request are one record batch, and cross to the Coordinator in one message.
 MOST_OFFSETS = 20_000
 MOST_BYTES = 8 * 1024 * 1024
+# The most partitions that a Coordinator is asked about in one message.
+FETCHED_AT_ONCE = 1_000
 
 
 def _topic(gateway: GatewayState, name: str, topic_id: str, version: int) -> Topic:
@@ -86,7 +92,7 @@ class Commit:
         self._rows: list[Row] = []
         self._size = 0
 
-    def add(
+    async def add(
         self,
         name: str,
         topic_id: str,
@@ -97,10 +103,10 @@ class Commit:
         try:
             topic = _topic(self._gateway, name, topic_id, self._version)
         except KafkaError as error:
-            for row in rows:
+            async for row in paced(rows):
                 row.error_code = error.code
             return
-        for row, one in zip(rows, partitions, strict=True):
+        async for row, one in paced(zip(rows, partitions, strict=True)):
             metadata = one.committed_metadata or ""
             if one.partition_index not in topic.partitions:
                 row.error_code = UnknownTopicOrPartitionError.code
@@ -138,10 +144,12 @@ async def offset_commit(
     """Handler of OffsetCommit: the valid offsets are committed atomically, each invalid one gets its error code."""
     version = header.api_version
     response, commit = OffsetCommitResponse(topics=[]), Commit(gateway, version)
-    for asked in request.topics:
-        rows = [OffsetCommitResponsePartition(partition_index=one.partition_index) for one in asked.partitions]
+    async for asked in paced(request.topics):
+        rows = [
+            OffsetCommitResponsePartition(partition_index=one.partition_index) async for one in paced(asked.partitions)
+        ]
         response.topics.append(OffsetCommitResponseTopic(name=asked.name, topic_id=asked.topic_id, partitions=rows))
-        commit.add(asked.name, asked.topic_id, asked.partitions, rows)
+        await commit.add(asked.name, asked.topic_id, asked.partitions, rows)
     try:
         message = m.CommitOffsets(
             group=request.group_id,
@@ -180,13 +188,13 @@ async def offset_fetch(
         async def fetch(asked: OffsetFetchRequestGroup) -> OffsetFetchResponseGroup:
             return await _fetch(gateway, asked, version, deadline, request.require_stable)
 
-        return OffsetFetchResponse(groups=await each(request.groups, fetch))
+        return OffsetFetchResponse(groups=await each_once(request.groups, fetch))
     topics = None
     if request.topics is not None:
-        topics = [_Wanted(one.name, ZERO_UUID, list(one.partition_indexes)) for one in request.topics]
+        topics = [_Wanted(one.name, ZERO_UUID, list(one.partition_indexes)) async for one in paced(request.topics)]
     try:
         message = m.FetchOffsets(
-            group=request.group_id, partitions=_flat(topics), require_stable=request.require_stable
+            group=request.group_id, partitions=await _flat(topics), require_stable=request.require_stable
         )
         found = await _ask(gateway, message, deadline)
     except KafkaError as error:
@@ -198,10 +206,10 @@ async def offset_fetch(
                     partitions=[
                         # Some clients (aiokafka) look for an error only here. Without it they would start at offset 0.
                         OffsetFetchResponsePartition(partition_index=number, committed_offset=-1, error_code=error.code)
-                        for number in one.partitions
+                        async for number in paced(one.partitions)
                     ],
                 )
-                for one in topics or []
+                async for one in paced(topics or [])
             ],
         )
     return OffsetFetchResponse(
@@ -216,33 +224,46 @@ async def offset_fetch(
                         metadata=one.metadata,
                         error_code=one.code,
                     )
-                    for one in offsets
+                    async for one in paced(offsets)
                 ],
             )
-            for name, offsets in _grouped(found).items()
+            async for name, offsets in paced((await _grouped(found)).items())
         ]
     )
 
 
-def _flat(topics: list[_Wanted] | None) -> list[tuple[str, int]] | None:
+async def _flat(topics: list[_Wanted] | None) -> list[tuple[str, int]] | None:
     if topics is None:
         return None
-    return [(one.name, number) for one in topics if one.name for number in one.partitions]
+    return [(one.name, number) async for one in paced(topics) if one.name async for number in paced(one.partitions)]
 
 
-def _grouped(offsets: list[m.OffsetToCommit]) -> dict[str, list[m.OffsetToCommit]]:
+async def _grouped(offsets: list[m.OffsetToCommit]) -> dict[str, list[m.OffsetToCommit]]:
     topics: dict[str, list[m.OffsetToCommit]] = {}
-    for one in offsets:
+    async for one in paced(offsets):
         topics.setdefault(one.topic, []).append(one)
     return topics
 
 
 async def _ask(gateway: GatewayState, message: m.FetchOffsets, deadline: Deadline) -> list[m.OffsetToCommit]:
     """The group's committed offsets. Raises ``KafkaError``, also for an error code in the answer."""
-    answer = await gateway.groups.positions(message, deadline)
-    if answer.code:
-        raise for_code(answer.code)(f"the offsets of {message.group}")
-    return answer.offsets
+    wanted = message.partitions or []
+    if len(wanted) > most_named(gateway.config) or sum(len(name) for name, _ in wanted) > MOST_BYTES:
+        raise InvalidRequestError(f"{len(wanted)} partitions of one group are too many, or their names too long")
+    offsets = []
+    for piece in _pieces(message):
+        answer = await gateway.groups.positions(piece, deadline)
+        if answer.code:
+            raise for_code(answer.code)(f"the offsets of {message.group}")
+        offsets += answer.offsets
+    return offsets
+
+
+def _pieces(message: m.FetchOffsets) -> Iterator[m.FetchOffsets]:
+    if not message.partitions:
+        yield message
+    for at in range(0, len(message.partitions or ()), FETCHED_AT_ONCE):
+        yield replace(message, partitions=(message.partitions or [])[at : at + FETCHED_AT_ONCE])
 
 
 async def _fetch(
@@ -256,7 +277,7 @@ async def _fetch(
     unknown: list[OffsetFetchResponseTopics] = []
     if asked.topics is not None:
         topics = []
-        for one in asked.topics:
+        async for one in paced(asked.topics):
             try:
                 name = _topic(gateway, one.name, one.topic_id, version).name if version >= IDS_SINCE else one.name
             except UnknownTopicIdError as error:
@@ -267,7 +288,7 @@ async def _fetch(
                             OffsetFetchResponsePartitions(
                                 partition_index=number, committed_offset=-1, error_code=error.code
                             )
-                            for number in one.partition_indexes
+                            async for number in paced(one.partition_indexes)
                         ],
                     )
                 )
@@ -275,16 +296,16 @@ async def _fetch(
             topics.append(_Wanted(name, one.topic_id, list(one.partition_indexes)))
     message = m.FetchOffsets(
         group=asked.group_id,
-        partitions=_flat(topics),
+        partitions=await _flat(topics),
         member_id=asked.member_id,
         member_epoch=asked.member_epoch,
         require_stable=require_stable,
     )
     try:
-        found = _grouped(await _ask(gateway, message, deadline))
+        found = await _grouped(await _ask(gateway, message, deadline))
     except KafkaError as error:
         return OffsetFetchResponseGroup(group_id=asked.group_id, topics=[], error_code=error.code)
-    ids = {name: topic.topic_id for name in found if (topic := gateway.image.topic(name)) is not None}
+    ids = {name: topic.topic_id async for name in paced(found) if (topic := gateway.image.topic(name)) is not None}
     return OffsetFetchResponseGroup(
         group_id=asked.group_id,
         topics=[
@@ -299,10 +320,10 @@ async def _fetch(
                         metadata=one.metadata,
                         error_code=one.code,
                     )
-                    for one in offsets
+                    async for one in paced(offsets)
                 ],
             )
-            for name, offsets in found.items()
+            async for name, offsets in paced(found.items())
             if version < IDS_SINCE or name in ids
         ]
         + unknown,
@@ -317,17 +338,21 @@ async def offset_delete(
     response = OffsetDeleteResponse(topics=[])
     wanted: list[tuple[str, int]] = []
     places: list[OffsetDeleteResponsePartition] = []
-    for asked in request.topics:
+    async for asked in paced(request.topics):
         topic = gateway.image.topic(asked.name)
-        rows = [OffsetDeleteResponsePartition(partition_index=one.partition_index) for one in asked.partitions]
+        rows = [
+            OffsetDeleteResponsePartition(partition_index=one.partition_index) async for one in paced(asked.partitions)
+        ]
         response.topics.append(OffsetDeleteResponseTopic(name=asked.name, partitions=rows))
-        for row in rows:
+        async for row in paced(rows):
             if topic is None or row.partition_index not in topic.partitions:
                 row.error_code = UnknownTopicOrPartitionError.code
             else:
                 wanted.append((asked.name, row.partition_index))
                 places.append(row)
     try:
+        if len(wanted) > MOST_OFFSETS:
+            raise InvalidCommitOffsetSizeError(f"{len(wanted)} offsets are too many for one request")
         described = await gateway.groups.ask_reader(
             request.group_id, m.DescribeGroup(group=request.group_id), m.GroupDescribed, deadline
         )
@@ -339,6 +364,6 @@ async def offset_delete(
         return OffsetDeleteResponse(error_code=error.code)
     if answer.code:
         return OffsetDeleteResponse(error_code=answer.code)
-    for row, code in zip(places, answer.codes, strict=True):
+    async for row, code in paced(zip(places, answer.codes, strict=True)):
         row.error_code = code
     return response

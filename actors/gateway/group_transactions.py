@@ -22,6 +22,7 @@ from logeion.wire.errors import (
 from .. import messages as m
 from ..offsets_topic import OFFSETS_TOPIC
 from .group_offsets import COMMIT_S, TIMEOUT_S, Commit
+from .pace import paced
 from .requests import Deadline, ask_partition
 
 if TYPE_CHECKING:
@@ -41,10 +42,13 @@ async def txn_offset_commit(
 ) -> TxnOffsetCommitResponse:
     """Handler of TxnOffsetCommit: the valid offsets become pending together, each invalid one gets its error code."""
     response, commit = TxnOffsetCommitResponse(topics=[]), Commit(gateway, header.api_version)
-    for asked in request.topics:
-        rows = [TxnOffsetCommitResponsePartition(partition_index=one.partition_index) for one in asked.partitions]
+    async for asked in paced(request.topics):
+        rows = [
+            TxnOffsetCommitResponsePartition(partition_index=one.partition_index)
+            async for one in paced(asked.partitions)
+        ]
         response.topics.append(TxnOffsetCommitResponseTopic(name=asked.name, partitions=rows))
-        commit.add(asked.name, ZERO_UUID, asked.partitions, rows)
+        await commit.add(asked.name, ZERO_UUID, asked.partitions, rows)
     try:
         if not request.group_id:
             raise InvalidGroupIdError("the group id is empty")

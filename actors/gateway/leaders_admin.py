@@ -31,7 +31,8 @@ from logeion.wire.errors import (
 )
 
 from .. import messages as m
-from .requests import Deadline, ask_through, check_partitions, told, until_applied
+from .pace import in_order, paced
+from .requests import Deadline, ask_in_pieces, check_partitions, told
 
 if TYPE_CHECKING:
     from logeion.wire.codec import RequestHeader
@@ -46,35 +47,38 @@ async def elect_leaders(
     gateway: GatewayState, connection: Connection, header: RequestHeader, request: ElectLeadersRequest
 ) -> ElectLeadersResponse:
     """Handler of ElectLeaders (KIP-183, KIP-460). For "all partitions" the results name only those that needed it."""
-    asked: dict[tuple[str, int], None] = {}
-    for topic in request.topic_partitions or ():
-        asked.update(dict.fromkeys((topic.topic, partition) for partition in topic.partitions))
+    asked = {
+        (topic.topic, index): None
+        async for topic in paced(request.topic_partitions or ())
+        async for index in paced(topic.partitions)
+    }
     everything = request.topic_partitions is None
     deadline = Deadline.of_request(request.timeout_ms)
     try:
         if request.election_type not in (PREFERRED, UNCLEAN):
             raise InvalidRequestError(f"{request.election_type} is not a type of election")
         check_partitions(gateway, len(asked))
-        partitions = [m.PartitionToElect(topic=name, partition=index) for name, index in asked]
+        partitions = [m.PartitionToElect(topic=name, partition=index) async for name, index in paced(asked)]
         message = m.ElectLeaders(
             partitions=None if everything else partitions, unclean=request.election_type == UNCLEAN
         )
         results, again = await _decided(gateway, message, deadline)
     except KafkaError as error:
         results = [
-            m.PartitionResult(topic=name, partition=index, code=error.code, reason=str(error)) for name, index in asked
+            m.PartitionResult(topic=name, partition=index, code=error.code, reason=str(error))
+            async for name, index in paced(asked)
         ]
-        return ElectLeadersResponse(error_code=error.code, replica_election_results=_elected(results))
+        return ElectLeadersResponse(error_code=error.code, replica_election_results=await _elected(results))
     if again:
-        results = [_forgiven(one, ElectionNotNeededError.code) for one in results]
+        results = [_forgiven(one, ElectionNotNeededError.code) async for one in paced(results)]
     if everything:
-        results = [one for one in results if one.code != ElectionNotNeededError.code]
-    return ElectLeadersResponse(replica_election_results=_elected(results))
+        results = [one async for one in paced(results) if one.code != ElectionNotNeededError.code]
+    return ElectLeadersResponse(replica_election_results=await _elected(results))
 
 
-def _elected(results: list[m.PartitionResult]) -> list[ReplicaElectionResult]:
+async def _elected(results: list[m.PartitionResult]) -> list[ReplicaElectionResult]:
     topics: dict[str, ReplicaElectionResult] = {}
-    for one in results:
+    async for one in paced(results):
         entry = topics.setdefault(one.topic, ReplicaElectionResult(topic=one.topic, partition_result=[]))
         entry.partition_result.append(
             ElectedPartition(partition_id=one.partition, error_code=one.code, error_message=told(one.reason))
@@ -90,12 +94,12 @@ async def alter_partition_reassignments(
     allow = request.allow_replication_factor_change
     wanted = [
         m.PartitionToReassign(topic=topic.name, partition=one.partition_index, replicas=one.replicas)
-        for topic in request.topics
-        for one in topic.partitions
+        async for topic in paced(request.topics)
+        async for one in paced(topic.partitions)
     ]
     try:
         check_partitions(gateway, len(wanted))
-        if len({(one.topic, one.partition) for one in wanted}) < len(wanted):
+        if len({(one.topic, one.partition) async for one in paced(wanted)}) < len(wanted):
             raise InvalidRequestError("a partition is listed more than once in this request")
         message = m.ReassignPartitions(partitions=wanted, allow_factor_change=allow)
         results, again = await _decided(gateway, message, deadline)
@@ -104,7 +108,7 @@ async def alter_partition_reassignments(
             allow_replication_factor_change=allow, error_code=error.code, error_message=told(error)
         )
     responses: dict[str, ReassignableTopicResponse] = {}
-    for asked, one in zip(wanted, results, strict=True):
+    async for asked, one in paced(zip(wanted, results, strict=True)):
         if again and asked.replicas is None:
             one = _forgiven(one, NoReassignmentInProgressError.code)
         entry = responses.setdefault(asked.topic, ReassignableTopicResponse(name=asked.topic, partitions=[]))
@@ -124,11 +128,11 @@ async def list_partition_reassignments(
     """Handler of ListPartitionReassignments: only partitions with a reassignment under way."""
     image = gateway.image
     if request.topics is None:
-        asked = {topic.name: list(topic.partitions) for topic in image.topics.values()}
+        asked = {topic.name: list(topic.partitions) async for topic in paced(list(image.topics.values()))}
     else:
-        asked = {topic.name: topic.partition_indexes for topic in request.topics}
+        asked = {topic.name: topic.partition_indexes async for topic in paced(request.topics)}
     topics = []
-    for name in sorted(asked):
+    async for name in paced(await in_order(asked)):
         found = image.topic(name)
         if found is None:
             continue
@@ -139,7 +143,7 @@ async def list_partition_reassignments(
                 adding_replicas=state.adding,
                 removing_replicas=state.removing,
             )
-            for index in sorted(set(asked[name]) & found.partitions.keys())
+            async for index in paced(sorted(set(asked[name]) & found.partitions.keys()))
             if (state := found.partitions[index]).adding or state.removing
         ]
         if partitions:
@@ -150,8 +154,7 @@ async def list_partition_reassignments(
 async def _decided(
     gateway: GatewayState, message: m.Message, deadline: Deadline
 ) -> tuple[list[m.PartitionResult], bool]:
-    reply, again = await ask_through(gateway, message, m.PartitionsDecided, deadline)
-    await until_applied(gateway, reply.committed, deadline)
+    reply, again = await ask_in_pieces(gateway, message, ["partitions"], m.PartitionsDecided, deadline)
     return reply.results, again
 
 

@@ -24,6 +24,7 @@ from logeion.wire.errors import (
 from ..messages import FindOffset, OffsetFound
 from .fetch import READ_COMMITTED
 from .links import check_client_epoch
+from .pace import paced
 from .requests import Deadline, ask_partition, each
 
 if TYPE_CHECKING:
@@ -70,12 +71,16 @@ async def list_offsets(
             leader_epoch=found.leader_epoch,
         )
 
-    items = [(gateway.image.topic(topic.name), asked) for topic in request.topics for asked in topic.partitions]
+    items = [
+        (gateway.image.topic(topic.name), asked)
+        async for topic in paced(request.topics)
+        async for asked in paced(topic.partitions)
+    ]
     results = iter(await each(items, find))
     return ListOffsetsResponse(
         topics=[
-            ListOffsetsTopicResponse(name=topic.name, partitions=[next(results) for _ in topic.partitions])
-            for topic in request.topics
+            ListOffsetsTopicResponse(name=topic.name, partitions=[next(results) async for _ in paced(topic.partitions)])
+            async for topic in paced(request.topics)
         ]
     )
 

@@ -7,7 +7,9 @@ read here. They decide whether the batch may be sent twice (``held_batches``) an
 
 from __future__ import annotations
 
+import asyncio
 import struct
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, NamedTuple
 
 from logeion.wire.apis import (
@@ -37,6 +39,7 @@ from .brokers import tell_leader
 from .held_batches import Held
 from .lane_errors import PARTITION, as_kafka
 from .links import Link
+from .pace import paced
 from .requests import told
 from .traffic import COUNT
 from .verification import Verification
@@ -50,6 +53,9 @@ if TYPE_CHECKING:
 
 # The first version that names topics by id.
 IDS_SINCE = 13
+# The batches of a large request that are under way at once. If none is answered for ``STUCK_S``, they wait for a leader
+# or a disk, and as many again are sent.
+WINDOW, STUCK_S = 128, 0.1
 
 # Producer id, producer epoch and base sequence of a batch.
 _PRODUCER = struct.Struct(">qhi").unpack_from
@@ -122,7 +128,7 @@ class ProduceCall:
     ``remaining`` starts at 1, for the handler: otherwise a part that fails at once could end the request too early.
     """
 
-    __slots__ = ("acks", "exchange", "frame", "gateway", "remaining", "response", "verification")
+    __slots__ = ("acks", "exchange", "frame", "gateway", "progress", "remaining", "response", "verification")
 
     def __init__(self, gateway: GatewayState, exchange: Exchange, acks: int) -> None:
         self.gateway: GatewayState = gateway
@@ -133,6 +139,8 @@ class ProduceCall:
             # Such a client may close its connection at once, and its batches are appended all the same.
             self.frame.retain()
         self.remaining: int = 1
+        # Set whenever a part of a large request is done.
+        self.progress: asyncio.Event | None = None
         self.response: ProduceResponse = ProduceResponse(responses=[])
         # None for a request without a transactional id.
         self.verification: Verification | None = None
@@ -140,6 +148,8 @@ class ProduceCall:
     def part_done(self) -> None:
         self.remaining -= 1
         if self.remaining:
+            if self.progress is not None:
+                self.progress.set()
             return
         if self.acks != 0:
             self.exchange.answer(self.response)
@@ -192,18 +202,45 @@ def _objection(gateway: GatewayState, topic: Topic | None, by_id: bool, index: i
 
 
 def produce(gateway: GatewayState, exchange: Exchange, request: ProduceRequest) -> None:
-    """Handler of Produce."""
+    """Handler of a small Produce."""
+    call = ProduceCall(gateway, exchange, request.acks)
+    for _ in _submit(call, request):
+        pass
+    call.part_done()
+
+
+async def produce_in_steps(gateway: GatewayState, exchange: Exchange, request: ProduceRequest) -> None:
+    """Handler of a large Produce. Few batches are under way at once: other clients' batches queue behind them."""
+    call = ProduceCall(gateway, exchange, request.acks)
+    progress = call.progress = asyncio.Event()
+    window = WINDOW
+    try:
+        async for _ in paced(_submit(call, request)):
+            if call.remaining > window:
+                progress.clear()
+                timer = gateway.loop.call_later(STUCK_S, progress.set)
+                await progress.wait()
+                timer.cancel()
+                if call.remaining > window:
+                    window += WINDOW
+    finally:
+        call.part_done()
+
+
+def _submit(call: ProduceCall, request: ProduceRequest) -> Iterator[None]:
+    """Send each batch to its leader, or refuse it. Yields before each topic and each batch."""
+    gateway, exchange = call.gateway, call.exchange
     acks, timeout_ms = request.acks, max(request.timeout_ms, 0)
     hold_ms = min(timeout_ms // 3, gateway.failover_wait_ms)
-    call = ProduceCall(gateway, exchange, acks)
     if request.transactional_id:
         call.verification = Verification(gateway, request.transactional_id, exchange.header.api_version)
     by_id = exchange.header.api_version >= IDS_SINCE
-    image = gateway.image
     access, id_denial = gateway.access, None
     if access is not None and request.transactional_id is not None:
         id_denial = access.denial(exchange.connection, WRITE, TRANSACTIONAL_ID, request.transactional_id)
     for asked in request.topic_data:
+        yield
+        image = gateway.image
         topic = image.topic_by_id(asked.topic_id) if by_id else image.topic(asked.name)
         denial = id_denial
         if access is not None and denial is None and (topic is not None or not by_id):
@@ -213,6 +250,7 @@ def produce(gateway: GatewayState, exchange: Exchange, request: ProduceRequest) 
             TopicProduceResponse(name=asked.name, topic_id=asked.topic_id, partition_responses=responses)
         )
         for data in asked.partition_data:
+            yield
             response = PartitionProduceResponse(index=data.index)
             responses.append(response)
             records = data.records
@@ -237,4 +275,3 @@ def produce(gateway: GatewayState, exchange: Exchange, request: ProduceRequest) 
             part = Part(call, link, records, response, timeout_ms, sender)
             call.remaining += 1
             link.submit(Held(part, sender is not None, acks, hold_ms))
-    call.part_done()

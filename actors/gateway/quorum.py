@@ -37,6 +37,7 @@ from logeion.wire.errors import (
 
 from .. import messages as m
 from ..features import ours
+from .pace import paced
 from .requests import Deadline, ask_controller, ask_through, told, until_applied
 
 if TYPE_CHECKING:
@@ -65,7 +66,7 @@ async def describe_quorum(
 ) -> DescribeQuorumResponse:
     """Handler of DescribeQuorum (KIP-595); the only partition is the one of the metadata log."""
     try:
-        if sum(len(topic.partitions) for topic in request.topics) > ASKED_MAX:
+        if sum([len(topic.partitions) or 1 async for topic in paced(request.topics)]) > ASKED_MAX:
             raise InvalidRequestError(f"only {METADATA_TOPIC}-{METADATA_PARTITION} can be described")
         quorum = await ask_controller(gateway, m.DescribeQuorum(), m.QuorumDescribed, Deadline(TIMEOUT_S))
     except KafkaError as error:
@@ -79,7 +80,9 @@ async def describe_quorum(
         if (broker := gateway.image.brokers.get(one.voter)) is not None
     ]
     return DescribeQuorumResponse(
-        error_message=None, topics=[_described(gateway, quorum, topic) for topic in request.topics], nodes=nodes
+        error_message=None,
+        topics=[_described(gateway, quorum, topic) async for topic in paced(request.topics)],
+        nodes=nodes,
     )
 
 
@@ -136,12 +139,12 @@ async def update_features(
             level=ours(one.feature, one.max_version_level),
             upgrade=one.upgrade_type if header.api_version else SAFE_DOWNGRADE if one.allow_downgrade else UPGRADE,
         )
-        for one in request.feature_updates
+        async for one in paced(request.feature_updates)
     ]
     try:
         if not changes:
             raise InvalidRequestError("no feature is named")
-        if len({one.name for one in changes}) < len(changes):
+        if len({one.name async for one in paced(changes)}) < len(changes):
             raise InvalidRequestError("a feature is listed more than once in this request")
         message = m.UpdateFeatures(changes=changes, validate_only=request.validate_only)
         reply, _ = await ask_through(gateway, message, m.Recorded, deadline)  # may safely be done twice
@@ -149,7 +152,8 @@ async def update_features(
     except KafkaError as error:
         return UpdateFeaturesResponse(error_code=error.code, error_message=told(error))
     return UpdateFeaturesResponse(
-        error_message=None, results=[UpdatableFeatureResult(feature=one.name, error_message=None) for one in changes]
+        error_message=None,
+        results=[UpdatableFeatureResult(feature=one.name, error_message=None) async for one in paced(changes)],
     )
 
 

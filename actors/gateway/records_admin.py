@@ -28,6 +28,7 @@ from logeion.wire.errors import (
 )
 
 from .. import messages as m
+from .pace import paced
 from .requests import Deadline, ask_partition, each
 
 if TYPE_CHECKING:
@@ -80,12 +81,16 @@ async def delete_records(
             return DeleteRecordsPartitionResult(partition_index=index, low_watermark=-1, error_code=error.code)
         return DeleteRecordsPartitionResult(partition_index=index, low_watermark=trimmed.low_watermark)
 
-    asked = [(one.name, part.partition_index, part.offset) for one in request.topics for part in one.partitions]
+    asked = [
+        (one.name, part.partition_index, part.offset)
+        async for one in paced(request.topics)
+        async for part in paced(one.partitions)
+    ]
     results = iter(await each(asked, trim))
     return DeleteRecordsResponse(
         topics=[
             DeleteRecordsTopicResult(name=one.name, partitions=list(islice(results, len(one.partitions))))
-            for one in request.topics
+            async for one in paced(request.topics)
         ]
     )
 
@@ -119,10 +124,14 @@ async def offset_for_leader_epoch(
             partition=asked.partition, leader_epoch=found.leader_epoch, end_offset=found.end_offset
         )
 
-    results = iter(await each([(one.topic, asked) for one in request.topics for asked in one.partitions], end_of))
+    results = iter(
+        await each(
+            [(one.topic, asked) async for one in paced(request.topics) async for asked in paced(one.partitions)], end_of
+        )
+    )
     return OffsetForLeaderEpochResponse(
         topics=[
             OffsetForLeaderTopicResult(topic=one.topic, partitions=list(islice(results, len(one.partitions))))
-            for one in request.topics
+            async for one in paced(request.topics)
         ]
     )

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
+
+import msgspec
 
 from logeion.wire.errors import (
     BrokerNotAvailableError,
@@ -17,11 +19,14 @@ from logeion.wire.errors import (
 from .. import messages as m
 from ..lanes.lane import LaneError
 from .lane_errors import CONTROLLER, PARTITION, REPLICA, as_kafka, checked
+from .pace import paced
 
 if TYPE_CHECKING:
+    from ..config import Config
     from .state import GatewayState
 
 Reply = TypeVar("Reply", bound=m.Message)
+Results = TypeVar("Results", m.TopicsChanged, m.PartitionsDecided)
 Item = TypeVar("Item")
 Result = TypeVar("Result")
 
@@ -30,6 +35,10 @@ SHORTEST_S, LONGEST_S = 1.0, 120.0
 
 # The most bytes of a message to the Controller, which handles one message of the whole cluster at a time.
 LARGEST = 4_194_304
+# The most topics or partitions in one message to the Controller. Each process applies their records in one step.
+PIECE = 250
+# Clients also name what does not exist, so a low limits.partitions does not lower ``most_named``.
+NAMED_MIN = 25_000
 
 # How long an answer may wait for the leaders of new partitions; a Produce that comes before they run is held.
 RUNNING_S = 5.0
@@ -73,13 +82,22 @@ class Deadline:
 
 async def ask_controller(gateway: GatewayState, message: m.Message, expected: type[Reply], deadline: Deadline) -> Reply:
     """The Controller's answer; raises KafkaError with the reason it gave, or RequestTimedOutError."""
-    if len(m.encode(message)) > LARGEST:
-        raise PolicyViolationError(f"the request is larger than {LARGEST} bytes: split it into several")
+    _check_bytes(len(m.encode(message)))
     try:
         reply = await gateway.ask_controller(message, deadline.left)
     except LaneError as error:
         raise as_kafka(error, CONTROLLER) from error
     return checked(reply, expected)
+
+
+def _check_bytes(size: int) -> None:
+    if size > LARGEST:
+        raise PolicyViolationError(f"the request is larger than {LARGEST} bytes: split it into several")
+
+
+def most_named(config: Config) -> int:
+    """The most partitions or resources of a request whose cost needs a limit: all that the cluster can have."""
+    return max(config.limits.partitions, NAMED_MIN)
 
 
 def check_count(gateway: GatewayState, topics: int) -> None:
@@ -117,6 +135,33 @@ async def ask_through(
             if deadline.left < AGAIN_S:
                 raise
         await asyncio.sleep(AGAIN_S)
+
+
+async def ask_in_pieces(
+    gateway: GatewayState, message: m.Message, lists: Sequence[str], expected: type[Results], deadline: Deadline
+) -> tuple[Results, bool]:
+    """``ask_through`` and ``until_applied`` for a message whose fields ``lists`` hold independent items.
+
+    Each piece has the whole time-out, because a client that does not wait still wants all items carried out.
+    """
+    empty: dict[str, list[Any]] = {name: [] for name in lists}
+    pieces = [
+        msgspec.structs.replace(message, **(empty | {name: getattr(message, name)[at : at + PIECE]}))
+        for name in lists
+        for at in range(0, len(getattr(message, name) or ()), PIECE)
+    ]
+    size = 0
+    async for piece in paced(pieces):
+        size += len(m.encode(piece))
+        _check_bytes(size)
+    results, again, seconds = [], False, max(deadline.left, SHORTEST_S)
+    for piece in pieces if len(pieces) > len(lists) else [message]:
+        deadline = Deadline(seconds)
+        reply, repeated = await ask_through(gateway, piece, expected, deadline)
+        await until_applied(gateway, reply.committed, deadline)
+        results += reply.results
+        again |= repeated
+    return expected(results=results, committed=reply.committed), again
 
 
 async def ask_partition(
@@ -164,12 +209,21 @@ async def until_running(gateway: GatewayState, topic_ids: Iterable[str], deadlin
 
 async def each(items: Sequence[Item], work: Callable[[Item], Awaitable[Result]]) -> list[Result]:
     """Run ``work`` for every item, at most ``TOGETHER`` at once; the results are in the items' order."""
-    results: dict[int, Result] = {}
-    rest = iter(enumerate(items))
+    results: list[Any] = [None] * len(items)
+    rest = paced(enumerate(items))
 
     async def worker() -> None:
-        for at, item in rest:
+        async for at, item in rest:
             results[at] = await work(item)
 
     await asyncio.gather(*(worker() for _ in range(min(TOGETHER, len(items)))))
-    return [results[at] for at in range(len(items))]
+    return results
+
+
+async def each_once(items: Sequence[Item], work: Callable[[Item], Awaitable[Result]]) -> list[Result]:
+    """``each`` for work that only reads. Equal items share one result, so a large result takes its memory once."""
+    keys = [msgspec.msgpack.encode(one) if isinstance(one, msgspec.Struct) else one async for one in paced(items)]
+    distinct = {key: item async for key, item in paced(zip(keys, items, strict=True))}
+    results = await each(list(distinct.values()), work)
+    found = {key: result async for key, result in paced(zip(distinct, results, strict=True))}
+    return [found[key] async for key in paced(keys)]

@@ -38,6 +38,7 @@ from .links import Link
 from .load import Load
 from .parked_fetches import ParkedFetches
 from .producer_ids import ProducerIds
+from .requests import most_named
 from .timers import Timers
 from .transactions import Transactions
 from .waiters import ANYTHING, Waiters
@@ -88,7 +89,7 @@ class GatewayState:
         self.want: Callable[[Key], None] = lambda key: None
         self.links: dict[Key, Link] = {}
         self.parked_fetches: ParkedFetches[FetchCall] = ParkedFetches()
-        self.sessions: Sessions = Sessions(self.system.chance.randrange)
+        self.sessions: Sessions = Sessions(self.system.chance.randrange, largest=most_named(config))
         self.timers: Timers = Timers(self, loop)
         self.load: Load = Load()
         # By topic id.

@@ -10,7 +10,7 @@ gets a success.
 
 from __future__ import annotations
 
-from collections import Counter
+from operator import attrgetter
 from typing import TYPE_CHECKING
 
 from logeion.wire.apis import (
@@ -39,7 +39,8 @@ from logeion.wire.errors import (
 
 from .. import messages as m
 from .config_rows import VALUE_MAX, topic_rows
-from .requests import Deadline, ask_through, check_count, told, until_applied, until_running
+from .pace import counted, paced
+from .requests import Deadline, ask_in_pieces, check_count, told, until_running
 
 if TYPE_CHECKING:
     from logeion.wire.codec import RequestHeader
@@ -51,16 +52,16 @@ if TYPE_CHECKING:
 _GONE = (UnknownTopicOrPartitionError.code, UnknownTopicIdError.code)
 
 
-def _creation(topic: CreatableTopic) -> m.TopicToCreate:
+async def _creation(topic: CreatableTopic) -> m.TopicToCreate:
     """One topic of the request in the controller's form; raises KafkaError if the topic contradicts itself."""
     assignments: dict[int, list[int]] = {}
-    for entry in topic.assignments:
+    async for entry in paced(topic.assignments):
         if entry.partition_index in assignments:
             raise InvalidReplicaAssignmentError(f"partition {entry.partition_index} is assigned twice")
         assignments[entry.partition_index] = list(entry.broker_ids)
     if assignments and (topic.num_partitions != -1 or topic.replication_factor != -1):
         raise InvalidRequestError("with a manual assignment the partition count and replication factor must be -1")
-    for config in topic.configs:
+    async for config in paced(topic.configs):
         if config.value is not None and len(config.value) > VALUE_MAX:
             raise InvalidConfigError(f"{config.name}: a value of {len(config.value)} characters is too long")
     return m.TopicToCreate(
@@ -68,7 +69,7 @@ def _creation(topic: CreatableTopic) -> m.TopicToCreate:
         partitions=topic.num_partitions,
         replication_factor=topic.replication_factor,
         assignments=assignments,
-        configs={config.name: config.value for config in topic.configs},
+        configs={config.name: config.value async for config in paced(topic.configs)},
     )
 
 
@@ -114,33 +115,32 @@ async def create_topics(
     deadline = Deadline.of_request(request.timeout_ms)
     results: dict[str, CreatableTopicResult] = {}
     wanted: list[m.TopicToCreate] = []
-    count = Counter(topic.name for topic in request.topics)
-    for topic in request.topics:
+    count = await counted(map(attrgetter("name"), request.topics))
+    async for topic in paced(request.topics):
         try:
             if count[topic.name] > 1:
                 raise InvalidRequestError(f"topic {topic.name!r} is listed more than once in this request")
-            wanted.append(_creation(topic))
+            wanted.append(await _creation(topic))
         except KafkaError as error:
             results[topic.name] = _refused_creation(topic.name, error)
         else:
             results[topic.name] = CreatableTopicResult(name=topic.name)  # keeps the order of the request
     if wanted:
         message = m.CreateTopics(topics=wanted, validate_only=request.validate_only)
-        absent = {topic.name for topic in wanted if gateway.image.topic(topic.name) is None}
+        absent = {topic.name async for topic in paced(wanted) if gateway.image.topic(topic.name) is None}
         try:
             check_count(gateway, len(wanted))
-            reply, again = await ask_through(gateway, message, m.TopicsChanged, deadline)
-            await until_applied(gateway, reply.committed, deadline)
+            reply, again = await ask_in_pieces(gateway, message, ["topics"], m.TopicsChanged, deadline)
         except KafkaError as error:
-            results.update({topic.name: _refused_creation(topic.name, error) for topic in wanted})
+            results.update({topic.name: _refused_creation(topic.name, error) async for topic in paced(wanted)})
         else:
             configurations = _Configurations(gateway)
-            for created, result in zip(wanted, reply.results, strict=True):
+            async for created, result in paced(zip(wanted, reply.results, strict=True)):
                 if again and result.code == TopicAlreadyExistsError.code and created.name in absent:
                     result = _as_it_is(gateway, result)
                 results[created.name] = _created(created, result, configurations)
             if not request.validate_only:
-                ids = [result.topic_id for result in reply.results if not result.code]
+                ids = [result.topic_id async for result in paced(reply.results) if not result.code]
                 await until_running(gateway, ids, deadline)
     return CreateTopicsResponse(topics=list(results.values()))
 
@@ -167,15 +167,16 @@ async def delete_topics(
 ) -> DeleteTopicsResponse:
     """Handler of DeleteTopics: by name, from version 6 also by id; a topic listed twice is refused, as in Kafka."""
     deadline = Deadline.of_request(request.timeout_ms)
-    asked: list[tuple[str | None, str]] = [(name, ZERO_UUID) for name in request.topic_names]
-    asked += [(state.name, state.topic_id) for state in request.topics]
-    count = Counter(asked)
+    asked: list[tuple[str | None, str]] = [(name, ZERO_UUID) async for name in paced(request.topic_names)]
+    asked += [(state.name, state.topic_id) async for state in paced(request.topics)]
+    count = await counted(asked)
     responses = {
-        (name, topic_id): DeletableTopicResult(name=name or None, topic_id=topic_id) for name, topic_id in asked
+        (name, topic_id): DeletableTopicResult(name=name or None, topic_id=topic_id)
+        async for name, topic_id in paced(asked)
     }
     by_name: list[DeletableTopicResult] = []
     by_id: list[DeletableTopicResult] = []
-    for (name, topic_id), response in responses.items():
+    async for (name, topic_id), response in paced(responses.items()):
         if count[name, topic_id] > 1:
             _fail(response, InvalidRequestError("this topic is listed more than once in this request"))
         elif bool(name) == (topic_id != ZERO_UUID):
@@ -185,27 +186,28 @@ async def delete_topics(
     going = by_name + by_id
     if going:
         message = m.DeleteTopics(
-            names=[one.name for one in by_name if one.name], topic_ids=[one.topic_id for one in by_id]
+            names=[one.name async for one in paced(by_name) if one.name],
+            topic_ids=[one.topic_id async for one in paced(by_id)],
         )
         present = [
-            gateway.image.topic(one.name) if one.name else gateway.image.topic_by_id(one.topic_id) for one in going
+            gateway.image.topic(one.name) if one.name else gateway.image.topic_by_id(one.topic_id)
+            async for one in paced(going)
         ]
         try:
             check_count(gateway, len(going))
-            reply, again = await ask_through(gateway, message, m.TopicsChanged, deadline)
-            await until_applied(gateway, reply.committed, deadline)
+            reply, again = await ask_in_pieces(gateway, message, ["names", "topic_ids"], m.TopicsChanged, deadline)
         except KafkaError as error:
-            for response in going:
+            async for response in paced(going):
                 _fail(response, error)
         else:
-            for response, result, topic in zip(going, reply.results, present, strict=True):
+            async for response, result, topic in paced(zip(going, reply.results, present, strict=True)):
                 if again and topic is not None and result.code in _GONE:
                     result = m.TopicResult(name=topic.name, topic_id=topic.topic_id)
                 response.error_code, response.error_message = result.code, told(result.reason)
                 response.name = result.name or response.name
                 response.topic_id = result.topic_id or response.topic_id
     if header.api_version < 6:
-        for response in responses.values():
+        async for response in paced(responses.values()):
             response.name = response.name or ""
     return DeleteTopicsResponse(responses=list(responses.values()))
 
@@ -219,36 +221,39 @@ async def create_partitions(
 ) -> CreatePartitionsResponse:
     """Handler of CreatePartitions: sets new partition counts, with one result for each name."""
     deadline = Deadline.of_request(request.timeout_ms)
-    count = Counter(topic.name for topic in request.topics)
+    count = await counted(map(attrgetter("name"), request.topics))
     results: dict[str, CreatePartitionsTopicResult] = {}
     growing: list[m.GrowTopic] = []
-    for topic in request.topics:
+    async for topic in paced(request.topics):
         if topic.name in results:
             continue
         result = results[topic.name] = CreatePartitionsTopicResult(name=topic.name)
         if count[topic.name] > 1:
             _fail(result, InvalidRequestError("this topic is listed more than once in this request"))
         else:
-            assignments = None if topic.assignments is None else [list(one.broker_ids) for one in topic.assignments]
+            assignments = (
+                None if topic.assignments is None else [list(one.broker_ids) async for one in paced(topic.assignments)]
+            )
             growing.append(m.GrowTopic(name=topic.name, count=topic.count, assignments=assignments))
     if growing:
         try:
             check_count(gateway, len(growing))
             message = m.CreatePartitions(topics=growing, validate_only=request.validate_only)
-            smaller = {grow.name for grow in growing if _count(gateway, grow.name) < grow.count}
-            reply, again = await ask_through(gateway, message, m.TopicsChanged, deadline)
-            await until_applied(gateway, reply.committed, deadline)
+            smaller = {grow.name async for grow in paced(growing) if _count(gateway, grow.name) < grow.count}
+            reply, again = await ask_in_pieces(gateway, message, ["topics"], m.TopicsChanged, deadline)
         except KafkaError as error:
-            for grow in growing:
+            async for grow in paced(growing):
                 _fail(results[grow.name], error)
         else:
-            for grow, outcome in zip(growing, reply.results, strict=True):
+            async for grow, outcome in paced(zip(growing, reply.results, strict=True)):
                 if again and grow.name in smaller and _count(gateway, grow.name) == grow.count:
                     continue  # grown by the first attempt, whose answer was lost with the controller
                 failed = results[grow.name]
                 failed.error_code, failed.error_message = outcome.code, told(outcome.reason)
             if not request.validate_only:
-                await until_running(gateway, [one.topic_id for one in reply.results if not one.code], deadline)
+                await until_running(
+                    gateway, [one.topic_id async for one in paced(reply.results) if not one.code], deadline
+                )
     return CreatePartitionsResponse(results=list(results.values()))
 
 

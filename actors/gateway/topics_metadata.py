@@ -18,7 +18,7 @@ from logeion.wire.apis import (
     MetadataResponsePartition,
     MetadataResponseTopic,
 )
-from logeion.wire.codec import encode_response
+from logeion.wire.codec import encode_response_in_steps
 from logeion.wire.errors import (
     InvalidRequestError,
     InvalidTopicError,
@@ -34,7 +34,8 @@ from .. import messages as m
 from ..topic_names import INTERNAL_TOPICS, check_name
 from .access.rights import CLUSTER, DESCRIBE, EVERYTHING, NOT_ASKED, TOPIC, Rights
 from .brokers import alive, controller_among, endpoints
-from .requests import Deadline, ask_through, check_count, until_applied, until_running
+from .pace import finished, in_order, paced
+from .requests import Deadline, ask_in_pieces, check_count, most_named, until_running
 
 if TYPE_CHECKING:
     from logeion.wire.buffers import Buffer
@@ -108,9 +109,9 @@ def leadership(gateway: GatewayState, topic: Topic, index: int) -> PartitionLead
     )
 
 
-def _described(gateway: GatewayState, topic: Topic) -> MetadataResponseTopic:
+async def _described(gateway: GatewayState, topic: Topic) -> MetadataResponseTopic:
     partitions = []
-    for index in sorted(topic.partitions):
+    async for index in paced(sorted(topic.partitions)):
         now = leadership(gateway, topic, index)
         partitions.append(
             MetadataResponsePartition(
@@ -149,17 +150,16 @@ async def _create(gateway: GatewayState, names: list[str]) -> dict[str, int]:
     failed: dict[str, int] = {}
     try:
         check_count(gateway, len(names))
-        message = m.CreateTopics(topics=[m.TopicToCreate(name=name) for name in names])
-        reply, _ = await ask_through(gateway, message, m.TopicsChanged, deadline)
-        await until_applied(gateway, reply.committed, deadline)
+        message = m.CreateTopics(topics=[m.TopicToCreate(name=name) async for name in paced(names)])
+        reply, _ = await ask_in_pieces(gateway, message, ["topics"], m.TopicsChanged, deadline)
     except KafkaError as error:
         # For a temporary error use the code after which every client asks for metadata again.
         return dict.fromkeys(names, LeaderNotAvailableError.code if error.retriable else error.code)
-    for result in reply.results:
+    async for result in paced(reply.results):
         if result.code and result.code != TopicAlreadyExistsError.code:
             failed[result.name] = result.code
-    topics = [gateway.image.topic(name) for name in names]
-    await until_running(gateway, [topic.topic_id for topic in topics if topic], deadline)
+    topics = [gateway.image.topic(name) async for name in paced(names)]
+    await until_running(gateway, [topic.topic_id async for topic in paced(topics) if topic], deadline)
     return failed
 
 
@@ -172,19 +172,24 @@ async def metadata(
 ) -> list[Buffer]:
     """Handler of Metadata: all topics (null; in version 0 an empty list), none, or those named by name or id."""
     everything = request.topics is None or (header.api_version == 0 and not request.topics)
-    asked = {} if everything else {(one.topic_id, one.name): one for one in request.topics or ()}
+    by_id = header.api_version >= IDS_SINCE
+    # A name beside an id does not count: one large topic could be asked for under many names.
+    asked = {
+        (one.topic_id, None if by_id and one.topic_id != ZERO_UUID else one.name): one
+        async for one in paced(request.topics or ())
+    }
     failed: dict[str, int] = {}
     if request.allow_auto_topic_creation and gateway.config.topics.auto_create:
         absent = [
             name
-            for topic_id, name in asked
+            async for topic_id, name in paced(asked)
             if name is not None and topic_id == ZERO_UUID and gateway.image.topic(name) is None and _creatable(name)
         ]
-        for name in absent:
+        async for name in paced(absent):
             if error := rights.denial(DESCRIBE, TOPIC, name) or rights.creation_denial(name):
                 failed[name] = error.code
         if len(absent) > len(failed):
-            failed |= await _create(gateway, [name for name in absent if name not in failed])
+            failed |= await _create(gateway, [name async for name in paced(absent) if name not in failed])
     question = (
         header.api_version,
         connection.local,
@@ -194,20 +199,23 @@ async def metadata(
         request.include_cluster_authorized_operations,
         request.include_topic_authorized_operations,
     )
-    if not failed:
-        known = gateway.answers.find(gateway.shown, question, header.correlation_id)
+    shown, cached = gateway.shown, not failed and len(asked) <= most_named(gateway.config)
+    if cached:
+        known = gateway.answers.find(shown, question, header.correlation_id)
         if known is not None:
             return known
     if everything:
-        topics = [_described(gateway, topic) for topic in _visible(gateway, rights)]
+        topics = [await _described(gateway, topic) async for topic in paced(await _visible(gateway, rights))]
     else:
-        topics = [_answer(gateway, one, header.api_version, rights, failed) for one in asked.values()]
-    for entry in topics if request.include_topic_authorized_operations else ():
+        topics = [
+            await _answer(gateway, one, header.api_version, rights, failed) async for one in paced(asked.values())
+        ]
+    async for entry in paced(topics if request.include_topic_authorized_operations else ()):
         if entry.name and not entry.error_code:
             entry.topic_authorized_operations = rights.operations(TOPIC, entry.name)
     brokers = endpoints(gateway, connection.local)
-    if len(brokers) < len(gateway.image.brokers):
-        _hide_unreachable(topics, {one.node for one in brokers}, header.api_version)
+    if len(brokers) < len(gateway.image.brokers) or shown != gateway.shown:
+        await _hide_unreachable(topics, {one.node for one in brokers}, header.api_version)
     response = MetadataResponse(
         brokers=[
             MetadataResponseBroker(node_id=one.node, host=one.host, port=one.port, rack=one.rack) for one in brokers
@@ -219,21 +227,22 @@ async def metadata(
             rights.operations(CLUSTER) if request.include_cluster_authorized_operations else NOT_ASKED
         ),
     )
-    if failed:
-        return encode_response(header, response)
-    return gateway.answers.keep(gateway.shown, question, header, response)
+    frame = await finished(encode_response_in_steps(header, response))
+    if cached and shown == gateway.shown:
+        gateway.answers.keep(shown, question, frame)
+    return frame
 
 
-def _hide_unreachable(topics: list[MetadataResponseTopic], reachable: set[int], version: int) -> None:
+async def _hide_unreachable(topics: list[MetadataResponseTopic], reachable: set[int], version: int) -> None:
     """A leader that lacks the client's listener is no leader for that client."""
     error = ListenerNotFoundError if version >= LISTENER_ERROR_SINCE else LeaderNotAvailableError
-    for topic in topics:
-        for partition in topic.partitions:
+    async for topic in paced(topics):
+        async for partition in paced(topic.partitions):
             if partition.leader_id >= 0 and partition.leader_id not in reachable:
                 partition.leader_id, partition.error_code = -1, error.code
 
 
-def _answer(
+async def _answer(
     gateway: GatewayState, asked: MetadataRequestTopic, version: int, rights: Rights, failed: dict[str, int]
 ) -> MetadataResponseTopic:
     topic = _find(gateway, asked, version)
@@ -243,7 +252,7 @@ def _answer(
         # The client learns neither the name for an id, nor the id for a name, nor whether a name exists.
         return MetadataResponseTopic(error_code=error.code, name=None if by_id else name, topic_id=asked.topic_id)
     if topic is not None:
-        return _described(gateway, topic)
+        return await _described(gateway, topic)
     entry = _missing(asked, version)
     if asked.name in failed:
         entry.error_code = failed[asked.name]
@@ -256,9 +265,13 @@ def _find(gateway: GatewayState, asked: MetadataRequestTopic, version: int) -> T
     return gateway.image.topic(asked.name) if asked.name is not None else None
 
 
-def _visible(gateway: GatewayState, rights: Rights) -> list[Topic]:
+async def _visible(gateway: GatewayState, rights: Rights) -> list[Topic]:
     """The topics that the client may describe, sorted by name."""
-    topics = [topic for topic in gateway.image.topics.values() if rights.allows(DESCRIBE, TOPIC, topic.name)]
+    topics = [
+        topic
+        async for topic in paced(list(gateway.image.topics.values()))
+        if rights.allows(DESCRIBE, TOPIC, topic.name)
+    ]
     return sorted(topics, key=lambda topic: topic.name)
 
 
@@ -280,10 +293,14 @@ async def describe_topic_partitions(
             topics=[DescribeTopicPartitionsResponseTopic(error_code=InvalidRequestError.code, name=cursor.topic_name)]
         )
     every = not request.topics
-    names = [topic.name for topic in _visible(gateway, rights)] if every else {topic.name for topic in request.topics}
+    names = (
+        [topic.name async for topic in paced(await _visible(gateway, rights))]
+        if every
+        else {topic.name async for topic in paced(request.topics)}
+    )
     room = min(max(request.response_partition_limit, 1), MOST_PARTITIONS)
     response = DescribeTopicPartitionsResponse()
-    for name in sorted(names):
+    async for name in paced(await in_order(names)):
         first = 0
         if cursor is not None:
             if name < cursor.topic_name:
@@ -300,13 +317,13 @@ async def describe_topic_partitions(
         if not room:
             response.next_cursor = Cursor(topic_name=name, partition_index=first)
             break
-        left = [index for index in sorted(topic.partitions) if index >= first]
+        left = [index async for index in paced(sorted(topic.partitions)) if index >= first]
         response.topics.append(
             DescribeTopicPartitionsResponseTopic(
                 name=name,
                 topic_id=topic.topic_id,
                 is_internal=topic.internal,
-                partitions=[_paged(gateway, topic, index) for index in left[:room]],
+                partitions=[_paged(gateway, topic, index) async for index in paced(left[:room])],
                 topic_authorized_operations=rights.operations(TOPIC, name),
             )
         )

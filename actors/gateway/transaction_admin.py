@@ -34,6 +34,7 @@ from logeion.wire.errors import (
 from .. import messages as m
 from ..patterns import compiled
 from ..transactions_topic import STATE_NAMES, TRANSACTIONS_TOPIC
+from .pace import counted, paced
 from .requests import Deadline, ask_partition, each
 
 if TYPE_CHECKING:
@@ -60,12 +61,16 @@ async def write_txn_markers(
         return WritableTxnMarkerPartitionResult(partition_index=which[2])
 
     response = WriteTxnMarkersResponse(markers=[])
-    for marker in request.markers:
-        asked = [(marker, topic.name, index) for topic in marker.topics for index in topic.partition_indexes]
+    async for marker in paced(request.markers):
+        asked = [
+            (marker, topic.name, index)
+            async for topic in paced(marker.topics)
+            async for index in paced(topic.partition_indexes)
+        ]
         results = iter(await each(asked, write))
         topics = [
             WritableTxnMarkerTopicResult(name=one.name, partitions=list(islice(results, len(one.partition_indexes))))
-            for one in marker.topics
+            async for one in paced(marker.topics)
         ]
         response.markers.append(WritableTxnMarkerResult(producer_id=marker.producer_id, topics=topics))
     return response
@@ -114,7 +119,7 @@ async def describe_transactions(
             return DescribedTransaction(error_code=TransactionalIdNotFoundError.code, transactional_id=name)
         return _described(listed.entries[0])
 
-    names = list(dict.fromkeys(request.transactional_ids))
+    names = list(await counted(request.transactional_ids))
     return DescribeTransactionsResponse(transaction_states=await each(names, describe))
 
 
@@ -148,7 +153,7 @@ async def list_transactions(
         # Clients ask each node, and ask again only after this code.
         code = CoordinatorLoadInProgressError.code if error.retriable else error.code
         return ListTransactionsResponse(error_code=code)
-    unknown = [name for name in request.state_filters if name not in STATE_NAMES]
+    unknown = [name async for name in paced(request.state_filters) if name not in STATE_NAMES]
     return ListTransactionsResponse(unknown_state_filters=unknown, transaction_states=found)
 
 
@@ -175,6 +180,6 @@ async def _entries(gateway: GatewayState) -> AsyncIterator[m.TransactionEntry]:
             message = m.ListTransactions(after=after)
             page = await gateway.transactions.ask_partition(partition, message, m.TransactionsListed)
             more = page.more
-            for entry in page.entries:
+            async for entry in paced(page.entries):
                 after = entry.transactional_id
                 yield entry

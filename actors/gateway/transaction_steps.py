@@ -28,6 +28,7 @@ from .. import messages as m
 from ..features import EPOCH_PER_TRANSACTION
 from ..offsets_topic import partition_of
 from ..transactions_topic import LAST_EPOCH, TRANSACTIONS_TOPIC
+from .pace import paced
 from .producer_ids import code_for, new_producer_id
 from .requests import Deadline, each
 from .transactions import ANSWER_S
@@ -57,10 +58,11 @@ async def add_partitions_to_txn(
             AddPartitionsToTxnTopicResult(
                 name=topic.name,
                 results_by_partition=[
-                    AddPartitionsToTxnPartitionResult(one, codes.get((topic.name, one), 0)) for one in topic.partitions
+                    AddPartitionsToTxnPartitionResult(one, codes.get((topic.name, one), 0))
+                    async for one in paced(topic.partitions)
                 ],
             )
-            for topic in asked.topics
+            async for topic in paced(asked.topics)
         ]
         return AddPartitionsToTxnResult(transactional_id=asked.transactional_id, topic_results=results)
 
@@ -80,10 +82,12 @@ async def _add(
 ) -> dict[m.NamedPartition, int]:
     """The error codes of the partitions that have one."""
     codes = {
-        (topic.name, one): _objection(gateway, topic.name, one) for topic in asked.topics for one in topic.partitions
+        (topic.name, one): _objection(gateway, topic.name, one)
+        async for topic in paced(asked.topics)
+        async for one in paced(topic.partitions)
     }
     if any(codes.values()):
-        return {one: code or OperationNotAttemptedError.code for one, code in codes.items()}
+        return {one: code or OperationNotAttemptedError.code async for one, code in paced(codes.items())}
     try:
         enlisted = await _enlist(gateway, asked, list(codes), add=not asked.verify_only)
     except KafkaError as error:

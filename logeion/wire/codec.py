@@ -11,14 +11,16 @@ able to read it before it knows the broker's versions. Codecs are compiled when 
 from __future__ import annotations
 
 import struct
+from collections.abc import Generator
+from functools import cache
 from typing import Any
 
 import msgspec
 
 from .apis import APIS, ApiVersion, ApiVersionsResponse
 from .buffers import Buffer
-from .decoding import Decoder, compile_decoder
-from .encoding import Encoder, compile_encoder
+from .decoding import Decoder, TooManyError, compile_decoder, compile_stepping_decoder
+from .encoding import Encoder, compile_encoder, compile_stepping_encoder
 from .errors import (
     EncodeError,
     MalformedError,
@@ -35,6 +37,12 @@ API_VERSIONS = 18
 # How many array elements one message may have in all. Any client can send a request, and the largest useful one names
 # every partition once. A response comes from a broker that the client chose, and Metadata of a large cluster must fit.
 ELEMENTS_MAX = {"request": 250_000, "response": 4_000_000}
+# The most bytes of a response apart from its records. A small request can name one large thing many times.
+RESPONSE_MAX = 268_435_456
+
+_UNREADABLE = (struct.error, IndexError, UnicodeDecodeError)
+_UNWRITABLE = (struct.error, UnicodeEncodeError, AttributeError, TypeError, ValueError)
+_stepping_decoder, _stepping_encoder = cache(compile_stepping_decoder), cache(compile_stepping_encoder)
 
 
 class RequestHeader(msgspec.Struct, gc=False):
@@ -109,6 +117,43 @@ def encode_response(header: RequestHeader, body: Struct) -> list[Buffer]:
     return _encode(encoder, body, buffer)
 
 
+def decode_small_request(header: RequestHeader, frame: memoryview, elements_max: int) -> Struct | None:
+    """``decode_request`` with Kafka's limit on strings; None if the request has more array elements than these."""
+    try:
+        return _decode(_small_decoder(header.api_key, header.api_version, elements_max), frame, header.body_at)[0]
+    except TooManyError:
+        return None
+
+
+def decode_request_in_steps(header: RequestHeader, frame: memoryview) -> Generator[None, None, Struct]:
+    """``decode_request`` with Kafka's limit on strings, as a generator that does little between two yields."""
+    slot = (header.api_key, header.api_version)
+    decoder = _stepping_decoder(_message(*slot, "request"), slot[1], _flexible(*slot), ELEMENTS_MAX["request"])
+    try:
+        body: Struct = (yield from decoder(frame, header.body_at, len(frame)))[0]
+    except _UNREADABLE as cause:
+        raise _unreadable(cause, len(frame)) from cause
+    return body
+
+
+def encode_response_in_steps(header: RequestHeader, body: Struct) -> Generator[None, None, list[Buffer]]:
+    """``encode_response`` as such a generator. Raises EncodeError also beyond ``RESPONSE_MAX``."""
+    slot = (header.api_key, header.api_version)
+    flexible = _flexible(*slot)
+    head = _RESPONSE_HEADER_TAGS if flexible and header.api_key != API_VERSIONS else _RESPONSE_HEADER
+    encoder = _stepping_encoder(_message(*slot, "response"), slot[1], flexible)
+    out: list[Buffer] = []
+    steps = encoder(body, bytearray(head.pack(0, header.correlation_id)), out)
+    try:
+        while next(steps) <= RESPONSE_MAX:
+            yield
+    except StopIteration as end:
+        return _framed(body, end.value, out)
+    except _UNWRITABLE as cause:
+        raise EncodeError(f"{type(body).__name__}: {cause}") from cause
+    raise EncodeError(f"{type(body).__name__} has more than {RESPONSE_MAX} bytes: ask for less in one request")
+
+
 def encode_request(
     api_key: int, version: int, correlation_id: int, client_id: str | None, body: Struct
 ) -> list[Buffer]:
@@ -167,20 +212,28 @@ def _decode(decoder: Decoder, frame: bytes | bytearray | memoryview, at: int) ->
     end = len(frame)
     try:
         body, at = decoder(memoryview(frame), at, end)
-    except (struct.error, IndexError) as cause:
-        raise TruncatedError(f"message cut short in a frame of {end} bytes") from cause
-    except UnicodeDecodeError as cause:
-        raise MalformedError(f"a string is not UTF-8: {cause.reason}") from cause
+    except _UNREADABLE as cause:
+        raise _unreadable(cause, end) from cause
     assert isinstance(body, Struct)
     return body, at
+
+
+def _unreadable(cause: Exception, size: int) -> MalformedError | TruncatedError:
+    if isinstance(cause, UnicodeDecodeError):
+        return MalformedError(f"a string is not UTF-8: {cause.reason}")
+    return TruncatedError(f"message cut short in a frame of {size} bytes")
 
 
 def _encode(encoder: Encoder, body: Struct, buffer: bytearray) -> list[Buffer]:
     out: list[Buffer] = []
     try:
         buffer = encoder(body, buffer, out)
-    except (struct.error, UnicodeEncodeError, AttributeError, TypeError, ValueError) as cause:
+    except _UNWRITABLE as cause:
         raise EncodeError(f"{type(body).__name__}: {cause}") from cause
+    return _framed(body, buffer, out)
+
+
+def _framed(body: Struct, buffer: bytearray, out: list[Buffer]) -> list[Buffer]:
     if not out:
         _LENGTH.pack_into(buffer, 0, len(buffer) - 4)
         return [buffer]
@@ -202,6 +255,12 @@ def _flexible(key: int, version: int) -> bool:
 
 def _decoder(key: int, version: int, kind: str) -> Decoder:
     return compile_decoder(_message(key, version, kind), version, _flexible(key, version), ELEMENTS_MAX[kind])
+
+
+@cache
+def _small_decoder(key: int, version: int, most: int) -> Decoder:
+    message = _message(key, version, "request")
+    return compile_decoder(message, version, _flexible(key, version), most, short_strings=True)
 
 
 def _encoder(key: int, version: int, kind: str) -> Encoder:

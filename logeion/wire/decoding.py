@@ -10,7 +10,8 @@ raises struct.error or IndexError, which ``codec`` turns into TruncatedError.
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Generator
+from functools import partial
 from typing import Any, NoReturn
 
 import msgspec
@@ -24,16 +25,42 @@ from .varints import read_uvarint, skip_tags
 Decoder = Callable[[memoryview, int, int], tuple[Any, int]]
 
 
-def compile_decoder(message: type[Struct], version: int, flexible: bool, elements_max: int) -> Decoder:
+SteppingDecoder = Callable[[memoryview, int, int], Generator[None, None, tuple[Any, int]]]
+
+# The most bytes of a string, as in Kafka. Only flexible versions can announce more.
+STRING_MAX = 32_767
+
+
+class TooManyError(MalformedError):
+    """A message has more array elements than its decoder takes."""
+
+
+def compile_decoder(
+    message: type[Struct], version: int, flexible: bool, elements_max: int, *, short_strings: bool = False
+) -> Decoder:
     """The decoder of this message in this version, for at most ``elements_max`` array elements in all."""
-    source = Source(f"decode_{message.__name__}_v{version}")
+    decoder: Decoder = _compile(message, version, flexible, elements_max, short_strings, steps=False)
+    return decoder
+
+
+def compile_stepping_decoder(message: type[Struct], version: int, flexible: bool, elements_max: int) -> SteppingDecoder:
+    """A decoder with ``short_strings``, as a generator that yields before each array element."""
+    decoder: SteppingDecoder = _compile(message, version, flexible, elements_max, True, steps=True)
+    return decoder
+
+
+def _compile(
+    message: type[Struct], version: int, flexible: bool, elements_max: int, short_strings: bool, *, steps: bool
+) -> Any:
+    source = Source(f"decode_{message.__name__}_v{version}{'_in_steps' * steps}")
+    source.constants["many"] = partial(_many, elements_max)
     source.line(f"k = {elements_max}")
-    writer = _Writer(source, version, flexible)
+    writer = _Writer(source, version, flexible, short_strings, steps)
+    writer.step()
     value = writer.struct(message)
     writer.flush()
     source.line(f"return {value}, p")
-    decoder: Decoder = source.build("(d, p, end)")
-    return decoder
+    return source.build("(d, p, end)")
 
 
 def _short(field: str, size: int, at: int, end: int) -> NoReturn:
@@ -44,8 +71,12 @@ def _few(field: str, count: int, at: int, end: int) -> NoReturn:
     raise TruncatedError(f"{field}: {count} elements announced at byte {at}, {end - at} bytes left")
 
 
-def _many(field: str, count: int) -> NoReturn:
-    raise MalformedError(f"{field}: {count} more elements are too many for one message")
+def _many(most: int, field: str, count: int) -> NoReturn:
+    raise TooManyError(f"{field}: {count} more elements are too many for one message; {most} are allowed in all")
+
+
+def _long(field: str, size: int) -> NoReturn:
+    raise MalformedError(f"{field}: a string of {size} bytes; {STRING_MAX} are allowed")
 
 
 def _null(field: str, at: int) -> NoReturn:
@@ -59,7 +90,7 @@ def _tag_size(tag: int, at: int, expected: int) -> NoReturn:
 _HELPERS = {
     "short": _short,
     "few": _few,
-    "many": _many,
+    "long": _long,
     "null": _null,
     "tag_size": _tag_size,
     "read_uvarint": read_uvarint,
@@ -71,12 +102,18 @@ _HELPERS = {
 class _Writer:
     """Writes the code that reads values. Call ``flush`` before any line that uses ``p`` or a pending variable."""
 
-    def __init__(self, source: Source, version: int, flexible: bool) -> None:
+    def __init__(self, source: Source, version: int, flexible: bool, short_strings: bool, steps: bool) -> None:
+        self.short_strings = short_strings
+        self.steps = steps
         self.source = source
         self.version = version
         self.flexible = flexible
         self.pending: list[tuple[str, str]] = []
         source.constants.update(_HELPERS)
+
+    def step(self) -> None:
+        if self.steps:
+            self.source.line("yield")
 
     def fixed(self, layout: str, stem: str) -> str:
         name = self.source.fresh(stem)
@@ -157,6 +194,8 @@ class _Writer:
         self.source.indent()
         line(f"{stop} = p + {size}")
         line(f"if {stop} > end: short({label}, {size}, p, end)")
+        if kind == "string" and self.flexible and self.short_strings:
+            line(f"if {size} > {STRING_MAX}: long({label}, {size})")
         piece = f"d[p:{stop}]"
         made = {"string": f"str({piece}, 'utf-8')", "bytes": f"bytes({piece})", "records": piece}[kind]
         line(f"{name} = {made}; p = {stop}")
@@ -198,6 +237,7 @@ class _Writer:
             line(f"{name} = []")
             line(f"for _ in range({count}):")
             self.source.indent()
+            self.step()
             value = self.value(field, label, nullable=False)
             self.flush()
             line(f"{name}.append({value})")
@@ -210,8 +250,12 @@ class _Writer:
         count = self.fixed("B", "t")
         self.flush()
         line = self.source.line
+        # A tagged field counts as an element: two bytes cost a round of a loop.
+        charge = f"if (k := k - {count}) < 0: many('{message.__name__} tags', {count})"
         if not tagged:
-            line(f"if {count}: p = skip_tags(d, {count}, p, end)")
+            line(f"if {count}:")
+            line(f"    p = skip_tags(d, {count}, p, end)")
+            line(f"    {charge}")
             return
         for field in tagged:
             values[field.name] = self.source.fresh("x")
@@ -221,8 +265,10 @@ class _Writer:
         self.source.indent()
         line(f"if {count} > 127: {count}, p = read_uvarint(d, {count}, p)")
         line(f"if 2 * {count} > end - p: few('{message.__name__} tags', {count}, p, end)")
+        line(charge)
         line(f"for _ in range({count}):")
         self.source.indent()
+        self.step()
         for name in (tag, size):
             line(f"{name} = d[p]; p += 1")
             line(f"if {name} > 127: {name}, p = read_uvarint(d, {name}, p)")

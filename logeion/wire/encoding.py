@@ -8,7 +8,7 @@ copying them, and begins a new buffer. Adjacent fields of fixed size become one 
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 from typing import Any, NoReturn
 
 import msgspec
@@ -20,18 +20,36 @@ from .plan import FIXED, Field, fields_of, ordered
 from .source import Source
 from .varints import uvarint
 
+STEP_BYTES = 4_096
+
 Encoder = Callable[[Any, bytearray, list[Buffer]], bytearray]
+
+
+SteppingEncoder = Callable[[Any, bytearray, list[Buffer]], Generator[int, None, bytearray]]
 
 
 def compile_encoder(message: type[Struct], version: int, flexible: bool) -> Encoder:
     """The encoder of this message in this version."""
-    source = Source(f"encode_{message.__name__}_v{version}")
-    writer = _Writer(source, version, flexible)
+    encoder: Encoder = _compile(message, version, flexible, steps=False)
+    return encoder
+
+
+def compile_stepping_encoder(message: type[Struct], version: int, flexible: bool) -> SteppingEncoder:
+    """The encoder as a generator. It yields the size of its buffer whenever the buffer has grown by ``STEP_BYTES``."""
+    encoder: SteppingEncoder = _compile(message, version, flexible, steps=True)
+    return encoder
+
+
+def _compile(message: type[Struct], version: int, flexible: bool, *, steps: bool) -> Any:
+    source = Source(f"encode_{message.__name__}_v{version}{'_in_steps' * steps}")
+    writer = _Writer(source, version, flexible, steps)
+    if steps:
+        source.line(f"s = {STEP_BYTES}")
+    writer.step()
     writer.struct(message, "o")
     writer.flush()
     source.line("return b")
-    encoder: Encoder = source.build("(o, b, out)")
-    return encoder
+    return source.build("(o, b, out)")
 
 
 def _uuid(text: str) -> bytes:
@@ -66,13 +84,18 @@ _HELPERS = {
 class _Writer:
     """Writes the code that encodes values. Call ``flush`` before any line that uses the buffer."""
 
-    def __init__(self, source: Source, version: int, flexible: bool) -> None:
+    def __init__(self, source: Source, version: int, flexible: bool, steps: bool) -> None:
+        self.steps = steps
         self.source = source
         self.version = version
         self.flexible = flexible
         self.buffer = "b"
         self.pending: list[tuple[str, str]] = []
         source.constants.update(_HELPERS)
+
+    def step(self) -> None:
+        if self.steps:
+            self.source.line(f"if len(b) > s: s = len(b) + {STEP_BYTES}; yield len(b)")
 
     def fixed(self, layout: str, expression: str) -> None:
         self.pending.append((layout, expression))
@@ -149,6 +172,8 @@ class _Writer:
         self.length("h" if kind == "string" else "i", size)
         self.flush()
         if kind == "records":
+            if self.steps:
+                line(f"if {size} > 0: s -= len(b)")
             line(f"if {size} > 0: {self.buffer} = put_records(out, {self.buffer}, {name})")
         else:
             line(f"{self.buffer} += {name}")
@@ -185,6 +210,7 @@ class _Writer:
             element = self.source.fresh("o")
             line(f"for {element} in {name}:")
             self.source.indent()
+            self.step()
             self.value(field, element, label, nullable=False)
             self.flush()
             self.source.dedent()

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from .error_base import MalformedError, TruncatedError
 
+# The most tagged fields of one struct. Kafka's own structs have fewer than ten.
+TAGS_MAX = 1_024
+
 
 def uvarint(value: int) -> bytes:
     """The bytes of an unsigned varint, seven bits each, low ones first.
@@ -45,6 +48,8 @@ def skip_tags(data: memoryview, count: int, at: int, end: int) -> int:
         count, at = read_uvarint(data, count, at)
     if 2 * count > end - at:
         raise TruncatedError(f"{count} tagged fields announced at byte {at}, {end - at} bytes left")
+    if count > TAGS_MAX:
+        raise MalformedError(f"{count} tagged fields at byte {at}; {TAGS_MAX} are allowed")
     for _ in range(count):
         tag = data[at]
         at += 1

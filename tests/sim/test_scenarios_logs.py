@@ -465,7 +465,9 @@ def test_only_the_leader_is_read_from() -> None:
             _topics=[("t", topic, [asked])],
             exchange=SimpleNamespace(header=SimpleNamespace(api_version=16), connection=Client()),
         )
-        [topics] = _Reading(call).response.responses
+        reading = _Reading(call)
+        list(reading.read())
+        [topics] = reading.response.responses
         return topics.partitions[0]
 
     served: list[int] = []

@@ -12,6 +12,7 @@ from logeion.wire.errors import InvalidRequestError, KafkaError, SecurityDisable
 from ... import messages as m
 from ...authorizer import AclFilter
 from ...security_metadata import Acl, AclChanged, SecurityRecord
+from ..pace import in_order, paced
 from . import cluster_refusals
 from .changes import alter_each, check_count, check_name, commit
 from .guards import failed
@@ -66,12 +67,16 @@ async def describe_acls(
     """Handler of DescribeAcls."""
     try:
         _check_enabled(gateway)
-        found = _filter(request).select(gateway.image.security)
+        found = await in_order(
+            [acl async for some in paced(_filter(request).scan(gateway.image.security)) for acl in some]
+        )
     except KafkaError as error:
         return failed(apis.DescribeAclsResponse, error)
     response = apis.DescribeAclsResponse(error_message=None)
-    for (kind, pattern_type, name), acls in groupby(found, key=lambda acl: acl.pattern):
-        rows = [apis.AclDescription(acl.principal, acl.host, acl.operation, acl.permission) for acl in acls]
+    async for (kind, pattern_type, name), acls in paced(groupby(found, key=lambda acl: acl.pattern)):
+        rows = [
+            apis.AclDescription(acl.principal, acl.host, acl.operation, acl.permission) async for acl in paced(acls)
+        ]
         response.resources.append(apis.DescribeAclsResource(kind, name, pattern_type, rows))
     return response
 
@@ -85,7 +90,7 @@ async def create_acls(
     except KafkaError as error:
         return cluster_refusals.create_acls(request, error)
     results = await alter_each(gateway, request.creations, _creation)
-    return apis.CreateAclsResponse(results=[apis.AclCreationResult(*result) for result in results])
+    return apis.CreateAclsResponse(results=[apis.AclCreationResult(*result) async for result in paced(results)])
 
 
 def _deleted(acl: Acl) -> apis.DeleteAclsMatchingAcl:
@@ -100,8 +105,13 @@ async def delete_acls(
     try:
         _check_enabled(gateway)
         check_count(request.filters)
-        reply = await commit(gateway, m.DeleteAcls(filters=[*map(_filter, request.filters)]), m.AclsDeleted)
+        reply = await commit(
+            gateway, m.DeleteAcls(filters=[_filter(one) async for one in paced(request.filters)]), m.AclsDeleted
+        )
     except KafkaError as error:
         return cluster_refusals.delete_acls(request, error)
-    results = [apis.DeleteAclsFilterResult(0, None, [*map(_deleted, acls)]) for acls in reply.deleted]
+    results = [
+        apis.DeleteAclsFilterResult(0, None, [_deleted(one) async for one in paced(acls)])
+        async for acls in paced(reply.deleted)
+    ]
     return apis.DeleteAclsResponse(filter_results=results)

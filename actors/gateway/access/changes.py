@@ -10,6 +10,7 @@ from logeion.wire.errors import InvalidRequestError, KafkaError, PolicyViolation
 from ... import messages as m
 from ...features import check_security
 from ...security_metadata import SecurityRecord
+from ..pace import paced
 from ..requests import Deadline, ask_through, told, until_applied
 
 if TYPE_CHECKING:
@@ -60,16 +61,16 @@ async def alter_each(
     changes: dict[int, list[SecurityRecord]] = {}
     try:
         check_count(items)
-        for at, item in enumerate(items):
+        async for at, item in paced(enumerate(items)):
             try:
                 changes[at] = records(item)
             except KafkaError as error:
                 results[at] = error.code, told(error)
         if changes and not validate_only:
             reply = await commit(gateway, m.AlterSecurity(changes=[*changes.values()]), m.SecurityAltered)
-            for at, (code, reason) in zip(changes, reply.results, strict=True):
+            async for at, (code, reason) in paced(zip(changes, reply.results, strict=True)):
                 results[at] = code, told(reason)
     except KafkaError as error:
         failure = error.code, told(error)
-        return [result if result[0] else failure for result in results]
+        return [result if result[0] else failure async for result in paced(results)]
     return results

@@ -5,6 +5,7 @@ from __future__ import annotations
 from logeion.wire import apis
 from logeion.wire.errors import KafkaError
 
+from ..pace import in_order, paced
 from .guards import failed
 
 
@@ -18,32 +19,41 @@ def delete_acls(request: apis.DeleteAclsRequest, error: KafkaError) -> apis.Dele
     return apis.DeleteAclsResponse(filter_results=[failed(apis.DeleteAclsFilterResult, error)] * len(request.filters))
 
 
-def alter_quotas(request: apis.AlterClientQuotasRequest, error: KafkaError) -> apis.AlterClientQuotasResponse:
+async def alter_quotas(request: apis.AlterClientQuotasRequest, error: KafkaError) -> apis.AlterClientQuotasResponse:
     """The error for each entity."""
-    entries = [failed(apis.AlteredQuota, error, entity=one.entity) for one in request.entries]
+    entries = [failed(apis.AlteredQuota, error, entity=one.entity) async for one in paced(request.entries)]
     return apis.AlterClientQuotasResponse(entries=entries)
 
 
-def alter_users(request: apis.AlterUserScramCredentialsRequest, error: KafkaError) -> apis.Struct:
+async def alter_users(request: apis.AlterUserScramCredentialsRequest, error: KafkaError) -> apis.Struct:
     """The error for each user."""
-    users = {one.name for one in request.deletions} | {one.name for one in request.upsertions}
-    results = [failed(apis.AlterUserScramCredentialsResult, error, user=user) for user in sorted(users)]
+    users = {one.name async for one in paced(request.deletions)} | {one.name async for one in paced(request.upsertions)}
+    results = [
+        failed(apis.AlterUserScramCredentialsResult, error, user=user) async for user in paced(await in_order(users))
+    ]
     return apis.AlterUserScramCredentialsResponse(results=results)
 
 
-def alter_log_dirs(request: apis.AlterReplicaLogDirsRequest, error: KafkaError) -> apis.AlterReplicaLogDirsResponse:
+async def alter_log_dirs(
+    request: apis.AlterReplicaLogDirsRequest, error: KafkaError
+) -> apis.AlterReplicaLogDirsResponse:
     """The error for each partition."""
     response = apis.AlterReplicaLogDirsResponse()
-    for topic in (topic for folder in request.dirs for topic in folder.topics):
-        rows = [failed(apis.AlterReplicaLogDirPartitionResult, error, partition_index=at) for at in topic.partitions]
+    async for topic in paced([topic async for folder in paced(request.dirs) async for topic in paced(folder.topics)]):
+        rows = [
+            failed(apis.AlterReplicaLogDirPartitionResult, error, partition_index=at)
+            async for at in paced(topic.partitions)
+        ]
         response.results.append(apis.AlterReplicaLogDirTopicResult(topic_name=topic.name, partitions=rows))
     return response
 
 
-def elect_leaders(request: apis.ElectLeadersRequest, error: KafkaError) -> apis.ElectLeadersResponse:
+async def elect_leaders(request: apis.ElectLeadersRequest, error: KafkaError) -> apis.ElectLeadersResponse:
     """The error for each partition too: version 0 has no other place for it."""
     response = failed(apis.ElectLeadersResponse, error)
-    for topic in request.topic_partitions or ():
-        rows = [apis.ElectedPartition(partition_id=index, error_code=error.code) for index in topic.partitions]
+    async for topic in paced(request.topic_partitions or ()):
+        rows = [
+            apis.ElectedPartition(partition_id=index, error_code=error.code) async for index in paced(topic.partitions)
+        ]
         response.replica_election_results.append(apis.ReplicaElectionResult(topic=topic.topic, partition_result=rows))
     return response

@@ -9,6 +9,7 @@ from logeion.wire.errors import KafkaError, UnknownTopicIdError
 
 from .. import coordinators
 from ..group_offsets import GROUPS_SINCE, IDS_SINCE
+from ..pace import paced
 from .guards import Call, Rule, each, failed, group, in_handler, named, whole
 from .rights import CLUSTER, CLUSTER_ACTION, DELETE, DESCRIBE, GROUP, READ, TOPIC, TRANSACTIONAL_ID
 
@@ -35,13 +36,15 @@ async def find_coordinator(call: Call) -> Any:
     return await (_find_several if call.header.api_version >= coordinators.SEVERAL_SINCE else _find_one)(call)
 
 
-def _may_subscribe(call: Call) -> KafkaError | None:
+async def _subscribe(call: Call) -> Any:
     """The topics of a pattern are checked by the Coordinator, which alone knows them."""
-    names = call.request.subscribed_topic_names or ()
-    return next(filter(None, (call.rights.denial(DESCRIBE, TOPIC, name) for name in names)), None)
+    async for name in paced(call.request.subscribed_topic_names or ()):
+        if error := call.rights.denial(DESCRIBE, TOPIC, name):
+            return failed(apis.ConsumerGroupHeartbeatResponse, error)
+    return await in_handler(call)
 
 
-consumer_group_heartbeat: Rule = whole(group(READ), _may_subscribe, then=in_handler)
+consumer_group_heartbeat: Rule = whole(group(READ), then=_subscribe)
 
 describe_groups: Rule = each(
     "groups",
@@ -59,13 +62,13 @@ def _not_described(name: str, error: KafkaError) -> apis.ConsumerGroupDescribedG
 async def _hide_assignments(call: Call) -> Any:
     """A group is described only to a client that may describe all topics of the group's assignments."""
     response = await in_handler(call)
-    for at, described in enumerate(response.groups):
-        denials = (
+    async for at, described in paced(enumerate(response.groups)):
+        denials = [
             call.rights.denial(DESCRIBE, TOPIC, one.topic_name)
-            for member in described.members
-            for one in (*member.assignment.topic_partitions, *member.target_assignment.topic_partitions)
+            async for member in paced(described.members)
+            async for one in paced((*member.assignment.topic_partitions, *member.target_assignment.topic_partitions))
             if one.topic_name
-        )
+        ]
         if error := next(filter(None, denials), None):
             response.groups[at] = _not_described(described.group_id, error)
     return response
@@ -85,7 +88,9 @@ async def list_groups(call: Call) -> Any:
     """All groups with DESCRIBE on the cluster; otherwise the groups that the client may describe."""
     response = await call.handle()
     if not call.rights.allows(DESCRIBE, CLUSTER):
-        response.groups = [one for one in response.groups if call.rights.allows(DESCRIBE, GROUP, one.group_id)]
+        response.groups = [
+            one async for one in paced(response.groups) if call.rights.allows(DESCRIBE, GROUP, one.group_id)
+        ]
     return response
 
 
@@ -99,62 +104,69 @@ def _may_commit(call: Call, asked: apis.OffsetCommitRequestTopic) -> KafkaError 
     return UnknownTopicIdError() if topic is None else call.rights.denial(READ, TOPIC, topic.name)
 
 
-def _not_committed(topic: apis.OffsetCommitRequestTopic, error: KafkaError) -> apis.OffsetCommitResponseTopic:
+async def _not_committed(topic: apis.OffsetCommitRequestTopic, error: KafkaError) -> apis.OffsetCommitResponseTopic:
     kind = apis.OffsetCommitResponsePartition
-    rows = [failed(kind, error, partition_index=one.partition_index) for one in topic.partitions]
+    rows = [failed(kind, error, partition_index=one.partition_index) async for one in paced(topic.partitions)]
     return apis.OffsetCommitResponseTopic(name=topic.name, topic_id=topic.topic_id, partitions=rows)
+
+
+async def _none_committed(asked: apis.OffsetCommitRequest, error: KafkaError) -> apis.OffsetCommitResponse:
+    return apis.OffsetCommitResponse(topics=[await _not_committed(one, error) async for one in paced(asked.topics)])
 
 
 offset_commit: Rule = whole(
     group(READ),
-    refusal=lambda asked, error: apis.OffsetCommitResponse(topics=[_not_committed(one, error) for one in asked.topics]),
+    refusal=_none_committed,
     then=each("topics", _may_commit, "topics", _not_committed),
 )
 
 
-def _not_deleted(topic: apis.OffsetDeleteRequestTopic, error: KafkaError) -> apis.OffsetDeleteResponseTopic:
+async def _not_deleted(topic: apis.OffsetDeleteRequestTopic, error: KafkaError) -> apis.OffsetDeleteResponseTopic:
     kind = apis.OffsetDeleteResponsePartition
-    rows = [failed(kind, error, partition_index=one.partition_index) for one in topic.partitions]
+    rows = [failed(kind, error, partition_index=one.partition_index) async for one in paced(topic.partitions)]
     return apis.OffsetDeleteResponseTopic(name=topic.name, partitions=rows)
 
 
 offset_delete: Rule = whole(group(DELETE), then=each("topics", named(READ, TOPIC), "topics", _not_deleted))
 
 
-def _hide_offsets(call: Call, asked: Any, answer: Any) -> None:
+async def _hide_offsets(call: Call, asked: Any, answer: Any) -> None:
     """Hide the offsets in topics that the client may not describe. A topic that the client named gets an error."""
     if asked.topics is None:
-        answer.topics = [one for one in answer.topics if call.rights.allows(DESCRIBE, TOPIC, one.name)]
+        answer.topics = [one async for one in paced(answer.topics) if call.rights.allows(DESCRIBE, TOPIC, one.name)]
         return
-    for topic in answer.topics:
+    async for topic in paced(answer.topics):
         # The result for an unknown topic id has no name and no offsets.
         if topic.name and (error := call.rights.denial(DESCRIBE, TOPIC, topic.name)):
             topic.partitions = [
                 failed(type(one), error, partition_index=one.partition_index, committed_offset=-1)
-                for one in topic.partitions
+                async for one in paced(topic.partitions)
             ]
 
 
-def _not_fetched(topic: apis.OffsetFetchRequestTopic, error: KafkaError) -> apis.OffsetFetchResponseTopic:
+async def _not_fetched(topic: apis.OffsetFetchRequestTopic, error: KafkaError) -> apis.OffsetFetchResponseTopic:
     kind = apis.OffsetFetchResponsePartition
-    rows = [failed(kind, error, partition_index=index, committed_offset=-1) for index in topic.partition_indexes]
+    rows = [
+        failed(kind, error, partition_index=index, committed_offset=-1)
+        async for index in paced(topic.partition_indexes)
+    ]
     return apis.OffsetFetchResponseTopic(name=topic.name, partitions=rows)
 
 
 async def _fetch_one(call: Call) -> Any:
     if error := call.rights.denial(DESCRIBE, GROUP, call.request.group_id):
         # aiokafka looks for an error only in the partitions. Without one there, it would reset its positions.
-        topics = [_not_fetched(one, error) for one in call.request.topics or ()]
+        topics = [await _not_fetched(one, error) async for one in paced(call.request.topics or ())]
         return failed(apis.OffsetFetchResponse, error, topics=topics)
     response = await call.handle()
-    _hide_offsets(call, call.request, response)
+    await _hide_offsets(call, call.request, response)
     return response
 
 
 async def _fetch_allowed(call: Call) -> Any:
     response = await call.handle()
-    for asked, answer in zip(call.request.groups, response.groups, strict=True):
-        _hide_offsets(call, asked, answer)
+    async for asked, answer in paced(zip(call.request.groups, response.groups, strict=True)):
+        await _hide_offsets(call, asked, answer)
     return response
 
 

@@ -9,6 +9,7 @@ from logeion.wire.acls import Operation, ResourceType
 from logeion.wire.apis import APIS, Struct
 from logeion.wire.errors import KafkaError
 
+from ..pace import paced
 from ..requests import told
 from .rights import CLUSTER, GROUP, TRANSACTIONAL_ID, Rights
 
@@ -34,6 +35,7 @@ Rule = Callable[[Call], Awaitable[Any]]
 Check = Callable[[Call], KafkaError | None]
 ItemCheck = Callable[[Call, Any], KafkaError | None]
 # Makes the response to a refused request, or the result for a refused item of a request.
+# A refusal that has a row for each partition or item is a coroutine, and keeps the request's pace.
 Refusal = Callable[[Any, KafkaError], Any]
 
 
@@ -75,13 +77,20 @@ async def in_handler(call: Call) -> Any:
     return await call.handle(call.rights)
 
 
+async def _refused(refusal: Refusal, asked: Any, error: KafkaError) -> Any:
+    result = refusal(asked, error)
+    return result if isinstance(result, Struct) else await result
+
+
 def whole(*checks: Check, refusal: Refusal | None = None, then: Rule = open_to_all) -> Rule:
     """A rule that refuses the whole request at the first check that fails; by default with only an error code."""
 
     async def rule(call: Call) -> Any:
         for check in checks:
             if error := check(call):
-                return refusal(call.request, error) if refusal else failed(APIS[call.header.api_key].response, error)
+                if refusal is None:
+                    return failed(APIS[call.header.api_key].response, error)
+                return await _refused(refusal, call.request, error)
         return await then(call)
 
     return rule
@@ -95,9 +104,9 @@ def each(items: str, check: ItemCheck, results: str, refusal: Refusal, then: Rul
 
     async def rule(call: Call) -> Any:
         kept, refused = [], []
-        for item in getattr(call.request, items):
+        async for item in paced(getattr(call.request, items)):
             if error := check(call, item):
-                refused.append(refusal(item, error))
+                refused.append(await _refused(refusal, item, error))
             else:
                 kept.append(item)
         setattr(call.request, items, kept)

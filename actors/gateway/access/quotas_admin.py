@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
@@ -11,6 +10,7 @@ from logeion.wire.errors import InvalidRequestError, KafkaError, UnsupportedVers
 
 from ...resources import ip_of
 from ...security_metadata import Entity, QuotaChanged, SecurityRecord
+from ..pace import counted, paced
 from .changes import alter_each, check_name
 from .guards import failed
 from .quotas import CLIENT_ID, CONNECTION_RATE, FETCH_RATE, IP, PRODUCE_RATE, REQUEST_TIME, USER
@@ -23,6 +23,8 @@ if TYPE_CHECKING:
 
 # How a component of a filter matches: one name, the default, or every entity of the type.
 EXACT, DEFAULT, ANY = 0, 1, 2
+# The most parts of an entity, and the most changes of one. There are only three types of entity, and four quotas.
+PARTS_MAX = 100
 
 
 def _check_types(types: Sequence[str], unknown: type[KafkaError] = InvalidRequestError) -> None:
@@ -41,7 +43,7 @@ def _name(kind: str, name: str | None) -> str | None:
 
 
 def _entity(asked: apis.QuotaAlteration) -> Entity:
-    parts = sorted(asked.entity, key=lambda part: part.entity_type)
+    parts = sorted(asked.entity[: PARTS_MAX + 1], key=lambda part: part.entity_type)
     return tuple((part.entity_type, _name(part.entity_type, part.entity_name)) for part in parts)
 
 
@@ -74,17 +76,22 @@ async def alter_client_quotas(
     gateway: GatewayState, connection: Connection, header: RequestHeader, request: apis.AlterClientQuotasRequest
 ) -> apis.AlterClientQuotasResponse:
     """Handler of AlterClientQuotas: all changes of an entity or none."""
-    listed = Counter(map(_entity, request.entries))
+    listed = await counted(map(_entity, request.entries))
 
     def records(asked: apis.QuotaAlteration) -> list[SecurityRecord]:
         entity = _entity(asked)
         _check_entity(entity)
+        if len(asked.ops) > PARTS_MAX:
+            raise InvalidRequestError(f"{len(asked.ops)} changes of one entity; {PARTS_MAX} are allowed")
         if listed[entity] > 1 or len({one.key for one in asked.ops}) < len(asked.ops):
             raise InvalidRequestError("the entity or one of its quotas is listed more than once")
         return [_record(entity, change) for change in asked.ops]
 
     results = await alter_each(gateway, request.entries, records, validate_only=request.validate_only)
-    entries = [apis.AlteredQuota(*result, one.entity) for one, result in zip(request.entries, results, strict=True)]
+    entries = [
+        apis.AlteredQuota(*result, one.entity)
+        async for one, result in paced(zip(request.entries, results, strict=True))
+    ]
     return apis.AlterClientQuotasResponse(entries=entries)
 
 
@@ -102,8 +109,8 @@ async def describe_client_quotas(
 ) -> apis.DescribeClientQuotasResponse:
     """Handler of DescribeClientQuotas. A strict filter leaves out entities with further types."""
     try:
-        _check_types([one.entity_type for one in request.components], UnsupportedVersionError)
-        for one in request.components:
+        _check_types([one.entity_type async for one in paced(request.components)], UnsupportedVersionError)
+        async for one in paced(request.components):
             if one.match_type not in ((DEFAULT, ANY) if one.match is None else (EXACT,)):
                 raise InvalidRequestError("a filter must have the match type 0 and a name, or 1 or 2 and no name")
     except KafkaError as error:
@@ -113,7 +120,7 @@ async def describe_client_quotas(
             entity=[apis.QuotaEntity(*part) for part in entity],
             values=[apis.QuotaValue(*value) for value in sorted(values.items())],
         )
-        for entity, values in gateway.image.security.quotas.items()
-        if _selects(request, entity)
+        async for entity, values in paced(gateway.image.security.quotas.copy().items())
+        if values and _selects(request, entity)
     ]
     return apis.DescribeClientQuotasResponse(entries=entries)

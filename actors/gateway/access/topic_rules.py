@@ -14,6 +14,7 @@ from logeion.wire.errors import (
 )
 
 from .. import configs
+from ..pace import paced
 from .guards import Call, Rule, each, failed, named
 from .rights import ALTER, ALTER_CONFIGS, CLUSTER, CLUSTER_ACTION, DELETE, DESCRIBE, DESCRIBE_CONFIGS, GROUP, TOPIC
 
@@ -21,18 +22,21 @@ from .rights import ALTER, ALTER_CONFIGS, CLUSTER, CLUSTER_ACTION, DELETE, DESCR
 DELETE_IDS_SINCE = 6
 
 
-def _no_offsets(topic: apis.ListOffsetsTopic, error: KafkaError) -> apis.ListOffsetsTopicResponse:
+async def _no_offsets(topic: apis.ListOffsetsTopic, error: KafkaError) -> apis.ListOffsetsTopicResponse:
     kind = apis.ListOffsetsPartitionResponse
-    rows = [failed(kind, error, partition_index=one.partition_index) for one in topic.partitions]
+    rows = [failed(kind, error, partition_index=one.partition_index) async for one in paced(topic.partitions)]
     return apis.ListOffsetsTopicResponse(name=topic.name, partitions=rows)
 
 
 list_offsets: Rule = each("topics", named(DESCRIBE, TOPIC), "topics", _no_offsets)
 
 
-def _not_trimmed(topic: apis.DeleteRecordsTopic, error: KafkaError) -> apis.DeleteRecordsTopicResult:
+async def _not_trimmed(topic: apis.DeleteRecordsTopic, error: KafkaError) -> apis.DeleteRecordsTopicResult:
     kind = apis.DeleteRecordsPartitionResult
-    rows = [failed(kind, error, partition_index=one.partition_index, low_watermark=-1) for one in topic.partitions]
+    rows = [
+        failed(kind, error, partition_index=one.partition_index, low_watermark=-1)
+        async for one in paced(topic.partitions)
+    ]
     return apis.DeleteRecordsTopicResult(name=topic.name, partitions=rows)
 
 
@@ -43,8 +47,11 @@ def _may_see_epochs(call: Call, topic: apis.OffsetForLeaderTopic) -> KafkaError 
     return None if call.rights.allows(CLUSTER_ACTION, CLUSTER) else call.rights.denial(DESCRIBE, TOPIC, topic.topic)
 
 
-def _no_epochs(topic: apis.OffsetForLeaderTopic, error: KafkaError) -> apis.OffsetForLeaderTopicResult:
-    rows = [failed(apis.OffsetForLeaderPartitionResult, error, partition=one.partition) for one in topic.partitions]
+async def _no_epochs(topic: apis.OffsetForLeaderTopic, error: KafkaError) -> apis.OffsetForLeaderTopicResult:
+    rows = [
+        failed(apis.OffsetForLeaderPartitionResult, error, partition=one.partition)
+        async for one in paced(topic.partitions)
+    ]
     return apis.OffsetForLeaderTopicResult(topic=topic.topic, partitions=rows)
 
 
@@ -54,7 +61,7 @@ offset_for_leader_epoch: Rule = each("topics", _may_see_epochs, "topics", _no_ep
 async def _hide_configs(call: Call) -> Any:
     """The right to create a topic does not include the right to see its configuration."""
     response = await call.handle()
-    for topic in response.topics:
+    async for topic in paced(response.topics):
         if not topic.error_code and not call.rights.allows(DESCRIBE_CONFIGS, TOPIC, topic.name):
             topic.topic_config_error_code = TopicAuthorizationFailedError.code
             topic.configs, topic.num_partitions, topic.replication_factor = [], -1, -1

@@ -7,6 +7,7 @@ from typing import Any
 from logeion.wire import apis
 from logeion.wire.errors import KafkaError, OperationNotAttemptedError
 
+from ..pace import paced
 from .guards import Call, Rule, cluster, each, failed, group, named, transactional_id, whole
 from .rights import ALTER, CLUSTER, CLUSTER_ACTION, DESCRIBE, IDEMPOTENT_WRITE, READ, TOPIC, TRANSACTIONAL_ID, WRITE
 
@@ -25,9 +26,9 @@ init_producer_id: Rule = whole(
 )
 
 
-def _not_added(topic: apis.AddPartitionsToTxnTopic, error: KafkaError) -> apis.AddPartitionsToTxnTopicResult:
+async def _not_added(topic: apis.AddPartitionsToTxnTopic, error: KafkaError) -> apis.AddPartitionsToTxnTopicResult:
     kind = apis.AddPartitionsToTxnPartitionResult
-    rows = [kind(partition_index=index, partition_error_code=error.code) for index in topic.partitions]
+    rows = [kind(partition_index=index, partition_error_code=error.code) async for index in paced(topic.partitions)]
     return apis.AddPartitionsToTxnTopicResult(name=topic.name, results_by_partition=rows)
 
 
@@ -37,11 +38,12 @@ async def add_partitions_to_txn(call: Call) -> Any:
         return await whole(cluster(CLUSTER_ACTION))(call)
     topics = call.request.v3_and_below_topics
     of_id = call.rights.denial(WRITE, TRANSACTIONAL_ID, call.request.v3_and_below_transactional_id)
-    errors = [of_id or call.rights.denial(WRITE, TOPIC, topic.name) for topic in topics]
+    errors = [of_id or call.rights.denial(WRITE, TOPIC, topic.name) async for topic in paced(topics)]
     if of_id is None and not any(errors):
         return await call.handle()
     results = [
-        _not_added(one, error or OperationNotAttemptedError()) for one, error in zip(topics, errors, strict=True)
+        await _not_added(one, error or OperationNotAttemptedError())
+        async for one, error in paced(zip(topics, errors, strict=True))
     ]
     return apis.AddPartitionsToTxnResponse(results_by_topic_v3_and_below=results)
 
@@ -50,16 +52,18 @@ def _may_write_markers(call: Call) -> KafkaError | None:
     return None if call.rights.allows(CLUSTER_ACTION, CLUSTER) else call.rights.denial(ALTER, CLUSTER)
 
 
-def _no_markers(request: apis.WriteTxnMarkersRequest, error: KafkaError) -> apis.WriteTxnMarkersResponse:
-    def refused(topic: apis.WritableTxnMarkerTopic) -> apis.WritableTxnMarkerTopicResult:
+async def _no_markers(request: apis.WriteTxnMarkersRequest, error: KafkaError) -> apis.WriteTxnMarkersResponse:
+    async def refused(topic: apis.WritableTxnMarkerTopic) -> apis.WritableTxnMarkerTopicResult:
         kind = apis.WritableTxnMarkerPartitionResult
-        rows = [failed(kind, error, partition_index=index) for index in topic.partition_indexes]
+        rows = [failed(kind, error, partition_index=index) async for index in paced(topic.partition_indexes)]
         return apis.WritableTxnMarkerTopicResult(name=topic.name, partitions=rows)
 
     return apis.WriteTxnMarkersResponse(
         markers=[
-            apis.WritableTxnMarkerResult(producer_id=marker.producer_id, topics=[*map(refused, marker.topics)])
-            for marker in request.markers
+            apis.WritableTxnMarkerResult(
+                producer_id=marker.producer_id, topics=[await refused(one) async for one in paced(marker.topics)]
+            )
+            async for marker in paced(request.markers)
         ]
     )
 
@@ -67,14 +71,18 @@ def _no_markers(request: apis.WriteTxnMarkersRequest, error: KafkaError) -> apis
 write_txn_markers: Rule = whole(_may_write_markers, refusal=_no_markers)
 
 
-def _not_committed(topic: apis.TxnOffsetCommitRequestTopic, error: KafkaError) -> apis.TxnOffsetCommitResponseTopic:
+async def _not_committed(
+    topic: apis.TxnOffsetCommitRequestTopic, error: KafkaError
+) -> apis.TxnOffsetCommitResponseTopic:
     kind = apis.TxnOffsetCommitResponsePartition
-    rows = [failed(kind, error, partition_index=one.partition_index) for one in topic.partitions]
+    rows = [failed(kind, error, partition_index=one.partition_index) async for one in paced(topic.partitions)]
     return apis.TxnOffsetCommitResponseTopic(name=topic.name, partitions=rows)
 
 
-def _none_committed(request: apis.TxnOffsetCommitRequest, error: KafkaError) -> apis.TxnOffsetCommitResponse:
-    return apis.TxnOffsetCommitResponse(topics=[_not_committed(topic, error) for topic in request.topics])
+async def _none_committed(request: apis.TxnOffsetCommitRequest, error: KafkaError) -> apis.TxnOffsetCommitResponse:
+    return apis.TxnOffsetCommitResponse(
+        topics=[await _not_committed(topic, error) async for topic in paced(request.topics)]
+    )
 
 
 txn_offset_commit: Rule = whole(
@@ -85,9 +93,9 @@ txn_offset_commit: Rule = whole(
 )
 
 
-def _no_producers(topic: apis.DescribeProducersTopic, error: KafkaError) -> apis.DescribeProducersTopicResult:
+async def _no_producers(topic: apis.DescribeProducersTopic, error: KafkaError) -> apis.DescribeProducersTopicResult:
     kind = apis.DescribeProducersPartitionResult
-    rows = [kind(partition_index=index, error_code=error.code) for index in topic.partition_indexes]
+    rows = [kind(partition_index=index, error_code=error.code) async for index in paced(topic.partition_indexes)]
     return apis.DescribeProducersTopicResult(name=topic.name, partitions=rows)
 
 
@@ -96,8 +104,8 @@ describe_producers: Rule = each("topics", named(READ, TOPIC), "topics", _no_prod
 
 async def _hide_topics(call: Call) -> Any:
     response = await call.handle()
-    for state in response.transaction_states:
-        state.topics = [one for one in state.topics if call.rights.allows(DESCRIBE, TOPIC, one.topic)]
+    async for state in paced(response.transaction_states):
+        state.topics = [one async for one in paced(state.topics) if call.rights.allows(DESCRIBE, TOPIC, one.topic)]
     return response
 
 
@@ -114,5 +122,7 @@ async def list_transactions(call: Call) -> Any:
     """The transactional ids that the client may describe."""
     response, allows = await call.handle(), call.rights.allows
     states = response.transaction_states
-    response.transaction_states = [one for one in states if allows(DESCRIBE, TRANSACTIONAL_ID, one.transactional_id)]
+    response.transaction_states = [
+        one async for one in paced(states) if allows(DESCRIBE, TRANSACTIONAL_ID, one.transactional_id)
+    ]
     return response

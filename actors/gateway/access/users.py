@@ -6,7 +6,6 @@ A client sends a salted password, with which it could log in. Only the two keys 
 from __future__ import annotations
 
 import hashlib
-from collections import Counter
 from dataclasses import asdict
 from typing import TYPE_CHECKING
 
@@ -20,6 +19,7 @@ from logeion.wire.errors import (
 from logeion.wire.scram import HASHES, ITERATIONS_MAX, ITERATIONS_MIN, MECHANISMS, credential
 
 from ...security_metadata import CredentialChanged, ScramCredential, SecurityRecord
+from ..pace import counted, in_order, paced
 from .changes import alter_each, check_name
 from .guards import failed
 
@@ -65,10 +65,10 @@ async def alter_user_scram_credentials(
     """Handler of AlterUserScramCredentials: one result for each user."""
     alterations: list[Alteration] = [*request.deletions, *request.upsertions]
     by_user: dict[str, list[Alteration]] = {}
-    for asked in alterations:
+    async for asked in paced(alterations):
         by_user.setdefault(asked.name, []).append(asked)
     results = zip(by_user, await alter_each(gateway, [*by_user.values()], _records), strict=True)
-    rows = [apis.AlterUserScramCredentialsResult(user, *result) for user, result in results]
+    rows = [apis.AlterUserScramCredentialsResult(user, *result) async for user, result in paced(results)]
     return apis.AlterUserScramCredentialsResponse(results=rows)
 
 
@@ -93,5 +93,5 @@ async def describe_user_scram_credentials(
         ]
         return result(user=user, credential_infos=infos)
 
-    asked = Counter([one.name for one in request.users] if request.users else sorted(known))
-    return apis.DescribeUserScramCredentialsResponse(results=[describe(*one) for one in asked.items()])
+    asked = await counted([one.name async for one in paced(request.users)] if request.users else await in_order(known))
+    return apis.DescribeUserScramCredentialsResponse(results=[describe(*one) async for one in paced(asked.items())])

@@ -42,6 +42,7 @@ class Exchange:
     def __init__(self) -> None:
         self.header = RequestHeader(1, 12, 1, "c", 0)
         self.closed = False
+        self.small = True
         self.on_closed: Any = None
         self.answers: list[FetchResponse] = []
 

@@ -19,7 +19,7 @@ from logeion.wire.apis import (
     MetadataResponse,
     TopicRequest,
 )
-from logeion.wire.codec import RequestHeader
+from logeion.wire.codec import RequestHeader, encode_response
 from tests.actors.gateway.gateway_world import ORDERS, World, partition
 
 
@@ -184,7 +184,8 @@ def test_an_answer_is_kept_until_something_changes() -> None:
 def test_kept_answers_bear_the_correlation_id_of_their_request() -> None:
     store = Answers()
     header = RequestHeader(api_key=3, api_version=9, correlation_id=1, client_id=None, body_at=0)
-    [kept] = store.keep("now", "all?", header, MetadataResponse(cluster_id="c"))
+    [kept] = encode_response(header, MetadataResponse(cluster_id="c"))
+    store.keep("now", "all?", [kept])
     [again] = store.find("now", "all?", 77) or [b""]
     assert isinstance(kept, bytearray) and isinstance(again, bytearray)
     assert again[4:8] == (77).to_bytes(4, "big") and again[8:] == kept[8:]
@@ -195,7 +196,7 @@ def test_no_more_answers_are_kept_than_fit() -> None:
     store = Answers()
     header = RequestHeader(api_key=3, api_version=9, correlation_id=1, client_id=None, body_at=0)
     for at in range(ENTRIES + 1):
-        store.keep("now", at, header, MetadataResponse())
+        store.keep("now", at, encode_response(header, MetadataResponse()))
     assert store.find("now", 0, 1) is None and store.find("now", ENTRIES, 1) is not None
 
 

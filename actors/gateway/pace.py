@@ -1,0 +1,109 @@
+"""Lets a request work for a few milliseconds at a time, so that the gateway serves other clients in between.
+
+A handler loops with ``async for item in paced(items)`` over all that grows with the request or with the cluster. The
+image may change between two items, so a loop over a part of the image needs a copy of that part.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import heapq
+from collections import Counter
+from collections.abc import AsyncIterator, Generator, Iterable
+from contextvars import ContextVar
+from typing import Any, TypeVar
+
+T = TypeVar("T")
+Ordered = TypeVar("Ordered", bound=Any)
+
+# How long one request may work in one turn of the loop.
+STEP_S = 0.003
+# A request with at most so many array elements is small. A small Produce or Fetch runs in one step, without a task.
+SMALL = 256
+SORTED_AT_ONCE = 4_096
+
+
+class Pace:
+    """The time that is left of a request's step. All tasks of the request share it."""
+
+    __slots__ = ("_ends", "_loop", "_renewing")
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+        self._renew()
+
+    def _renew(self) -> None:
+        self._ends, self._renewing = self._loop.time() + STEP_S, False
+
+    def used_up(self) -> bool:
+        """Whether the request must ``rest``."""
+        return self._loop.time() > self._ends
+
+    async def rest(self) -> None:
+        """Wait for the next step. The first task that waits goes on in any case, the others if time is left."""
+        while self._renewing:
+            await asyncio.sleep(0)
+            if not self.used_up():
+                return
+        self._renewing = True
+        self._loop.call_soon(self._renew)
+        await asyncio.sleep(0)
+
+
+_current: ContextVar[Pace | None] = ContextVar("pace", default=None)
+
+
+def begin_pace() -> Pace:
+    """Give the running task a pace of its own. The tasks that it starts inherit the pace."""
+    pace = Pace(asyncio.get_running_loop())
+    _current.set(pace)
+    return pace
+
+
+class _Paced(AsyncIterator[T]):
+    # An asynchronous generator would cost a task whenever a loop ends early.
+    __slots__ = ("_items", "_pace")
+
+    def __init__(self, items: Iterable[T]) -> None:
+        self._items = iter(items)
+        self._pace = _current.get() or begin_pace()
+
+    async def __anext__(self) -> T:
+        for item in self._items:
+            if self._pace.used_up():
+                await self._pace.rest()
+            return item
+        raise StopAsyncIteration
+
+
+def paced(items: Iterable[T]) -> AsyncIterator[T]:
+    """The items, with a rest whenever the request's step is used up. Several tasks may share the iterator."""
+    return _Paced(items)
+
+
+async def finished(steps: Generator[object, None, T]) -> T:
+    """The result of a generator that yields wherever it can rest."""
+    pace = _current.get() or begin_pace()
+    try:
+        while True:
+            next(steps)
+            if pace.used_up():
+                await pace.rest()
+    except StopIteration as end:
+        result: T = end.value
+        return result
+
+
+async def counted(items: Iterable[T]) -> Counter[T]:
+    """``Counter`` in steps."""
+    counts: Counter[T] = Counter()
+    async for item in paced(items):
+        counts[item] += 1
+    return counts
+
+
+async def in_order(items: Iterable[Ordered]) -> list[Ordered]:
+    """``sorted`` in steps."""
+    given = list(items)
+    runs = [sorted(given[at : at + SORTED_AT_ONCE]) async for at in paced(range(0, len(given), SORTED_AT_ONCE))]
+    return [item async for item in paced(heapq.merge(*runs))]
