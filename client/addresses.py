@@ -68,6 +68,8 @@ def _parse(text: str, protocol: str) -> Address:
 
 
 def _refused(text: str, why: str) -> ConfigError:
+    if set(text) & set(";\"'"):
+        why += "; separate addresses by commas, without quotes"
     return ConfigError(f"bootstrap address {text[:300]!r}: {why}")
 
 

@@ -1,4 +1,4 @@
-"""The security settings of Kafka's Java client and of librdkafka, under kafka-python's names. Pure."""
+"""The address and the security settings of Kafka's Java client and of librdkafka, under kafka-python's names. Pure."""
 
 from __future__ import annotations
 
@@ -8,19 +8,27 @@ from typing import Any
 
 from logeion.wire.errors import ConfigError
 
+BOOTSTRAP, JAAS = "bootstrap.servers", "sasl.jaas.config"
 RENAMED = {
+    "metadata.broker.list": BOOTSTRAP,
     "sasl.mechanisms": "sasl.mechanism",
     "sasl.password": "sasl.plain.password",
     "sasl.username": "sasl.plain.username",
     "ssl.ca.location": "ssl.cafile",
     "ssl.ca.pem": "ssl.cadata",
     "ssl.certificate.location": "ssl.certfile",
+    "ssl.cipher.suites": "ssl.ciphers",
     "ssl.crl.location": "ssl.crlfile",
     "ssl.key.location": "ssl.keyfile",
     "ssl.key.password": "ssl.password",
     "ssl.keystore.location": "ssl.certfile",
     "ssl.truststore.location": "ssl.cafile",
 }
+FROM_PKCS12 = "`openssl pkcs12 -in FILE -out NEW.pem` converts a PKCS12 store"
+FROM_JKS = (
+    "`keytool -importkeystore -srckeystore FILE -destkeystore NEW.p12 -deststoretype PKCS12` and then "
+    "`openssl pkcs12 -in NEW.p12 -out NEW.pem` convert a Java store"
+)
 _OPTION = re.compile(r"""\b(\w+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)'|([^\s;"']+))""", re.DOTALL)
 
 
@@ -29,25 +37,46 @@ def translated(config: Mapping[str, Any]) -> dict[str, Any]:
     found: dict[str, Any] = {}
     for written, value in config.items():
         match name := RENAMED.get(written, written):
+            case "bootstrap.servers" if found.get(name, value) != value:
+                raise ConfigError("bootstrap.servers and metadata.broker.list differ: leave one out")
+            case "enable.ssl.certificate.verification":
+                if str(value).lower() not in ("true", "1"):
+                    found["ssl.verify"] = "false" if value == "0" else value
+            case "ssl.cafile" if (written, value) == ("ssl.ca.location", "probe"):
+                found.pop(name, None)  # librdkafka's word for the system's authorities
+            case "ssl.enabled.protocols" | "ssl.protocol":
+                versions = str(value).replace(",", " ").split()
+                if versions and not {"TLS", "TLSv1.2", "TLSv1.3"}.intersection(versions):
+                    raise ConfigError(f"{name}={value}: only TLSv1.2 and TLSv1.3 are supported")
+                if name == "ssl.enabled.protocols" and "TLSv1.3" in versions and "TLSv1.2" not in versions:
+                    found["ssl.min.version"] = "TLSv1.3"
             case "sasl.jaas.config":
                 found |= _from_jaas(str(value))
             case "security.protocol" | "sasl.mechanism" if isinstance(value, str):
                 found[name] = value.upper()
             case "ssl.endpoint.identification.algorithm":
-                found["ssl.check.hostname"] = value not in ("", "none")
+                found["ssl.check.hostname"] = value not in ("", "none", "NONE")
             case "ssl.truststore.certificates":
                 # A properties file joins the lines of a value.
                 found["ssl.cadata"] = re.sub(r"\s*(-----[A-Z ]+-----)\s*", r"\n\1\n", str(value))
             case "ssl.truststore.type" | "ssl.keystore.type":
                 if str(value).upper() != "PEM":
-                    raise ConfigError(f"{name}={value}: only PEM is read; `openssl pkcs12 -in FILE` converts a store")
-            case "ssl.keystore.key" | "ssl.key.pem":
-                raise ConfigError(f"{name}: a key is read only from a PEM file; name it by ssl.keystore.location")
+                    advice = FROM_PKCS12 if str(value).upper() == "PKCS12" else FROM_JKS
+                    raise ConfigError(f"{name}={value}: only PEM is read; {advice}")
+            case "ssl.keystore.key" | "ssl.key.pem" | "ssl.keystore.certificate.chain" | "ssl.certificate.pem":
+                raise ConfigError(
+                    f"{name}: a key and its certificate are read only from a PEM file; name it by ssl.keystore.location"
+                )
             case _:
                 found[name] = value
     return found
 
 
 def _from_jaas(text: str) -> dict[str, str]:
+    """User and password. Another option, such as ``tokenauth``, becomes a setting that this client does not know."""
     options = {name: re.sub(r"\\(.)", r"\1", "".join(value)) for name, *value in _OPTION.findall(text)}
-    return {f"sasl.plain.{name}": options[name] for name in ("username", "password") if name in options}
+    return {
+        f"sasl.plain.{name}" if name in ("username", "password") else f"{JAAS}.{name}": value
+        for name, value in options.items()
+        if name not in ("serviceName", "debug") and (name, value) != ("tokenauth", "false")
+    }

@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import ssl
 from collections.abc import Awaitable, Mapping
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any, Literal, Protocol, TypedDict
 
+from logeion.spelling import expanded
 from logeion.trust import new_context
 from logeion.wire.errors import ConfigError
+
+from .kafka_names import FROM_JKS, FROM_PKCS12
 
 
 class TokenProvider(Protocol):
@@ -29,6 +34,8 @@ class SecuritySettings(TypedDict, total=False):
     security_protocol: Literal["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]
     ssl_context: ssl.SSLContext | None
     ssl_check_hostname: bool
+    ssl_verify: bool
+    ssl_min_version: Literal["TLSv1.2", "TLSv1.3"]
     ssl_cafile: str | os.PathLike[str] | None
     ssl_cadata: str | None
     ssl_certfile: str | os.PathLike[str] | None
@@ -101,6 +108,12 @@ def _login(settings: Mapping[str, Any]) -> Login:
 def _context(settings: Mapping[str, Any]) -> ssl.SSLContext:
     context = new_context(dials=True)
     context.check_hostname = settings.get("ssl_check_hostname", True)
+    if settings.get("ssl_verify") is False:
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    if settings.get("ssl_min_version") == "TLSv1.3":
+        context.minimum_version = ssl.TLSVersion.TLSv1_3
+    if settings.get("ssl_keyfile") and not settings.get("ssl_certfile"):
+        raise ConfigError("ssl_keyfile needs ssl_certfile: name the certificate of this key")
     if not settings.get("ssl_cafile") and not settings.get("ssl_cadata"):
         context.load_default_certs()
     if settings.get("ssl_crlfile"):
@@ -116,14 +129,19 @@ def _context(settings: Mapping[str, Any]) -> ssl.SSLContext:
 
 def _load(context: ssl.SSLContext, name: str, settings: Mapping[str, Any]) -> None:
     if name == "ssl_certfile":
+        key = expanded(settings["ssl_keyfile"]) if settings.get("ssl_keyfile") else None
         # Without a password OpenSSL would ask for one at the terminal.
-        context.load_cert_chain(settings[name], settings.get("ssl_keyfile"), settings.get("ssl_password") or "")
+        context.load_cert_chain(expanded(settings[name]), key, settings.get("ssl_password") or "")
     elif name == "ssl_ciphers":
         context.set_ciphers(settings[name])
     elif name == "ssl_cadata":
         context.load_verify_locations(cadata=settings[name])
+    elif (path := Path(expanded(settings[name]))).is_dir():
+        if not any(path.glob("????????.*0")):
+            raise ValueError("OpenSSL finds the certificates in a folder only after `openssl rehash FOLDER`")
+        context.load_verify_locations(capath=path)
     else:
-        context.load_verify_locations(settings[name])
+        context.load_verify_locations(path)
 
 
 def _unusable(name: str, settings: Mapping[str, Any], cause: Exception) -> ConfigError:
@@ -131,5 +149,13 @@ def _unusable(name: str, settings: Mapping[str, Any], cause: Exception) -> Confi
     advice = {
         "ssl_certfile": "check that it and ssl_keyfile are PEM files of one key, and check ssl_password",
         "ssl_ciphers": "write a list of OpenSSL's names",
-    }.get(name, "it must be in PEM format; `keytool -list -rfc -keystore FILE` prints a Java store as PEM")
+    }.get(name, "it must be in PEM format")
+    with contextlib.suppress(OSError, TypeError, ValueError):
+        if name.endswith("file") and (path := Path(expanded(settings[name]))).is_file():
+            with path.open("rb") as file:
+                start = file.read(7)
+            if start.startswith(b"\xfe\xed\xfe\xed"):
+                advice = f"only PEM is read; {FROM_JKS}"
+            elif start.startswith(b"\x30\x82") and start.endswith(b"\x02\x01\x03"):
+                advice = f"only PEM is read; {FROM_PKCS12}"
     return ConfigError(f"{which} cannot be used: {getattr(cause, 'strerror', None) or cause}; {advice}")

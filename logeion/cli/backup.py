@@ -13,12 +13,13 @@ from .common import (
     connection_options,
     count,
     file_errors,
-    key_values,
     print_table,
     run_client,
+    setting_values,
     size_text,
 )
 from .names import existing_topic, matching_topics
+from .paths import UserPath
 from .terminal import note, say
 
 if TYPE_CHECKING:
@@ -29,7 +30,7 @@ if TYPE_CHECKING:
 SHARED = ("settings", "acls", "quotas", "users")
 NOT_KEPT = "not kept: passwords, open and aborted transactions, producer ids, the nodes' own files and settings"
 
-_folder = click.argument("folder", type=click.Path(file_okay=False, path_type=Path))
+_folder = click.argument("folder", type=UserPath(file_okay=False, path_type=Path))
 
 
 @click.group()
@@ -95,7 +96,7 @@ def verify(folder: Path) -> None:
 )  # fmt: skip
 @click.option(
     "--passwords",
-    type=click.Path(dir_okay=False, path_type=Path),
+    type=UserPath(dir_okay=False, path_type=Path),
     help="A file with a line NAME=PASSWORD for each user.",
 )
 @click.option("--dry-run", is_flag=True, help="Only check the back-up and the cluster.")
@@ -146,7 +147,7 @@ def restore(
             await job.run(known, largest)
         say(f"{'would restore' if dry_run else 'restored'} {_summary(wanted, replace(shared, users=users), 'user')}")
 
-    settings = key_values(configs, "--config")
+    settings = setting_values(configs, "--config")
     with file_errors(folder):
         known = _passwords(passwords) if passwords else {}
         manifest = archive.read_manifest(folder)

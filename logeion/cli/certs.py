@@ -14,6 +14,7 @@ from logeion.certificates import AUTHORITY_DAYS, DAYS, LOOPBACK, Authority, file
 from logeion.errors import ConfigError
 
 from .common import CliError, print_table
+from .paths import UserPath
 
 _USER = r"[A-Za-z0-9][A-Za-z0-9_.@-]{0,63}"
 
@@ -33,7 +34,7 @@ class Wanted(NamedTuple):
     "--out",
     default="certs",
     show_default=True,
-    type=click.Path(file_okay=False, path_type=Path),
+    type=UserPath(file_okay=False, path_type=Path),
     help="Directory of the files. Its authorities are kept and used again.",
 )
 @click.option(

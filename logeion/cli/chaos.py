@@ -11,6 +11,7 @@ import click
 from logeion.console.steering import DESTROYING, Order, Verb
 
 from .common import FAILED, OK, F, confirm, connection_options, count, output_option, print_json, yes_option
+from .paths import UserPath
 from .steering import AnyNode, Duration, act
 
 PATH = "/api/chaos"
@@ -202,7 +203,7 @@ def heal(**options: Any) -> None:
 
 
 @chaos.command()
-@click.argument("file", metavar="SCENARIO.toml", type=click.Path(dir_okay=False, path_type=Path))
+@click.argument("file", metavar="SCENARIO.toml", type=UserPath(dir_okay=False, path_type=Path))
 @yes_option
 @output_option
 @connection_options

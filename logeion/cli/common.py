@@ -12,6 +12,8 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 from click.core import ParameterSource
 
+from logeion.spelling import table
+
 from . import profiles
 from .hints import again, hint_for, hint_for_no_connection
 from .terminal import in_line, leave, note, on_terminal, person_at_stdin, say, say_json, writing
@@ -22,6 +24,7 @@ if TYPE_CHECKING:
 OK, FAILED, USAGE, NOT_FOUND, TIMEOUT, NO_CONNECTION, NOT_AUTHORISED = 0, 1, 2, 3, 4, 5, 6
 UNHEALTHY = 10
 INTERRUPTED = 130
+_MISTAKEN_VARIABLES = ("LOGEION_BOOTSTRAP_SERVERS", "LOGEION_BOOTSTRAP_SERVER", "LOGEION_BROKERS")
 
 F = TypeVar("F", bound=Callable[..., Any])
 T = TypeVar("T")
@@ -71,7 +74,12 @@ def _addresses(context: click.Context, option: click.Parameter, text: str) -> st
     The address of a profile counts unless ``-b`` is typed.
     """
     if not context.resilient_parsing and context.get_parameter_source("bootstrap") is not ParameterSource.COMMANDLINE:
-        text = profiles.current().bootstrap or text
+        profile = profiles.current()
+        profile.check_address()
+        text = profile.bootstrap or text
+        if not profile.bootstrap and context.get_parameter_source("bootstrap") is ParameterSource.DEFAULT:
+            for name in filter(os.environ.get, _MISTAKEN_VARIABLES):
+                raise click.UsageError(f"{name} in the environment is not read: call it LOGEION_BOOTSTRAP, or add -b")
     return ",".join(text.replace(",", " ").split())
 
 
@@ -140,7 +148,7 @@ def new_cluster(bootstrap: str, timeout_s: float) -> Cluster:
     profile = profiles.current()
     return Cluster(
         bootstrap,
-        client_id=profile.properties.get("client.id", "logeion-cli"),
+        client_id=profile.values.get("client.id", "logeion-cli"),
         request_timeout_s=timeout_s,
         connect_timeout_s=min(5.0, timeout_s),
         deadline_s=timeout_s,
@@ -323,6 +331,17 @@ def key_values(pairs: Iterable[str], option: str) -> dict[str, str]:
         if not equals or not key:
             raise click.UsageError(f"{option} {pair!r}: write KEY=VALUE")
         found[key] = value
+    return found
+
+
+def setting_values(lists: Iterable[str], option: str) -> dict[str, str]:
+    """Like ``key_values``, but each argument may have several pairs, as for kafka-configs."""
+    found: dict[str, str] = {}
+    for text in lists:
+        try:
+            found |= table(text)
+        except ValueError as error:
+            raise click.UsageError(f"{option} {text!r}: {error}") from None
     return found
 
 

@@ -10,6 +10,7 @@ import click
 import msgspec
 
 from .common import CliError, output_option, print_json, print_table
+from .paths import UserPath
 
 
 @click.group()
@@ -19,9 +20,7 @@ def config() -> None:
 
 @config.command()
 @click.option("--origin", is_flag=True, help="Show where each value comes from.")
-@click.option(
-    "--config", "file", metavar="FILE", type=click.Path(dir_okay=False, path_type=Path), help="TOML settings."
-)
+@click.option("--config", "file", metavar="FILE", type=UserPath(dir_okay=False, path_type=Path), help="TOML settings.")
 @output_option
 def show(origin: bool, file: Path | None, output: str) -> None:
     """Show all settings as a node would use them."""

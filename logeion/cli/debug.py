@@ -18,6 +18,7 @@ import click
 from .admin_http import AdminNode, find_nodes
 from .common import NO_CONNECTION, TIMEOUT, CliError, connection_options, count, size_text
 from .doctor import findings
+from .paths import UserPath
 from .terminal import note, say
 
 OF_CLUSTER = {"tree.json": "/api/tree", "faults.json": "/api/chaos", "metrics.txt": "/metrics/cluster"}
@@ -39,7 +40,7 @@ def debug() -> None:
 
 
 @debug.command()
-@click.argument("file", type=click.Path(dir_okay=False, path_type=Path), required=False)
+@click.argument("file", type=UserPath(dir_okay=False, path_type=Path), required=False)
 @connection_options
 def bundle(file: Path | None, bootstrap: str, timeout_s: float) -> None:
     """Write versions, settings, actors, events, logs and metrics into the zip file FILE.

@@ -16,6 +16,7 @@ from logeion.actors.config import is_any, show_address
 from logeion.addresses import canonical, ip_of, is_host
 
 from .common import CliError, file_errors
+from .paths import UserPath
 from .terminal import say
 
 KAFKA_PORT, CLUSTER_PORT = 9092, 9645
@@ -36,7 +37,7 @@ def _checked(context: click.Context, parameter: click.Parameter, hosts: tuple[st
 
 _hosts = click.argument("hosts", nargs=-1, required=True, callback=_checked)
 _out = click.option(
-    "--out", default="deploy", show_default=True, type=click.Path(file_okay=False, path_type=Path), help="A new folder."
+    "--out", default="deploy", show_default=True, type=UserPath(file_okay=False, path_type=Path), help="A new folder."
 )
 
 

@@ -32,6 +32,7 @@ from .common import (
     run_client,
 )
 from .diagnosis import Finding
+from .paths import UserPath
 from .terminal import in_line, say, writing
 
 HERE = "this host"
@@ -40,7 +41,7 @@ COLOURS = {"ok": "green", "warning": "yellow", "problem": "red"}
 
 @click.command()
 @click.option(
-    "--config", "file", metavar="FILE", type=click.Path(dir_okay=False, path_type=Path),
+    "--config", "file", metavar="FILE", type=UserPath(dir_okay=False, path_type=Path),
     help="The settings of this host's node.",
 )  # fmt: skip
 @click.option("--host-only", is_flag=True, help="Ask no cluster, for a host whose node does not run yet.")

@@ -29,10 +29,11 @@ from logeion.wire.errors import StorageError
 
 from .common import FAILED as FAILED_COMMAND
 from .common import NOT_FOUND, CliError, confirm, output_option, print_json, yes_option
+from .paths import UserPath
 from .terminal import say, say_json
 
 ONE_PARTITION = "name the directory of one partition, such as ./logeion-data/orders-0"
-_DIRECTORY = click.argument("directory", metavar="DIR", type=click.Path(path_type=Path))
+_DIRECTORY = click.argument("directory", metavar="DIR", type=UserPath(path_type=Path))
 
 _COLUMNS = (
     "segment",

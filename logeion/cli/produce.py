@@ -18,6 +18,7 @@ from .common import (
     print_json,
     run_client,
 )
+from .paths import UserFile
 from .terminal import note, on_terminal, person_at_stdin
 
 if TYPE_CHECKING:
@@ -46,7 +47,7 @@ def _bytes(context: click.Context, option: click.Parameter, text: str | None) ->
 
 @click.command()
 @click.argument("topic")
-@click.argument("files", nargs=-1, type=click.File("rb"), metavar="[FILE…]")
+@click.argument("files", nargs=-1, type=UserFile("rb"), metavar="[FILE…]")
 @click.option(
     "--input", "form", type=click.Choice(["lines", "json"]), default="lines", show_default=True,
     help='Each line is a value; json: an object with value, key, headers, partition, timestamp, as of consume -o json.',

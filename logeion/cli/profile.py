@@ -13,10 +13,11 @@ import javaproperties
 
 from . import profiles
 from .common import NOT_FOUND, CliError, key_values, output_option, print_json, print_table
+from .paths import user_path
 from .terminal import say
 
-SECRET = re.compile(r"password|secret|jaas|token$|key$|key.pem$|user.info$")
-PATH = re.compile(r"(location|file)$")
+SECRET = re.compile(r"password|secret|jaas|token$|key$|key.pem$|user.info$", re.IGNORECASE)
+PATH = re.compile(r"(location|file)$", re.IGNORECASE)
 
 
 def _name(context: click.Context, argument: click.Parameter, name: str) -> str:
@@ -38,12 +39,20 @@ def profile() -> None:
 @click.option("--unset", multiple=True, metavar="KEY", help="Remove this property.")
 def set_(name: str, pairs: tuple[str, ...], file: str | None, ask: tuple[str, ...], unset: tuple[str, ...]) -> None:
     """Create or change profile NAME. The keys are those of Kafka's clients, and admin.token."""
+    from .profile_keys import dotted
+
     typed = key_values(pairs, "property") | {key: click.prompt(key, hide_input=True, err=True) for key in ask}
     profiles.Profile(name, typed).settings(strict=True)
     properties = dict(profiles.load(name).properties) if name in profiles.names() else {}
-    for key, value in {**(profiles.load(file).properties if file else {}), **typed}.items():
-        properties.pop(key, None)  # a setting has several names, and the last line counts
-        properties[key] = os.path.abspath(os.path.expanduser(value)) if value and PATH.search(key) else value
+    for layer in (profiles.load(file).properties if file else {}, typed):
+        replaced = set(map(dotted, layer))
+        if replaced.intersection(profiles.ADDRESS_KEYS):
+            replaced.update(profiles.ADDRESS_KEYS)
+        # A setting has several names, and the last line counts.
+        properties = {key: value for key, value in properties.items() if dotted(key) not in replaced}
+        for key, value in layer.items():
+            is_path = PATH.search(key) and value not in ("", "probe")
+            properties[key] = os.path.abspath(user_path(value)) if is_path else value
     path = profiles.path_of(name)
     try:
         _write(path, {key: value for key, value in properties.items() if key not in unset})
@@ -68,7 +77,7 @@ def ls(output: str) -> None:
     """List the profiles."""
     columns = ["profile", "bootstrap", "protocol"]
     rows = [
-        (one.source, one.bootstrap or None, one.properties.get("security.protocol", "PLAINTEXT"))
+        (one.source, one.bootstrap or None, one.values.get("security.protocol", "PLAINTEXT"))
         for one in map(profiles.load, profiles.names())
     ]
     if output == "json":

@@ -11,12 +11,15 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from .paths import user_path
+
 if TYPE_CHECKING:
     from logeion.client.security import Security
 
 SUFFIX = ".properties"
 FILE_MAX = 1 << 20
 ADMIN_TOKEN, TOKEN_FILE = "admin.token", "sasl.oauthbearer.token.file"
+ADDRESS_KEYS = ("bootstrap.servers", "metadata.broker.list")
 _CHOSEN = "logeion.profile"
 # The profiles that cannot be read a second time, by their source.
 _piped: dict[str, Profile] = {}
@@ -28,27 +31,54 @@ class Profile:
     def __init__(self, source: str, properties: Mapping[str, str]) -> None:
         self.source = source
         self.properties = properties
-        self.bootstrap: str = properties.get("bootstrap.servers", "")
-        self.admin_token: str = properties.get(ADMIN_TOKEN, "")
+        # The same properties, with Kafka's spelling of each key.
+        self.values: dict[str, str] = {}
+        if properties:
+            from .profile_keys import dotted
+
+            self.values = {dotted(key): value for key, value in properties.items()}
+        self.bootstrap: str = next(filter(None, map(self.values.get, ADDRESS_KEYS)), "")
+        self.admin_token: str = self.values.get(ADMIN_TOKEN, "")
+
+    def check_address(self) -> None:
+        """Raises a usage error if the profile has two addresses, or means one that is not read."""
+        if not self.properties:
+            return
+        from .profile_keys import dotted, meant_as_address
+
+        given = {key: value for key, value in self.properties.items() if dotted(key) in ADDRESS_KEYS}
+        if len(set(given.values())) > 1:
+            raise click.UsageError(f"profile {self.source}: {' and '.join(given)} differ: leave one out")
+        if not self.bootstrap and (key := meant_as_address(self.properties)):
+            raise click.UsageError(
+                f"profile {self.source}: {key} is {'empty' if key in given else 'not read as an address'}; "
+                "write bootstrap.servers=HOST:PORT, or add -b HOST:PORT"
+            )
 
     def settings(self, *, strict: bool = False) -> dict[str, Any]:
         """The settings of the client's connections.
 
-        A file for Kafka's tools has other properties too. These are left out, or refused if ``strict``.
+        A file for Kafka's tools has other properties too. These are refused if ``strict``, or if they would change
+        the connection.
         """
         from logeion.client.kafka_names import translated
         from logeion.client.settings import ClientSettings, checked
         from logeion.errors import ConfigError
 
+        from .profile_keys import check_unread
+
         try:
-            config = translated(self.properties)
+            config = translated({key: value for key, value in self.values.items() if key not in ADDRESS_KEYS})
             config.pop(ADMIN_TOKEN, None)
+            if self.bootstrap:
+                config["bootstrap.servers"] = self.bootstrap
             if path := config.pop(TOKEN_FILE, None):
-                config["sasl.oauth.token.provider"] = _TokenFile(Path(path))
+                config["sasl.oauth.token.provider"] = _TokenFile(user_path(path))
             known = ClientSettings.__annotations__
-            return checked(
-                ClientSettings, {}, {k: v for k, v in config.items() if strict or k.replace(".", "_") in known}
-            )
+            unread = {key: config.pop(key) for key in list(config) if not strict and key.replace(".", "_") not in known}
+            settings = checked(ClientSettings, {}, config)
+            check_unread(unread, self.values, settings)
+            return settings
         except ConfigError as error:
             raise click.UsageError(f"profile {self.source}: {error}") from None
 
@@ -75,7 +105,10 @@ class _TokenFile:
 
 def folder() -> Path:
     """Where the named profiles are."""
-    return Path(os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config") / "logeion" / "profiles"
+    base = os.path.expanduser(os.environ.get("XDG_CONFIG_HOME") or "~/.config")
+    if base.startswith("~"):
+        raise click.UsageError("this user has no home folder for profiles: set HOME or XDG_CONFIG_HOME")
+    return Path(base) / "logeion" / "profiles"
 
 
 def names() -> list[str]:
@@ -90,7 +123,7 @@ def is_name(source: str) -> bool:
 
 def path_of(source: str) -> Path:
     """The file of a profile."""
-    return folder() / (source + SUFFIX) if is_name(source) else Path(source)
+    return folder() / (source + SUFFIX) if is_name(source) else user_path(source)
 
 
 def load(source: str) -> Profile:
@@ -124,6 +157,8 @@ def _text(content: bytes) -> str:
 
 def choose(context: click.Context, option: click.Parameter, source: str | None) -> None:
     """The callback of ``--profile``."""
+    if source == "" and not context.resilient_parsing:
+        raise click.BadParameter("it is empty; name a profile, or leave the option out for the default cluster")
     if source:
         context.meta[_CHOSEN] = source
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from .common import NOT_FOUND, CliError, F, connection_options, key_values, output_option, print_json, print_table
+from .common import NOT_FOUND, CliError, F, connection_options, output_option, print_json, print_table, setting_values
 from .hints import again
 from .terminal import say
 from .user import run_admin
@@ -65,7 +65,10 @@ def set_quotas(quotas: tuple[str, ...], bootstrap: str, timeout_s: float, **opti
     request_percentage=20         its share of the Gateway's core
     connection_creation_rate=50   new connections a second of an address
     """
-    values, entity = {key: _number(key, text) for key, text in key_values(quotas, "quota").items()}, _entity(**options)
+    values, entity = (
+        {key: _number(key, text) for key, text in setting_values(quotas, "quota").items()},
+        _entity(**options),
+    )
     run_admin(bootstrap, timeout_s, lambda admin: admin.set_quota(values, **entity))
     say(f"set {', '.join(f'{key}={value:.15g}' for key, value in values.items())}")
 

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 import click
 
 from .common import CliError, F, check_system, confirm, connection_options, count, file_errors, run_client, yes_option
+from .paths import UserPath
 from .terminal import say
 
 if TYPE_CHECKING:
@@ -24,7 +25,7 @@ FINDINGS = {
     "damaged": "torn or damaged on the node after the @; see `logeion log verify` there before you go on",
     "unclean": "unclean.leader.election.enable is turned off; turn it on again when the cluster is healthy",
 }
-_FILE = click.Path(dir_okay=False, path_type=Path)
+_FILE = UserPath(dir_okay=False, path_type=Path)
 
 
 @click.group()
@@ -40,7 +41,7 @@ def recover() -> None:
 
 
 def _node_options(command: F) -> F:
-    folder = click.Path(file_okay=False, path_type=Path)
+    folder = UserPath(file_okay=False, path_type=Path)
     command = click.option("--data", type=folder, help="The data directory, instead of node.data_dir.")(command)
     return click.option("--config", "config_file", required=True, type=_FILE, help="The node's settings.")(command)
 

@@ -12,11 +12,11 @@ from .common import (
     connection_options,
     count,
     delete_each,
-    key_values,
     output_option,
     print_json,
     print_table,
     run_client,
+    setting_values,
     size_text,
     yes_option,
 )
@@ -62,7 +62,7 @@ def create(
     timeout_s: float,
 ) -> None:
     """Create topic NAME."""
-    settings = key_values(configs, "--config")
+    settings = setting_values(configs, "--config")
 
     async def work(cluster: Cluster) -> TopicInfo:
         from logeion.client.admin import Admin
@@ -211,7 +211,7 @@ def config(
     name: str, changes: tuple[str, ...], unset: tuple[str, ...], output: str, bootstrap: str, timeout_s: float
 ) -> None:
     """Show or change the settings of topic NAME."""
-    wanted = key_values(changes, "--set")
+    wanted = setting_values(changes, "--set")
 
     async def work(cluster: Cluster) -> list[ConfigValue]:
         from logeion.client.admin import Admin

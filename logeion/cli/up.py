@@ -16,6 +16,7 @@ from typing import Any
 import click
 
 from .common import check_system
+from .paths import UserPath
 
 
 @click.command()
@@ -29,18 +30,18 @@ from .common import check_system
     "--advertise", metavar="HOST[:PORT]", help="Address that clients are told.  [default: the one they connect to]"
 )
 @click.option(
-    "--data", type=click.Path(file_okay=False, path_type=Path), help="Data directory.  [default: ./logeion-data]"
+    "--data", type=UserPath(file_okay=False, path_type=Path), help="Data directory.  [default: ./logeion-data]"
 )
 @click.option("--fresh", is_flag=True, help="Erase the data directory first.")
 @click.option(
     "--ready-file",
-    type=click.Path(dir_okay=False, path_type=Path),
+    type=UserPath(dir_okay=False, path_type=Path),
     metavar="FILE",
     help="Write this file once clients can connect: host:port on each line. FILE.json gets the details.",
 )
 @click.option("--tied-to-fd", type=click.IntRange(0), hidden=True, help="Stop at the end of file of this pipe.")
 @click.option("--no-restart", is_flag=True, hidden=True, help="Do not restart a node that ends (with -n above 1).")
-@click.option("--config", "config_file", type=click.Path(dir_okay=False, path_type=Path), help="TOML settings.")
+@click.option("--config", "config_file", type=UserPath(dir_okay=False, path_type=Path), help="TOML settings.")
 def up(
     nodes: int,
     port: int | None,

@@ -95,3 +95,86 @@ def test_a_shell_keeps_a_profile_that_came_through_a_pipe(capsys, monkeypatch):
     os.close(writer)
     with open(reader):
         assert "SASL needs sasl_mechanism" in run("shell", "--profile", f"/dev/fd/{reader}", capsys=capsys)[2]
+
+
+@pytest.fixture
+def tried(tmp_path, capsys, monkeypatch):
+    """Runs a command with a profile of these lines. Returns its exit code and its error."""
+    monkeypatch.setenv("LOGEION_BOOTSTRAP", "127.0.0.1:1")
+    monkeypatch.setenv("HOME", str(tmp_path))
+
+    def with_lines(text):
+        (tmp_path / "a.properties").write_text(text)
+        return run("topic", "ls", "--profile=~/a.properties", capsys=capsys)[::2]
+
+    return with_lines
+
+
+@pytest.mark.parametrize(
+    "key", ["metadata.broker.list", "bootstrap_servers", "bootstrap-servers", "KAFKA_BOOTSTRAP_SERVERS"]
+)
+def test_each_name_of_the_address_is_read(tried, key, capsys):
+    code, said = tried(f"{key}=PLAINTEXT://127.0.0.2:1")
+    assert code == 5 and "127.0.0.2:1" in said
+    run("profile", "set", "prod", "--from", "~/a.properties", "bootstrap.servers=127.0.0.3:1", capsys=capsys)
+    assert profiles.load("prod").properties == {"bootstrap.servers": "127.0.0.3:1"}
+
+
+OAUTH = "security.protocol=SASL_SSL\nsasl.mechanism=OAUTHBEARER\nsasl.oauthbearer.method=oidc\n"
+
+
+@pytest.mark.parametrize(
+    ("text", "words"),
+    [
+        ("bootstrap.servers=", "is empty"),
+        ("boostrap.servers=localhost", "boostrap.servers is not read"),
+        ("spring.kafka.bootstrap-servers=localhost", "is not read"),
+        ("export BOOTSTRAP_SERVERS=localhost", "is not read"),
+        ('{"bootstrap.servers": "localhost"}', "is not read"),
+        ("kafka_api:\n  brokers:\n    - localhost", "brokers is not read"),
+        ("servers=127.0.0.2:9092", "servers is not read"),
+        ("bootstrap.servers=127.0.0.2:1\nmetadata.broker.list=127.0.0.3:1", "differ"),
+        ('bootstrap.servers="127.0.0.2:1"', "without quotes"),
+        ("securty.protocol=SSL", "did you mean security.protocol"),
+        ("producer.security.protocol=SSL", "did you mean security.protocol"),
+        ("security.protocol=SSL\nssl.engine.factory.class=a.B", "ssl.engine.factory.class is not supported"),
+        ("ssl.enabled.protocols=TLSv1.1", "only TLSv1.2"),
+        ("ssl.truststore.type=JKS", "keytool -importkeystore"),
+        (JAVA.replace('username="ada"', "username=ada tokenauth=true"), "tokenauth is not supported"),
+        (JAVA + "config.providers=file\nsasl.password=${file:a:b}", "config.providers"),
+        (OAUTH, "sasl.oauthbearer.token.file"),
+        (OAUTH + "sasl.oauthbearer.token.file=t\nsasl.oauthbearer.extensions=pool=1", "extensions is not supported"),
+    ],
+)
+def test_a_key_for_address_identity_or_security_that_is_not_read_is_refused(tried, text, words):
+    code, said = tried(text)
+    assert code in (1, 2) and words in said
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "acks=all\ngroup.id=a:12\nclient.rack=a\nbroker.version.fallback=2\nmetadata.recovery.strategy=rebootstrap",
+        "schema.registry.url=localhost:8081\nschema.registry.ssl.truststore.location=a.jks\nbasic.auth.user.info=a:12",
+        "security.protocol=SSL\nproducer.security.protocol=SSL\nssl.protocol=TLSv1.2\nssl.truststore.password=x",
+        JAVA + "ssl.provider=a\nsasl.kerberos.service.name=kafka\nsasl.oauthbearer.method=default",
+        OAUTH + "sasl.oauthbearer.token.file=~/token",
+    ],
+)
+def test_other_keys_stay_accepted(tried, text):
+    assert tried(text)[0] == 5
+
+
+def test_a_mistake_in_a_script_does_not_choose_the_default_cluster(capsys, monkeypatch):
+    monkeypatch.delenv("LOGEION_BOOTSTRAP", raising=False)
+    monkeypatch.setenv("LOGEION_BOOTSTRAP_SERVERS", "127.0.0.2:1")
+    monkeypatch.setattr("logeion.cli.topic.run_client", lambda *_: pytest.fail("the command would connect"))
+    assert "call it LOGEION_BOOTSTRAP" in run("topic", "ls", capsys=capsys)[2]
+    assert "it is empty" in run("topic", "ls", "--profile", "", capsys=capsys)[2]
+
+
+def test_a_user_without_a_home_is_told_what_to_set(capsys, monkeypatch):
+    for name in ("HOME", "XDG_CONFIG_HOME"):
+        monkeypatch.delenv(name, raising=False)
+    monkeypatch.setattr("pwd.getpwuid", {}.__getitem__)
+    assert "set HOME" in run("profile", "ls", capsys=capsys)[2]

@@ -1,6 +1,7 @@
 """The client and the commands against a secured broker."""
 
 import asyncio
+import ssl
 import subprocess
 import sys
 import zipfile
@@ -12,6 +13,8 @@ import logeion
 from logeion import aio, errors
 from logeion.certificates import Authority
 from logeion.client import connection
+from logeion.client.security import security_of
+from logeion.client.settings import ClientSettings, checked
 from logeion.compat import kafka
 from logeion.testing import secured_broker
 from logeion.wire.apis import MetadataRequest
@@ -75,6 +78,45 @@ def test_a_client_with_too_little_security_is_told_which_setting_to_change(broke
         logeion.connect(**broker.admin | {"security_protocol": protocol})
 
 
+def test_librdkafkas_ways_to_trust_a_broker_are_obeyed(broker, tmp_path, monkeypatch):
+    def connect(key, value):
+        logeion.connect(config={key: value}, **{k: v for k, v in broker.admin.items() if k != "ssl_cafile"}).close()
+
+    monkeypatch.setenv("HOME", str(tmp_path))
+    (tmp_path / "ca.pem").write_text(Path(broker.ca_file).read_text())
+    connect("ssl.ca.location", "~/ca.pem")
+    with pytest.raises(logeion.ConfigError, match="openssl rehash"):
+        connect("ssl.ca.location", "~")
+    subprocess.run(["openssl", "rehash", tmp_path], check=True)
+    connect("ssl.ca.location", "~")
+    connect("enable.ssl.certificate.verification", "false")
+    for pair in (("enable.ssl.certificate.verification", "true"), ("ssl.ca.location", "probe")):
+        with pytest.raises(logeion.ConnectError, match="not trusted"):
+            connect(*pair)
+    monkeypatch.setenv("SSL_CERT_FILE", str(broker.ca_file))
+    connect("ssl.ca.location", "probe")
+
+
+def test_the_enabled_protocols_set_the_oldest_version():
+    for versions, oldest in (("TLSv1.3", ssl.TLSVersion.TLSv1_3), ("TLSv1.2,TLSv1.3", ssl.TLSVersion.TLSv1_2)):
+        settings = checked(ClientSettings, {"security_protocol": "SSL"}, {"ssl.enabled.protocols": versions})
+        assert security_of(settings).tls.minimum_version == oldest
+
+
+@pytest.mark.parametrize(("start", "said"), [("feedfeed00000002", "`keytool"), ("3082040002010330", "`openssl pkcs12")])
+def test_a_store_is_refused_with_the_command_that_converts_it(tmp_path, start, said):
+    (tmp_path / "store").write_bytes(bytes.fromhex(start))
+    with pytest.raises(logeion.ConfigError, match=f"only PEM is read; {said}"):
+        logeion.connect("127.0.0.1:1", security_protocol="SSL", ssl_cafile=tmp_path / "store")
+
+
+def test_the_layer_for_kafka_python_ignores_no_security_setting():
+    with pytest.raises(ValueError, match="did you mean ssl_cafile"):
+        kafka.KafkaProducer(bootstrap_servers="127.0.0.1:1", security_protocol="SSL", ssl_ca_file="ca.pem")
+    with pytest.raises(kafka.errors.KafkaConfigurationError, match="needs security_protocol"):
+        kafka.KafkaProducer(bootstrap_servers="127.0.0.1:1", sasl_plain_password="tea")
+
+
 def test_the_certificates_of_a_properties_file_are_trusted(broker):
     settings = {name: value for name, value in broker.admin.items() if name != "ssl_cafile"}
     one_line = Path(broker.ca_file).read_text().replace("\n", " ")
@@ -89,6 +131,8 @@ def test_the_certificates_of_a_properties_file_are_trusted(broker):
         ({"security_protocol": "SASL_PLAINTEXT"}, "needs sasl_mechanism"),
         ({"security_protocol": "SASL_PLAINTEXT", "sasl_mechanism": "PLAIN"}, "needs sasl_plain_username"),
         ({"security_protocol": "SASL_PLAINTEXT", "sasl_mechanism": "OAUTHBEARER"}, "needs sasl_oauth_token_provider"),
+        ({"security_protocol": "SSL", "ssl_keyfile": "key.pem"}, "needs ssl_certfile"),
+        ({"config": {"bootstrap.servers": "127.0.0.1:1", "metadata.broker.list": "127.0.0.2:1"}}, "differ"),
         ({"security_protocol": "SSL", "ssl_cafile": "gone.pem"}, "'gone.pem' cannot be used: No such file"),
         ({"security_protocol": "SSL", "ssl_cafile": __file__}, "must be in PEM format"),
     ],

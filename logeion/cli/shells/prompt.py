@@ -26,12 +26,11 @@ class History(FileHistory):
     """A file that only the user can read. It gets no line that begins with a space or may hold a secret."""
 
     def __init__(self) -> None:
-        state = Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state")
-        path = state / "logeion" / "history"
         try:
+            path = Path(os.environ.get("XDG_STATE_HOME") or "~/.local/state").expanduser() / "logeion" / "history"
             path.parent.mkdir(parents=True, exist_ok=True)
             os.close(os.open(path, os.O_RDWR | os.O_CREAT, 0o600))
-        except OSError:
+        except (OSError, RuntimeError):  # RuntimeError: the user has no home folder
             path = Path(os.devnull)
         super().__init__(str(path))
 

@@ -11,6 +11,10 @@ from logeion.client.security import SecuritySettings
 from .errors import KafkaConfigurationError
 
 CLIENT = {"bootstrap_servers", "client_id", "request_timeout_ms", *SecuritySettings.__annotations__}
+# Without security_protocol, kafka-python ignores these and sends all records in the clear.
+CREDENTIALS = [
+    name for name in SecuritySettings.__annotations__ if name not in ("ssl_check_hostname", "sasl_mechanism")
+]
 
 # Ignored: this client handles sockets, metadata and metrics in its own way, and a program sees no difference.
 IGNORED = frozenset(
@@ -42,6 +46,10 @@ IGNORED = frozenset(
         "client_rack",
         "exclude_internal_topics",
         "default_offset_commit_callback",
+        # These count only with the mechanism GSSAPI, which is refused.
+        "sasl_kerberos_name",
+        "sasl_kerberos_service_name",
+        "sasl_kerberos_domain_name",
     )
 )
 
@@ -68,11 +76,15 @@ def taken(kind: str, known: set[str], configs: Mapping[str, Any]) -> dict[str, A
                 raise KafkaConfigurationError(
                     f"{kind}({name}={value!r}): Logeion's client supports only {ONLY[name][0]!r}"
                 )
-        elif name not in IGNORED and not name.startswith(("ssl_", "sasl_")):
+        elif name not in IGNORED:
             unknown[name] = value
     if unknown:
         close = difflib.get_close_matches(next(iter(unknown)), known | CLIENT, 1)
         raise ValueError(f"Unrecognized configs: {unknown}" + (f"; did you mean {close[0]}?" if close else ""))
+    if configs.get("security_protocol") is None and (name := next(filter(found.get, CREDENTIALS), None)):
+        raise KafkaConfigurationError(
+            f"{kind}: {name} needs security_protocol: set it to SSL, SASL_SSL or SASL_PLAINTEXT"
+        )
     return found
 
 

@@ -1,0 +1,82 @@
+"""Which keys of a profile may be left unread. Pure.
+
+A file for Kafka's tools has many keys that mean nothing to a command. But a key that is meant to decide the address,
+the identity or the security must be read or refused.
+"""
+
+from __future__ import annotations
+
+import difflib
+import re
+from collections.abc import Collection, Mapping
+from typing import Any
+
+from logeion.client.kafka_names import JAAS, RENAMED
+from logeion.wire.errors import ConfigError
+
+_ADDRESS = re.compile(r"(?<!re)bootstrap\W*(server|controller|url|=)|\b(brokers?(.list)?|zookeeper.connect)\W*=")
+_HOST_AND_PORT = re.compile(r"\w:\d{2,5}\b")
+# Keys about other servers than the brokers.
+_ELSEWHERE = re.compile(r"registry|\blisteners?\b|^(basic|bearer)\.auth|^(rest|ksql|confluent|database)\.")
+_DECIDING = (
+    "security.protocol",
+    "sasl.mechanism",
+    "enable.ssl.certificate.verification",
+    JAAS,
+    *(name for name in RENAMED if name.startswith(("ssl.", "sasl."))),
+)
+# The passwords of stores, which PEM files do not have; the tuning of Java's libraries; and Kerberos, whose mechanism
+# is refused.
+_HARMLESS = re.compile(
+    r"ssl\.((key|trust)store\.password|(key|trust)manager\.algorithm|secure\.random\.implementation)"
+    r"|sasl\.(kerberos|login\.(refresh|retry|connect|read))\..*"
+)
+# How another client gets its token. A profile's token file replaces that.
+_TOKEN_SOURCE = re.compile(r"sasl\.(oauthbearer|login|jaas\.config)\.(?!extension).*")
+
+
+def dotted(key: str) -> str:
+    """Kafka's spelling of a key such as ``bootstrap_servers`` or ``SASL_PASSWORD``. kcat also allows ``kafka.``."""
+    return re.sub(r"[_-]", ".", key.lower()).removeprefix("kafka.")
+
+
+def meant_as_address(properties: Mapping[str, str]) -> str | None:
+    """For a profile without an address, the key that seems to name the brokers."""
+    for key, value in properties.items():
+        name = dotted(key)
+        if (
+            _ADDRESS.search(dotted(f"{key}={value}"))
+            or difflib.get_close_matches(name, ["bootstrap.servers", "metadata.broker.list"], cutoff=0.85)
+            or (
+                not (_ELSEWHERE.search(name) or re.match(r"(ssl|sasl|admin|client|group|transactional)\.", name))
+                and not value.startswith("http")
+                and _HOST_AND_PORT.search(value)
+            )
+        ):
+            return key
+    return None
+
+
+def check_unread(unread: Mapping[str, Any], written: Collection[str], settings: Mapping[str, Any]) -> None:
+    """Raises ConfigError for a key that would change the connection. ``settings`` are what was read."""
+    protocol, mechanism = settings.get("security_protocol", "SASL_SSL"), settings.get("sasl_mechanism")
+    for name, value in unread.items():
+        if not value or _HARMLESS.fullmatch(name) or _ELSEWHERE.search(name):
+            continue
+        if (name.startswith("ssl.") and "SSL" not in protocol) or (name.startswith("sasl.") and "SASL" not in protocol):
+            continue
+        if mechanism == "OAUTHBEARER" and _TOKEN_SOURCE.fullmatch(name):
+            if "sasl_oauth_token_provider" in settings:
+                continue
+            raise ConfigError(f"{name}: the commands fetch no tokens; name a file by sasl.oauthbearer.token.file")
+        if mechanism != "OAUTHBEARER" and name.startswith("sasl.oauthbearer."):
+            continue
+        if name == "config.providers" and any("${" in str(one) for one in settings.values()):
+            raise ConfigError(f"{name} is not supported: write the value in place of each ${{…}}")
+        # A key with a prefix, such as producer.security.protocol, is harmless beside the same key without it.
+        missing = [one for one in _DECIDING if one not in written]
+        close = [one for one in missing if name.strip("\"'").endswith(one)]
+        close = close or difflib.get_close_matches(name, missing, cutoff=0.9)
+        if close or name.startswith(("ssl.", "sasl.", "security.", "proxy.", "socks5.")):
+            advice = f"did you mean {close[0]}?" if close else "remove it if the connection may do without it"
+            raise ConfigError(f"{name} is not supported, and would change the connection; {advice}")
