@@ -17,7 +17,6 @@ class LogDescribed(Message, frozen=True, kw_only=True):
 
     Records below ``synced_end`` survive a power cut. A leader adds its committed ISR and the state of each follower.
     It also tells of its open transactions: ``transaction_idle_ms`` is the longest time since one of them got a batch.
-    ``no_room`` is why the leader would refuse records now for lack of space, or empty.
     """
 
     size: int
@@ -32,7 +31,6 @@ class LogDescribed(Message, frozen=True, kw_only=True):
     last_stable: int = -1
     open_transactions: int = 0
     transaction_idle_ms: int = 0
-    no_room: str = ""
 
 
 class ListPositions(Message, frozen=True, kw_only=True):
@@ -62,7 +60,8 @@ class PositionsListed(Message, frozen=True, kw_only=True):
 class DescribeLogs(Message, frozen=True, kw_only=True):
     """Node to the Node of another host, or to a worker or Gateway: send the figures of the logs that you lead.
 
-    ``clients`` asks a Node for its clients' traffic instead. ``own`` also asks a process for its followers and usage.
+    ``clients`` asks instead for the clients' traffic, and for the leaders that could take records. ``own`` also asks a
+    process for its followers and usage.
     """
 
     clients: bool = False
@@ -70,7 +69,10 @@ class DescribeLogs(Message, frozen=True, kw_only=True):
 
 
 class LogEnds(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """One partition: first offset, high watermark, bytes, and the offsets that open transactions hold back."""
+    """One partition: first offset, high watermark, bytes, and the offsets that open transactions hold back.
+
+    ``trailing`` counts the offsets just below the high watermark that are known to be markers or aborted records.
+    """
 
     topic_id: str
     partition: int
@@ -79,6 +81,7 @@ class LogEnds(msgspec.Struct, frozen=True, array_like=True, gc=False):
     size: int = 0
     held_back: int = 0
     transaction_idle_ms: int = 0
+    trailing: int = 0
 
 
 class Traffic(msgspec.Struct, array_like=True, gc=False):
@@ -114,6 +117,13 @@ class LogsDescribed(Message, frozen=True, kw_only=True):
     traffic: dict[str, Traffic] = {}
     connections: dict[str, int] = {}
     usage: Usage | None = None
+    # A worker names its leaders that could take records. A Node names the other partitions that it should lead.
+    able: list[tuple[str, int]] = []
+    stalled: list[tuple[str, int]] = []
+    # Since a Gateway's start: failed logins by listener, denials by ACLs, and pauses of connections for quotas.
+    failed_logins: dict[str, int] = {}
+    denials: int = 0
+    throttled: int = 0
 
 
 AnyOffsetMessage = DescribeLog | LogDescribed | ListPositions | PositionsListed | DescribeLogs | LogsDescribed

@@ -31,4 +31,4 @@ def application(node: NodeShell, guard: Guard) -> Starlette:
     routes += TransactionsApi(monitor, cluster.logs, late).routes
     routes += steering_routes(node.steering)
     routes += host_routes(node.config)
-    return console(node, guard, routes, Measured(monitor, node.steering.inspector, late).metrics)
+    return console(node, guard, routes, Measured(monitor, node.steering.inspector, late, node.config).metrics)

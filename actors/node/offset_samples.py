@@ -25,8 +25,8 @@ class Offsets(msgspec.Struct, kw_only=True):
 
 
 def lag(log: LogEnds, position: int) -> int:
-    """How many records a group still has to read. Deleted records do not count."""
-    return max(0, log.end - max(position, log.start))
+    """How many records a group still has to read. Deleted records do not count, nor do ``trailing`` offsets."""
+    return max(0, log.end - log.trailing - max(position, log.start))
 
 
 def offset_metrics(image: MetadataImage, offsets: Offsets) -> list[Metric]:

@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import Mapping
 from contextlib import suppress
 
+from logeion.console.turns import Recent
 from logeion.wire.errors import InvalidRequestError
 
 from .. import messages as m
@@ -36,6 +37,8 @@ class OffsetsGathering:
         self._lanes = lanes
         self._gathering: asyncio.Task[Offsets] | None = None
         self._answering: set[asyncio.Task[None]] = set()
+        self._unable: set[Key] = set()
+        self.stalled: Recent[list[Key]] = Recent(self._find_stalled)
 
     async def gather(self) -> Offsets:
         """The offsets that arrive in time. Concurrent callers share one gathering."""
@@ -113,14 +116,23 @@ class OffsetsGathering:
 
     async def _clients(self, question: m.DescribeLogs) -> m.LogsDescribed:
         total, connections = m.Traffic(), Counter[str]()
-        answers = await self.processes("gateway", question)
+        answers, stalled = await asyncio.gather(self.processes("gateway", question), self.stalled.get())
         for answer in answers.values():
             connections.update(answer.connections)
             for one in answer.traffic.values():
                 total.records_in += one.records_in
                 total.bytes_in += one.bytes_in
                 total.bytes_out += one.bytes_out
-        return m.LogsDescribed(logs=[], traffic={"": total} if answers else {}, connections=connections)
+        return m.LogsDescribed(
+            logs=[], traffic={"": total} if answers else {}, connections=connections, stalled=stalled
+        )
+
+    async def _find_stalled(self) -> list[Key]:
+        """The partitions led here that could take no records, at the last look too: a quick start is no stall."""
+        workers, node = await self.processes("worker", m.DescribeLogs(clients=True)), self._peers.node
+        led = {(one.topic_id, one.partition) for one in self._peers.image().partitions_of(node) if one.leader == node}
+        before, self._unable = self._unable, led.difference(*(answer.able for answer in workers.values()))
+        return list(before & self._unable)
 
     # Other hosts' Nodes
 

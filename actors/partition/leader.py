@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Hashable, Mapping, Sequence
+from functools import cached_property
 from pathlib import Path
 from typing import assert_never, cast
 
@@ -12,6 +13,7 @@ from msgspec.structs import replace
 
 from logeion.log.config import LogConfig
 from logeion.log.log import Log
+from logeion.log.records_end import RecordsEnd
 from logeion.log.store import DamageError, is_full
 from logeion.wire.batch import claims_transaction
 from logeion.wire.errors import (
@@ -21,6 +23,7 @@ from logeion.wire.errors import (
     KafkaStorageError,
     StorageError,
     UnknownServerError,
+    for_code,
 )
 
 from ..lanes.lane import Lane, LaneListener
@@ -311,7 +314,14 @@ class LeaderService:
 
     def obstacle(self) -> str:
         """Why the disk keeps this leader from taking records now; empty if it does not."""
-        return "a sync of the log hangs" if self.log.config.flush == "ack" and self.syncer.overdue else ""
+        if self._room.measure().is_short:
+            return self._room.refusal()
+        return "a sync of the log hangs" if self.syncer.overdue else ""
+
+    @cached_property
+    def records_end(self) -> RecordsEnd:
+        """The search for the last record, from which lags are counted."""
+        return RecordsEnd(self.log)
 
     def described(self) -> LogDescribed:
         """The log's figures."""
@@ -329,7 +339,6 @@ class LeaderService:
             last_stable=self.log.last_stable_offset,
             open_transactions=len(idle_ms),
             transaction_idle_ms=max([0, *idle_ms]),
-            no_room=self._room.refusal() if self._room.measure().is_short else "",
         )
 
     def _check(self, epoch: int) -> None:
@@ -382,7 +391,9 @@ class LeaderService:
 
         def on_altered(result: PartitionAltered | int) -> None:
             if not isinstance(result, PartitionAltered):
-                log.warning("%s: the ISR %s was not granted: code %d", self.name, message.isr, result)
+                # The controller refuses a proposal that another change has overtaken.
+                cause = for_code(result).name if result else "the controller did not answer"
+                log.info("%s: the ISR %s was not granted: %s", self.name, message.isr, cause)
             self._run(self.machine.altered(effect.number, result, self.loop.time()))
 
         self._propose(message, on_altered)

@@ -70,8 +70,8 @@ class LogSyncer:
 
     @property
     def overdue(self) -> bool:
-        """Whether the sync under way seems to hang."""
-        return self._runs and self._loop.time() > self._began + OVERDUE_S
+        """Whether producers have to wait for a sync that seems to hang."""
+        return self._runs and self._log.config.flush == "ack" and self._loop.time() > self._began + OVERDUE_S
 
     def sync(self, batches: int, size: int) -> None:
         """Sync all that is written; ``batches`` and ``size`` (bytes) tell how much of it is new."""

@@ -2,17 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import time
+from collections.abc import Collection, Iterator
 
 from ..messages import DescribeLogs, LogEnds, LogsDescribed
 from ..partition.actor import PartitionShell
 from ..runtime.resident import Resident
 from ..runtime.usage import usage
+from ..storage.room import Room
 from ..storage.shell import LogShell
 
+# How long one question may search for the ends of records. The other logs have their turn at the next question.
+SEARCH_S = 0.01
 
-def described(residents: Iterable[Resident], asked: DescribeLogs) -> LogsDescribed:
+
+def described(residents: Collection[Resident], asked: DescribeLogs) -> LogsDescribed:
     """The figures of the open logs. They are only read, so a paused actor has figures too."""
+    if asked.clients:
+        return LogsDescribed(logs=[], able=list(_able(residents)))
+    if not asked.own:
+        _search(residents)
     logs, closed = [], []
     for resident in residents:
         shell, spec = resident.shell, resident.spec
@@ -27,5 +36,35 @@ def described(residents: Iterable[Resident], asked: DescribeLogs) -> LogsDescrib
         end = log.high_watermark
         held_back = end - log.last_stable_offset if leads else 0
         idle_ms = shell.serving.described().transaction_idle_ms if held_back else 0
-        logs.append(LogEnds(spec.topic_id, spec.partition, log.start_offset, end, log.size, held_back, idle_ms))
+        trailing = end - shell.serving.records_end.offset if leads else 0
+        logs.append(
+            LogEnds(spec.topic_id, spec.partition, log.start_offset, end, log.size, held_back, idle_ms, trailing)
+        )
     return LogsDescribed(logs=logs, closed=closed, usage=usage() if asked.own else None)
+
+
+def _leaders(residents: Collection[Resident]) -> Iterator[tuple[Resident, PartitionShell]]:
+    for resident in residents:
+        if isinstance(shell := resident.shell, PartitionShell) and shell.serves and not resident.ending:
+            yield resident, shell
+
+
+def _able(residents: Collection[Resident]) -> Iterator[tuple[str, int]]:
+    """The partitions whose leaders could take records. All logs are on one disk, so the room is measured once."""
+    for number, (resident, shell) in enumerate(_leaders(residents)):
+        spec = resident.spec
+        if not number and Room(resident.system, spec.data_dir).measure().is_short:
+            return
+        if not resident.loop.work().paused and not (shell.serving and shell.serving.syncer.overdue):
+            assert spec.topic_id is not None and spec.partition is not None
+            yield spec.topic_id, spec.partition
+
+
+def _search(residents: Collection[Resident]) -> None:
+    ends = (shell.serving.records_end for _, shell in _leaders(residents) if shell.serving)
+    due = sorted((one for one in ends if not one.is_exact), key=lambda one: one.searched_at)
+    began = time.monotonic()
+    for one in due:
+        one.search(began)
+        if time.monotonic() > began + SEARCH_S:
+            return

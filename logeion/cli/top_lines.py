@@ -135,8 +135,8 @@ class Top:
 def _headline(overview: Answer, groups: int) -> Text:
     facts = [
         f"{total} {name.replace('_', '-')}"
-        for name in ("offline", "under_replicated")
-        if (total := overview[name]["total"])
+        for name in ("offline", "stalled", "under_replicated")
+        if (total := overview.get(name, {}).get("total"))
     ]
     controller = "no controller" if overview["controller"] is None else f"controller {overview['controller']}"
     partitions = count(overview["partitions"], "partition") + (f" ({', '.join(facts)})" if facts else "")

@@ -50,16 +50,17 @@ def host_facts(data_dir: str, cert_files: Iterable[str] = ()) -> HostFacts:
         writable=existing.is_dir() and os.access(existing, os.W_OK),
         disk_bytes=disk.used + disk.free,
         free_bytes=disk.free,
-        certificates={file: _valid_until(file) for file in cert_files if file},
+        certificates={file: valid_until(file) for file in cert_files if file},
         now=time.time(),
     )
 
 
-def _valid_until(file: str) -> float | None:
+def valid_until(file: str, *, authorities: bool = False) -> float | None:
+    """When a chain ends with its first certificate, or a list of ``authorities`` with its last; None if unreadable."""
     from cryptography import x509
 
     try:
         chain = x509.load_pem_x509_certificates(Path(file).read_bytes())
     except (OSError, ValueError):
         return None
-    return min(one.not_valid_after_utc for one in chain).timestamp()
+    return (max if authorities else min)(one.not_valid_after_utc for one in chain).timestamp()

@@ -69,7 +69,15 @@ class ClusterApi:
         cluster = msgspec.structs.asdict(self._cluster[1])
         nodes = [_with_clients(msgspec.structs.asdict(row), answers) for row in cluster["nodes"]]
         problems = {name: {"total": len(cluster[name]), "rows": _named(cluster[name])} for name in PROBLEMS}
-        healthy = cluster["healthy"] and all(node["state"] != "unreachable" for node in nodes)
+        stalled = [
+            (topic.internal, topic.name, number)
+            for answer in filter(None, answers.values())
+            for topic_id, number in answer.stalled
+            if (topic := machine.image.topic_by_id(topic_id))
+        ]
+        rows = [{"topic": name, "partition": number} for _, name, number in heapq.nsmallest(NAMED, stalled)]
+        problems["stalled"] = {"total": len(stalled), "rows": rows}
+        healthy = cluster["healthy"] and not stalled and all(node["state"] != "unreachable" for node in nodes)
         return {**cluster, **problems, "nodes": nodes, "healthy": healthy, "node": machine.node, "at_ms": at_ms}
 
     async def _topics(self, call: Call) -> object:

@@ -11,11 +11,13 @@ from collections.abc import Iterator, Mapping
 from itertools import accumulate
 
 from logeion import host
+from logeion.console.host_facts import valid_until
 from logeion.console.metrics import by_label, counter, gauge, of_partition, written
 from logeion.console.turns import next_turn
 from logeion.console.view import Metric, Sample
 
 from ... import messages as m
+from ...config import Config
 from ...runtime.usage import usage
 from ..inspector import Inspector
 from .chronicle import GAPS, Chronicle
@@ -57,7 +59,8 @@ class Totals:
 class Measured:
     """``late_ms``: an open transaction counts as hanging after this long without a batch."""
 
-    def __init__(self, monitor: Monitor, inspector: Inspector, late_ms: int) -> None:
+    def __init__(self, monitor: Monitor, inspector: Inspector, late_ms: int, config: Config) -> None:
+        self._config = config
         self._monitor, self._inspector, self._late_ms = monitor, inspector, late_ms
         self._loop = monitor.peers.system.loop
         self._totals: dict[str, Totals] = defaultdict(Totals)
@@ -73,7 +76,9 @@ class Measured:
         async with self._scraping:
             processes = self._inspector.processes()
             inspected = await self._inspector.ask_all(m.Inspect())
-            workers, gateways, of_host = await asyncio.gather(
+            stalled, certificates, workers, gateways, of_host = await asyncio.gather(
+                offsets.stalled.get(),
+                asyncio.to_thread(_certificates, self._config),
                 offsets.processes("worker", question),
                 offsets.processes("gateway", question),
                 asyncio.to_thread(self._host, [self._inspector.pid(one) for one in processes]),
@@ -84,6 +89,9 @@ class Measured:
             used = {actor: one.usage for actor, one in (workers | gateways).items() if one.usage} | {"node": usage()}
             return [
                 *_clients(names, gateways),
+                *_refusals(gateways),
+                certificates,
+                gauge("logeion_partitions_stalled", "led here, by a leader that could take no records", len(stalled)),
                 *log_metrics(names, logs, self._late_ms),
                 *self._processes(used),
                 *of_host,
@@ -168,6 +176,29 @@ def _clients(names: dict[str, str], gateways: dict[str, m.LogsDescribed]) -> Ite
     for answer in gateways.values():
         connections.update(answer.connections)
     yield by_label("kafka_server_socket_server_metrics_connection_count", "open connections", "listener", connections)
+
+
+def _refusals(gateways: dict[str, m.LogsDescribed]) -> Iterator[Metric]:
+    answers = {actor.partition("/")[2]: answer for actor, answer in gateways.items()}
+    logins = [
+        ({"listener": listener, "gateway": gateway}, count)
+        for gateway, answer in answers.items()
+        for listener, count in answer.failed_logins.items()
+    ]
+    name = "kafka_server_socket_server_metrics_failed_authentication_total"
+    yield Metric(name, "counter", "TLS handshakes and SASL logins that failed", logins)
+    denials = {gateway: answer.denials for gateway, answer in answers.items()}
+    yield by_label("logeion_acl_denials_total", "operations that ACLs have denied", "gateway", denials)
+    pauses = {gateway: answer.throttled for gateway, answer in answers.items()}
+    yield by_label("logeion_quota_pauses_total", "pauses of connections that were above a quota", "gateway", pauses)
+
+
+def _certificates(config: Config) -> Metric:
+    """Blocking."""
+    ends = {file: valid_until(file, authorities=True) for file in (config.tls.ca_file, config.cluster.ca_file) if file}
+    ends |= {file: valid_until(file) for file in config.cert_files()}
+    name, doc = "logeion_certificate_expiry_timestamp_seconds", "when a certificate expires; 0 if it cannot be read"
+    return by_label(name, doc, "file", {file: end or 0 for file, end in ends.items()})
 
 
 def log_metrics(names: dict[str, str], logs: list[m.LogEnds], late_ms: int) -> list[Metric]:

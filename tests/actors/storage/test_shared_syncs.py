@@ -276,6 +276,19 @@ def test_a_sync_that_hangs_holds_up_no_other_log(tmp_path: Path, monkeypatch: py
     asyncio.run(scenario())
 
 
+def test_a_sync_is_overdue_while_it_hangs() -> None:
+    world = SyncWorld()
+    [one] = world.serve(1)
+    world.system.loop.now = 100.0
+    one.produce()
+    world.system.loop.run()
+    assert one.syncer.runs and not one.syncer.overdue
+    world.system.loop.now += 11
+    assert one.syncer.overdue
+    world.go_on()
+    assert not one.syncer.overdue
+
+
 def _syncer(log: Log, system: System, syncs: SharedSyncs, done: Callable[[], None]) -> LogSyncer:
     def fatal(error: StorageError) -> None:
         raise error
