@@ -1,6 +1,6 @@
 """What the product asks of the operating system beyond what all systems have in the same form.
 
-``linux.py`` holds all that only Linux has, ``portable.py`` the same functions for macOS. This module alone chooses.
+``linux.py`` holds all that only Linux has, ``portable.py`` the same functions for macOS. This module chooses one.
 ``LOGEION_PORTABLE=1`` in the environment chooses the portable ones on Linux, too, so that tests cover them.
 """
 

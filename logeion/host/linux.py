@@ -1,6 +1,7 @@
 """All that only Linux has, or has in this form. ``portable.py`` has the same functions for other systems.
 
-Each function says here what it is for; its twin says only how it does the same without Linux.
+Each function says here what it is for; its twin says only how it does the same without Linux. Where this Python,
+C library or kernel lacks a call, only the function that needs the call takes another way (docs/platforms.md).
 """
 
 from __future__ import annotations
@@ -8,6 +9,7 @@ from __future__ import annotations
 import array
 import contextlib
 import ctypes
+import errno
 import functools
 import os
 import resource
@@ -21,7 +23,7 @@ from pathlib import Path
 
 from setproctitle import setproctitle
 
-from . import cgroups
+from . import cgroups, portable
 
 PR_SET_PDEATHSIG, PR_SET_CHILD_SUBREAPER = 1, 36
 DESCRIPTORS_MAX = 1 << 20
@@ -31,11 +33,24 @@ SYNC_FILE_RANGE_WAIT_BEFORE, SYNC_FILE_RANGE_WRITE = 1, 2
 EXT4_SUPER_MAGIC = 0xEF53
 # Kernels before 5.8 lose what syncfs should report of files, and some later ones what it should report of the journal.
 SYNCFS_SINCE = 6
+# What an old kernel, a container's filter or a file system answers to a call that it does not offer.
+NOT_OFFERED = frozenset((errno.ENOSYS, errno.EPERM, errno.EOPNOTSUPP, errno.EINVAL, errno.EXDEV))
+_LISTS_CHILDREN = os.path.exists("/proc/thread-self/children")
 
 
 def _prctl(option: int, value: int) -> None:
     if _libc.prctl(option, value, 0, 0, 0) != 0:
         raise OSError(ctypes.get_errno(), f"prctl({option}) failed")
+
+
+def _if_offered(name: str, *arguments: int) -> int | None:
+    """The result of this function of ``os``; None if Python was built without it, or the system does not offer it."""
+    try:
+        return int(getattr(os, name)(*arguments)) if hasattr(os, name) else None
+    except OSError as error:
+        if error.errno in NOT_OFFERED:
+            return None
+        raise
 
 
 # A tree of processes ----------------------------------------------------------------------------------------------
@@ -86,10 +101,16 @@ def raise_descriptor_limit() -> None:
 
 def children(pid: int) -> list[int]:
     """The direct children of a process."""
+    if not _LISTS_CHILDREN:
+        return [int(name) for name in os.listdir("/proc") if name.isdigit() and _is_child(int(name), pid)]
     try:
         return [int(child) for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
     except (FileNotFoundError, ProcessLookupError):
         return []
+
+
+def _is_child(pid: int, parent: int) -> bool:
+    return _stat(f"/proc/{pid}/stat")[1:2] == [str(parent)]
 
 
 def descendants(pids: Iterable[int]) -> list[int]:
@@ -111,25 +132,30 @@ def watch_ends(pids: Sequence[int], life: Path) -> dict[int, int]:
     The last of ``pids`` listens at the unix socket ``life``, and ends when one of the others does. Raises
     ``ProcessLookupError`` if one has ended already.
     """
-    return {os.pidfd_open(pid): pid for pid in pids}
+    ends = {held: pid for pid in pids if (held := _if_offered("pidfd_open", pid)) is not None}
+    if ends:
+        return ends
+    with short_name(life) as name:
+        return portable.watch_ends(pids, Path(name))
 
 
 def kill_child(pid: int, parent: int) -> bool:
     """Kill this process if it is a child of ``parent``. Returns whether it was: another process may have the pid."""
+    held = None
     try:
-        held = os.pidfd_open(pid)
-    except OSError:
-        return False
-    try:
-        fields = _stat(f"/proc/{pid}/stat")
-        if not fields or int(fields[1]) != parent:
+        held = _if_offered("pidfd_open", pid)
+        if not _is_child(pid, parent):
             return False
-        signal.pidfd_send_signal(held, signal.SIGKILL)
+        if held is None:
+            os.kill(pid, signal.SIGKILL)
+        else:
+            signal.pidfd_send_signal(held, signal.SIGKILL)
         return True
     except OSError:
         return False
     finally:
-        os.close(held)
+        if held is not None:
+            os.close(held)
 
 
 def parent_start() -> str:
@@ -330,7 +356,11 @@ def first_outgoing_port() -> int:
 # Linux reads ahead in windows of this size: if the first byte of one is cached, nearly always all of it is.
 WINDOW = 131_072
 # What is read into it is never looked at.
-_PROBE = bytearray(1)
+_PROBE = ctypes.create_string_buffer(1)
+_PROBE_IOVEC = (ctypes.c_size_t * 2)(ctypes.addressof(_PROBE), 1)
+RWF_NOWAIT = 8
+# From the C library, because conda-forge's Python has no flags for ``os.preadv``.
+_preadv2 = getattr(_libc, "preadv64v2", getattr(_libc, "preadv2", None))
 
 
 def write_pieces(fd: int, pieces: Sequence[bytes | bytearray | memoryview], at: int) -> int:
@@ -343,14 +373,12 @@ def is_cached(fd: int, position: int, size: int) -> bool:
 
     Reads one byte in each readahead window, which takes a microsecond and touches no disk.
     """
+    if _preadv2 is None:
+        return True
     last = position + size - 1
     for at in (*range(position, last, WINDOW), last):
-        try:
-            os.preadv(fd, (_PROBE,), at, os.RWF_NOWAIT)
-        except BlockingIOError:
-            return False
-        except OSError:
-            return True
+        if _preadv2(fd, _PROBE_IOVEC, 1, ctypes.c_int64(at), RWF_NOWAIT) < 0:
+            return ctypes.get_errno() != errno.EAGAIN
     return True
 
 
@@ -366,6 +394,24 @@ def load(fd: int, position: int, size: int) -> None:
 def sync_data(fd: int) -> None:
     """Wait until the file's bytes and its size are on the device."""
     os.fdatasync(fd)
+    _check_journal(fd)
+
+
+def _check_journal(fd: int) -> None:
+    """Raise ``OSError`` if this file is on an ext4 whose journal has failed.
+
+    Only a sync that waits for a failing commit gets its error. A later sync succeeds, although its file's new size was
+    in that commit. Removing an attribute that does not exist needs a working journal, and changes nothing.
+    """
+    try:
+        os.removexattr(fd, "user.logeion.absent")
+    except OSError as error:
+        if error.errno not in (errno.EROFS, errno.EIO) or not _is_ext4(f"/proc/self/fd/{fd}"):
+            return
+        if not os.fstatvfs(fd).f_flag & os.ST_RDONLY:
+            raise
+        # This fails if an error has made the file system read-only, but not if it was mounted so.
+        os.fsync(fd)
 
 
 def begin_writing(fd: int) -> None:
@@ -376,8 +422,10 @@ def begin_writing(fd: int) -> None:
 def can_sync_all(path: str) -> bool:
     """Whether ``sync_all`` makes this directory's file system durable and reports every error: ext4 on a recent
     kernel."""
-    if int(os.uname().release.partition(".")[0]) < SYNCFS_SINCE:
-        return False
+    return int(os.uname().release.partition(".")[0]) >= SYNCFS_SINCE and _is_ext4(path)
+
+
+def _is_ext4(path: str) -> bool:
     found = (ctypes.c_long * 64)()  # a struct statfs, which begins with the type of the file system
     return _libc.statfs(os.fsencode(path), found) == 0 and found[0] == EXT4_SUPER_MAGIC
 
@@ -387,6 +435,8 @@ def sync_all(path: str) -> None:
     fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         _raise_if(_libc.syncfs(fd))
+        # On Linux 6.1 syncfs succeeds without writing, once an error has stopped the file system.
+        sync_names(fd)
     finally:
         os.close(fd)
 
@@ -428,12 +478,14 @@ def give_back_memory() -> None:
 def sync_names(fd: int) -> None:
     """Wait until the names in this open directory are on the device."""
     os.fsync(fd)
+    _check_journal(fd)
 
 
 def copy_range(source: int, target: int, size: int, at: int) -> int:
     """Copy up to ``size`` bytes at position ``at`` of one file to the same position of the other. Returns the bytes
     copied; 0 at the source's end."""
-    return os.copy_file_range(source, target, size, at, at)
+    copied = _if_offered("copy_file_range", source, target, size, at, at)
+    return portable.copy_range(source, target, size, at) if copied is None else copied
 
 
 @functools.cache
@@ -444,8 +496,16 @@ def boot_id() -> str:
 
 
 def ignores_case(directory: Path) -> bool:
-    """Whether the disk takes two names in this directory for one if they differ only in case."""
-    return False
+    """Whether the disk takes two names in this directory for one if they differ only in case.
+
+    A Mac's folder in a container does. That folder is a mount point, so only the names inside it can tell.
+    """
+    try:
+        names = set(os.listdir(directory))
+    except OSError:
+        return False
+    other = min({name.swapcase() for name in names if name.isascii()} - names, default="")
+    return bool(other) and os.path.lexists(directory / other)
 
 
 # Standard output --------------------------------------------------------------------------------------------------
