@@ -6,7 +6,10 @@ Input: what each member subscribes to, the partitions of each topic, what each m
 
 from __future__ import annotations
 
+import heapq
 from collections.abc import Callable, Mapping
+from functools import cache
+from operator import itemgetter
 
 Partitions = set[tuple[str, int]]
 Assignor = Callable[[Mapping[str, set[str]], Mapping[str, int], Mapping[str, Partitions]], dict[str, Partitions]]
@@ -29,31 +32,64 @@ def uniform(
                 target[owner].add((topic, number))
             else:
                 free.append((topic, number))
-    subscribers = {topic: sorted(m for m, wanted in subscriptions.items() if topic in wanted) for topic in topics}
+    subscribers = _subscribers(subscriptions)
+    loads = _Loads(target)
     for topic, number in free:
-        if subscribers[topic]:
-            least = min(subscribers[topic], key=lambda m: (len(target[m]), m))
-            target[least].add((topic, number))
+        if topic in subscribers:
+            target[loads.emptiest(subscribers[topic])].add((topic, number))
     _level(target, subscribers)
     return target
 
 
-def _level(target: dict[str, Partitions], subscribers: Mapping[str, list[str]]) -> None:
+def _subscribers(subscriptions: Mapping[str, set[str]]) -> dict[str, frozenset[str]]:
+    """The members of each topic that has any. Topics with the same members share one set."""
+    alike: dict[frozenset[str], list[str]] = {}
+    for member, wanted in subscriptions.items():
+        alike.setdefault(frozenset(wanted), []).append(member)
+    kinds: dict[str, list[int]] = {}
+    for number, topics in enumerate(alike):
+        for topic in topics:
+            kinds.setdefault(topic, []).append(number)
+    members = list(alike.values())
+    united = cache(lambda *numbers: frozenset(member for number in numbers for member in members[number]))
+    return {topic: united(*numbers) for topic, numbers in kinds.items()}
+
+
+class _Loads:
+    """Finds the member with the fewest partitions in ``target``. A heap corrects an entry when it comes to the top."""
+
+    def __init__(self, target: Mapping[str, Partitions]) -> None:
+        self._target = target
+        self._heaps: dict[frozenset[str], list[tuple[int, str]]] = {}
+
+    def emptiest(self, members: frozenset[str]) -> str:
+        heap = self._heaps.get(members)
+        if heap is None:
+            heap = self._heaps[members] = sorted((len(self._target[member]), member) for member in members)
+        while (load := len(self._target[member := heap[0][1]])) != heap[0][0]:
+            heapq.heapreplace(heap, (load, member))
+        return member
+
+
+def _level(target: dict[str, Partitions], subscribers: Mapping[str, frozenset[str]]) -> None:
     """Move single partitions from the fullest to the emptiest member that may have them, as long as that helps."""
-    moving = True
-    while moving:
-        moving = False
-        for giver in sorted(target, key=lambda m: (-len(target[m]), m)):
-            for topic in sorted({t for t, _ in target[giver]}):
-                taker = min(subscribers[topic], key=lambda m: (len(target[m]), m))
+    moved = True
+    while moved:
+        moved, loads = False, _Loads(target)
+        givers = sorted((-len(partitions), member) for member, partitions in target.items())
+        # Each giver offers each partition once in a round: topics by name, and their highest partitions first.
+        offers = cache(lambda member: iter(sorted(sorted(target[member], reverse=True), key=itemgetter(0))))
+        least = min(map(len, target.values()), default=0)
+        while givers and -givers[0][0] > least + 1:
+            _, giver = heapq.heappop(givers)
+            for partition in offers(giver):
+                taker = loads.emptiest(subscribers[partition[0]])
                 if len(target[giver]) - len(target[taker]) > 1:
-                    partition = max(p for p in target[giver] if p[0] == topic)
                     target[giver].remove(partition)
                     target[taker].add(partition)
-                    moving = True
+                    heapq.heappush(givers, (-len(target[giver]), giver))
+                    moved = True
                     break
-            if moving:
-                break
 
 
 def range_(
@@ -65,17 +101,19 @@ def range_(
     """
     target: dict[str, Partitions] = {member: set() for member in subscriptions}
 
+    @cache
     def place(member: str) -> tuple[int, int, str]:
         had = [number for _, number in previous.get(member, ())]
         return (0, min(had), member) if had else (1, 0, member)
 
+    subscribers, ordered = _subscribers(subscriptions), cache(lambda members: sorted(members, key=place))
     for topic in sorted(topics):
-        members = sorted((m for m, wanted in subscriptions.items() if topic in wanted), key=place)
+        members = ordered(subscribers.get(topic, frozenset()))
         if not members:
             continue
         share, more = divmod(topics[topic], len(members))
         at = 0
-        for index, member in enumerate(members):
+        for index, member in enumerate(members[: topics[topic]]):
             count = share + (index < more)
             target[member].update((topic, number) for number in range(at, at + count))
             at += count
