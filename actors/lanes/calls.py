@@ -13,7 +13,7 @@ from logeion.wire.buffers import Buffer
 from ..messages import AnyMessage, Message, Refused
 from .carrier import Carrier
 from .errors import LaneBusy, LaneClosed, LaneError, LaneTimeout, RefusedError
-from .frames import LANE_SHIFT, REQUEST_MAX, pack
+from .frames import HEADER_MAX, LANE_SHIFT, REQUEST_MAX, pack, too_large
 
 REQUESTS_MAX = 1024
 BYTES_MAX = 32 * 1024 * 1024
@@ -69,7 +69,7 @@ class Calls:
     def ask(
         self, message: Message, payload: Sequence[Buffer], on_reply: OnReply, timeout_s: float, on_sent: OnSent | None
     ) -> int:
-        """Send a request, or let it wait for room. Returns its number, or 0 if too many requests wait."""
+        """Send a request, or let it wait for room. Returns its number, or 0 if it is refused here."""
         lane, calls, queue = self._lane, self._calls, self._queue
         if queue and len(queue) >= QUEUED_MAX:
             if on_sent is not None:
@@ -81,6 +81,11 @@ class Calls:
             number = number % REQUEST_MAX + 1
         self._number = number
         buffers, size = pack(self._at << LANE_SHIFT | number, message, payload)
+        if size > HEADER_MAX and (refusal := too_large(buffers)):
+            if on_sent is not None:
+                on_sent()
+            lane.loop.call_soon(on_reply, RefusedError(refusal.code, refusal.reason))
+            return 0
         call = calls[number] = _Call(on_reply, size)
         self._expect(number, lane.loop.time() + timeout_s)
         if not queue and self._fits(call):

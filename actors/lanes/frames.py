@@ -13,8 +13,9 @@ import struct
 from collections.abc import Sequence
 
 from logeion.wire.buffers import Buffer
+from logeion.wire.errors import UnknownServerError
 
-from ..messages import AnyMessage, Message, decode, encode
+from ..messages import AnyMessage, Message, Refused, decode, encode
 from .stream import FrameError
 
 PREFIX = struct.Struct(">IIQ")
@@ -45,6 +46,15 @@ def pack(number: int, message: Message, payload: Sequence[Buffer]) -> tuple[list
     size = sum(map(len, payload))
     head = PREFIX.pack(8 + len(body), size, number) + body
     return [head, *payload], len(head) + size
+
+
+def too_large(buffers: Sequence[Buffer]) -> Refused | None:
+    """The refusal for a packed message that no peer takes. Sent, it would close all lanes of its connection."""
+    size = len(buffers[0]) - _LENGTHS.size
+    if size <= HEADER_MAX:
+        return None
+    reason = f"a message of {size} bytes between two actors; {HEADER_MAX} are allowed: ask for less in one request"
+    return Refused(code=UnknownServerError.code, reason=reason)
 
 
 def unpack(data: memoryview) -> tuple[int, AnyMessage, memoryview]:

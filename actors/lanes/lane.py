@@ -24,7 +24,7 @@ from .calls import Calls, OnReply, OnSent
 from .carrier import Carrier
 from .door import Door
 from .errors import LaneBusy, LaneClosed, LaneError, LaneTimeout, RefusedError
-from .frames import ANSWER, LANE_SHIFT, PREFIX, measure, pack, unpack
+from .frames import ANSWER, HEADER_MAX, LANE_SHIFT, PREFIX, measure, pack, too_large, unpack
 from .stream import Frame
 from .taps import taps
 
@@ -233,6 +233,8 @@ class Lane:
                 # The connection may call ``on_sent`` while another actor's code runs.
                 on_sent = partial(self._enter, on_sent)
             buffers, size = pack(self._number << LANE_SHIFT | number, message, payload)
+            if size > HEADER_MAX and number & ANSWER and (refusal := too_large(buffers)):
+                buffers, size = pack(self._number << LANE_SHIFT | number, refusal, ())
             self._carrier.send(self._number, buffers, size, on_sent)
         elif on_sent is not None:
             on_sent()

@@ -37,6 +37,8 @@ IOV_MAX = 64
 FILE_CHUNK = 1024 * 1024
 # How much one socket may move in one turn of the loop before the others have theirs.
 TURN_BYTES = 4 * 1024 * 1024
+# A system call that sends counts as at least so many bytes: a response may consist of thousands of small ranges.
+CALL_BYTES = 8 * 1024
 # An untrusted client may send only this many bytes of small requests in one turn, because each request costs far more
 # than its bytes. The leaders' answers wait behind the requests of all clients. So do the pings of Node, which kills a
 # process that answers too late.
@@ -330,7 +332,8 @@ class FrameStream:
                 first()
                 continue
             try:
-                budget -= self._send_file(first) if isinstance(first, FileRange) else self._send_memory()
+                sent = self._send_file(first) if isinstance(first, FileRange) else self._send_memory()
+                budget -= max(sent, CALL_BYTES)
             except (BlockingIOError, InterruptedError):
                 break
             except OSError as error:

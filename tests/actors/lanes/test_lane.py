@@ -340,3 +340,21 @@ def test_the_last_answer_of_an_actor_arrives_although_the_news_of_its_end_is_fas
         assert [type(reply) for reply in replies] == [Done, LaneClosed]
 
     run(tmp_path, body)
+
+
+def test_too_large_a_request_or_answer_is_refused_and_the_connection_stays(tmp_path: Path) -> None:
+    async def body(server: Server, path: Path) -> None:
+        lane, large = await dial(asyncio.get_running_loop(), path), StateChanged(state="x" * (17 << 20))
+        with pytest.raises(RefusedError, match="are allowed"):
+            await lane.request(large, timeout_s=30)
+        asking = asyncio.ensure_future(lane.request(StateChanged(state="silent"), timeout_s=30))
+        while not server.unanswered:
+            await lane.request(Ping(), timeout_s=30)
+        [(far, request)] = server.unanswered
+        far.reply(request, large)
+        with pytest.raises(RefusedError, match="are allowed"):
+            await asking
+        assert await lane.request(Ping(), timeout_s=30) == Pong()
+        lane.close()
+
+    run(tmp_path, body)
