@@ -18,6 +18,10 @@ ASSIGNMENT_VERSION_MAX = 3
 TopicPartition = tuple[str, int]
 
 
+# The most topics and partitions that are read of one subscription or assignment. One step reads them all.
+ITEMS_MAX = 60_000
+
+
 class Subscription(NamedTuple):
     """What a member wants, and what it holds while it joins; ``generation`` is the one in which it got that."""
 
@@ -41,6 +45,7 @@ class _Reader:
     def __init__(self, data: bytes) -> None:
         self.data = data
         self.at = 0
+        self._items = 0
 
     def _take(self, size: int) -> bytes:
         end = self.at + size
@@ -60,6 +65,9 @@ class _Reader:
         count = self.int32()
         if count < 0 or count * least > len(self.data) - self.at:
             raise ValueError(f"{count} items do not fit into {len(self.data) - self.at} bytes")
+        self._items += count
+        if self._items > ITEMS_MAX:
+            raise ValueError(f"{self._items} topics and partitions; {ITEMS_MAX} are allowed")
         return count
 
     def string(self) -> str | None:

@@ -66,6 +66,8 @@ SLICE_ATTEMPTS = 3
 
 # The most bytes of records in one response, whatever the client asks for (Kafka's fetch.max.bytes of the broker).
 RESPONSE_MAX = 57_671_680
+# The most partitions with records in one response. Each holds a file open until its records are sent.
+SLICES_MAX = 2_048
 
 # The least time to confirm that this node leads, even if the client's own wait ends sooner.
 SHORTEST_CONFIRM_S = 1.0
@@ -129,6 +131,7 @@ class FetchCall:
     def _decide(self, reading: _Reading, final: bool) -> None:
         now = self.gateway.now_ms()
         enough = reading.failed or reading.size >= self.request.min_bytes or not self._topics
+        enough = enough or len(reading.slices) == SLICES_MAX
         if not enough and not final and now < self.deadline_ms:
             reading.release()
             if not self._find_out(reading):
@@ -410,7 +413,7 @@ class _Reading:
             raise OffsetOutOfRangeError(f"offset {offset} is before the log's start {state.log_start}")
         # The first batch of a response is sent whatever its size; otherwise a large one could never be read (KIP-74).
         limit = min(asked.partition_max_bytes, room)
-        if limit <= 0 and self.size:
+        if (limit <= 0 and self.size) or len(self.slices) == SLICES_MAX:
             return
         try:
             if self.call.request.isolation_level == READ_COMMITTED:

@@ -126,9 +126,10 @@ class Commit:
                     )
                 )
 
-    def checked(self) -> list[m.OffsetToCommit]:
+    def checked(self, group: str) -> list[m.OffsetToCommit]:
         """The valid offsets. Raises ``InvalidCommitOffsetSizeError`` if they do not fit into one batch."""
-        if len(self._offsets) > MOST_OFFSETS or self._size > MOST_BYTES:
+        # The key of each record has the group's id.
+        if len(self._offsets) > MOST_OFFSETS or max(self._size, len(group.encode()) * len(self._offsets)) > MOST_BYTES:
             raise InvalidCommitOffsetSizeError(f"{len(self._offsets)} offsets are too many for one commit")
         return self._offsets
 
@@ -156,7 +157,7 @@ async def offset_commit(
             generation=request.generation_id_or_member_epoch,
             member_id=request.member_id,
             instance_id=request.group_instance_id,
-            offsets=commit.checked(),
+            offsets=commit.checked(request.group_id),
         )
         # Sent even without a valid offset: a commit counts as the member's heartbeat, and the group may refuse it.
         answer = await gateway.groups.ask(request.group_id, message, m.OffsetsCommitted, COMMIT_S)
@@ -248,7 +249,8 @@ async def _grouped(offsets: list[m.OffsetToCommit]) -> dict[str, list[m.OffsetTo
 async def _ask(gateway: GatewayState, message: m.FetchOffsets, deadline: Deadline) -> list[m.OffsetToCommit]:
     """The group's committed offsets. Raises ``KafkaError``, also for an error code in the answer."""
     wanted = message.partitions or []
-    if len(wanted) > most_named(gateway.config) or sum(len(name) for name, _ in wanted) > MOST_BYTES:
+    characters = sum([len(name) async for name, _ in paced(wanted)])
+    if len(wanted) > most_named(gateway.config) or characters > MOST_BYTES:
         raise InvalidRequestError(f"{len(wanted)} partitions of one group are too many, or their names too long")
     offsets = []
     for piece in _pieces(message):

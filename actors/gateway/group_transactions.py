@@ -52,7 +52,7 @@ async def txn_offset_commit(
     try:
         if not request.group_id:
             raise InvalidGroupIdError("the group id is empty")
-        if offsets := commit.checked():
+        if offsets := commit.checked(request.group_id):
             answer = await _commit(gateway, request, offsets, add=header.api_version >= ADDS_SINCE)
             commit.answer(answer.code, answer.codes)
     except KafkaError as error:

@@ -55,7 +55,7 @@ if TYPE_CHECKING:
 IDS_SINCE = 13
 # The batches of a large request that are under way at once. If none is answered for ``STUCK_S``, they wait for a leader
 # or a disk, and as many again are sent.
-WINDOW, STUCK_S = 128, 0.1
+WINDOW, STUCK_S = 64, 0.1
 
 # Producer id, producer epoch and base sequence of a batch.
 _PRODUCER = struct.Struct(">qhi").unpack_from

@@ -19,6 +19,8 @@ from .states import PREPARE_COMMIT
 log: logging.Logger = logging.getLogger(__name__)
 
 WRITE_MS = 5_000
+# The markers of one transaction that are sent in one turn of the loop, and the pause in which their leaders write them.
+TOGETHER, BETWEEN_S = 32, 0.002
 # The pause before the next attempt grows by ``PAUSE_S`` with each failure.
 PAUSE_S, PAUSE_MAX_S = 0.01, 0.5
 # The failed attempts between two warnings about one marker.
@@ -50,9 +52,14 @@ class Markers:
         """Begin to write this transaction's markers."""
         # One more than the partitions, so that a transaction without partitions ends too.
         self._missing[mark.transactional_id] = len(mark.transaction.partitions) + 1
-        for partition in sorted(mark.transaction.partitions):
-            self._send(mark, partition, 0)
+        self._send_some(mark, sorted(mark.transaction.partitions, reverse=True))
         self._count(mark)
+
+    def _send_some(self, mark: Mark, unsent: list[NamedPartition]) -> None:
+        for _ in range(min(TOGETHER, len(unsent))):
+            self._send(mark, unsent.pop(), 0)
+        if unsent:
+            self._loop.call_later(BETWEEN_S, self._send_some, mark, unsent)
 
     def _send(self, mark: Mark, partition: NamedPartition, failures: int) -> None:
         topics, transaction = self._topics, mark.transaction

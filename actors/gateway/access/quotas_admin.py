@@ -109,7 +109,7 @@ async def describe_client_quotas(
 ) -> apis.DescribeClientQuotasResponse:
     """Handler of DescribeClientQuotas. A strict filter leaves out entities with further types."""
     try:
-        _check_types([one.entity_type async for one in paced(request.components)], UnsupportedVersionError)
+        _check_types([one.entity_type for one in request.components[:PARTS_MAX]], UnsupportedVersionError)
         async for one in paced(request.components):
             if one.match_type not in ((DEFAULT, ANY) if one.match is None else (EXACT,)):
                 raise InvalidRequestError("a filter must have the match type 0 and a name, or 1 or 2 and no name")

@@ -1,0 +1,100 @@
+"""No handler does work that grows with its request in one turn of the loop. The clock counts lines of code."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from collections.abc import Awaitable
+from pathlib import Path
+from typing import Any
+from unittest.mock import AsyncMock
+
+import pytest
+
+from logeion.actors import messages as m
+from logeion.actors.config import AclsSection, Config
+from logeion.actors.gateway import pace, requests
+from logeion.actors.gateway.access.rules import DIRECT, guarded
+from logeion.actors.gateway.dispatch import HANDLERS
+from logeion.actors.gateway.state import GatewayState
+from logeion.actors.lanes.lane import RefusedError
+from logeion.wire.apis import APIS, Api
+from logeion.wire.codec import RequestHeader
+from logeion.wire.errors import NotCoordinatorError
+from tests.actors.gateway.gateway_world import RECORDS, Client, World
+from tests.wire.large import arrays, filled, version_of
+
+ELEMENTS, STEP_LINES = 800, 200
+
+
+async def longest_turn(work: Awaitable[Any]) -> int:
+    """The most lines of the gateway that run in one turn."""
+    lines = longest = 0
+
+    def count(frame: Any, event: str, argument: Any) -> Any:
+        nonlocal lines
+        lines += event == "line"
+        return count
+
+    def choose(frame: Any, event: str, argument: Any) -> Any:
+        name = frame.f_code.co_filename
+        return count if "/actors/gateway/" in name and "/tests/" not in name else None
+
+    asyncio.get_running_loop().time = lambda: lines * pace.STEP_S / STEP_LINES
+    task, tracer = asyncio.ensure_future(work), sys.gettrace()
+    sys.settrace(choose)
+    try:
+        while not task.done():
+            before = lines
+            await asyncio.sleep(0)
+            longest = max(longest, lines - before)
+    finally:
+        sys.settrace(tracer)
+    task.result()
+    return longest
+
+
+@pytest.mark.parametrize("allowed", [True, False])
+@pytest.mark.parametrize("api", [api for api in APIS.values() if api.name not in DIRECT], ids=lambda api: api.name)
+def test_no_turn_has_a_line_for_each_element(
+    api: Api, allowed: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(requests, "TOGETHER", 4)
+
+    async def run(path: tuple[str, ...]) -> int:
+        config = Config(acls=AclsSection(enabled=True, allow_if_no_acl=allowed))
+        gateway = GatewayState(node=1, config=config, data_dir=tmp_path, loop=asyncio.get_running_loop())
+        gateway.apply(0, len(RECORDS), RECORDS, False)
+        gateway.ask_controller = AsyncMock(side_effect=RefusedError(42, "no"))
+
+        async def elsewhere(*arguments: object) -> None:
+            raise NotCoordinatorError
+
+        gateway.groups.home = gateway.groups.ask_all = elsewhere
+        client, header = Client(), RequestHeader(api.key, version_of(api), 1, "c", 0)
+        client.principal = "User:u"
+        return await longest_turn(guarded(HANDLERS)[api.key](gateway, client, header, filled(api, path, ELEMENTS)))
+
+    for path in arrays(api.request, version_of(api)):
+        assert asyncio.run(run(path)) < ELEMENTS, path
+
+
+@pytest.mark.asyncio
+async def test_the_controller_gets_many_topics_in_pieces_and_the_results_keep_their_order() -> None:
+    world, sizes = World(), []
+
+    def decide(asked: m.DeleteTopics) -> m.TopicsChanged:
+        sizes.append(len(asked.names + asked.topic_ids))
+        return m.TopicsChanged(results=[m.TopicResult(name=one) for one in asked.names + asked.topic_ids], committed=1)
+
+    world.controller, names = decide, [*map(str, range(1_000))]
+    message = m.DeleteTopics(names=names[:600], topic_ids=names[600:])
+    deadline = requests.Deadline(5)
+    reply, _ = await requests.ask_in_pieces(world, message, ["names", "topic_ids"], m.TopicsChanged, deadline)
+    assert [one.name for one in reply.results] == names and max(sizes) == requests.PIECE
+
+
+@pytest.mark.asyncio
+async def test_what_a_request_names_many_times_is_read_once() -> None:
+    read = AsyncMock(side_effect=str.upper)
+    assert await requests.each_once("abab", read) == [*"ABAB"] and read.call_count == 2
