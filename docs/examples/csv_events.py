@@ -75,7 +75,8 @@ def amount_of(text: str, decimal: str | None) -> float:
     readings = set()
     for mark in decimal or ".,":
         groups = rf"[\s'\u2019{'.,'.replace(mark, '')}]"
-        if re.fullmatch(rf"[-+]?(?=.?\d)(\d*|[1-9]\d?\d?({groups}\d{{3}})+)([{mark}]\d+)?([eE][-+]?\d+)?", bare):
+        whole = rf"\d*|[1-9]\d?\d?({groups}\d{{3}})+(?![eE])"
+        if re.fullmatch(rf"[-+]?(?=.?\d)({whole})([{mark}]\d+)?([eE][-+]?\d+)?", bare):
             readings.add(float(re.sub(groups, "", bare).replace(mark, ".")))
     if len(readings) > 1:
         raise ValueError(f"the amount {text!r} has two readings; name the decimal mark by --decimal")

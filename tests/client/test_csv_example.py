@@ -34,5 +34,6 @@ def test_a_doubtful_row_is_refused_with_its_line(tmp_path, amount, said):
         list(rows(tmp_path / "a.csv"))
 
 
-def test_a_named_decimal_mark_decides():
+def test_a_named_decimal_mark_or_an_exponent_decides():
     assert [amount_of("1.234", mark) for mark in ".,"] == [1.234, 1234]
+    assert amount_of("1.200E+01", None) == 12
