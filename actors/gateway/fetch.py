@@ -39,6 +39,7 @@ from logeion.wire.errors import (
     UnknownTopicOrPartitionError,
     for_code,
 )
+from logeion.wire.records import build_batch
 
 from ..lanes.kept_lane import raise_errors
 from ..messages import Advanced, ReadFailed
@@ -415,8 +416,9 @@ class _Reading:
         limit = min(asked.partition_max_bytes, room)
         if (limit <= 0 and self.size) or len(self.slices) == SLICES_MAX:
             return
+        committed = self.call.request.isolation_level == READ_COMMITTED
         try:
-            if self.call.request.isolation_level == READ_COMMITTED:
+            if committed:
                 piece, aborted = _committed(link.view, state, offset, max(limit, 0))
             else:
                 piece, aborted = _uncommitted(link.view, state, offset, max(limit, 0)), []
@@ -426,6 +428,9 @@ class _Reading:
             link.gateway.suspicion.tell(ReadFailed(topic_id=link.key[0], partition=link.key[1], offset=offset))
             raise KafkaStorageError(str(error)) from error
         if piece is None:
+            if empty := _last_gap(link.view, state, offset, committed):
+                self.size += len(empty)
+                result.records = empty
             self.waits.append((link, max(offset, state.high_watermark)))
             return
         if self.size and piece.size > limit:
@@ -478,6 +483,22 @@ def _committed(
                 AbortedTransaction(producer_id=one.producer_id, first_offset=one.first_offset) for one in aborted
             ]
     raise KafkaStorageError(f"the segments of {view.directory} were replaced while they were read")
+
+
+def _last_gap(view: LogView, state: Advanced, offset: int, committed: bool) -> bytes:
+    """An empty batch for a gap that no readable batch follows, as after ``log accept-loss``; else no bytes.
+
+    Clients move on only by batches. Without this one they would not reach the partition's end before its next record.
+    """
+    held = committed and state.unstable_from >= 0
+    end, segment = (state.unstable_from, state.stable_segment) if held else (state.high_watermark, state.segment)
+    if not offset < end == segment:
+        return b""
+    try:
+        view.check_gap(offset, end)
+    except StorageError:
+        return b""  # this gap is damage, and a repair may bring its records back
+    return build_batch([], base_offset=end - 1, last_offset=end - 1)
 
 
 def _check_gap(link: Link, piece: ByteRange, offset: int) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import itertools
 import random
 import re
@@ -15,11 +16,15 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from click.testing import CliRunner
+from confluent_kafka import Consumer
+from confluent_kafka import TopicPartition as Place
 from msgspec.structs import replace
 
 from logeion import Acl, Client, TopicPartition, aio, connect
 from logeion.cli.backups import archive, cut, refill, restore, shared
 from logeion.cli.common import CliError, run_client
+from logeion.cli.main import cli
 from logeion.client.errors import DeadlineError
 from logeion.client.operations import Operations
 from logeion.testing import cluster
@@ -235,6 +240,29 @@ def test_a_back_up_during_a_reassignment_saves_the_replicas_of_the_target(tmp_pa
             until(lambda: target not in client.admin.cluster().brokers, 30)
         run("backup", "create", tmp_path, name, "-b", address)
     assert archive.read_manifest(tmp_path).topics[0].replicas == 1
+
+
+def test_a_partition_whose_last_records_were_given_up_is_read_to_its_end_and_saved(tmp_path: Path) -> None:
+    with cluster(1, {"scrub.interval_ms": "100"}) as node, connect(node.bootstrap) as client:
+        case = Case(node.bootstrap, client, node.topic(), tmp_path)
+        for value in (b"kept", b"lost", b"lost"):
+            case.send(value)
+        [log] = node.folder.glob(f"**/{case.name}-0/*.log")
+        with log.open("r+b") as file:
+            file.write(log.read_bytes().replace(b"lost", b"LOST"))
+        accept = ["log", "accept-loss", str(log.parent), "--yes"]
+        until(lambda: CliRunner().invoke(cli, accept).exit_code == 0, 60, "the node to find the damage")
+        case.save()
+        assert archive.read_manifest(tmp_path).topics[0].partitions[0].end == 3
+        case.restore()
+        assert case.restored() == values(node.bootstrap, case.name) == [b"kept"]
+        assert run("consume", case.name, "--from", "-1", "-b", node.bootstrap) == "kept\n"
+        other = Consumer({"bootstrap.servers": node.bootstrap, "group.id": "other", "enable.partition.eof": True})
+        with contextlib.closing(other):
+            other.assign([Place(case.name, 0, 1)])
+            assert other.poll(30).error().name() == "_PARTITION_EOF"
+            case.send(b"next", by=client.producer())
+            assert other.poll(30).value() == b"next"
 
 
 def test_a_restore_that_cannot_succeed_changes_nothing(case: Case) -> None:

@@ -1,0 +1,22 @@
+"""A fetch may pass a gap at the end of a log only if that gap is meant."""
+
+from msgspec.structs import replace
+
+from logeion.actors.gateway.fetch import _last_gap
+from logeion.log import gaps
+from logeion.log.files import Files
+from logeion.log.store import Store
+from logeion.log.view import LogView
+from logeion.wire.batch import read_header
+from tests.actors.gateway.test_fetch import state
+
+
+def test_only_an_allowed_gap_is_passed_and_no_open_transaction(tmp_path):
+    view, at_end = LogView(str(tmp_path)), replace(state(5), segment=5)
+    assert not _last_gap(view, at_end, 2, False), "a missing segment"
+    gaps.allow(Store(Files(), str(tmp_path)), 9, 9)
+    assert read_header(_last_gap(view, at_end, 2, False)).next_offset == 5
+    assert not _last_gap(view, state(5), 2, False), "a short segment"
+    held = replace(state(9), segment=5, unstable_from=5, stable_segment=5)
+    assert read_header(_last_gap(view, held, 2, True)).next_offset == 5
+    assert not _last_gap(view, held, 5, True)
