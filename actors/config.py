@@ -21,6 +21,7 @@ from typing import Annotated, Any, Literal
 import msgspec
 from msgspec import Meta
 
+from logeion.addresses import canonical
 from logeion.log.config import validate
 from logeion.wire.errors import ConfigError
 
@@ -29,6 +30,8 @@ from .section import INT_MAX, Bytes, Count, Milliseconds, NodeId, Port, Section
 
 PREFIX = "LOGEION_"
 VOTERS_MAX = 9
+# Under a limit on memory, a node starts one worker for so many bytes.
+WORKER_BYTES = 256 * 1024 * 1024
 
 
 class NodeSection(Section, frozen=True, kw_only=True):
@@ -65,7 +68,7 @@ class StorageSection(Section, frozen=True, kw_only=True):
 class ClusterSection(Section, frozen=True, kw_only=True):
     """The cluster that the node belongs to, and its cluster port.
 
-    ``id`` names the cluster of a new data directory (empty: a random id). ``secret_file`` (mode 0600) holds the secret
+    ``id`` names the cluster of a new data directory (empty: a random id). ``secret_file`` holds the secret
     that all hosts of the cluster share. ``voters`` are the nodes of the metadata quorum as ID@HOST:PORT, with the
     cluster port of each; without voters this node is alone and opens no cluster port. The node accepts the lanes of
     other hosts at ``bind`` and ``port``; they connect to ``advertise`` (HOST[:PORT], empty: see ``cluster_address``).
@@ -210,6 +213,8 @@ class HttpSection(Section, frozen=True, kw_only=True):
     private: bool = False
     # Further DNS names under which the console can be read without a token.
     hosts: list[str] = []
+    # The path under which a proxy passes requests on, such as "/kafka". All routes answer with it and without it.
+    prefix: Annotated[str, Meta(max_length=200, pattern=r"^[A-Za-z0-9._~/-]*$")] = ""
 
 
 class ScrubSection(Section, frozen=True, kw_only=True):
@@ -271,9 +276,9 @@ class Config(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
             defaults.setdefault("logeion.flush", self.storage.flush)
         return defaults
 
-    def workers(self, cores: int) -> int:
-        """The limit of workers on a machine with so many cores."""
-        return self.node.workers or cores
+    def workers(self, cores: int, memory: int | None = None) -> int:
+        """The limit of workers for a node that may use so many cores and bytes."""
+        return self.node.workers or (cores if memory is None else max(1, min(cores, memory // WORKER_BYTES)))
 
     def starts(self, cores: int) -> int:
         """How many actors may be starting at the same time."""
@@ -601,4 +606,4 @@ def advertised(listener: Listener) -> str:
 
 def is_any(host: str) -> bool:
     """Whether this host stands for every address of a machine: one can listen on it, but never connect to it."""
-    return host in ("", "*", "0.0.0.0", "::")
+    return canonical(host) in ("", "*", "0.0.0.0", "::")

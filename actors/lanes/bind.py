@@ -5,10 +5,11 @@ from __future__ import annotations
 import errno
 import logging
 import socket
+from typing import Any
 
 from logeion.wire.errors import ConfigError
 
-from ..config import show_address
+from ..config import is_any, show_address
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -50,6 +51,8 @@ def bind(
                 sock.close()
             if error.errno == errno.EADDRINUSE and not port:
                 continue
+            if isinstance(error, socket.gaierror):
+                setting = ADDRESS_OF.get(setting, "address")
             raise ConfigError(
                 f"cannot listen on {show_address(address, chosen)}: {error.strerror}; "
                 f"{'end what listens there, or ' if error.errno == errno.EADDRINUSE else ''}choose another {setting}"
@@ -63,8 +66,19 @@ def bind(
     raise ConfigError(f"found no port that is free on all of {', '.join(addresses)}; choose one with {setting}")
 
 
+def local_address(host: str, port: int) -> tuple[int, tuple[Any, ...]]:
+    """The family and the address to bind for a name or an address. Of a name, IPv4 is preferred. Raises ``OSError``."""
+    host = "0.0.0.0" if is_any(host) and ":" not in host else host.removeprefix("[").removesuffix("]")
+    try:
+        found = socket.getaddrinfo(host.encode("ascii" if host.isascii() else "idna"), port, type=socket.SOCK_STREAM)
+    except UnicodeError as error:
+        raise socket.gaierror(socket.EAI_NONAME, "this is no valid name") from error
+    family, _, _, _, address = min(found, key=lambda one: one[0] != socket.AF_INET)
+    return family, address
+
+
 def _bind(address: str, port: int, shared: bool) -> socket.socket | None:
-    family = socket.AF_INET6 if ":" in address else socket.AF_INET
+    family, place = local_address(address, port)
     try:
         sock = socket.socket(family, socket.SOCK_STREAM)
     except OSError as error:
@@ -77,7 +91,7 @@ def _bind(address: str, port: int, shared: bool) -> socket.socket | None:
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
         if family == socket.AF_INET6:
             sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
-        sock.bind((address, port))
+        sock.bind(place)
         sock.listen(BACKLOG)
         sock.setblocking(False)
     except OSError as error:

@@ -7,7 +7,6 @@ uvicorn and starlette are imported only then: they cost a tenth of a second, whi
 from __future__ import annotations
 
 import asyncio
-import errno
 import importlib
 import logging
 import socket
@@ -15,9 +14,8 @@ import ssl
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from logeion.wire.errors import ConfigError
-
 from ..config import show_address
+from ..lanes.bind import bind
 from .https import HttpsDoor
 
 if TYPE_CHECKING:
@@ -29,10 +27,6 @@ if TYPE_CHECKING:
 
 log: logging.Logger = logging.getLogger(__name__)
 
-_MISSING = frozenset((errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT))
-KEEP_ALIVE_S = 30
-CONNECTIONS_MAX = 200
-
 
 class AdminPort:
     """Sockets on all ``addresses`` with one port; ``port`` 0 is any free one.
@@ -43,22 +37,8 @@ class AdminPort:
     def __init__(self, addresses: list[str], port: int, tls: ssl.SSLContext | None = None) -> None:
         self._tls = tls
         self._door: HttpsDoor | None = None
-        self._sockets: list[socket.socket] = []
+        self._sockets: list[socket.socket] = bind(addresses, port, setting="http.port")
         self._server: uvicorn.Server | None = None
-        for address in addresses:
-            family = socket.AF_INET6 if ":" in address else socket.AF_INET
-            try:
-                bound = socket.create_server((address, port), family=family, backlog=128)
-            except OSError as error:
-                if error.errno in _MISSING and len(addresses) > 1:
-                    continue
-                self.close()
-                raise ConfigError(
-                    f"cannot serve the admin HTTP on {show_address(address, port)}: {error.strerror}; "
-                    "end what listens there, or choose another --admin-port"
-                ) from error
-            port = port or bound.getsockname()[1]
-            self._sockets.append(bound)
 
     @property
     def port(self) -> int:
@@ -84,16 +64,18 @@ class AdminPort:
     async def serve(self, node: NodeShell, guard: Guard) -> None:
         """Answer requests from now on, in the running loop."""
         # A thread does the imports, so that Node's heartbeats go on.
-        for module in ("uvicorn.protocols.http.h11_impl", f"{__package__}.http_routes"):
+        for module in (f"{__package__}.http_connections", f"{__package__}.http_routes"):
             await asyncio.to_thread(importlib.import_module, module)
         import uvicorn
-        from uvicorn.protocols.http.h11_impl import H11Protocol
 
+        from logeion.console.prefix import under
+
+        from .http_connections import CONNECTIONS_MAX, IDLE_S, HttpConnection
         from .http_routes import application
 
         config = uvicorn.Config(
-            application(node, guard),
-            http="h11",
+            under(node.config.http.prefix, application(node, guard)),
+            http=HttpConnection,
             ws="none",
             loop="none",
             lifespan="off",
@@ -102,8 +84,8 @@ class AdminPort:
             proxy_headers=False,
             server_header=False,
             date_header=False,
-            limit_concurrency=CONNECTIONS_MAX,
-            timeout_keep_alive=KEEP_ALIVE_S,
+            limit_concurrency=CONNECTIONS_MAX + 1,
+            timeout_keep_alive=IDLE_S,
         )
         config.load()
         server = self._server = uvicorn.Server(config)
@@ -112,12 +94,7 @@ class AdminPort:
         await server.startup(sockets=self._sockets if self._tls is None else [])
         if self._tls is not None:
             state = server.server_state
-            self._door = HttpsDoor(
-                self._sockets,
-                self._tls,
-                lambda: H11Protocol(config, state, {}),
-                lambda: len(state.connections) >= CONNECTIONS_MAX,
-            )
+            self._door = HttpsDoor(self._sockets, self._tls, lambda: HttpConnection(config, state, {}))
 
     def close(self) -> None:
         """End all connections and give the sockets back."""

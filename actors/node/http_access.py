@@ -7,9 +7,9 @@ import os
 import socket
 from pathlib import Path
 
-from logeion.addresses import is_loopback
+from logeion.addresses import canonical, is_loopback
 from logeion.console import tokens
-from logeion.console.access import Guard
+from logeion.console.access import Guard, host_in
 from logeion.wire.errors import ConfigError
 
 from ..config import Config, is_any, parse_address, show_address
@@ -47,7 +47,7 @@ def open_guard(config: Config, data_dir: Path) -> Guard:
         read_token=tokens.derived(token.encode(), tokens.READ),
         private=config.http.private,
         open_records=not _secured(config) and all(map(is_loopback, config.http.bind)),
-        hosts=frozenset(name.lower() for name in (*config.http.hosts, *advertised, socket.gethostname())),
+        hosts=frozenset([*map(host_in, config.http.hosts), *map(canonical, (*advertised, socket.gethostname()))]),
     )
 
 

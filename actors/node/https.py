@@ -12,26 +12,23 @@ import socket
 import ssl
 from collections.abc import Callable
 
-PAUSE_S = 0.01
+PAUSE_S, BACKLOG = 0.01, 128
 HANDSHAKES_MAX, HANDSHAKE_S = 64, 10.0
 
 
 class HttpsDoor:
-    """Gives each connection a ``protocol``. While the server is ``full``, new connections are closed."""
+    """Gives each connection a ``protocol``."""
 
     def __init__(
-        self,
-        sockets: list[socket.socket],
-        context: ssl.SSLContext,
-        protocol: Callable[[], asyncio.Protocol],
-        full: Callable[[], bool],
+        self, sockets: list[socket.socket], context: ssl.SSLContext, protocol: Callable[[], asyncio.Protocol]
     ) -> None:
         self._loop = asyncio.get_running_loop()
-        self._sockets, self._context, self._protocol, self._full = sockets, context, protocol, full
+        self._sockets, self._context, self._protocol = sockets, context, protocol
         # The oldest handshake is the first, and gives way at the limit.
         self._handshakes: list[asyncio.Task[None]] = []
         for bound in sockets:
-            bound.setblocking(False)
+            # A longer queue would keep a new client waiting for seconds behind silent connections.
+            bound.listen(BACKLOG)
             self._listen(bound)
 
     def _listen(self, bound: socket.socket) -> None:
@@ -44,9 +41,6 @@ class HttpsDoor:
         try:
             sock, _ = bound.accept()
         except OSError:
-            return
-        if self._full():
-            sock.close()
             return
         self._handshakes = [task for task in self._handshakes if not task.done()]
         if len(self._handshakes) >= HANDSHAKES_MAX:

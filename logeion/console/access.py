@@ -1,18 +1,23 @@
 """Which requests of the admin HTTP need a token. Pure.
 
-A token counts only in the header ``Authorization: Bearer``. A browser never adds that header by itself, so a page of
-another site cannot send it. Such a page can point its own DNS name at this port (DNS rebinding). So a request without a
-token must name a host that the node knows.
+A token counts only in the header ``Authorization: Bearer``, or in ``Logeion-Token``, which leaves the first header to a
+proxy's password. A browser never adds a token by itself, so a page of another site cannot send one. Such a page can
+point its own DNS name at this port (DNS rebinding). So a request without a token must name a host that the node knows.
 """
 
 from __future__ import annotations
 
 import enum
 import hmac
-import ipaddress
 from collections.abc import Mapping
 
 import msgspec
+
+from logeion.addresses import canonical, ip_of
+
+_OF_PROXIES = ("forwarded", "via", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto", "x-real-ip")
+# A host's name with a final dot and a port.
+_HOST_MAX = 260
 
 
 class Need(enum.Enum):
@@ -35,7 +40,7 @@ class Guard(msgspec.Struct, frozen=True, kw_only=True):
 
     ``token`` allows everything, ``read_token`` everything but records and changes; an empty one allows nothing.
     ``private``: all reading needs a token. ``open_records``: a client on this host may read records without a token.
-    ``hosts`` are the node's DNS names, in lower case.
+    ``hosts`` are the node's DNS names, in their ``canonical`` form.
     """
 
     token: str = ""
@@ -50,7 +55,7 @@ class Guard(msgspec.Struct, frozen=True, kw_only=True):
     def refusal(self, need: Need, headers: Mapping[str, str]) -> str:
         """Why a request with these headers (names in lower case) is refused; empty if it is allowed."""
         scheme, _, given = headers.get("authorization", "").partition(" ")
-        given = given.strip() if scheme.lower() == "bearer" else ""
+        given = headers.get("logeion-token", given if scheme.lower() == "bearer" else "").strip()
         if need is Need.NOTHING or _same(given, self.token):
             return ""
         reader = _same(given, self.read_token)
@@ -60,11 +65,11 @@ class Guard(msgspec.Struct, frozen=True, kw_only=True):
         return "the token is not this cluster's" if reason and given and not reader else reason
 
     def _without_token(self, need: Need, headers: Mapping[str, str]) -> str:
-        host = _host(headers.get("host", ""))
+        host = host_in(headers.get("host", ""))
         if need is Need.WRITE:
             return "a change needs the admin token"
         if need is Need.RECORDS:
-            direct = "forwarded" not in headers and "x-forwarded-for" not in headers
+            direct = not any(name in headers for name in _OF_PROXIES)
             allowed = self.open_records and not self.private and direct and _cannot_be_rebound(host)
             return "" if allowed else "records need the admin token"
         if self.private:
@@ -78,14 +83,11 @@ def _same(given: str, token: str) -> bool:
     return bool(token) and hmac.compare_digest(given.encode(errors="replace"), token.encode())
 
 
-def _host(header: str) -> str:
-    """The host of a ``Host`` header, without port and brackets."""
-    return (header[1:].partition("]")[0] if header.startswith("[") else header.partition(":")[0]).lower()
+def host_in(header: str) -> str:
+    """The ``canonical`` host of a ``Host`` header."""
+    header = header[:_HOST_MAX]
+    return canonical(header[1:].partition("]")[0] if header.startswith("[") else header.partition(":")[0])
 
 
 def _cannot_be_rebound(host: str) -> bool:
-    try:
-        ipaddress.ip_address(host)
-    except ValueError:
-        return host == "localhost"
-    return True
+    return host == "localhost" or ip_of(host) is not None

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import base64
+import hashlib
 from importlib.resources import files
 
 from .access import Need
@@ -25,3 +27,10 @@ ROUTES: list[Route] = [
     for file in (files("logeion.console") / "static").iterdir()
     if file.name.rpartition(".")[2] in _TYPES
 ]
+
+
+def inline_script() -> str:
+    """The hash by which the content security policy allows the one script inside index.html."""
+    page = (files("logeion.console") / "static" / "index.html").read_bytes()
+    script = page.partition(b"<script>")[2].partition(b"</script>")[0]
+    return f"sha256-{base64.b64encode(hashlib.sha256(script).digest()).decode()}"

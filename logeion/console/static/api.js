@@ -30,7 +30,8 @@ export function post(path, body) {
 
 async function request(path, options) {
   const token = sessionStorage.getItem("token");
-  const headers = token ? { authorization: `Bearer ${token}` } : {};
+  // The header Authorization stays free for the password of a proxy.
+  const headers = token ? { "logeion-token": token } : {};
   const signal = AbortSignal.timeout(TIMEOUT_MS);
   const response = await fetch(`api/${path}`, { ...options, headers, signal }).catch(() => {
     throw new ApiError(0, "this node does not answer; the console of any other node shows the same cluster");

@@ -1,0 +1,64 @@
+"""Ends the admin HTTP's connections that neither ask nor read.
+
+uvicorn has no deadline for a request's head, nor for a client that takes no answer. Such connections would use up its
+limit for good.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+from uvicorn.protocols.http.h11_impl import H11Protocol
+
+CONNECTIONS_MAX = 200
+IDLE_S = 30
+
+
+class HttpConnection(H11Protocol):
+    """A connection that waits at most ``IDLE_S`` for its client. At the limit, the longest waiter gives way."""
+
+    _timer: asyncio.TimerHandle | None = None
+    _since = 0.0
+
+    def connection_made(self, transport: Any) -> None:
+        if len(self.connections) >= CONNECTIONS_MAX:
+            waiting = [one for one in self.connections if isinstance(one, HttpConnection) and one._waits()]
+            if waiting:
+                min(waiting, key=lambda one: one._since)._end()
+        super().connection_made(transport)
+        self._wait_anew()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        super().connection_lost(exc)
+        if self._timer is not None:
+            self._timer.cancel()
+
+    def on_response_complete(self) -> None:
+        self._wait_anew()
+        super().on_response_complete()
+
+    def resume_writing(self) -> None:
+        self._wait_anew()
+        super().resume_writing()
+
+    def _waits(self) -> bool:
+        """Whether the next step is the client's."""
+        return not self.cycle or self.cycle.response_complete or self.flow.write_paused
+
+    def _wait_anew(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        if self in self.connections:
+            self._since = self.loop.time()
+            self._timer = self.loop.call_later(IDLE_S, self._look, self.transport.get_write_buffer_size())
+
+    def _look(self, unsent: int) -> None:
+        if self._waits() and self.transport.get_write_buffer_size() == unsent:
+            self._end()
+        else:
+            self._wait_anew()
+
+    def _end(self) -> None:
+        self.connections.discard(self)
+        self.transport.abort()
