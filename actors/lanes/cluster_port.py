@@ -11,12 +11,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import errno
-import ipaddress
 import logging
 import os
 import socket
 import ssl
-import stat
 import time
 from collections.abc import AsyncIterator
 from concurrent.futures import Executor, ThreadPoolExecutor
@@ -33,8 +31,10 @@ from .cluster_tls import MARK, ClusterTls
 from .handover import connect_inbox, send_socket
 from .handshake import HandshakeError
 from .lane import Lane, LaneError, LaneTimeout, OnClosed, OnMessage, lane_over
+from .lookups import addresses_of
 from .new_connection import NewConnection
 from .tls import cause_of
+from .watched import read_file
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -57,6 +57,7 @@ ACCEPTS = 64
 REST_S = 1.0
 COMPLAIN_S = 1.0
 SECRET_MIN, SECRET_MAX = 16, 4096
+NOT_ACCEPTED = "the peer did not accept our proof: is the secret the same? Is cluster.generation?"
 
 
 # The secret -------------------------------------------------------------------------------------------------------
@@ -65,7 +66,7 @@ SECRET_MIN, SECRET_MAX = 16, 4096
 def load_secret(config: Config) -> bytes:
     """Read the cluster's secret. Raises ``ConfigError`` that says what is wrong with the file.
 
-    The file must be a regular file of our user that no other user may read, with 16 bytes or more.
+    Only the file's owner and its group may use it. A mounted secret belongs to root, and has the node's group.
     """
     name = config.cluster.secret_file
     if not name:
@@ -73,24 +74,11 @@ def load_secret(config: Config) -> bytes:
             "cluster.voters needs cluster.secret_file, the same on all nodes; to make one: "
             "(umask 077; head -c 32 /dev/urandom | base64 > cluster.secret)"
         )
-    try:
-        descriptor = os.open(name, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
-    except OSError as error:
-        raise ConfigError(f"cluster.secret_file {name}: {error.strerror}") from error
-    try:
-        found = os.fstat(descriptor)
-        if not stat.S_ISREG(found.st_mode):
-            raise ConfigError(f"cluster.secret_file {name} is no ordinary file")
-        if found.st_uid != os.geteuid():
+    secret = read_file("cluster.secret_file", name, secret=True).strip()
+    with contextlib.suppress(FileNotFoundError):
+        found = os.stat(name)
+        if found.st_uid not in (0, os.geteuid()) and found.st_gid not in (os.getegid(), *os.getgroups()):
             raise ConfigError(f"cluster.secret_file {name} belongs to another user (uid {found.st_uid}); chown it")
-        if found.st_mode & 0o077:
-            raise ConfigError(
-                f"cluster.secret_file {name} has mode {stat.S_IMODE(found.st_mode):04o}, others may use it; "
-                f"chmod 600 {name}"
-            )
-        secret = os.read(descriptor, SECRET_MAX + 1).strip()
-    finally:
-        os.close(descriptor)
     if not SECRET_MIN <= len(secret) <= SECRET_MAX:
         raise ConfigError(
             f"cluster.secret_file {name} holds {len(secret)} bytes; {SECRET_MIN} to {SECRET_MAX} are wanted, "
@@ -499,11 +487,7 @@ async def _prove(
     )
     nonce = os.urandom(handshake.NONCE_SIZE)
     await connection.write(handshake.claim(secret, theirs, nonce, target))
-    head = await _read(
-        connection,
-        handshake.ANSWER_HEAD,
-        "the peer did not accept our proof: is the secret the same? Is cluster.generation?",
-    )
+    head = await _read(connection, handshake.ANSWER_HEAD, NOT_ACCEPTED)
     rest = handshake.answer_size(head) - len(head)
     answer = head + await _read(connection, rest, "the peer closed in the middle of its answer")
     return answer, *handshake.read_answer(secret, theirs, nonce, target, answer)
@@ -519,7 +503,7 @@ async def _read(connection: NewConnection, size: int, otherwise: str) -> bytes:
 async def _connect(loop: asyncio.AbstractEventLoop, host: str, port: int) -> socket.socket:
     """A connection to the first address of the host that accepts one."""
     last: OSError = OSError(errno.EADDRNOTAVAIL, f"{host} has no address")
-    for family, address in await _addresses(loop, host, port):
+    for family, address in await addresses_of(loop, host, port):
         sock = socket.socket(family, socket.SOCK_STREAM)
         try:
             sock.setblocking(False)
@@ -534,15 +518,6 @@ async def _connect(loop: asyncio.AbstractEventLoop, host: str, port: int) -> soc
             sock.close()
             raise
     raise last
-
-
-async def _addresses(loop: asyncio.AbstractEventLoop, host: str, port: int) -> list[tuple[int, tuple[object, ...]]]:
-    try:
-        version = ipaddress.ip_address(host).version
-    except ValueError:
-        found = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-        return [(family, address) for family, _, _, _, address in found]
-    return [(socket.AF_INET6 if version == 6 else socket.AF_INET, (host, port))]
 
 
 def tune(sock: socket.socket) -> None:

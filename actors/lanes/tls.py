@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import contextlib
 import ssl
 from functools import lru_cache, partial
 from typing import NamedTuple
 
+from logeion.addresses import canonical
+from logeion.trust import new_context
 from logeion.wire.errors import ConfigError
 
 from ..config import Config
 from ..listeners import Listener
+from . import pem
 from .watched import Watched, read_file
 
 # The ciphers of TLS 1.2: forward secrecy and authenticated encryption, as in TLS 1.3.
@@ -30,40 +34,81 @@ class _Plan(NamedTuple):
     min_version: str
     ca_file: str = ""
     peer_auth: str = "none"
-    dials: bool = False
+    # The host at which the other nodes dial the cluster port.
+    host: str = ""
+    # ``cluster.ca_file`` and ``tls.ca_file``, which must not share an authority.
+    apart: tuple[str, str] = ("", "")
+
+
+class _Ends(NamedTuple):
+    """The context of a port, and that of its peer: this node as a dialler, or a client that trusts the port's chain."""
+
+    port: ssl.SSLContext
+    peer: ssl.SSLContext
+
+
+def _of_listener(config: Config, listener: Listener) -> _Plan:
+    tls = config.tls
+    section, own = ("listeners", listener) if listener.cert_file else ("tls", tls)
+    plan = _Plan(section, own.cert_file, own.key_file, tls.key_password_file, tls.min_version)
+    if listener.client_auth == "none":
+        return plan
+    of_nodes = config.cluster.ca_file if config.cluster.voters else ""
+    return plan._replace(ca_file=tls.ca_file, peer_auth=listener.client_auth, apart=(of_nodes, tls.ca_file))
+
+
+def _of_cluster(config: Config) -> _Plan:
+    own, tls = config.cluster, config.tls
+    plan = _Plan("cluster", own.cert_file, own.key_file, tls.key_password_file, "1.3", own.ca_file, "required")
+    return plan._replace(host=config.cluster_address()[0], apart=(own.ca_file, tls.ca_file))
+
+
+def _of_http(config: Config) -> _Plan:
+    own, tls = config.http, config.tls
+    return _Plan("http", own.cert_file, own.key_file, tls.key_password_file, tls.min_version)
 
 
 def listener_context(config: Config, listener: Listener) -> ssl.SSLContext:
     """The present context of a Kafka listener."""
-    tls = config.tls
-    section, own = ("listeners", listener) if listener.cert_file else ("tls", tls)
-    plan = _Plan(section, own.cert_file, own.key_file, tls.key_password_file, tls.min_version)
-    if listener.client_auth != "none":
-        plan = plan._replace(ca_file=tls.ca_file, peer_auth=listener.client_auth)
-    return _watched(plan).get()
+    return _watched(_of_listener(config, listener)).get().port
 
 
 def cluster_context(config: Config, *, dials: bool) -> ssl.SSLContext:
     """The present context for one end of a connection between hosts. Each end checks the other's certificate."""
-    own, password = config.cluster, config.tls.key_password_file
-    return _watched(
-        _Plan("cluster", own.cert_file, own.key_file, password, "1.3", own.ca_file, "required", dials)
-    ).get()
+    ends = _watched(_of_cluster(config)).get()
+    return ends.peer if dials else ends.port
 
 
 def http_context(config: Config) -> ssl.SSLContext:
     """A context for the admin HTTP's whole life: each handshake changes to the present certificate."""
-    plan = _Plan(
-        "http", config.http.cert_file, config.http.key_file, config.tls.key_password_file, config.tls.min_version
-    )
-    watched = _watched(plan)
+    watched = _watched(_of_http(config))
 
     def renew(connection: ssl.SSLSocket | ssl.SSLObject, name: str | None, context: object) -> None:
-        connection.context = watched.get()
+        connection.context = watched.get().port
 
-    first = watched.get()
+    first = watched.get().port
     first.sni_callback = renew
     return first
+
+
+def flaws(config: Config) -> list[str]:
+    """Why other nodes or clients would refuse the certificates that this node shows."""
+    plans = [_of_listener(config, listener) for listener in config.listeners.all() if listener.uses_tls]
+    plans += [_of_http(config), *([_of_cluster(config)] if config.cluster.voters else [])]
+    found = (_flaw(plan, _watched(plan).get()) for plan in plans if plan.cert_file)
+    return list(dict.fromkeys(filter(None, found)))
+
+
+def lacks_name(config: Config, listener: Listener, host: str) -> bool:
+    """Whether a client refuses the listener's certificate only because that does not name this host."""
+    plan = _of_listener(config, listener)
+    ends = _watched(plan).get()
+    if _flaw(plan, ends):
+        return False
+    ends.peer.check_hostname = True
+    flaw = _flaw(plan._replace(host=host), ends)
+    ends.peer.check_hostname = False
+    return bool(flaw)
 
 
 def cause_of(error: OSError) -> str:
@@ -74,18 +119,77 @@ def cause_of(error: OSError) -> str:
 
 
 @lru_cache(maxsize=256)
-def _watched(plan: _Plan) -> Watched[ssl.SSLContext]:
-    """All actors of a process share a context."""
-    return Watched((plan.cert_file, plan.key_file, plan.password_file, plan.ca_file), partial(_context, plan))
+def _watched(plan: _Plan) -> Watched[_Ends]:
+    """All actors of a process share a context. A start and a reload take this one way, so both check the same."""
+    files = (plan.cert_file, plan.key_file, plan.password_file, plan.ca_file)
+    return Watched(files, partial(_ends, plan), partial(_flaw, plan))
 
 
-def _context(plan: _Plan) -> ssl.SSLContext:
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT if plan.dials else ssl.PROTOCOL_TLS_SERVER)
+def _ends(plan: _Plan) -> _Ends:
+    port = _context(plan, dials=False)
+    if plan.section == "cluster":
+        peer = _context(plan, dials=True)
+    else:
+        peer = new_context(dials=True)
+        peer.check_hostname = False
+        # The file may also hold a key, so only its certificates are loaded.
+        chain = pem.certificates_in(read_file(f"{plan.section}.cert_file", plan.cert_file))
+        with contextlib.suppress(ssl.SSLError, ValueError):
+            peer.load_verify_locations(cadata=b"".join(chain))
+    if all(plan.apart):
+        _check_apart(*plan.apart)
+    return _Ends(port, peer)
+
+
+def _check_apart(of_nodes: str, of_clients: str) -> None:
+    nodes, clients = read_file("cluster.ca_file", of_nodes), read_file("tls.ca_file", of_clients)
+    if pem.vouch_for_any(pem.certificates_in(nodes), pem.certificates_in(clients)):
+        raise ConfigError(
+            "cluster.ca_file and tls.ca_file share an authority, or the cluster's has signed the clients', so every "
+            "client could join as a node: give the cluster an authority of its own"
+        )
+
+
+def _flaw(plan: _Plan, ends: _Ends) -> str:
+    """Why the peer would refuse the certificate; empty if it would not. OpenSSL judges, in a handshake in memory."""
+    there, back, mutual = ssl.MemoryBIO(), ssl.MemoryBIO(), plan.section == "cluster"
+    try:
+        peer = ends.peer.wrap_bio(back, there, server_hostname=canonical(plan.host) or None)
+        port = ends.port.wrap_bio(there, back, server_side=True)
+        while not _finishes(peer):
+            _finishes(port)
+            if not back.pending:
+                break
+        if mutual:
+            port.do_handshake()
+    except (ssl.SSLError, ValueError) as error:
+        cause = str(getattr(error, "verify_message", error)).removesuffix(".")
+        if not mutual:
+            return (
+                f"clients would refuse {plan.section}.cert_file {plan.cert_file}: {cause}; the certificate must be "
+                "valid now and allow serverAuth"
+            )
+        return (
+            f"other nodes would refuse cluster.cert_file {plan.cert_file}: {cause}; the certificate must be valid now, "
+            f"name {plan.host}, allow serverAuth and clientAuth, and have a chain to cluster.ca_file"
+        )
+    return ""
+
+
+def _finishes(end: ssl.SSLObject) -> bool:
+    with contextlib.suppress(ssl.SSLWantReadError):
+        end.do_handshake()
+        return True
+    return False
+
+
+def _context(plan: _Plan, *, dials: bool) -> ssl.SSLContext:
+    context = new_context(dials=dials)
     context.minimum_version = VERSIONS[plan.min_version]
     context.set_ciphers(CIPHERS)
     # A ticket would let a peer in again after its certificate has expired.
     context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_NO_TICKET
-    if not plan.dials:
+    if not dials:
         context.num_tickets = 0
     # A host's openssl.cnf may ask for kernel TLS. OpenSSL then repeats a write from the address of the first attempt,
     # which holds another connection's bytes by then (openssl/openssl#21202).
@@ -99,11 +203,12 @@ def _context(plan: _Plan) -> ssl.SSLContext:
 
 def load_authorities(context: ssl.SSLContext, setting: str, name: str) -> None:
     """Let the context trust the authorities in this file."""
-    read_file(setting, name)
+    text = read_file(setting, name)
     try:
         context.load_verify_locations(name)
     except OSError as error:
-        raise ConfigError(f"{setting} {name} must hold certificates in PEM: {cause_of(error)}") from error
+        cause = pem.bad_joint(text) or cause_of(error)
+        raise ConfigError(f"{setting} {name} must hold certificates in PEM: {cause}") from error
 
 
 def _load_certificate(context: ssl.SSLContext, plan: _Plan) -> None:
@@ -114,7 +219,8 @@ def _load_certificate(context: ssl.SSLContext, plan: _Plan) -> None:
             raise ConfigError(f"the key in {key_file} is encrypted: set tls.key_password_file")
         return read_file("tls.key_password_file", plan.password_file, secret=True).rstrip(b"\r\n")
 
-    if b"CERTIFICATE-----" not in read_file(f"{plan.section}.cert_file", plan.cert_file):
+    chain = read_file(f"{plan.section}.cert_file", plan.cert_file)
+    if b"CERTIFICATE-----" not in chain:
         raise ConfigError(f"{plan.section}.cert_file {plan.cert_file} holds no certificate in PEM")
     if b"PRIVATE KEY-----" not in read_file(f"{plan.section}.key_file", key_file):
         raise ConfigError(f"{key_file} holds no private key in PEM: set {plan.section}.key_file to the key's file")
@@ -123,6 +229,8 @@ def _load_certificate(context: ssl.SSLContext, plan: _Plan) -> None:
     except ConfigError:
         raise
     except (OSError, ValueError) as error:
+        if mistake := pem.bad_joint(chain) or pem.bad_order(chain):
+            raise ConfigError(f"{plan.section}.cert_file {plan.cert_file}: {mistake}") from error
         raise ConfigError(
             f"{plan.section}.cert_file {plan.cert_file} cannot be used with the key in {key_file}: {error}; "
             "check that the two belong together, and the password of an encrypted key"

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import logging
+import math
 import os
 import stat
+import time
 from collections.abc import Callable, Iterable
 from typing import Generic, TypeVar
 
@@ -15,15 +17,21 @@ log: logging.Logger = logging.getLogger(__name__)
 T = TypeVar("T")
 
 FILE_MAX = 1024 * 1024
+# Refused files are read again after this time, also without a change: a certificate may have become valid.
+AGAIN_S = 5.0
 
 
 class Watched(Generic[T]):
-    """What ``load`` makes of some files. ``load`` raises ``ConfigError``, which only the constructor passes on."""
+    """What ``load`` makes of some files. ``load`` raises ``ConfigError``, which only the constructor passes on.
 
-    def __init__(self, names: Iterable[str], load: Callable[[], T]) -> None:
+    ``flaw`` says why peers would refuse a value. A value with a flaw never replaces one without.
+    """
+
+    def __init__(self, names: Iterable[str], load: Callable[[], T], flaw: Callable[[T], str] = lambda _: "") -> None:
         self._names = [name for name in names if name]
-        self._load = load
+        self._load, self._flaw = load, flaw
         self._stamps = [_stamp(name) for name in self._names]
+        self._again = math.inf
         self._value = load()
 
     def get(self) -> T:
@@ -32,14 +40,25 @@ class Watched(Generic[T]):
         The last good value stays while the files are unusable: a certificate and its key are replaced one by one.
         """
         stamps = [_stamp(name) for name in self._names]
-        if stamps != self._stamps:
-            self._stamps = stamps
+        changed = stamps != self._stamps
+        if changed or time.monotonic() >= self._again:
+            self._stamps, self._again = stamps, math.inf
             try:
-                self._value = self._load()
-                log.info("read again: %s", ", ".join(self._names))
+                self._renew()
             except ConfigError as error:
-                log.warning("the earlier content stays in use: %s", error)
+                self._again = time.monotonic() + AGAIN_S
+                if changed:
+                    log.warning("the earlier content stays in use: %s", error)
         return self._value
+
+    def _renew(self) -> None:
+        value = self._load()
+        if flaw := self._flaw(value):
+            if not self._flaw(self._value):
+                raise ConfigError(flaw)
+            log.warning("%s", flaw)
+        self._value = value
+        log.info("read again: %s", ", ".join(self._names))
 
 
 def read_file(setting: str, name: str, *, secret: bool = False) -> bytes:
@@ -49,9 +68,17 @@ def read_file(setting: str, name: str, *, secret: bool = False) -> bytes:
         if not stat.S_ISREG(mode):
             raise ConfigError(f"{setting} {name} is no ordinary file")
         if secret and mode & stat.S_IRWXO:
-            raise ConfigError(f"{setting} {name} is open to all users of this host; chmod 600 {name}")
+            raise ConfigError(
+                f"{setting} {name} is open to all users of this host; chmod 600 {name}, or mount it with mode 0440 "
+                "and the node's group"
+            )
         with open(name, "rb") as file:
             data = file.read(FILE_MAX + 1)
+    except PermissionError as error:
+        raise ConfigError(
+            f"{setting} {name}: {error.strerror}; let the node's user (uid {os.geteuid()}) or its group "
+            f"(gid {os.getegid()}) read the file"
+        ) from error
     except OSError as error:
         raise ConfigError(f"{setting} {name}: {error.strerror}") from error
     if len(data) > FILE_MAX:

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-import ssl
+import contextlib
+import os
+import stat
+from collections.abc import Iterator
 from typing import get_args
 
 from logeion.wire.errors import ConfigError
 
-from ..config import Config, parse_address
+from ..config import Config, is_any, parse_address
 from ..lanes.cluster_port import load_secret
-from ..lanes.tls import cluster_context, http_context, load_authorities
+from ..lanes.tls import cluster_context, http_context, lacks_name
 from ..listeners import Listener, SecurityProtocol
 
 
@@ -62,13 +65,21 @@ def check_hosts(config: Config) -> None:
             "TLS between hosts needs cluster.cert_file, cluster.key_file and cluster.ca_file; "
             "`logeion generate certs` makes them"
         )
-    of_nodes = set(cluster_context(config, dials=False).get_ca_certs(binary_form=True))
-    cluster_context(config, dials=True)
-    if config.tls.ca_file:
-        of_clients = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        load_authorities(of_clients, "tls.ca_file", config.tls.ca_file)
-        if of_nodes.intersection(of_clients.get_ca_certs(binary_form=True)):
-            raise ConfigError(
-                "cluster.ca_file and tls.ca_file share an authority, so every client could join as a node: "
-                "give the cluster an authority of its own"
+    cluster_context(config, dials=False)
+
+
+def doubts(config: Config) -> Iterator[str]:
+    """Warnings about checked settings that work, but are probably a mistake."""
+    listeners = config.listeners.all()
+    for listener in listeners:
+        host = parse_address(listener.advertise, 0)[0] if listener.advertise else listener.bind[0]
+        if listener.uses_tls and not is_any(host) and lacks_name(config, listener, host):
+            yield (
+                f"the listener {listener.label} advertises {host}, which its certificate does not name: clients that "
+                "check host names will refuse it"
             )
+    keys = [config.tls.key_file, config.cluster.key_file, config.http.key_file, *(one.key_file for one in listeners)]
+    for name in sorted({config.http.token_file, *keys} - {""}):
+        with contextlib.suppress(OSError):
+            if os.stat(name).st_mode & stat.S_IRWXO:
+                yield f"{name} holds a secret, but is open to all users of this host; give it mode 0600 or 0440"

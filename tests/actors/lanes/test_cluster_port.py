@@ -529,7 +529,7 @@ def test_a_secret_is_read_without_the_newline_at_its_end(tmp_path: Path) -> None
     assert secret_of(path) == SECRET
 
 
-@pytest.mark.parametrize("mode", [0o640, 0o604, 0o660, 0o644, 0o620, 0o601])
+@pytest.mark.parametrize("mode", [0o604, 0o644, 0o602, 0o601])
 def test_a_secret_that_others_may_use_is_none(tmp_path: Path, mode: int) -> None:
     path = tmp_path / "secret"
     path.write_bytes(SECRET)
@@ -560,6 +560,9 @@ def test_a_secret_is_an_ordinary_file_of_ours(tmp_path: Path, monkeypatch: pytes
     path = tmp_path / "secret"
     path.write_bytes(SECRET)
     path.chmod(0o600)
-    monkeypatch.setattr(cluster_port, "os", SimpleNamespace(**{**vars(os), "geteuid": lambda: os.getuid() + 1}))
+    found = SimpleNamespace(st_uid=os.geteuid() + 1, st_gid=2**31)
+    monkeypatch.setattr(cluster_port, "os", SimpleNamespace(**{**vars(os), "stat": lambda _: found}))
     with pytest.raises(ConfigError, match="another user"):
         secret_of(path)
+    found.st_gid = os.getegid()
+    assert secret_of(path) == SECRET

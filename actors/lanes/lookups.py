@@ -1,0 +1,63 @@
+"""Finds the addresses of other hosts, and logs the names that cannot be found."""
+
+from __future__ import annotations
+
+import asyncio
+import ipaddress
+import logging
+import math
+import socket
+from dataclasses import dataclass
+from functools import lru_cache
+
+log: logging.Logger = logging.getLogger(__name__)
+
+# All actors of a process take a failed look-up as their answer for so long.
+FAILED_S = 0.5
+# A look-up that its caller gives up after this time counts as failed.
+SLOW_S = 1.0
+COMPLAIN_S = 60.0
+
+
+@dataclass
+class _Failures:
+    cause: str = ""
+    last: float = -math.inf
+    logged: float = -math.inf
+
+
+@lru_cache(maxsize=1024)
+def _failures(host: str) -> _Failures:
+    return _Failures()
+
+
+async def addresses_of(loop: asyncio.AbstractEventLoop, host: str, port: int) -> list[tuple[int, tuple[object, ...]]]:
+    """Each address of the host, with its family. Raises ``OSError`` that names the host."""
+    try:
+        version = ipaddress.ip_address(host).version
+    except ValueError:
+        return await _look_up(loop, host, port)
+    return [(socket.AF_INET6 if version == 6 else socket.AF_INET, (host, port))]
+
+
+async def _look_up(loop: asyncio.AbstractEventLoop, host: str, port: int) -> list[tuple[int, tuple[object, ...]]]:
+    began = loop.time()
+    if began - _failures(host).last >= FAILED_S:
+        try:
+            found = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+            return [(family, address) for family, _, _, _, address in found]
+        except (OSError, UnicodeError) as error:
+            _note(host, getattr(error, "strerror", "this is no valid name"), loop.time())
+        except asyncio.CancelledError:
+            if loop.time() - began >= SLOW_S:
+                _note(host, "the name server has not answered", loop.time())
+            raise
+    raise socket.gaierror(socket.EAI_NONAME, _failures(host).cause)
+
+
+def _note(host: str, cause: str, now: float) -> None:
+    failures = _failures(host)
+    failures.cause, failures.last = f"the host {host} cannot be found: {cause}", now
+    if now - failures.logged >= COMPLAIN_S:
+        failures.logged = now
+        log.warning("%s; the node keeps trying. Check DNS, cluster.voters and cluster.advertise", failures.cause)
