@@ -15,6 +15,6 @@ USER 9092:9092
 VOLUME /var/lib/logeion
 EXPOSE 9092 9645
 HEALTHCHECK --interval=10s --start-period=60s \
-    CMD ["python3", "-c", "import urllib.request; urllib.request.urlopen('http://127.0.0.1:9644/readyz', timeout=5)"]
+    CMD ["/opt/logeion/bin/python", "-m", "logeion.console.probe", "/var/lib/logeion", "http://127.0.0.1:9644"]
 ENTRYPOINT ["logeion"]
 CMD ["up", "--data", "/var/lib/logeion", "--bind", "0.0.0.0", "--advertise", "127.0.0.1:9092"]

@@ -22,12 +22,13 @@ from pathlib import Path
 from typing import Any
 
 from logeion import host
-from logeion.console import tokens
+from logeion.console import probe, tokens
 from logeion.wire.errors import ConfigError
 
 from ..config import Config, advertised
 from ..exit_codes import EXIT_FAILED
 from ..lanes.lane import socket_path
+from ..lanes.tls import flaws
 from ..node.http_access import console_address, shared_token, with_token
 from ..runtime import outages, outlets, reserve, signals
 from ..runtime.processes import end_descendants, reap
@@ -38,10 +39,10 @@ from ..runtime.thespian_traps import install as install_traps
 from . import generation
 from .claim import Claim, StartError, claim, clear_run, erase
 from .options import Options, check_cluster, check_guarded, check_kind, check_tie, held_by, located, settings
-from .ports import Ports, check_addresses
+from .ports import Ports
 from .reloading import can_reload, reload
 from .restarts import Policy, Restarts
-from .secured import check_listeners
+from .secured import check_listeners, doubts
 from .vigil import DISK_MAX_S
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -114,17 +115,26 @@ def run(
 
 
 def check(options: Options, defaults: Mapping[str, object]) -> int:
-    """The checks of a start that are possible while the node runs. Changes nothing; returns the exit code."""
+    """Refuse what a start or the node's peers would refuse. Changes nothing; returns the exit code."""
     from .inspection import inspect
+    from .peer_check import check_peers
 
     try:
         config, directory = _checked_settings(options, defaults)
-        check_addresses(config)
-        if held_by(directory):
+        if found := flaws(config):
+            raise StartError(". Also, ".join(found), "replace the certificate; `logeion generate certs` makes one")
+        Ports(node_runs=True).check(config)
+        if options.ready_file is not None:
+            forget_ready(options.ready_file, only_check=True)
+        if directory.exists():
             inspect(directory, config.node.id)
+        if held_by(directory):
             generation.check(directory, config.cluster.generation)
+        warnings = [*doubts(config), *check_peers(config)]
     except (ConfigError, StartError) as error:
         return complain(error, config_file=options.config_file)
+    for warning in warnings:
+        print(f"warning: {warning}", file=sys.stderr)
     # A release that is installed only in part fails here.
     preload()
     print(f"node {config.node.id} passes the checks")
@@ -211,6 +221,9 @@ class Command:
             ignored = (self._child and number != signal.SIGTERM) or outlives_terminal(number)
             signal.signal(number, signal.SIG_IGN if ignored else self._on_signal)
         signal.set_wakeup_fd(self._wake_out)
+        # The node starts all the same: its other ports serve, and it reads a replaced certificate without a restart.
+        for warning in (*flaws(self.config), *doubts(self.config)):
+            log.warning("%s", warning)
         preload()
         trees = Restarts(TREES)
         served = False
@@ -339,6 +352,7 @@ class Command:
                 return "" if self._stopped() else self._ended()
             if ready is not None:
                 self._fill_reserve()
+                probe.note_address(self.directory, console_address(self.config, ready.admin[0]))
                 self._on_ready(self._details(ready), time.monotonic() - self.began)
                 return ""
             if time.monotonic() > deadline:
@@ -564,11 +578,11 @@ def _announce(details: dict[str, Any], took: float, directory: Path, *, token: b
     print("\n".join(lines), flush=True)
 
 
-def forget_ready(ready_file: Path) -> None:
+def forget_ready(ready_file: Path, *, only_check: bool = False) -> None:
     """Remove the ready files of an earlier run, from which a waiting test would read the wrong addresses. Raises
     ``StartError`` if no ready file can be written there."""
     try:
-        for path in (ready_file, _details(ready_file)):
+        for path in () if only_check else (ready_file, _details(ready_file)):
             path.unlink(missing_ok=True)
         ready_file.parent.stat()
         if not os.access(ready_file.parent, os.W_OK | os.X_OK):

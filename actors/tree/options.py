@@ -9,7 +9,7 @@ from pathlib import Path
 
 import msgspec
 
-from logeion.addresses import is_loopback
+from logeion.addresses import canonical, is_host, is_loopback
 from logeion.wire.errors import ConfigError
 
 from ..config import Config, Loaded, is_any, load
@@ -161,6 +161,12 @@ def check_cluster(config: Config) -> None:
             )
         return
     check_hosts(config)
+    voters = list(config.voters().values())
+    if len({(canonical(host), port) for host, port in voters}) < len(voters):
+        raise ConfigError("cluster.voters has one address twice, in two spellings")
+    for host, _ in (*voters, config.cluster_address()):
+        if not (is_host(host) or is_any(host)):
+            raise ConfigError(f"{host!r} in cluster.voters or cluster.advertise is no host's name or address")
     host, port = config.cluster_address()
     if is_any(host):
         raise ConfigError(

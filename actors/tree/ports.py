@@ -30,7 +30,9 @@ USERS_MIN, SHARED_MAX = 1_024, 32_768
 class Ports:
     """The ports that this process has chosen and marked until it ends. Forked processes do not inherit the marks."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, node_runs: bool = False) -> None:
+        """``node_runs`` is for a check beside the running node: a port that a command has marked may be in use."""
+        self._node_runs = node_runs
         # Descriptors, not socket objects. A forked process closes the descriptors; a socket object that is deleted
         # there later would close whatever has its number by then.
         self._marks: dict[int, int] = {}
@@ -54,6 +56,14 @@ class Ports:
             http=msgspec.structs.replace(http, port=admin),
             cluster=cluster,
         )
+
+    def check(self, config: Config) -> None:
+        """Raises as ``settle`` does, but keeps no marks: a node may start meanwhile."""
+        try:
+            self.settle(config, flags=False)
+        finally:
+            while self._marks:
+                os.close(self._marks.popitem()[1])
 
     def more(self, listeners: list[Listener], nodes: int, but: set[int]) -> list[list[Listener]]:
         """For each of so many nodes, these further listeners with their ports. Raises ``ConfigError``."""
@@ -79,8 +89,8 @@ class Ports:
             for number in range(port, port + count):
                 if number > 65_535 or number in but:
                     raise ConfigError(f"port {number} is needed twice or above 65535; choose another {setting}")
-                _probe(addresses, number, setting)
-                self._mark(number)
+                its_own = not self._mark(number) and self._node_runs
+                _probe(addresses, 0 if its_own else number, setting)
             return list(range(port, port + count))
         top = first_outgoing_port() - count
         if top < USERS_MIN + 1000:
@@ -121,15 +131,6 @@ class Ports:
         except OSError:
             return False
         return True
-
-
-def check_addresses(config: Config) -> None:
-    """Raises ``ConfigError`` for an address that this host does not have. The ports may be in use."""
-    for listener in config.listeners.all():
-        _probe(listener.bind, 0, "listeners.port")
-    _probe(config.http.bind, 0, "http.port")
-    if config.cluster.voters:
-        _probe([config.cluster.bind], 0, "cluster.port")
 
 
 def _probe(addresses: list[str], port: int, setting: str) -> None:

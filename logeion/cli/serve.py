@@ -31,7 +31,7 @@ DEFAULTS = {"groups.offsets_partitions": 8, "transactions.state_partitions": 8}
 @click.option("--tied-to-fd", type=click.IntRange(0), hidden=True, help="Stop at the end of file of this pipe.")
 @click.option("--join", is_flag=True, help="For a new node: take a share of the existing partitions, once.")
 @click.option("--throttle", "rate", metavar="RATE", help="With --join: the most that each node copies, such as 10MB/s.")
-@click.option("--check", is_flag=True, help="Only check the settings and the files that they name. The node may run.")
+@click.option("--check", is_flag=True, help="Only check that the node would start and be let in. The node may run.")
 @profile_option
 def serve(
     config_file: Path,

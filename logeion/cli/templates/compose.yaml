@@ -12,7 +12,7 @@ x-node: &node
     nofile: 100000
   environment:
     CLUSTER_SECRET: ${CLUSTER_SECRET:?the file .env is missing}
-  # The secret's file must belong to the container's user, which a mounted file does not.
+  # A mounted file would keep its owner and group of the host, so the container's user could not read the secret.
   entrypoint:
     - sh
     - -ec

@@ -1,0 +1,53 @@
+"""A container's health check: ``python -m logeion.console.probe DATA_DIR [URL]`` exits with 0 if the node is ready.
+
+A node notes the address of its admin HTTP in its data directory. ``URL`` is asked if there is no such note.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import sys
+from pathlib import Path
+
+NOTE = "run/admin-url"
+TIMEOUT_S = 5.0
+
+
+def note_address(data_dir: Path, url: str) -> None:
+    """Write the note, unless the disk is full."""
+    with contextlib.suppress(OSError):
+        (data_dir / NOTE).write_text(url)
+
+
+def trouble(data_dir: str, otherwise: str = "") -> str:
+    """Why a node in this directory, or directly below it, is not ready. Empty if all are ready."""
+    import http.client
+    import ssl
+
+    root = Path(os.environ.get("LOGEION_NODE__DATA_DIR") or data_dir)
+    # The certificate need not name the local address, and no secret is sent.
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    try:
+        notes = list(root.glob(NOTE)) or list(root.glob(f"*/{NOTE}"))
+        for url in [note.read_text() or otherwise for note in notes] or [otherwise]:
+            if not url:
+                return f"no node has become ready in {root}"
+            scheme, _, address = url.partition("://")
+            connection = (
+                http.client.HTTPSConnection(address, timeout=TIMEOUT_S, context=context)
+                if scheme == "https"
+                else http.client.HTTPConnection(address, timeout=TIMEOUT_S)
+            )
+            with contextlib.closing(connection):
+                connection.request("GET", "/readyz")
+                if (status := connection.getresponse().status) != http.client.OK:
+                    return f"{url}/readyz answers with status {status}"
+    except (OSError, http.client.HTTPException) as error:
+        return f"the node in {root} does not answer: {error}"
+    return ""
+
+
+if __name__ == "__main__":
+    sys.exit((trouble(*sys.argv[1:]) or 0) if len(sys.argv) in (2, 3) else __doc__)
