@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from .. import profiles
 from ..terminal import note
 
 # This file in the data directory says that the node has got its share.
@@ -21,17 +22,25 @@ class Joining:
 
     def __init__(self, options: Sequence[str]) -> None:
         self._options = options
+        self._profile = profiles.current()
         self._child: subprocess.Popen[bytes] | None = None
 
     def begin(self, directory: Path, details: Mapping[str, Any]) -> None:
         """Called whenever the node's tree has become ready. An earlier child has ended with the earlier tree."""
         if (directory / JOINED).exists():
             return
+        listener = next(iter(details["endpoints"].values()))
+        protocol = listener["protocol"]
+        if protocol != "PLAINTEXT" and not self._profile.source:
+            note(
+                f"warning: the node takes no share of partitions: its listener is {protocol}, so --join needs --profile"
+            )
+            return
         command = [sys.executable, "-m", __name__, str(directory / JOINED), f"--onto={details['node']}", *self._options]
-        # The address of a profile counts before this one.
-        environment = {**os.environ, "LOGEION_BOOTSTRAP": details["advertises"]}
+        if not self._profile.bootstrap:
+            command.append(f"--bootstrap={listener['address']}")
         try:
-            self._child = subprocess.Popen(command, stdin=subprocess.PIPE, env=environment)
+            self._child = subprocess.Popen(command, stdin=subprocess.PIPE)
         except OSError as error:
             note(f"warning: the node runs without its share of partitions: {error}")
 
