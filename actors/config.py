@@ -10,8 +10,9 @@ from __future__ import annotations
 import codecs
 import difflib
 import functools
+import ipaddress
+import re
 import sys
-import types
 import typing
 from collections.abc import Mapping
 from functools import lru_cache
@@ -25,6 +26,7 @@ from logeion.addresses import canonical
 from logeion.log.config import validate
 from logeion.wire.errors import ConfigError
 
+from . import as_typed
 from .listeners import Listener, ListenersSection, SaslSection, TlsSection
 from .section import INT_MAX, Bytes, Count, Milliseconds, NodeId, Port, Section
 
@@ -354,14 +356,12 @@ def load(
         section, _, key = name.removeprefix(PREFIX).lower().partition("__")
         _check_underscores(name, text)
         if name.startswith(PREFIX) and key:
-            where = f"environment {name}"
-            _check_known({section: {key: text}}, where)
-            value = _from_text(_field_types(section)[key], text, where)
-            config = _overlaid(config, origins, {section: {key: value}}, where, strict=False)
+            config = _overlaid(config, origins, {section: {key: text}}, f"environment {name}", texts=True)
     for flag, given in (flags or {}).items():
         if given is not None:
             section, _, key = flag.partition(".")
             config = _overlaid(config, origins, {section: {key: given}}, "flag")
+    config = _without_schemes(config, origins)
     _check_meaning(config, origins)
     own = config.voters().get(config.node.id)
     if own is not None and origins["cluster.port"] == "default":
@@ -420,16 +420,21 @@ def _text(data: bytes) -> str:
 
 
 def _overlaid(
-    config: Config, origins: dict[str, str], layer: Mapping[str, Any], where: str, *, strict: bool = True
+    config: Config, origins: dict[str, str], layer: Mapping[str, Any], where: str, *, texts: bool = False
 ) -> Config:
-    """``config`` with the values of one layer put over it."""
+    """``config`` with the values of one layer put over it. ``texts``: the layer has numbers and booleans as text."""
     _check_known(layer, where)
     whole = msgspec.to_builtins(config)
     for section, values in layer.items():
-        whole[section].update(values)
-        origins.update((f"{section}.{key}", where) for key in values)
+        for key, value in values.items():
+            kind = _field_types(section)[key]
+            try:
+                whole[section][key] = as_typed.plain(key, kind, as_typed.from_text(kind, value) if texts else value)
+            except ValueError as error:
+                raise ConfigError(f"{where}: {section}.{key}: {error}") from error
+            origins[f"{section}.{key}"] = where
     try:
-        return msgspec.convert(whole, Config, strict=strict)
+        return msgspec.convert(whole, Config, strict=not texts)
     except msgspec.ValidationError as error:
         message = str(error).replace("`$.", "`").replace("Object contains", "contains")
         raise ConfigError(f"{where}: {message}") from error
@@ -462,29 +467,19 @@ def _field_types(section: str) -> dict[str, Any]:
     return _sections[section]
 
 
-def _from_text(kind: Any, text: str, where: str) -> object:
-    """The value of an environment variable. Commas separate the items of a list and the ``key=value`` of a table."""
-    origin = typing.get_origin(kind)
-    if kind == list[Listener]:
+def _without_schemes(config: Config, origins: Mapping[str, str]) -> Config:
+    """``config`` with HOST[:PORT] as each listener's ``advertise``. The protocol may come from another layer."""
+    whole = msgspec.to_builtins(config)
+    first = whole["listeners"]
+    for values, listener in zip([first, *first["more"]], config.listeners.all(), strict=True):
         try:
-            return msgspec.json.decode(text or "[]")
-        except msgspec.DecodeError as error:
-            raise ConfigError(f'{where}: must be JSON, for example [{{"protocol": "SSL", "port": 9093}}]') from error
-    if origin is list:
-        return [item.strip() for item in text.split(",") if item.strip()]
-    if origin is dict:
-        pairs = [item.partition("=") for item in text.split(",") if item.strip()]
-        if any(not equals for _, equals, _ in pairs):
-            raise ConfigError(f"{where}: must be a list of key=value, separated by commas")
-        return {key.strip(): value.strip() for key, _, value in pairs}
-    if origin is types.UnionType and not text:
-        return None
-    if kind is bool:
-        lowered = text.strip().lower()
-        if lowered not in ("true", "false", "1", "0"):
-            raise ConfigError(f"{where}: {text!r} is neither true nor false")
-        return lowered in ("true", "1")
-    return text
+            if listener.advertise:
+                values["advertise"] = as_typed.advertised_address(listener)
+                parse_address(values["advertise"], 0)
+        except (ValueError, ConfigError) as error:
+            setting = "listeners.advertise" if values is first else "listeners.more"
+            raise ConfigError(f"{origins[setting]}: {setting}: {error}") from error
+    return msgspec.convert(whole, Config)
 
 
 def _check_text(config: Config, origins: Mapping[str, str]) -> None:
@@ -527,12 +522,6 @@ def _check_meaning(config: Config, origins: Mapping[str, str]) -> None:
             f"{origins['groups.min_session_timeout_ms']}: groups.min_session_timeout_ms is above "
             "groups.max_session_timeout_ms"
         )
-    if config.listeners.advertise:
-        try:
-            parse_address(config.listeners.advertise, 0)
-        except ConfigError as error:
-            raise ConfigError(f"{origins['listeners.advertise']}: listeners.advertise: {error}") from error
-
     _check_cluster(config, origins)
 
 
@@ -577,6 +566,8 @@ def parse_voter(text: str) -> tuple[int, tuple[str, int]]:
 
 def parse_address(text: str, default_port: int) -> tuple[str, int]:
     """``HOST[:PORT]``, an IPv6 address in brackets if a port follows; raises ``ConfigError``."""
+    if "://" in text:
+        raise ConfigError(f"{text!r}: write HOST:PORT without {text.partition('://')[0]}://")
     host, port = text, ""
     if text.startswith("["):
         host, bracket, rest = text[1:].partition("]")
@@ -587,6 +578,11 @@ def parse_address(text: str, default_port: int) -> tuple[str, int]:
         host, _, port = text.partition(":")
     if not host:
         raise ConfigError(f"{text!r} has no host")
+    if not re.fullmatch(r"""[^\s:/,;@$"'{}\[\]]+""", host):
+        try:
+            ipaddress.IPv6Address(host)
+        except ValueError:
+            raise ConfigError(f"{host!r} is no host name and no IP address: write HOST:PORT") from None
     if not port:
         return host, default_port
     if not (port.isascii() and port.isdigit() and int(port) <= 65_535):

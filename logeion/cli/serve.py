@@ -11,6 +11,7 @@ import click
 
 from . import profiles
 from .common import check_system, profile_option
+from .paths import UserPath
 
 # Defaults for a cluster that differ from those of a single node.
 DEFAULTS = {"groups.offsets_partitions": 8, "transactions.state_partitions": 8}
@@ -18,14 +19,14 @@ DEFAULTS = {"groups.offsets_partitions": 8, "transactions.state_partitions": 8}
 
 @click.command()
 @click.option(
-    "--config", "config_file", required=True, type=click.Path(dir_okay=False, path_type=Path), metavar="FILE",
+    "--config", "config_file", required=True, type=UserPath(dir_okay=False, path_type=Path), metavar="FILE",
     help="TOML settings: node.id, node.data_dir, listeners, cluster.voters, cluster.bind, cluster.secret_file, …",
 )  # fmt: skip
 @click.option(
-    "--data", type=click.Path(file_okay=False, path_type=Path), help="The data directory, instead of node.data_dir."
+    "--data", type=UserPath(file_okay=False, path_type=Path), help="The data directory, instead of node.data_dir."
 )
 @click.option(
-    "--ready-file", type=click.Path(dir_okay=False, path_type=Path), metavar="FILE",
+    "--ready-file", type=UserPath(dir_okay=False, path_type=Path), metavar="FILE",
     help="Write this file once the node is ready: host:port on each line. FILE.json gets the details.",
 )  # fmt: skip
 @click.option("--tied-to-fd", type=click.IntRange(0), hidden=True, help="Stop at the end of file of this pipe.")
