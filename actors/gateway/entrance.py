@@ -97,7 +97,10 @@ class Applicant:
         except ssl.SSLError as error:
             self.complaint = f"TLS failed: {cause_of(error)}"
         except OSError:
+            # Some clients hang up as soon as their token is refused.
+            self._gateway.failed_logins[self._listener.label] += bool(self.complaint)
             return False
+        self._gateway.failed_logins[self._listener.label] += 1
         await self.connection.linger()
         return False
 

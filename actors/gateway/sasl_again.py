@@ -31,6 +31,7 @@ async def sasl_handshake(
         return SaslHandshakeResponse(error_code=IllegalSaslStateError.code, mechanisms=[])
     response = connection.sasl.handshake(request.mechanism)
     if connection.sasl.failure:
+        gateway.failed_logins[connection.listener.label] += 1
         gateway.loop.call_soon(connection.refuse, connection.sasl.failure)
     return response
 
@@ -46,5 +47,6 @@ async def sasl_authenticate(
         return SaslAuthenticateResponse(error_code=IllegalSaslStateError.code, error_message=cause)
     response = await connection.sasl.authenticate(request.auth_bytes)
     if connection.sasl.failure:
+        gateway.failed_logins[connection.listener.label] += 1
         gateway.loop.call_soon(connection.refuse, connection.sasl.failure)
     return response

@@ -94,6 +94,9 @@ class GatewayState:
         self.load: Load = Load()
         # By topic id.
         self.traffic: dict[str, Traffic] = defaultdict(Traffic)
+        self.failed_logins: dict[str, int] = {listener.label: 0 for listener in config.listeners.all()}
+        # How often a connection has paused for a quota.
+        self.throttled: int = 0
         self.cold: ColdReads = ColdReads(self.system)
         self.descriptors: Descriptors = Descriptors(self.system.files, later=loop.call_later)
         self.producer_ids: ProducerIds = ProducerIds()

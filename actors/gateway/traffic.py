@@ -35,4 +35,12 @@ def described(gateway: GatewayState, connections: Iterable[Connection], asked: D
     """The Gateway's answer to Node."""
     listeners = dict.fromkeys((listener.label for listener in gateway.config.listeners.all()), 0)
     listeners.update(Counter(connection.listener.label for connection in connections))
-    return LogsDescribed(logs=[], traffic=gateway.traffic, connections=listeners, usage=usage() if asked.own else None)
+    return LogsDescribed(
+        logs=[],
+        traffic=gateway.traffic,
+        connections=listeners,
+        usage=usage() if asked.own else None,
+        failed_logins=gateway.failed_logins,
+        denials=gateway.access.denials if gateway.access else 0,
+        throttled=gateway.throttled,
+    )

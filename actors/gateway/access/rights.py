@@ -53,6 +53,7 @@ class Access:
     def __init__(self, settings: AclsSection, image: SecurityImage, clock: Callable[[], float]) -> None:
         self._settings = settings
         self._said = Said(clock)
+        self.denials: int = 0
         self._begin(image)
 
     def _begin(self, image: SecurityImage) -> None:
@@ -91,6 +92,7 @@ class Access:
 
     def refuse(self, principal: str, host: str, operation: Operation, kind: ResourceType, name: str) -> KafkaError:
         """Log a denial, and return its error. The error has no name: a client may know only the id of a topic."""
+        self.denials += 1
         right, what = operation.name, kind.name.lower().replace("_", " ")
         if self._said.due(f"{principal} {host}", f"{right} {what}"):
             log.warning("denied: %r at %s lacks the right %s on %s %r", principal, host, right, what, name[:NAME_MAX])

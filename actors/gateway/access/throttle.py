@@ -139,6 +139,7 @@ class Throttle:
         self._pauses[key] = bucket, bucket.free_at
         now = self._gateway.loop.time()
         if bucket.free_at > now and self._timer is None:
+            self._gateway.throttled += 1
             self._timer = self._gateway.loop.call_later(min(bucket.free_at - now, LOOK_S), self._look, now)
 
     def _left_s(self) -> float:

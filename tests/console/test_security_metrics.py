@@ -1,0 +1,45 @@
+"""Metrics and alerts for certificates, logins, ACLs and quotas."""
+
+import os
+import re
+import time
+from contextlib import suppress
+
+import httpx
+import pytest
+
+import logeion
+from tests.authentication.secured import Secrets, SecuredClient, addresses_of, secured_broker
+from tests.cluster.broker import until
+
+EXPIRY = "logeion_certificate_expiry_timestamp_seconds"
+LOGINS = "kafka_server_socket_server_metrics_failed_authentication_total"
+
+
+def test_a_node_tells_when_its_certificates_expire_and_counts_what_it_refuses(tmp_path):
+    files = Secrets(tmp_path)
+    with secured_broker(files, "max_reauth_ms = 600000\n[acls]\nenabled = true\nallow_if_no_acl = true\n") as broker:
+        addresses = addresses_of(broker)
+
+        def value(name, label=""):
+            page = httpx.get(broker.details["nodes"][0]["console"].rstrip("/") + "/metrics", timeout=30).text
+            return sum(map(float, re.findall(rf"^{name}\{{.*{label}.* (\S+)$", page, re.MULTILINE)))
+
+        assert 0 < value(EXPIRY, "expired.pem") < time.time() < value(EXPIRY, "node.pem") <= value(EXPIRY, "ca.pem")
+        # The empty password stands for the right one.
+        for mechanism, passwords in (("PLAIN", ["", "bad"]), ("SCRAM-SHA-256", ["bad"]), ("OAUTHBEARER", ["bad"])):
+            with SecuredClient(addresses["SASL_PLAINTEXT"]) as one, suppress(logeion.errors.KafkaError):
+                for password in passwords:
+                    one.log_in(mechanism, files.conversation(mechanism, password=password))
+        with SecuredClient(addresses["SSL"], files.context()) as without_certificate:
+            assert without_certificate.is_closed()
+        until(lambda: (value(LOGINS, '"SASL_PLAINTEXT"'), value(LOGINS, '"SSL"')) == (3, 1), 30, "the failed logins")
+
+        assert value("logeion_acl_denials_total") == value("logeion_quota_pauses_total") == 0
+        with logeion.connect(broker.bootstrap, client_id="greedy") as client, client.producer() as producer:
+            client.admin.create_acls([logeion.Acl("*", "all", "topic", "secret", deny=True)])
+            with pytest.raises(logeion.errors.TopicAuthorizationFailedError):
+                client.admin.topic("secret")
+            client.admin.set_quota({"producer_byte_rate": 100_000}, client_id="greedy")
+            producer.send("open", os.urandom(200_000)).result(30)
+        until(lambda: value("logeion_acl_denials_total") and value("logeion_quota_pauses_total"), 30, "the refusals")
