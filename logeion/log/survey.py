@@ -24,6 +24,7 @@ from .walk import Walk
 
 INDEX_MAX = 1 << 30
 _DELTA = slice(23, 27)
+_TORN = "the batch is cut short"
 _LOWEST = -LONG_MAX - 1
 
 
@@ -162,7 +163,7 @@ class Sieve:
                 self.position, self.offset, self._epoch = walk.position, walk.next_offset, header.leader_epoch
                 yield position, header
             if self.position < self._size:
-                hole = self.rest(what or walk.fault.replace("torn", "the batch is cut short"), epoch)
+                hole = self.rest(what or walk.fault.replace("torn", _TORN), epoch)
                 behind = self._behind()
                 if behind is None:
                     yield hole
@@ -259,7 +260,9 @@ def damage_at_start(store: Store, config: LogConfig) -> str:
     for found in survey.walk(survey.recovery_point if survey.crashed else LONG_MAX):
         if isinstance(found, Hole):
             inside = found.stop < survey.size(found.segment) and (config.flush == "ack" or not survey.crashed)
-            return str(found) if inside or found.start < survey.certain or found.epoch is not None else ""
+            # Only after a crash of the host does recovery check CRCs. Otherwise it would keep a whole, damaged batch.
+            kept = not survey.crashed and found.what != _TORN
+            return str(found) if inside or kept or found.start < survey.certain or found.epoch is not None else ""
     return ""
 
 
