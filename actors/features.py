@@ -36,6 +36,10 @@ SUPPORTED: dict[str, list[int]] = {
     TRANSACTION_VERSION: [0, EPOCH_PER_TRANSACTION],
 }
 
+# A node reports the ends of its logs and their losses. This is never finalised: it is used while all nodes offer it.
+LOG_REPORTS = "log.reports"
+OFFERED: dict[str, list[int]] = {**SUPPORTED, LOG_REPORTS: [0, 1]}
+
 # Kafka's numbers by Logeion's level of metadata.version: 4.2-IV1 and 4.3-IV0.
 KAFKAS = {1: 29, 2: 30}
 _OURS = {kafkas: level for level, kafkas in KAFKAS.items()}

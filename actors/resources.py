@@ -36,6 +36,8 @@ from .metadata import CORDONED
 from .patterns import compiled
 
 TOPIC, BROKER, LOGGER, GROUP, CLIENT_METRICS = "topic", "broker", "broker-logger", "group", "client-metrics"
+# The name of the "broker" whose keys are the unacknowledged losses of the cluster.
+LOSSES = "losses"
 
 _HOUR_MS = 3_600_000
 

@@ -31,6 +31,7 @@ from logeion.wire.apis import (
     IncrementalAlterConfigsResponse,
 )
 from logeion.wire.errors import (
+    InvalidRequestError,
     KafkaError,
     NotControllerError,
     ThrottlingQuotaExceededError,
@@ -48,6 +49,8 @@ DESCRIBE_CONFIGS, CREATE_PARTITIONS, INCREMENTAL_ALTER_CONFIGS = 32, 37, 44
 TOPIC_RESOURCE, BROKER_RESOURCE = 2, 4
 SET, DELETE = 0, 1
 # Where a value comes from (Kafka's ConfigSource).
+# Logeion shows its losses as the settings of a broker with this name.
+LOSSES = "losses"
 SOURCES = {1: "topic", 2: "broker (dynamic)", 3: "brokers (dynamic)", 4: "broker", 5: "default"}
 
 R = TypeVar("R")
@@ -150,22 +153,39 @@ class Admin:
         """The settings of broker ``node``, sorted by name: those in ``keys``, or all. That broker itself is asked."""
         return await self._configs(BROKER_RESOURCE, str(node), keys, node)
 
+    async def losses(self) -> dict[str, str]:
+        """The losses of data that no operator has acknowledged, by partition or node. Other brokers know of none."""
+        try:
+            found = await self._configs(BROKER_RESOURCE, LOSSES, None)
+        except InvalidRequestError:
+            return {}
+        return {one.name: one.value for one in found if one.value and one.value.startswith(f"{one.name} ")}
+
+    async def acknowledge_losses(self, subjects: Iterable[str]) -> None:
+        """Takes these keys of ``losses`` out of the cluster's health and alerts."""
+        await self._alter(BROKER_RESOURCE, LOSSES, None, subjects, "the cluster's losses")
+
     async def alter_topic(
         self, name: str, *, set_values: Mapping[str, str] | None = None, unset: Iterable[str] = ()
     ) -> None:
         """Sets some settings of a topic and resets others to their defaults (KIP-339). Raises InvalidConfigError."""
+        await self._alter(TOPIC_RESOURCE, name, set_values, unset, f"topic {name!r}")
+
+    async def _alter(
+        self, kind: int, name: str, set_values: Mapping[str, str] | None, unset: Iterable[str], about: str
+    ) -> None:
         changes = [
             IncrementalAlterableConfig(name=key, config_operation=SET, value=value)
             for key, value in (set_values or {}).items()
         ]
         changes += [IncrementalAlterableConfig(name=key, config_operation=DELETE, value=None) for key in unset]
-        resource = IncrementalAlterConfigsResource(resource_type=TOPIC_RESOURCE, resource_name=name, configs=changes)
+        resource = IncrementalAlterConfigsResource(resource_type=kind, resource_name=name, configs=changes)
         request = IncrementalAlterConfigsRequest(resources=[resource])
         await self._change(
             INCREMENTAL_ALTER_CONFIGS,
             request,
             lambda answer: cast(IncrementalAlterConfigsResponse, answer).responses,
-            f"topic {name!r}",
+            about,
         )
 
     async def delete_records(self, topic: str, partition: int, before: int) -> int:

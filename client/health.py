@@ -36,6 +36,7 @@ class Health(msgspec.Struct, frozen=True):
     A cluster is healthy if its metadata quorum has a leader, no node is fenced or silent, and every partition has all
     of its replicas in sync and a leader that could take records. Replicas that a reassignment still adds do not count.
     No transaction may hang. ``unregistered`` are the voters that should be nodes too, and are not.
+    ``losses`` are the losses of data that no operator has acknowledged.
     """
 
     cluster_id: str | None
@@ -51,6 +52,7 @@ class Health(msgspec.Struct, frozen=True):
     hanging: tuple[HangingTransaction, ...] = ()
     unregistered: tuple[int, ...] = ()
     stalled: tuple[Stalled, ...] = ()
+    losses: tuple[str, ...] = ()
 
     @property
     def healthy(self) -> bool:
@@ -59,7 +61,7 @@ class Health(msgspec.Struct, frozen=True):
     @property
     def problems(self) -> list[str]:
         """The problems found, one line each, the worst first."""
-        found = []
+        found = list(self.losses)
         if self.controller is None:
             found.append("the metadata quorum has no leader: nothing can be created, changed or elected")
         found += [f"voter {node} is not registered: start the node, or remove its vote" for node in self.unregistered]
@@ -67,7 +69,7 @@ class Health(msgspec.Struct, frozen=True):
         found += [
             f"node {one.node} does not answer at {one.host}:{one.port}" for one in self.nodes if one.node in self.silent
         ]
-        found += [f"{_name(one)} has no leader" for one in self.offline]
+        found += [f"{_name(one)} has no leader{self._awaited(one)}" for one in self.offline]
         found += map(str, self.stalled)
         found += [
             f"{_name(one)} refuses acks=all: in sync {_nodes(one.in_sync)} of replicas {_nodes(one.replicas)}"
@@ -81,6 +83,17 @@ class Health(msgspec.Struct, frozen=True):
             if one.leader >= 0 and (one.topic, one.partition) not in refusing
         ]
         return found + [str(one) for one in self.hanging]
+
+    def _awaited(self, state: PartitionState) -> str:
+        """Which nodes a partition without a leader waits for, and how to go on without them."""
+        running = {one.node for one in self.nodes if not one.fenced}
+        away = [str(node) for node in state.eligible or () if node not in running]
+        if not away or running.isdisjoint(state.replicas):
+            return ""
+        return (
+            f": it waits for node {' or '.join(away)}, which may have the newest records. Start that node, or risk a "
+            f"loss: logeion cluster elect --unclean {state.topic}:{state.partition}"
+        )
 
 
 def judge(

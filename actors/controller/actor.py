@@ -21,16 +21,18 @@ from ..messages import (
     Message,
     Refused,
     Subscribe,
+    UnregisterNode,
 )
 from ..messages.quorum import AppendEntries, Elapsed, InstallSnapshot, LeaderGone, Resign, Restarted, Told
 from ..metadata import MetadataImage
 from ..runtime.shell import ActorBase, Shell
 from ..storage import identity
 from . import machine, voters
-from .belonging import Belonging
+from .belonging import Belonging, Seen
 from .configs import GroupLimits
 from .entries import Commit, pack_records, pack_snapshot
 from .events import Acts, Ask, Asks, Compacted, Event, HostSeen, Learned, NotRelayed, Question, Relay, Relayed
+from .history_file import HistoryFile
 from .machine import ControllerMachine
 from .member import Member, Surroundings
 from .observer import Observer
@@ -53,6 +55,8 @@ RELAYED_S, BEHIND_S = 10.0, 10.0
 STARTING_S = 5.0
 # Limit for the steps in one turn of the event loop, so that the lanes get their time, too.
 STEPS = 64
+# How often a node with forked metadata is reported.
+FORK_AGAIN_S = 10.0
 
 
 class ControllerShell(Shell):
@@ -78,11 +82,17 @@ class ControllerShell(Shell):
         files = self.system.files
         self._known: voters.Addresses = voters.load(Path(spec.data_dir), files) if config.cluster.voters else {}
         stored = identity.read(Path(spec.data_dir), spec.node, files) if config.cluster.voters else None
-        self._belonging = Belonging("" if stored is None else stored.cluster_id)
+        self._history: HistoryFile | None = None
+        if config.cluster.voters:
+            self._history = HistoryFile(self.system, Path(spec.data_dir), config.cluster.generation)
+        seen = Seen() if self._history is None else self._history.load()
+        self._belonging = Belonging("" if stored is None else stored.cluster_id, seen)
+        # When each node with forked metadata is reported again.
+        self._forks: dict[int, float] = {}
         self.storage: VoterStorage | None = None
         self._events: deque[Event] = deque()
         self._asks: list[Ask] = []
-        self._tickets: dict[int, tuple[Lane, int]] = {}
+        self._tickets: dict[int, tuple[Lane | None, int]] = {}
         self._ticket = 0
         self._turning = self._due = self._decided = False
         self._leader = -1
@@ -113,7 +123,7 @@ class ControllerShell(Shell):
             lambda: self.member.image,
             lambda: self.member.applied,
             lambda committed: self._post(Learned(committed)),
-            lambda: self._belonging.known(self.member),
+            lambda: (self._belonging.known(self.member), self._belonging.stamp),
         )
         storage = self._new_storage()
         if self._founders() or storage.exists:
@@ -131,6 +141,8 @@ class ControllerShell(Shell):
 
     async def stop(self) -> None:
         """Hand over the leadership, stop serving, and close the log cleanly."""
+        if self._history is not None:
+            await self._history.close()
         self._post(Resign())
         self.stopping = True
         if self.listener is not None:
@@ -183,6 +195,7 @@ class ControllerShell(Shell):
             election_max_s=2 * election_s,
             lease_s=0.9 * election_s,
             answer_s=0.4 * election_s,
+            gather_s=2 * election_s,
         )
 
     def _new_storage(self) -> VoterStorage:
@@ -239,7 +252,7 @@ class ControllerShell(Shell):
         node = self.spec.node
         while True:
             try:
-                stored = storage.open(node, self._founders())
+                stored = self._belonging.checked(storage.open(node, self._founders()))
                 break
             except StorageError as error:
                 if not is_full(error):
@@ -359,6 +372,8 @@ class ControllerShell(Shell):
                     raise
                 self._full(error)
                 return
+        if acts.publish and self._history is not None and self._belonging.note(self.member):
+            self._history.save(self._belonging.seen)
         for send in acts.raft.after:
             self.peers.tell(send.to, self._belonging.stamped(self.member, send.message))
         self._tell_leader()
@@ -400,7 +415,8 @@ class ControllerShell(Shell):
 
     def _answer(self, ticket: int, message: Message) -> None:
         lane, request = self._tickets.pop(ticket)
-        lane.reply(request, message)
+        if lane is not None:
+            lane.reply(request, message)
 
     def _relay(self, relay: Relay) -> None:
         ticket = relay.ticket
@@ -447,18 +463,36 @@ class ControllerShell(Shell):
             self._callers[lane.peer.node] = lane
             self._hear(cast(Told, message))
         elif isinstance(message, Subscribe):
+            self._is_forked(lane.peer.node, message)
             if voter and (refusal := self._belonging.refusal(self.member, message)):
                 lane.reply(request, Refused(code=NotControllerError.code, reason=refusal))
             elif not self.subscribers.subscribe(lane, request, message.from_offset):
                 self.loop.call_later(BEHIND_S, self.subscribers.explain, lane)
         elif isinstance(message, _QUESTIONS):
-            self._ticket += 1
-            self._tickets[self._ticket] = (lane, request)
-            self._asks.append(Ask(self._ticket, cast(Question, message), relayed=voter))
-            self._turn_soon()
+            self._ask(cast(Question, message), lane, request, relayed=voter)
         else:
             refusal = f"the controller does not answer {type(message).__name__}"
             lane.reply(request, Refused(code=InvalidRequestError.code, reason=refusal))
+
+    def _ask(self, question: Question, lane: Lane | None = None, request: int = 0, *, relayed: bool = False) -> None:
+        self._ticket += 1
+        self._tickets[self._ticket] = (lane, request)
+        self._asks.append(Ask(self._ticket, question, relayed=relayed))
+        self._turn_soon()
+
+    def _is_forked(self, node: int, message: Message) -> bool:
+        """Whether this node's metadata contradicts ours. The side that has a quorum puts the other side out."""
+        if not self._belonging.is_forked(message):
+            return False
+        if self.loop.time() >= self._forks.get(node, 0.0):
+            self._forks[node] = self.loop.time() + FORK_AGAIN_S
+            log.error(
+                "node %d has committed other metadata than this node, and is ignored: a voter's disk was rolled back. "
+                "See docs/reliability.md, 'After a loss'", node,
+            )  # fmt: skip
+            if self.member.leader >= 0:
+                self._ask(UnregisterNode(node=node, forked=True))
+        return True
 
     def _on_told(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
         """Take a message on a lane that this node has dialled: a voter that cannot dial this node sends it there."""
@@ -467,7 +501,9 @@ class ControllerShell(Shell):
 
     def _hear(self, message: Told) -> None:
         """Take a message of the quorum. A node without a metadata log takes only those that make it a voter."""
-        if self._belonging.is_foreign(self.member, message):
+        if self._belonging.is_foreign(self.member, message) or self._is_forked(message.voter, message):
+            return
+        if self._belonging.cuts_committed(self.member, message):
             return
         if self.member.raft is not None:
             self._post(message)

@@ -1,32 +1,77 @@
 """Keeps the metadata logs of two clusters apart. Pure.
 
 A majority of voters with empty disks founds a new cluster, also beside a voter that still has the old one. Terms and
-offsets of the two logs look alike, so Raft alone would cut the old log, or continue it with foreign entries.
+offsets of the two logs look alike, so Raft alone would cut the old log, or continue it with foreign entries. The same
+holds for two forks of one cluster's log (see ``history``).
 """
 
 from __future__ import annotations
 
 import logging
 
+import msgspec
 from msgspec.structs import replace
 
 from ..messages import Message, Subscribe
 from ..messages.quorum import AppendEntries, AskVote, InstallSnapshot
 from ..metadata import ClusterCreated
+from . import history
 from .entries import unpack_records
+from .history import History
 from .member import Member
+from .raft.state import Stored
 
 log: logging.Logger = logging.getLogger(__name__)
 
 _STAMPED = (AppendEntries, AskVote, InstallSnapshot)
 
 
+class Seen(msgspec.Struct, frozen=True):
+    """What this node has seen committed. ``entry`` is end and term of the last such entry in its own Raft log."""
+
+    history: History = History()
+    entry: tuple[int, int] = (0, 0)
+
+
 class Belonging:
     """``stored`` is the cluster id in the data directory, or empty."""
 
-    def __init__(self, stored: str) -> None:
+    def __init__(self, stored: str, seen: Seen) -> None:
         self._known = stored
         self._logged = False
+        self.seen: Seen = seen
+        self.stamp: bytes = msgspec.msgpack.encode(seen.history)
+
+    def note(self, member: Member) -> bool:
+        """More is committed. Returns whether ``seen`` has changed: after a start the member knows less at first."""
+        now, entry, raft = history.of(member.image, member.applied), self.seen.entry, member.raft
+        if now.end <= self.seen.history.end and not now.contradicts(self.seen.history):
+            return False
+        if raft is not None:
+            entry = (raft.committed, raft.log.term_at(raft.committed) or 0)
+        self.seen, self.stamp = Seen(now, entry), msgspec.msgpack.encode(now)
+        return True
+
+    def checked(self, stored: Stored) -> Stored:
+        """A voter whose log has lost committed entries is blank (Q6)."""
+        end = max(stored.snapshot.end, stored.entries[-1].end if stored.entries else 0)
+        return replace(stored, blank=True) if end < self.seen.entry[0] else stored
+
+    def is_forked(self, message: Message) -> bool:
+        """Whether the sender has committed other metadata than this node."""
+        if not isinstance(message, (*_STAMPED, Subscribe)):
+            return False
+        return history.decode(message.history).contradicts(self.seen.history)
+
+    def cuts_committed(self, member: Member, message: Message) -> bool:
+        """Whether a leader would replace entries that were committed here. Its fork shows with its first commit."""
+        raft, (end, term) = member.raft, self.seen.entry
+        if raft is None or not isinstance(message, AppendEntries) or message.term < raft.term:
+            return False
+        if raft.log.term_at(end) != term:
+            return False
+        own = raft.log
+        return any(own.start <= new.offset < end and own.term_at(new.end) != new.term for new in message.entries)
 
     def known(self, member: Member) -> str:
         """The id of this node's cluster; empty until this node has seen it committed."""
@@ -35,7 +80,9 @@ class Belonging:
 
     def stamped(self, member: Member, message: Message) -> Message:
         """The message, with the id in this voter's log if the message can change another voter."""
-        return replace(message, cluster=_in_log(member)) if isinstance(message, _STAMPED) else message
+        if not isinstance(message, _STAMPED):
+            return message
+        return replace(message, cluster=_in_log(member), history=self.stamp)
 
     def is_foreign(self, member: Member, message: Message) -> bool:
         """Whether the sender's log lacks our committed id. Such a voter can never rightly lead our cluster."""
@@ -56,6 +103,10 @@ class Belonging:
             return f"node {member.me} has no vote itself"
         if message.cluster and message.cluster != _in_log(member):
             return f"node {member.me} does not have the metadata log of the cluster {message.cluster}"
+        if self.is_forked(message):
+            return f"node {member.me} has committed other metadata: a voter's disk was rolled back"
+        if history.decode(message.history).end > self.seen.history.end:
+            return f"node {member.me} knows less of the metadata log"
         return ""
 
 

@@ -21,20 +21,22 @@ from .elections import RulesByTopic
 Found = Literal["whole", "unsynced", "empty"]
 
 
-def found_by(known: BrokerRegistered, request: RegisterNode) -> Found:
+def found_by(known: BrokerRegistered | None, request: RegisterNode) -> Found:
     """How much of the known incarnation's logs the registering incarnation still has.
 
     When only a process dies, the host keeps its writes. When a host goes down without a clean end, writes that were not
     synced are lost. A different ``boot_id`` shows that the host went down; an empty one shows nothing.
     """
+    if known is None:
+        return "whole"
     if request.directory_id != known.directory_id:
         return "empty"
     rebooted = "" not in (known.boot_id, request.boot_id) and request.boot_id != known.boot_id
     return "unsynced" if rebooted and not request.clean else "whole"
 
 
-def left(image: MetadataImage, nodes: Collection[int], found: Found = "whole") -> list[PartitionChanged]:
-    """Take these nodes out of all ISRs and leaderships."""
+def left(image: MetadataImage, nodes: Collection[int], found: Found | None = None) -> list[PartitionChanged]:
+    """Take these nodes out of all ISRs and leaderships. With ``found``, the nodes have started again."""
     rules = RulesByTopic(image)
     changed: dict[tuple[str, int], PartitionChanged | None] = {}
     synced: dict[str, bool] = {}
@@ -46,7 +48,7 @@ def left(image: MetadataImage, nodes: Collection[int], found: Found = "whole") -
             lost = found == "empty"
             if found == "unsynced":
                 lost = not _always_synced(image, state.topic_id, synced)
-            if lost or node in state.isr or node == state.leader:
+            if lost or node in state.isr or node == state.leader or (found and state.elr):
                 changed[key] = elections.change(
                     image,
                     state,
@@ -55,6 +57,7 @@ def left(image: MetadataImage, nodes: Collection[int], found: Found = "whole") -
                     barred=nodes,
                     lost=nodes if lost else (),
                     emptied=nodes if found == "empty" else (),
+                    restarted=nodes if found else (),
                 )
     return [after for after in changed.values() if after is not None]
 
@@ -155,3 +158,16 @@ def down(image: MetadataImage, request: ReplicasDown) -> list[PartitionChanged]:
         elif one.leader_epoch >= state.leader_epoch and node in state.isr and any(map(image.eligible, others)):
             changed[key] = elections.change(image, state, rules, isr=others, barred=[node])
     return [after for after in changed.values() if after is not None]
+
+
+def reported(image: MetadataImage, request: ReplicasDown) -> list[PartitionChanged]:
+    """Note how far these logs reach, and elect where that decides. A log does not change while no replica leads."""
+    rules = RulesByTopic(image)
+    changes = []
+    for report in request.logs:
+        state = image.partition(report.topic_id, report.partition)
+        if state is None or (report.leader_epoch, report.broker_epoch) != (state.leader_epoch, request.broker_epoch):
+            continue
+        if state.compares and not state.has_reported(request.node):
+            changes.append(elections.change(image, state, rules.of(state), reported=[report.log]))
+    return [after for after in changes if after is not None]

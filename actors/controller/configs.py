@@ -22,8 +22,8 @@ from logeion.wire.errors import (
 
 from ..messages import AlterConfigs, ConfigChange
 from ..metadata import CORDONED, THROTTLED, ConfigChanged, MetadataImage, MetadataRecord, PartitionChanged, Topic
-from ..resources import BROKER, CLIENT_METRICS, GROUP, LOGGER, TABLES, TOPIC
-from . import elections, features
+from ..resources import BROKER, CLIENT_METRICS, GROUP, LOGGER, LOSSES, TABLES, TOPIC
+from . import elections, features, losses
 
 MIN_ISR, UNCLEAN = "min.insync.replicas", "unclean.leader.election.enable"
 LEAST_LAG, MOST_LAG = "min.compaction.lag.ms", "max.compaction.lag.ms"
@@ -52,6 +52,8 @@ def alter(image: MetadataImage, request: AlterConfigs, limits: GroupLimits) -> l
     match request.resource:
         case "topic":
             records = _alter_topic(image, request)
+        case "broker" if request.name == LOSSES:
+            records = losses.acknowledged(image, request)
         case "broker":
             records = _alter_broker(image, request)
         case "broker-logger":
@@ -215,9 +217,8 @@ def _check_lags(configs: Mapping[str, str]) -> None:
 def _reconsidered(image: MetadataImage, topic: Topic, configs: Mapping[str, str]) -> Sequence[PartitionChanged]:
     """The partitions of this topic that change under its new effective configuration.
 
-    A different ``min.insync.replicas`` clears the ELR: the high watermark may have advanced without those replicas
-    (KIP-966). Without a leader the high watermark has not advanced, and only the ELR can still lead, so it stays. An
-    unclean election that is now allowed is held at once.
+    A ``min.insync.replicas`` for which the ISR suffices clears the ELR: the high watermark may advance without those
+    replicas (KIP-966). An election that is now allowed is held at once.
     """
     min_isr, unclean = (configs.get(key, TOPIC_CONFIGS[key].default) for key in (MIN_ISR, UNCLEAN))
     rules = elections.Rules(int(min_isr), unclean.strip().lower() == "true")
@@ -225,9 +226,9 @@ def _reconsidered(image: MetadataImage, topic: Topic, configs: Mapping[str, str]
     found = []
     for state in topic.partitions.values():
         if state.leader == elections.NOBODY:
-            if rules.unclean and not before.unclean:
+            if (rules.unclean and not before.unclean) or (state.compares and rules != before):
                 found.append(elections.change(image, state, rules))
-        elif rules.min_isr != before.min_isr and (state.elr or state.last_known):
+        elif rules.min_isr != before.min_isr and (state.elr or state.last_known) and len(state.isr) >= rules.min_isr:
             found.append(elections.bumped(state, elr=[]))
     return [after for after in found if after is not None]
 

@@ -4,7 +4,7 @@ KIP-966 in short: while the ISR is smaller than ``min.insync.replicas`` the high
 that leaves such an ISR still has everything that was ever acknowledged. These replicas are the eligible leader replicas
 (ELR). The ISR may become empty; then the first live replica of the ELR leads. A replica that has lost a part of its log
 (its disk failed, or its host lost power before a sync) is not in the ELR. The last known leader is elected only when no
-other replica is left, and only if it is alive.
+other replica is left, and only if it is alive. A member whose node has started again leads after a ``comparison``.
 """
 
 from __future__ import annotations
@@ -12,7 +12,11 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Sequence
 from typing import Literal, NamedTuple
 
-from ..metadata import MetadataImage, PartitionChanged
+from msgspec.structs import replace
+
+from ..features import LOG_REPORTS, all_support
+from ..metadata import LogEnd, MetadataImage, PartitionChanged
+from . import comparison
 
 NOBODY = -1
 
@@ -65,6 +69,9 @@ def change(
     barred: Collection[int] = (),
     lost: Collection[int] = (),
     emptied: Collection[int] = (),
+    restarted: Collection[int] = (),
+    reported: Sequence[LogEnd] = (),
+    epoch_gap: tuple[int, int] | None = None,
     preferred: bool = False,
     unclean: bool = False,
     recovered: bool = False,
@@ -74,6 +81,7 @@ def change(
     Nodes in ``barred`` are not elected, whatever the image says. Nodes in ``lost`` no longer have their whole log, and
     those in ``emptied`` have nothing of it. ``preferred`` moves the leadership to the first replica that may lead.
     ``unclean`` allows an unclean election whatever the rules say; ``recovered`` ends the recovery after one.
+    ``restarted``, ``reported`` and ``epoch_gap`` are news for the comparison of logs.
     """
     replicas, adding, removing = assignment or Assignment(state.replicas, state.adding, state.removing)
     members = state.isr if isr is None else isr
@@ -84,13 +92,22 @@ def change(
         # A replica that is shutting down stays in the ISR only as long as no other one can lead.
         in_sync = staying
     elr, last_known = _eligible(state, replicas, in_sync, lost, emptied)
+    epoch_gap = epoch_gap or state.epoch_gap
+    ends = [log for log in (*state.ends, *reported) if log.node in replicas and log.node not in (*restarted, *lost)]
+    ranks = comparison.ranks(ends, epoch_gap)
+    doubted = (*state.restarted, *restarted) if len(replicas) > 1 else ()
+    candidates = in_sync or _candidates(image, rules, elr, doubted, ranks)
     last_resort = _last_resort(replicas, adding, rules, ordered=unclean)
-    leader, kind = _elect(image, state.leader, replicas, in_sync, elr, last_known, barred, preferred, last_resort)
+    # A member whose log is not known yet is better than a replica that was out of sync.
+    last_resort = sorted(comparison.best_first(last_resort, ranks), key=lambda node: node in ranks or node not in elr)
+    if not in_sync and not elr:
+        last_resort = [*last_known, *last_resort]
+    leader, kind = _elect(image, state.leader, in_sync, candidates, barred, preferred, last_resort)
     recovering = state.recovering and not recovered
     if kind == "eligible":
         in_sync, elr = [leader], [node for node in elr if node != leader]
     elif kind == "unclean":
-        in_sync, elr, last_known, recovering = [leader], [], [], True
+        in_sync, elr, last_known, recovering, epoch_gap = [leader], [], [], True, None
     replicas, adding, removing = _completed(Assignment(replicas, adding, removing), in_sync)
     if _full(in_sync, replicas, rules):
         elr, last_known = [], []
@@ -110,6 +127,9 @@ def change(
         recovering=recovering,
         adding=adding,
         removing=removing,
+        restarted=tuple(node for node in elr if node in doubted),
+        ends=tuple(ends) if leader == NOBODY else (),
+        epoch_gap=epoch_gap,
     )
     return None if after == state else bumped(after)
 
@@ -118,20 +138,9 @@ def bumped(
     state: PartitionChanged, *, new_leader_epoch: bool = False, elr: list[int] | None = None
 ) -> PartitionChanged:
     """The same partition in its next partition epoch. If ``elr`` is given, the last known leader is forgotten."""
-    return PartitionChanged(
-        topic_id=state.topic_id,
-        partition=state.partition,
-        replicas=state.replicas,
-        isr=state.isr,
-        leader=state.leader,
-        leader_epoch=state.leader_epoch + new_leader_epoch,
-        partition_epoch=state.partition_epoch + 1,
-        elr=state.elr if elr is None else elr,
-        last_known=state.last_known if elr is None else [],
-        recovering=state.recovering,
-        adding=state.adding,
-        removing=state.removing,
-    )
+    if elr is not None:
+        state = replace(state, elr=elr, last_known=[], restarted=tuple(node for node in state.restarted if node in elr))
+    return replace(state, leader_epoch=state.leader_epoch + new_leader_epoch, partition_epoch=state.partition_epoch + 1)
 
 
 def _completed(assignment: Assignment, isr: Collection[int]) -> Assignment:
@@ -159,6 +168,17 @@ def _eligible(
     return elr, [node for node in state.last_known if node in replicas and node not in emptied]
 
 
+def _candidates(
+    image: MetadataImage, rules: Rules, elr: list[int], restarted: Collection[int], ranks: dict[int, comparison.Rank]
+) -> list[int]:
+    """The members of the ELR that may lead now, the best first.
+
+    No comparison is awaited where none can come, or where the topic prefers being led to being safe.
+    """
+    waits = len(elr) > 1 and rules.min_isr > 1 and not rules.unclean and all_support(image, LOG_REPORTS, 1)
+    return comparison.proven(elr, restarted, ranks) + ([] if waits else elr)
+
+
 def _last_resort(replicas: Sequence[int], adding: Sequence[int], rules: Rules, *, ordered: bool) -> list[int]:
     """The candidates of an unclean election.
 
@@ -174,10 +194,8 @@ def _last_resort(replicas: Sequence[int], adding: Sequence[int], rules: Rules, *
 def _elect(
     image: MetadataImage,
     leader: int,
-    replicas: Sequence[int],
     isr: Sequence[int],
-    elr: Sequence[int],
-    last_known: Sequence[int],
+    candidates: Sequence[int],
     barred: Collection[int],
     preferred: bool,
     last_resort: Sequence[int],
@@ -185,17 +203,14 @@ def _elect(
     def live(nodes: Iterable[int]) -> int:
         return next((node for node in nodes if node not in barred and image.eligible(node)), NOBODY)
 
-    can = isr or elr
-    if not preferred and leader in can and live((leader,)) != NOBODY:
+    if not preferred and leader in candidates and live((leader,)) != NOBODY:
         return leader, "kept" if isr else "eligible"
-    found = live(node for node in replicas if node in can)
+    found = live(candidates)
     if found != NOBODY:
         return found, "clean" if isr else "eligible"
     if leader in isr and leader not in barred and leader in image.brokers and leader not in image.fenced:
         # The leader is shutting down, but no other replica can take over yet.
         return leader, "kept"
-    if not can and (found := live(last_known)) != NOBODY:
-        return found, "unclean"
     if (found := live(last_resort)) != NOBODY:
         return found, "unclean"
     return NOBODY, "nobody"

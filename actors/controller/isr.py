@@ -42,7 +42,14 @@ def alter(image: MetadataImage, request: AlterPartition) -> PartitionChanged | N
             f"{where} is in partition epoch {state.partition_epoch}, not {request.partition_epoch}"
         )
     _check(image, request, state, where)
-    return elections.change(image, state, elections.rules_of(image, state.topic_id), isr=request.isr, recovered=True)
+    return elections.change(
+        image,
+        state,
+        elections.rules_of(image, state.topic_id),
+        isr=request.isr,
+        epoch_gap=request.epoch_gap,
+        recovered=True,
+    )
 
 
 def _check(image: MetadataImage, request: AlterPartition, state: PartitionChanged, where: str) -> None:

@@ -22,7 +22,7 @@ from logeion.wire.errors import (
     StaleBrokerEpochError,
 )
 
-from ..features import SUPPORTED, TRANSACTION_VERSION
+from ..features import LOG_REPORTS, SUPPORTED, TRANSACTION_VERSION, all_support
 from ..messages import (
     AclsDeleted,
     AllocateProducerIds,
@@ -68,7 +68,7 @@ from ..metadata import (
     TopicCreated,
 )
 from ..security_metadata import AclChanged
-from . import brokers, configs, elections, features, isr, reassignments, security, topics, voters
+from . import brokers, configs, elections, features, history, isr, losses, reassignments, security, topics, voters
 from .sessions import Sessions
 
 Request = (
@@ -144,9 +144,10 @@ class ControllerMachine:
         self.next_offset = offset + 1
 
     def found(self, cluster_id: str) -> list[MetadataRecord]:
-        """The first records of a new cluster; none if the cluster exists already."""
+        """A new leader's first records: those of a new cluster, or else the next part of the log's history."""
         if self.image.cluster_id:
-            return []
+            several = len(self.image.brokers) > 1 or self.defaults.voters > 1
+            return self._apply(history.next_part(self.image, self.next_offset, self.new_id()) if several else [])
         _, level = SUPPORTED[METADATA_VERSION]
         others = {TRANSACTION_VERSION: SUPPORTED[TRANSACTION_VERSION][1]}
         return self._apply([ClusterCreated(cluster_id=cluster_id, metadata_version=level, features=others)])
@@ -176,7 +177,7 @@ class ControllerMachine:
         records: list[MetadataRecord] = []
         lapsed = self._sessions.lapsed(self._watched(), now)
         if lapsed:
-            records += self._apply(brokers.fenced(self.image, lapsed))
+            records += self._fence(lapsed)
         if self._rebalance_at is None:
             self._rebalance_at = now + self.settings.rebalance_s
         if self.settings.rebalance_s and now >= self._rebalance_at:
@@ -204,7 +205,7 @@ class ControllerMachine:
                     return self._grant(request)
                 case ReplicasDown():
                     self._check_epoch(request.node, request.broker_epoch)
-                    return self._recorded(brokers.down(self.image, request))
+                    return self._replicas_down(request)
                 case CreateTopics():
                     return self._create(request, now)
                 case DeleteTopics():
@@ -227,7 +228,7 @@ class ControllerMachine:
                     records = features.update(self.image, request)
                     return self._recorded([] if request.validate_only else records)
                 case UnregisterNode():
-                    return self._recorded(brokers.unregistered(self.image, request.node))
+                    return self._unregister(request)
                 case _:
                     assert_never(request)
         except KafkaError as error:
@@ -235,6 +236,7 @@ class ControllerMachine:
 
     def _apply(self, records: Iterable[MetadataRecord]) -> list[MetadataRecord]:
         applied = list(records)
+        applied += losses.of_elections(self.image, applied)
         self.image.apply_all(applied)
         self.next_offset += len(applied)
         return applied
@@ -270,7 +272,8 @@ class ControllerMachine:
             )
         same = known is not None and known.incarnation == request.incarnation and not moved
         records: list[MetadataRecord] = []
-        if known is not None and not same:
+        if not same:
+            records += self._gather(node)
             records += self._apply(brokers.left(image, [node], brokers.found_by(known, request)))
         record = BrokerRegistered(
             node=node,
@@ -292,6 +295,33 @@ class ControllerMachine:
             records += self._apply([record])
         self._sessions.registered(node, now)
         return Decision(records, NodeRegistered(broker_epoch=record.broker_epoch, committed=self.next_offset))
+
+    def _gather(self, node: int) -> list[MetadataRecord]:
+        """Let the nodes of a starting cluster leave the ISRs together (docs/replication.md, C2).
+
+        One by one, the first node would leave a sufficient ISR and so miss the ELR. Partitions would then wait for the
+        last node. Raises ``BrokerNotAvailableError`` while two other nodes may or may not run.
+        """
+        watched, returning = set(self._watched()), self._sessions.returning
+        if node not in watched or not all_support(self.image, LOG_REPORTS, 1):
+            return []
+        returning.add(node)
+        unheard = watched - returning - self.followed.keys()
+        if len(unheard) > 1:
+            raise BrokerNotAvailableError(f"the cluster starts: nodes {sorted(unheard)} are awaited")
+        return self._fence([]) if len(returning) > 1 else []
+
+    def _fence(self, lapsed: list[int]) -> list[MetadataRecord]:
+        returning = sorted(self._sessions.returning.intersection(self._watched()).difference(lapsed))
+        self._sessions.returning.clear()
+        return self._apply(brokers.fenced(self.image, lapsed + returning))
+
+    def _unregister(self, request: UnregisterNode) -> Decision:
+        image, node = self.image, request.node
+        records = losses.of_fork(image, node) if request.forked else []
+        if node in image.brokers or not request.forked:
+            records += brokers.unregistered(image, node)
+        return self._recorded(records)
 
     def _unfence(self, node: int) -> list[MetadataRecord]:
         back = self._apply([brokers.status(self.image, node, fenced=False, shutting_down=False)])
@@ -315,6 +345,12 @@ class ControllerMachine:
         return Decision(records, HeartbeatAnswered(fenced=node in image.fenced, may_stop=stopping))
 
     # Partitions
+
+    def _replicas_down(self, request: ReplicasDown) -> Decision:
+        records = self._apply(brokers.down(self.image, request))
+        records += self._apply(brokers.reported(self.image, request))
+        records += self._apply(losses.of_followers(self.image, request))
+        return Decision(records, Recorded(committed=self.next_offset))
 
     def _alter_partition(self, request: AlterPartition) -> Decision:
         self._check_epoch(request.node, request.broker_epoch)
@@ -469,8 +505,7 @@ class ControllerMachine:
         records = configs.alter(self.image, request, self.defaults.groups)
         if request.validate_only:
             records = []
-        self._apply(records)
-        return Decision(records, ConfigsAltered(committed=self.next_offset))
+        return Decision(self._apply(records), ConfigsAltered(committed=self.next_offset))
 
     def _alter_security(self, request: AlterSecurity) -> Decision:
         records: list[MetadataRecord] = []

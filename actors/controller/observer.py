@@ -20,7 +20,7 @@ LEADERLESS_S = 3.0
 class Observer:
     """Follows the metadata log at a voter.
 
-    ``addresses`` are the voters' cluster ports, ``image``, ``applied`` and ``cluster`` what is known here.
+    ``addresses`` are the voters' cluster ports, ``image``, ``applied`` and ``origin`` what is known here.
     """
 
     def __init__(
@@ -31,9 +31,9 @@ class Observer:
         image: Callable[[], MetadataImage],
         applied: Callable[[], int],
         on_committed: Callable[[Committed], None],
-        cluster: Callable[[], str],
+        origin: Callable[[], tuple[str, bytes]],
     ) -> None:
-        self._cluster = cluster
+        self._origin = origin
         self._loop = loop
         self._dial = dial
         self._addresses = addresses
@@ -56,7 +56,7 @@ class Observer:
                 image=self._image,
                 applied=self._applied,
                 take=self._take,
-                cluster=self._cluster,
+                origin=self._origin,
                 on_open=self._opened,
                 first_s=FIRST_RETRY_S,
                 longest_s=LAST_RETRY_S,

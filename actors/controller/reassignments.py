@@ -77,6 +77,8 @@ def _moved(
         raise InvalidReplicaAssignmentError(
             f"{where}: only {can} are in sync, and none of them would stay: that takes an unclean election"
         )
+    if state.compares and not may_lose and not set(state.elr) <= set(assignment.replicas):
+        raise InvalidReplicaAssignmentError(f"{where}: the logs of {state.elr} are not compared yet, so all must stay")
     return elections.change(image, state, rules, assignment=assignment)
 
 
@@ -105,7 +107,7 @@ def elect(image: MetadataImage, state: PartitionChanged, *, unclean: bool) -> Pa
     if state.leader != elections.NOBODY:
         raise ElectionNotNeededError(f"{state.leader} leads it")
     # A last known leader that is alive but does not lead has lost its log: any other replica is better.
-    broken = [node for node in state.last_known if image.eligible(node)]
+    broken = [node for node in state.last_known if image.eligible(node) and node not in state.elr]
     after = elections.change(image, state, rules, barred=broken, unclean=True)
     if after is None or after.leader == elections.NOBODY:
         after = elections.change(image, state, rules, unclean=True)

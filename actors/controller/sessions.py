@@ -32,6 +32,8 @@ class Sessions:
         # The longest pause between two heartbeats of a node, of late.
         self._pauses: dict[int, float] = {}
         self._looked: float | None = None
+        # The nodes that have started again, and whose registration is put off.
+        self.returning: set[int] = set()
 
     def begin(self, nodes: Iterable[int], now: float, silent: int | None = None) -> None:
         """Begin to lead: every node gets a whole session, but the node of the ``silent`` old leader only half of one.
@@ -40,11 +42,13 @@ class Sessions:
         """
         self._heard = {node: now - self.session_s / 2 if node == silent else now for node in nodes}
         self._gone.clear()
+        self.returning.clear()
         self._looked = now
 
     def registered(self, node: int, now: float) -> None:
         """The node has registered: what its heartbeats were like before counts no more."""
         self._pauses.pop(node, None)
+        self.returning.discard(node)
         self._heard[node] = max(now, self._heard.get(node, now))
         self._gone.discard(node)
 

@@ -128,3 +128,9 @@ def logger_rows(image: MetadataImage, configured: str) -> list[Row]:
     """The log level of each part of this broker; ``configured`` is the node's setting log.level."""
     levels = effective(configured, image.configs_of(LOGGER, str(image.node)))
     return [Row(name, [Layer("", level, Source.LOGGER)], 0, LOGGER_CONFIGS[name].doc) for name, level in levels.items()]
+
+
+def loss_rows(image: MetadataImage) -> list[Row]:
+    """The unacknowledged losses of the cluster."""
+    doc = "delete this key to acknowledge the loss"
+    return [Row(key, [Layer(key, text, Source.BROKERS)], TYPES["string"], doc) for key, text in image.losses.items()]

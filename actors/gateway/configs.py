@@ -42,7 +42,7 @@ from .. import messages as m
 from .. import resources
 from ..topic_names import check_name
 from .broker_configs import broker_rows, brokers_rows
-from .config_rows import VALUE_MAX, Row, client_metrics_rows, group_rows, logger_rows, topic_rows
+from .config_rows import VALUE_MAX, Row, client_metrics_rows, group_rows, logger_rows, loss_rows, topic_rows
 from .pace import counted, paced
 from .requests import Deadline, ask_through, most_named, told, until_applied
 
@@ -78,6 +78,8 @@ def _rows(gateway: GatewayState, connection: Connection, resource: DescribeConfi
             return topic_rows(image, image.configs_of(resources.TOPIC, _topic(gateway, name).name))
         case 4 if not name:
             return brokers_rows(image)
+        case 4 if name == resources.LOSSES:
+            return loss_rows(image)
         case 4:
             _check_broker(gateway, name)
             return broker_rows(gateway, connection.local)

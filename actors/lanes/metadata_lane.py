@@ -23,7 +23,8 @@ class MetadataLane:
 
     ``applied`` gives the offset below which the follower has everything, ``image`` the resulting image. Where records
     are missing, or a snapshot would lead back, the lane is closed and dialled again: the next answer to ``Subscribe``
-    fits. With ``suspicion`` a Controller that does not answer is reported to Node.
+    fits. With ``suspicion`` a Controller that does not answer is reported to Node. ``origin`` gives the cluster id and
+    the history for ``Subscribe``.
     """
 
     def __init__(
@@ -36,7 +37,7 @@ class MetadataLane:
         take: Callable[[Committed], None],
         on_open: Callable[[Lane], None] = lambda lane: None,
         on_closed: Callable[[], None] = lambda: None,
-        cluster: Callable[[], str] = lambda: "",
+        origin: Callable[[], tuple[str, bytes]] = lambda: ("", b""),
         first_s: float = FIRST_S,
         longest_s: float,
         subscribe_s: float = SUBSCRIBE_S,
@@ -45,7 +46,7 @@ class MetadataLane:
         self._image = image
         self._applied = applied
         self._take = take
-        self._cluster = cluster
+        self._origin = origin
         self._opened = on_open
         self._gone = on_closed
         self._subscribe_s = subscribe_s
@@ -71,7 +72,8 @@ class MetadataLane:
 
     def _on_open(self, lane: Lane) -> None:
         # By callback: the records after the answer may come in the same read, and must be taken after it.
-        message = Subscribe(from_offset=self._applied(), cluster=self._cluster())
+        cluster, history = self._origin()
+        message = Subscribe(from_offset=self._applied(), cluster=cluster, history=history)
         if self._suspicion is None:
             lane.call(message, on_reply=self._on_subscribed, timeout_s=self._subscribe_s)
         else:

@@ -4,18 +4,19 @@ from __future__ import annotations
 
 import msgspec
 
-from ..metadata import MetadataRecord
+from ..metadata import LogEnd, MetadataRecord
 from .base import Message
 
 
 class Subscribe(Message, frozen=True, kw_only=True):
     """Node or Gateway to Controller: send the metadata log from this offset, then everything that commits.
 
-    Another node's Controller names its ``cluster``, if it knows the id.
+    Another node's Controller names its ``cluster``, if it knows the id, and the ``history`` of its metadata.
     """
 
     from_offset: int
     cluster: str = ""
+    history: bytes = b""
 
 
 class Committed(Message, frozen=True, kw_only=True):
@@ -122,13 +123,28 @@ class DownReplica(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     damaged: bool = False
 
 
+class LogReport(Message, frozen=True, kw_only=True):
+    """Replica to Node, unanswered: how far its log reaches. The replica repeats this until its slice shows the effect.
+
+    ``lost`` are start and end of the committed offsets that this log has and its leader lacks.
+    """
+
+    topic_id: str
+    partition: int
+    leader_epoch: int
+    broker_epoch: int
+    log: LogEnd
+    lost: tuple[int, int] | None = None
+
+
 class ReplicasDown(Message, frozen=True, kw_only=True):
     """Node to Controller: these replicas do not run and will not run soon, so elect others. A ``lost`` replica leaves
-    ISR and ELR."""
+    ISR and ELR. ``logs`` are the reports of replicas that run, but cannot go on without the Controller."""
 
     node: int
     broker_epoch: int
     replicas: list[DownReplica]
+    logs: list[LogReport] = []
 
 
 class Recorded(Message, frozen=True, kw_only=True):
@@ -147,6 +163,7 @@ AnyControllerMessage = (
     | Drain
     | GrantEpochs
     | EpochsGranted
+    | LogReport
     | ReplicasDown
     | Recorded
 )

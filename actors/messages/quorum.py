@@ -6,6 +6,7 @@ An *entry* is one proposal: a record batch that is there whole or not at all. It
 older term with its own, newer term.
 
 ``cluster`` is the cluster id in the sender's log: empty if that log has none yet, None from an older release.
+``history`` names what the sender has seen committed (``controller/history.py``).
 """
 
 from __future__ import annotations
@@ -55,6 +56,7 @@ class AskVote(Message, frozen=True, kw_only=True):
     end: int
     last_term: int
     cluster: str | None = None
+    history: bytes = b""
 
 
 class VoteAnswered(Message, frozen=True, kw_only=True):
@@ -90,6 +92,7 @@ class AppendEntries(Message, frozen=True, kw_only=True):
     committed: int = 0
     sure: bool = False
     cluster: str | None = None
+    history: bytes = b""
 
 
 class EntriesAppended(Message, frozen=True, kw_only=True):
@@ -122,6 +125,7 @@ class InstallSnapshot(Message, frozen=True, kw_only=True):
     position: int
     data: bytes = b""
     cluster: str | None = None
+    history: bytes = b""
 
 
 class SnapshotReceived(Message, frozen=True, kw_only=True):

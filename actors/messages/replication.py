@@ -32,7 +32,8 @@ class Slice(Message, frozen=True, kw_only=True):
     An equal ``leader_epoch`` with a newer ``partition_epoch`` changes the ISR and the assignment only (KAFKA-13790).
     ``peers`` holds the nodes of the other replicas; ``broker_epoch`` is this node's own. ``throttle`` limits a replica
     outside the ISR, in bytes a second; 0: no limit. ``recovering``: the leader was elected uncleanly, and has not yet
-    reported that it serves.
+    reported that it serves. ``report_end``: the Controller waits for this replica's ``LogReport``. ``report_loss``:
+    the Controller must hear of it before this replica cuts committed records. ``epoch_gap``: see ``PartitionChanged``.
     """
 
     topic_id: str
@@ -48,6 +49,9 @@ class Slice(Message, frozen=True, kw_only=True):
     throttle: int = 0
     recovering: bool = False
     elr: list[int] = []
+    report_end: bool = False
+    report_loss: bool = False
+    epoch_gap: tuple[int, int] | None = None
 
 
 class WantedLeader(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -172,7 +176,7 @@ class AlterPartition(Message, frozen=True, kw_only=True):
 
     ``isr_epochs`` are the broker epochs that the followers' fetches carried (KIP-903; -1 where none is known). Node
     fills in ``node`` and ``broker_epoch``. A leader proposes only once it serves, so this message also reports that a
-    leader which was elected uncleanly has recovered (KIP-704).
+    leader which was elected uncleanly has recovered (KIP-704). ``epoch_gap``: see ``PartitionChanged``.
     """
 
     topic_id: str
@@ -183,6 +187,7 @@ class AlterPartition(Message, frozen=True, kw_only=True):
     isr_epochs: list[int]
     node: int = -1
     broker_epoch: int = -1
+    epoch_gap: tuple[int, int] | None = None
 
 
 class PartitionAltered(Message, frozen=True, kw_only=True):

@@ -167,9 +167,13 @@ class UpdateFeatures(Message, frozen=True, kw_only=True):
 
 
 class UnregisterNode(Message, frozen=True, kw_only=True):
-    """Gateway to Controller: remove the registration of this node; a node that still runs registers again."""
+    """Gateway to Controller: remove the registration of this node; a node that still runs registers again.
+
+    ``forked``: a Controller asks, because the node's metadata contradicts the quorum's.
+    """
 
     node: int
+    forked: bool = False
 
 
 class ChangeVoters(Message, frozen=True, kw_only=True):

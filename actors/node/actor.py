@@ -19,7 +19,7 @@ from logeion.wire.errors import InvalidRequestError, NotControllerError
 from .. import log_levels
 from .. import messages as m
 from ..config import advertised, parse_address
-from ..features import SUPPORTED
+from ..features import OFFERED
 from ..lanes.cluster_port import HostPort
 from ..lanes.kept_lane import raise_errors
 from ..lanes.lane import Lane, socket_path
@@ -399,7 +399,7 @@ class NodeShell(Shell):
             cluster_host=cluster_host,
             cluster_port=cluster_port,
             boot_id=self._boot_id,
-            features=SUPPORTED,
+            features=OFFERED,
             listener=self.config.listeners.label,
             more_listeners={one.label: parse_address(advertised(one), 0) for one in self.config.listeners.more},
         )
@@ -455,7 +455,7 @@ class NodeShell(Shell):
                 self._step(Bound(actor=peer.actor, addresses=message.addresses))
             case m.EnsureCoordinator():
                 self._step(Wanted(actor=peer.actor, wish=message))
-            case m.PartitionWanted():
+            case m.PartitionWanted() | m.LogReport():
                 self._step(message)
             case m.ReadFailed():
                 self.repairs.suspect((message.topic_id, message.partition), message.offset)

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from logeion.wire.errors import NotControllerError, StaleBrokerEpochError
+from logeion.wire.errors import BrokerNotAvailableError, NotControllerError, StaleBrokerEpochError
 
 from .. import messages as m
 from ..lanes.lane import Lane, LaneClosed, LaneError, LaneTimeout, OnReply, RefusedError, socket_path
@@ -78,6 +78,8 @@ class ControllerLane:
     def _on_registered(self, reply: m.AnyMessage | LaneError) -> None:
         if isinstance(reply, m.NodeRegistered):
             self._step(reply)
+        elif _code(reply) == BrokerNotAvailableError.code:
+            self._loop.call_later(LONGEST_S, self.register)
         elif self._lane.lane is not None:
             log.warning("the controller did not register this node: %s", reply)
             self._loop.call_later(REGISTER_AGAIN_S, self.register)

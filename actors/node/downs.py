@@ -18,6 +18,9 @@ class Downs:
     def __init__(self) -> None:
         self._wishes: dict[Key, int] = {}
         self._out: dict[Key, int] = {}
+        # The replicas repeat these reports themselves, if a request fails.
+        self.logs: dict[Key, m.LogReport] = {}
+        self._asked = False
         self._committed: int | None = None
         # The earliest time of the next request after a failure.
         self.retry_at: float | None = None
@@ -38,7 +41,7 @@ class Downs:
 
     def request(self, node: int, broker_epoch: int, epoch_of: Callable[[Key], int | None]) -> m.ReplicasDown | None:
         """The next request, if one is due; ``epoch_of`` is the leader epoch known, None to leave the key out."""
-        if self._out or not self._wishes or self.retry_at is not None:
+        if self._asked or not (self._wishes or self.logs) or self.retry_at is not None:
             return None
         told: list[m.DownReplica] = []
         for key in list(self._wishes):
@@ -53,7 +56,9 @@ class Downs:
                         topic_id=key[0], partition=key[1], leader_epoch=epoch, lost=how == LOST, damaged=how == DAMAGED
                     )
                 )
-        return m.ReplicasDown(node=node, broker_epoch=broker_epoch, replicas=told) if told else None
+        logs = [self.logs.pop(key) for key in list(self.logs)[:TOGETHER_MAX]]
+        self._asked = bool(told or logs)
+        return m.ReplicasDown(node=node, broker_epoch=broker_epoch, replicas=told, logs=logs) if self._asked else None
 
     def answered(self, committed: int) -> None:
         """The controller's decision is in the metadata log below ``committed``."""
@@ -63,12 +68,12 @@ class Downs:
         """End the request and return its keys, if the metadata log is applied up to the controller's decision."""
         if self._committed is None or applied < self._committed:
             return []
-        keys, self._out, self._committed = list(self._out), {}, None
+        keys, self._out, self._committed, self._asked = list(self._out), {}, None, False
         return keys
 
     def failed(self, retry_at: float) -> list[Key]:
         """The request has failed. Lost and damaged logs are reported again; the other keys are returned."""
-        out, self._out, self._committed = self._out, {}, None
+        out, self._out, self._committed, self._asked = self._out, {}, None, False
         for key, how in out.items():
             if how != DOWN:
                 self._wishes[key] = max(self._wishes.get(key, DOWN), how)

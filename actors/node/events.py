@@ -138,12 +138,13 @@ class Damaged(Event, frozen=True, kw_only=True):
 
 class Mended(Event, frozen=True, kw_only=True):
     """The end of a ``Mend``. ``replace``: the log is still damaged, but the leader's log is sound. ``stuck``: try
-    again, after at least ``pause_s``."""
+    again, after at least ``pause_s``. ``maybe_torn``: only a replica that is away can tell whether records are lost."""
 
     key: tuple[str, int]
     outcome: Literal["mended", "replace", "stuck"]
     cause: str = ""
     pause_s: float = 0.0
+    maybe_torn: bool = False
 
 
 class Elapsed(Event, frozen=True, kw_only=True):
@@ -156,6 +157,7 @@ AnyEvent = (
     | m.EpochsGranted
     | m.Recorded
     | m.PartitionWanted
+    | m.LogReport
     | m.ActorsListed
     | m.ActorStarted
     | m.ActorExited

@@ -62,7 +62,7 @@ def cluster_row(image: MetadataImage, quorum_leader: int) -> ClusterRow:
     healthy = quorum_leader >= 0 and not image.fenced and not offline and not under_replicated
     return ClusterRow(
         cluster_id=image.cluster_id,
-        healthy=healthy,
+        healthy=not image.losses and healthy,
         controller=quorum_leader if quorum_leader >= 0 else None,
         nodes=nodes,
         topics=len(image.topics),
@@ -71,6 +71,7 @@ def cluster_row(image: MetadataImage, quorum_leader: int) -> ClusterRow:
         under_min_isr=_rows(image, image.under_min_isr()),
         under_replicated=_rows(image, under_replicated),
         reassigning=_rows(image, image.reassigning()),
+        losses=list(image.losses.values())[:20],
     )
 
 
@@ -143,6 +144,7 @@ def node_metrics(image: MetadataImage, figures: Figures, quorum_leader: int) -> 
         ),
         gauge(f"{controller}_activecontrollercount", "1 on the node that leads the metadata quorum", active),
         gauge(f"{controller}_offlinepartitionscount", "partitions without a leader", active and len(image.offline())),
+        gauge("logeion_unacknowledged_losses", "losses that wait for an operator", active and len(image.losses)),
         gauge(f"{controller}_globaltopiccount", "topics", len(image.topics) * active),
         gauge(f"{controller}_globalpartitioncount", "partitions", image.partition_count * active),
         gauge(f"{controller}_activebrokercount", "nodes that are not fenced", len(brokers.keys() - image.fenced)),

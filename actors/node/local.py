@@ -173,6 +173,8 @@ class Local(Backoff, kw_only=True):
     damage: str = ""
     mending: bool = False
     repairs: int = 0
+    # The damage may be only a write that a power cut has torn.
+    maybe_torn: bool = False
     # The earliest time at which the directory may be set aside again.
     aside_at: float = 0.0
     # The partition's key, and the name of its directory, which another topic of this name would use too.

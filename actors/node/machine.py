@@ -128,6 +128,8 @@ class NodeMachine:
                 self._following.take(event, now)
             case m.NodeRegistered():
                 self._registered(event, now)
+            case m.LogReport():
+                self.starts.report_log(event)
             case m.EpochsGranted():
                 self.starts.granted(event.committed)
             case m.Recorded():
@@ -268,9 +270,13 @@ class NodeMachine:
         return self.to_gateways.all
 
     def due(self, local: Local) -> bool:
-        """Whether an actor should run for this partition now. A partition without a leader needs no follower."""
+        """Whether an actor should run for this partition now. Without a leader, followers only report their logs."""
         state = self.image.partition(*local.key)
-        return local.role is not None and state is not None and (local.role == LEADER or state.leader >= 0)
+        return (
+            local.role is not None
+            and state is not None
+            and (local.role == LEADER or state.leader >= 0 or state.compares)
+        )
 
     def serving(self, local: Local) -> bool:
         """Whether the right actor runs for this partition."""

@@ -35,6 +35,7 @@ class Quarantine:
         """No actor may use this log any more."""
         if not (local.damage or local.lost or local.removing):
             local.damage, local.repairs = cause, 0
+            local.maybe_torn = local.failed_starts < HOPELESS_STARTS
             self._machine.starts.report_down(local)
 
     def go_on(self, local: Local) -> None:
@@ -60,7 +61,7 @@ class Quarantine:
             local.damage, local.lost = "", True
             machine.directories.remove(local, keep=True)
         elif (state := machine.image.partition(*local.key)) is not None:
-            local.cause = event.cause or local.damage
+            local.cause, local.maybe_torn = event.cause or local.damage, event.maybe_torn
             local.go_offline(now)
             local.repairs = min(local.repairs + 1, 16)
             local.retry(now + max(min(BACKOFF_MIN_S * 2**local.repairs, OFFLINE_RETRY_S), event.pause_s))

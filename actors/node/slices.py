@@ -7,7 +7,9 @@ from collections.abc import Iterable
 import msgspec
 
 from .. import messages as m
+from ..features import LOG_REPORTS, all_support
 from ..metadata import (
+    LOSS,
     BrokerChanged,
     BrokerRegistered,
     ConfigChanged,
@@ -27,6 +29,8 @@ class Peers:
     def __init__(self, node: int) -> None:
         self.node = node
         self._changed = -1
+        # Whether all nodes know ``LogReport``, as of the last ``among``.
+        self.all_report: bool = False
         self._known: dict[tuple[int, ...], dict[int, m.Peer]] = {}
 
     def among(self, image: MetadataImage, replicas: list[int]) -> dict[int, m.Peer]:
@@ -34,6 +38,7 @@ class Peers:
         if self._changed != image.brokers_changed:
             self._changed = image.brokers_changed
             self._known.clear()
+            self.all_report = all_support(image, LOG_REPORTS, 1)
         found = self._known.get(tuple(replicas))
         if found is None:
             found = self._known[tuple(replicas)] = {
@@ -68,6 +73,9 @@ def make_slice(
         throttle=0 if topic is None else throttle_of(image, topic, state, peers.node, among),
         recovering=state.recovering,
         elr=state.elr,
+        report_end=state.compares and not state.has_reported(peers.node),
+        report_loss=topic is not None and peers.all_report and f"{topic.name}-{state.partition}" not in image.losses,
+        epoch_gap=state.epoch_gap,
     )
 
 
@@ -91,7 +99,7 @@ class Dirty:
                 self._keys[record.topic_id, record.partition] = None
             case BrokerRegistered() | BrokerChanged():
                 self._brokers.add(record.node)
-            case ConfigChanged() if record.key in _THROTTLES:
+            case ConfigChanged() if record.key in _THROTTLES or record.resource == LOSS:
                 self.everything = True
             case _:
                 pass

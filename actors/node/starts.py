@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import OrderedDict
 from typing import Protocol
 
+from ..messages import LogReport
 from ..metadata import Key, MetadataImage
 from .adoption import Processes
 from .downs import Downs
@@ -113,9 +114,15 @@ class Starts:
         state = image.partition(*local.key)
         if state is None or len(state.replicas) < 2:
             return
+        if local.damage and local.maybe_torn and state.compares:
+            return  # this may be the only good copy, so it stays in the ELR while it is mended
         others = any(node != self.machine.node and image.eligible(node) for node in (*state.isr, *state.elr))
         if local.lost or local.damage or (local.role == LEADER and others):
             self._downs.wish(local.key, lost=local.lost, damaged=bool(local.damage))
+
+    def report_log(self, report: LogReport) -> None:
+        """Pass a follower's report on to the controller."""
+        self._downs.logs[report.topic_id, report.partition] = report
 
     def undecided(self, key: Key) -> bool:
         """Whether the controller has not yet answered a report of this replica."""

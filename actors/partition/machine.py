@@ -324,6 +324,8 @@ class Machine(Replication):
         lowest = self._own_end()
         if lowest > self.high_watermark and self.followers:
             lowest = self._lowest_end(lowest, now)
+            if self.high_watermark < lowest <= self.epoch_start and not self._may_inherit(effects, lowest, now):
+                return
         if lowest <= self.high_watermark:
             return
         self.high_watermark = lowest

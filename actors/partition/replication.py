@@ -73,6 +73,10 @@ class Replication(abc.ABC):
         self.followers: dict[int, Follower] = {}
         self._isr = Isr(frozenset(slice.isr), slice.partition_epoch)
         self._proposed_epochs: dict[int, int] = {}
+        # The gap before this leader epoch, once all in-sync replicas have it; and whether the controller knows it.
+        self._gap: tuple[int, int] | None = None
+        self._proposed_gap: tuple[int, int] | None = None
+        self._gap_known = False
         self._min_insync = min_insync
         # How many replicas must be in sync for acks=all, and for the watermark to move.
         self.min_isr: int = 1
@@ -276,6 +280,21 @@ class Replication(abc.ABC):
                 lowest = follower.end
         return lowest
 
+    def _may_inherit(self, effects: list[Effect], lowest: int, now: float) -> bool:
+        """Whether records of earlier epochs may be committed without a record of this epoch (L16).
+
+        A leader in between may have written other records at their offsets. A disk that is rolled back to those would
+        win a comparison by its newer epoch. So the controller first notes that the epochs in between are void.
+        """
+        if self.min_isr < 2 or self._gap_known:
+            return True
+        if self.epochs.epoch_at(lowest - 1) == self.epoch - 1:
+            return True
+        if lowest == self.epoch_start and self._gap is None:
+            self._gap = (self.epochs.epoch_at(lowest - 1), self.epoch)
+            self._review(effects, now)
+        return False
+
     def _lost_lane(self, lane: Hashable, now: float) -> None:
         for follower in self.followers.values():
             if follower.lane == lane:
@@ -293,6 +312,7 @@ class Replication(abc.ABC):
             return effects
         self.slice = slice
         self._isr.heard(slice, now)
+        self._gap_known |= self._gap is not None and slice.epoch_gap == self._gap
         for node in [node for node in self.followers if node not in slice.replicas]:
             gone = self.followers.pop(node)
             if gone.lane is not None:
@@ -310,6 +330,8 @@ class Replication(abc.ABC):
             # The change has cost us the leadership; the slice that says so is on its way.
             self._resign(effects)
             return effects
+        if isinstance(result, PartitionAltered) and number == self._isr.number and self._proposed_gap is not None:
+            self._gap_known = True
         self._isr.answered(number, result, now)
         self._count_min()
         self._isr_changed(effects, now)
@@ -372,7 +394,8 @@ class Replication(abc.ABC):
                         wanted.add(node)
                 elif follower.end >= max(self.high_watermark, self.epoch_start) and self._keeps_up(follower, now):
                     wanted.add(node)
-            if wanted != isr.committed or self._must_tell():
+            if wanted != isr.committed or self._must_tell() or (self._gap is not None and not self._gap_known):
+                self._proposed_gap = self._gap
                 self._propose(effects, frozenset(wanted), {node: self._broker_epoch(node) for node in wanted})
         if isr.next_at is not None and isr.next_at > now:
             self._wake_by(isr.next_at)
@@ -397,6 +420,7 @@ class Replication(abc.ABC):
             partition_epoch=self._isr.partition_epoch,
             isr=members,
             isr_epochs=[epochs[node] for node in members],
+            epoch_gap=self._proposed_gap,
         )
         effects.append(ProposeIsr(number, message))
 

@@ -27,6 +27,7 @@ from ..messages import (
     Hello,
     LogDescribed,
     LogFetched,
+    LogReport,
     Message,
     Ping,
     Pong,
@@ -89,6 +90,7 @@ class FollowerService:
         settings: ReplicaSection,
         dial: DialLeader,
         fatal: Callable[[StorageError], None],
+        report: Callable[[LogReport], None],
         syncs: SharedSyncs | None = None,
         internal: bool = False,
     ) -> None:
@@ -99,6 +101,7 @@ class FollowerService:
         self.name: str = hello.actor
         self._fatal = fatal
         self._dial = dial
+        self._report = report
         self._lane: Lane | None = None
         self._dialling: asyncio.Task[None] | None = None
         self._dialled = 0
@@ -257,6 +260,8 @@ class FollowerService:
                     self._lane.tell(message)
             case Append():
                 self._append()
+            case LogReport():
+                self._report(effect)
             case Sync():
                 appends, size = self._appends, self._bytes
                 self._appends = self._bytes = 0

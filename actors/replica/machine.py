@@ -22,7 +22,8 @@ import msgspec
 from logeion.log.epochs import EpochCache
 from logeion.wire.errors import OffsetOutOfRangeError
 
-from ..messages import FetchLog, FetchStands, LogFetched, Peer, Persisted, Slice, Watermark
+from ..messages import FetchLog, FetchStands, LogFetched, LogReport, Peer, Persisted, Slice, Watermark
+from ..metadata import LogEnd
 
 # The pause between two dials, and before a refused fetch is repeated. The pause is REDIAL_S for the first second, in
 # which a leader should come up on a live host. Then the pause doubles each time, up to REDIAL_MAX_S.
@@ -33,6 +34,8 @@ REDIAL_MAX_S = 0.5
 ANSWER_S = 5.0
 # How much a throttled follower may fetch at once: so many seconds' worth.
 BURST_S = 0.5
+# The first and the longest pause before the end of the log is reported again.
+REPORT_S, REPORT_MAX_S = 0.1, 3.0
 
 
 class Dial(msgspec.Struct, frozen=True, gc=False):
@@ -99,7 +102,7 @@ class Report(msgspec.Struct, frozen=True, gc=False):
     message: Persisted
 
 
-Effect = Dial | Hangup | Fetch | Append | Truncate | Reset | Sync | Commit | Trim | Report
+Effect = Dial | Hangup | Fetch | Append | Truncate | Reset | Sync | Commit | Trim | Report | LogReport
 
 
 class ReplicaMachine:
@@ -149,6 +152,7 @@ class ReplicaMachine:
         self._well = True
         self._backoff_s = REDIAL_S
         self._soon_until = 0.0
+        self._report_s = REPORT_S
         self._redial_at: float | None = None
         self._fetch_at: float | None = None
         self._answer_by: float | None = None
@@ -190,9 +194,9 @@ class ReplicaMachine:
             self._free_at = now + (self._free_at - now) * old.throttle / slice.throttle
         moved = slice.leader_epoch != old.leader_epoch or self._address(self._leader()) != self._address(before)
         # Under the old broker epoch this replica cannot be in the ISR, and its parked fetch carries that.
-        if moved or slice.broker_epoch != old.broker_epoch:
+        if moved or slice.broker_epoch != old.broker_epoch or slice.report_end != old.report_end:
             self._hang_up(effects)
-            self._well = True
+            self._well, self._report_s = True, REPORT_S
             self._follow(effects, now)
             return effects
         if self._fetch_at is not None:
@@ -243,10 +247,12 @@ class ReplicaMachine:
             self._give_up(effects, now)
         elif answer.code == OffsetOutOfRangeError.code:
             self._out_of_range(effects, answer, now)
+            self._hold_loss(effects, now)
         elif answer.code:
             self._give_up(effects, now)
         elif answer.diverging_epoch >= 0:
             self._diverged(effects, answer)
+            self._hold_loss(effects, now)
         else:
             self._well = True
             self._last_cut = (-1, -1)
@@ -355,6 +361,9 @@ class ReplicaMachine:
 
     def _follow(self, effects: list[Effect], now: float) -> None:
         self._redial_at = None
+        if self.slice.report_end:
+            effects.append(self._log_report())
+            self._redial_at, self._report_s = now + self._report_s, min(2 * self._report_s, REPORT_MAX_S)
         peer = self._leader()
         if peer is None or not peer.port:
             return
@@ -429,6 +438,23 @@ class ReplicaMachine:
             effects.append(Reset(answer.log_start))
         else:
             self._give_up(effects, now)
+
+    def _hold_loss(self, effects: list[Effect], now: float) -> None:
+        """Replace a cut of committed records by a report, until the metadata log has the loss (F4)."""
+        match effects:
+            case [Truncate(offset) | Reset(offset)] if offset < self.high_watermark and self.slice.report_loss:
+                effects[0] = self._log_report(lost=(offset, self.high_watermark))
+                self._give_up(effects, now)
+
+    def _log_report(self, lost: tuple[int, int] | None = None) -> LogReport:
+        return LogReport(
+            topic_id=self.slice.topic_id,
+            partition=self.slice.partition,
+            leader_epoch=self.slice.leader_epoch,
+            broker_epoch=self.slice.broker_epoch,
+            log=LogEnd(self.node, self.epochs.epoch_at(self.end - 1), self.log_start, self.end),
+            lost=lost,
+        )
 
     def _take_watermark(self, effects: list[Effect]) -> None:
         high_watermark = min(self._leader_watermark, self.end)

@@ -155,6 +155,10 @@ class LogShell(Shell, Generic[S]):
             topic_id=spec.topic_id,
             replicated=spec.slice is not None and len(spec.slice.replicas) > 1,
         )
+        if spec.slice is not None and len(spec.slice.replicas) > 1 and found.epochs.latest > spec.slice.leader_epoch:
+            # No CRC covers the leader epoch of a batch. This log would win every comparison.
+            found.close(clean=False)
+            raise DamageError(f"{self._directory}: there was no leader epoch {found.epochs.latest}", self._directory)
         for warning in found.warnings:
             log.warning("%s: %s", spec.actor, warning)
         return found

@@ -24,7 +24,7 @@ NODES = "nodes.json"
 LOCK, TREE_LOCK = ".lock", ".tree"
 
 # The entries of a data directory that belong to Logeion: directories of partitions and nodes, and these files.
-OURS = re.compile(r".+-\d+|meta\.properties|nodes\.json|cluster\.secret|\w+\.token|quorum-voters|clean-shutdown")
+OURS = re.compile(r".+-\d+|meta\.properties|nodes\.json|cluster\.secret|\w+\.token|quorum-\w+|clean-shutdown")
 
 # How long the processes of a command that was killed may take to end.
 REMAINS_S = 5.0

@@ -77,7 +77,21 @@ async def examine(cluster: Cluster, older_than_s: float | None = OLDER_THAN_S) -
     least = await operations.min_in_sync(one.topic for one in partitions)
     silent = await operations.silent(node for node in state.nodes if not node.fenced)
     found = await _with_unregistered(cluster, judge(state, controller, partitions, least, adding, silent), voting)
+    found = await _with_losses(cluster, found)
     return await _with_hanging(cluster, await _with_stalled(cluster, found, partitions), older_than_s)
+
+
+async def _with_losses(cluster: Cluster, found: Health) -> Health:
+    from msgspec.structs import replace
+
+    from logeion.client.admin import Admin
+    from logeion.errors import ClusterAuthorizationFailedError
+
+    try:
+        return replace(found, losses=tuple((await Admin(cluster).losses()).values()))
+    except ClusterAuthorizationFailedError as error:
+        note(f"warning: losses of data are not checked: {error}")
+        return found
 
 
 async def _with_stalled(cluster: Cluster, found: Health, partitions: list[PartitionState]) -> Health:
@@ -149,7 +163,8 @@ def health(wait_s: float | None, older_than_s: float, output: str, bootstrap: st
     The exit code is 0 for a healthy cluster. Otherwise it is 10, and the command lists the problems.
 
     The cluster is healthy if the metadata quorum has a leader, every voter and node runs, all replicas are in sync,
-    every partition's leader answers and could take records, and no transaction hangs. The check writes no record.
+    every partition's leader answers and could take records, no transaction hangs, and no loss of data waits for its
+    acknowledgement. The check writes no record.
     """
     found = _healthy_within(wait_s, older_than_s, bootstrap, timeout_s)
     if output == "json":
@@ -162,10 +177,38 @@ def health(wait_s: float | None, older_than_s: float, output: str, bootstrap: st
             say(f"  {problem}")
         if len(found.problems) > SHOWN:
             say(f"  and {len(found.problems) - SHOWN} more; -o json lists all")
+        if found.losses:
+            note(f"try: `{again('cluster losses --acknowledge')}` once you have dealt with the loss")
         if found.hanging:
             command = again(f"transaction abort --hanging --older-than {older_than_s:g}")
             note(f"try: `{command}` lets the blocked readers go on")
     return 0 if found.healthy else UNHEALTHY
+
+
+@cluster.command()
+@click.option("--acknowledge", is_flag=True, help="Take the listed losses out of health and alerts.")
+@output_option
+@connection_options
+def losses(acknowledge: bool, output: str, bootstrap: str, timeout_s: float) -> None:
+    """List where acknowledged data is lost, or may be."""
+
+    async def work(cluster: Cluster) -> dict[str, str]:
+        from logeion.client.admin import Admin
+
+        found = await Admin(cluster).losses()
+        subjects = list(found) if acknowledge else []
+        for at in range(0, len(subjects), 100):
+            await Admin(cluster).acknowledge_losses(subjects[at : at + 100])
+        return found
+
+    found = run_client(bootstrap, timeout_s, work)
+    if output == "json":
+        print_json({"losses": found, "acknowledged": acknowledge})
+        return
+    for text in found.values():
+        say(f"acknowledged: {text}" if acknowledge else text)
+    if not found:
+        say("no loss waits for an acknowledgement")
 
 
 def _healthy_within(wait_s: float | None, older_than_s: float, bootstrap: str, timeout_s: float) -> Health:
@@ -210,6 +253,7 @@ def _health_object(found: Health) -> dict[str, Any]:
         "under_min_isr": [_partition_object(one) for one in found.under_min_isr],
         "under_replicated": [_partition_object(one) for one in found.under_replicated],
         "hanging_transactions": [hanging_object(one) for one in found.hanging],
+        "losses": list(found.losses),
         "problems": found.problems,
     }
 

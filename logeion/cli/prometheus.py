@@ -34,6 +34,12 @@ ALERTS: dict[str, list[tuple[str, str, str, str]]] = {
             "{{ $value }} partitions refuse acks=all. Run: logeion cluster health",
         ),
         (
+            "DataLost",
+            "logeion_unacknowledged_losses > 0",
+            "0m",
+            "Acknowledged data is lost, or may be. Run: logeion cluster losses",
+        ),
+        (
             "UncleanElection",
             "increase(kafka_controller_controllerstats_uncleanleaderelections_total[15m]) > 0",
             "0m",

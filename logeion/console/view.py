@@ -54,6 +54,7 @@ class ClusterRow(msgspec.Struct, frozen=True, kw_only=True):
     """The cluster as this node knows it; ``controller`` is null while the metadata quorum has no leader.
 
     ``healthy``: the quorum has a leader, no node is fenced, and each partition has a leader and all replicas in sync.
+    There are also no ``losses`` that wait for an acknowledgement; the first 20 are listed.
     """
 
     cluster_id: str
@@ -66,6 +67,7 @@ class ClusterRow(msgspec.Struct, frozen=True, kw_only=True):
     under_min_isr: list[PartitionRow]
     under_replicated: list[PartitionRow]
     reassigning: list[PartitionRow]
+    losses: list[str] = []
 
 
 Sample = tuple[dict[str, str] | str, float]

@@ -7,12 +7,14 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 from msgspec.structs import replace
 
 from logeion import TopicPartition, connect
 from logeion.actors.controller.recovery import Copy, Report, first_voter, rewrite
 from logeion.actors.controller.storage import DIRECTORY
 from logeion.actors.metadata import MetadataImage, PartitionChanged, TopicCreated
+from logeion.cli.main import cli
 from logeion.errors import ConfigError
 from tests.client.transactions import committed
 from tests.cluster.broker import until
@@ -120,6 +122,50 @@ def test_one_survivor_with_old_metadata_and_two_empty_hosts_become_a_whole_clust
     with connect(site.bootstrap) as client:
         assert client.admin.group_offsets("billing") == {TopicPartition("orders", 0): 1}
         assert client.admin.cluster().cluster_id == cluster_id
+
+
+def health(site: Site, node: int) -> str:
+    return CliRunner().invoke(cli, ["cluster", "health", "-b", site.listener(node)]).output
+
+
+@pytest.mark.timeout(120)
+def test_health_names_the_awaited_node_and_then_the_loss_until_it_is_acknowledged(site: Site) -> None:
+    site.healthy()
+    site.stop(3)
+    site.send("orders", b"on two nodes")
+    site.stop(1, 2)
+    site.start(1, 3)
+    until(lambda: "orders-0 has no leader: it waits for node 2," in health(site, 1), 30)
+    run("cluster", "elect", "--unclean", "orders:0", "-y", "-b", site.listener(1))
+    site.start(2)
+    assert "orders-0 may have lost acknowledged records: node 1" in health(site, 1)
+    assert "acknowledged: orders-0" in run("cluster", "losses", "--acknowledge", "-b", site.bootstrap)
+    site.healthy()
+    assert "no loss" in run("cluster", "losses", "-b", site.bootstrap)
+    assert values(site.bootstrap, "orders") == [b"on two nodes"]
+
+
+@pytest.mark.timeout(120)
+def test_the_node_that_a_rolled_back_majority_has_left_out_can_be_the_survivor(site: Site) -> None:
+    site.healthy()
+    site.stop(1, 2, 3)
+    data = site.folder / "data-2"
+    old = shutil.copytree(data, site.folder / "old", ignore=shutil.ignore_patterns("run", "reserve.*"))
+    site.start(1, 2)
+    run("topic", "create", "late", "-r", "2", "-b", site.listener(1))
+    site.send("late", b"only on node 1")
+    site.stop(1, 2)
+    shutil.rmtree(data)
+    old.rename(data)
+    site.start(2, 3)
+    site.launch(1)
+    until(lambda: "node 1 has committed metadata that the quorum has lost" in health(site, 2), 40)
+    for node in site.nodes:
+        site.kill(node, lose=node != 1)
+    site.next_generation(1, 2, 3)
+    site.recover("apply", 1, *LOST, site.report(1), "-y")
+    site.start(1, 2, 3)
+    until(lambda: values(site.bootstrap, "late") == [b"only on node 1"], 30)
 
 
 def test_lost_voters_that_return_stay_out_until_they_rejoin(site: Site) -> None:

@@ -55,6 +55,8 @@ QUIET_S = 4.0
 GATEWAYS = 16
 # One of so many has consumer groups.
 GROUPS = 16
+# In one of so many, a disk comes back damaged or rolled back.
+BAD_DISK = 8
 
 
 # What takes longer in real life than a seed has.
@@ -79,6 +81,19 @@ def drawn(seed: int) -> Settings:
             slow_disk=chance.choice((0.002, 0.05)),
             seesaw=True,
             late_s=chance.choice((0.0, 1.0)),
+        )
+    if seed % BAD_DISK == 6:
+        return Settings(
+            voters=chance.choice((1, 3, 3)),
+            partitions=chance.choice((1, 1, 2)),
+            segment_bytes=chance.choice((1_048_576, 1024)),
+            fetch_bytes=chance.choice((16_384, 256)),
+            slow_disk=chance.choice((0.002, 0.05)),
+            snapshot_bytes=chance.choice((1_048_576, 1_500)),
+            heartbeat_s=0.2,
+            session_s=0.6,
+            election_s=0.5,
+            bad_disk=True,
         )
     if seed % HUNTED == 9:
         # The quorum stays: it is to name other leaders.
@@ -170,6 +185,8 @@ class ClusterWorld(World):
         if self.settings.gateways and not self.settings.groups:
             # A host that is cut off is replaced after a session only; what it tells its clients then is what matters.
             self.faulty_s += 1.0
+        if self.settings.bad_disk:
+            self.faulty_s, self.pace = chance.choice((5.0, 9.0)), 0.25
         if self.settings.stranded:
             self.faulty_s, self.pace = 4.5, 0.3
         if self.settings.groups:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from logeion.actors import messages as m
 from tests.sim.ambushes import Ambushes
+from tests.sim.bad_disk import BadDisk
 from tests.sim.network import Port
 from tests.sim.nodes import NodeProcess
 from tests.sim.process import Process
@@ -85,6 +86,8 @@ class Faults:
             ]
         if world.settings.hunted:
             kinds = [(3, self.hunt), (1, self.kill_leader), (1, self.freeze)]
+        if world.settings.bad_disk:
+            kinds = BadDisk(world, self).kinds()
         if world.groups is not None:
             own = (self.trim, self.recreate)
             kinds = [kind for kind in kinds if kind[1] not in own] + world.groups.kinds()
@@ -99,7 +102,7 @@ class Faults:
             kinds.append((3, self.reassign))
         directed = world.settings.seesaw or world.settings.hunted or world.settings.stranded or world.settings.unclean
         # A seed that does few kinds of things does them often: that goes deeper than a little of everything.
-        share = chance.choice((0.2, 0.4, 0.7, 1.0)) if not directed else 1.0
+        share = chance.choice((0.2, 0.4, 0.7, 1.0)) if not (directed or world.settings.bad_disk) else 1.0
         self.kinds = [kind for kind in kinds if chance.random() < share] or kinds
         self.counts: dict[str, int] = {}
         self.voter_faults = VoterFaults(world, until, self.counts)

@@ -61,6 +61,7 @@ PLANTS: dict[str, Plant] = {
     "ISR shrunk without the controller": Plant(plants.shrink_alone, 7),
     "lower partition epoch accepted": Plant(plants.lower_partition_epoch, 103),
     "leader elected outside ISR and ELR": Plant(plants.elect_anybody, 23, **UNCLEAN),
+    "restarted replica elected without a comparison": Plant(plants.logs_not_compared, 6, step=8, first=6),
     "controller acts on an uncommitted record": Plant(plants.act_uncommitted, 0),
     "watermark forgotten by a restart": Plant(plants.watermark_forgotten, 0),
     "log emptied by a restart": Plant(plants.empties_log, 2),

@@ -247,37 +247,36 @@ def lower_partition_epoch(patch: pytest.MonkeyPatch) -> None:
 
 def elect_anybody(patch: pytest.MonkeyPatch) -> None:
     """If nobody of ISR and ELR lives, anybody will do."""
+    unclean_unasked(patch)
     honest = elections._elect
 
-    def elect(image: MetadataImage, leader: int, replicas: Sequence[int], *rest: Any) -> tuple[int, str]:
-        found = honest(image, leader, replicas, *rest)
-        barred = rest[3]
-        if found[0] == elections.NOBODY:
-            alive = [node for node in replicas if node not in barred and image.eligible(node)]
-            return (alive[0], "eligible") if alive else found
-        return found
+    def elect(*given: Any) -> tuple[int, str]:
+        leader, kind = honest(*given)
+        return leader, "eligible" if kind == "unclean" else kind
 
     patch.setattr(elections, "_elect", elect)
 
 
 def unclean_unasked(patch: pytest.MonkeyPatch) -> None:
     """Unclean elections are held whatever the topic's configuration says."""
-    honest = elections._elect
-    patch.setattr(elections, "_elect", lambda *given: honest(*given[:-1], given[2]))
+    patch.setattr(elections, "_last_resort", lambda replicas, *_, ordered: replicas)
 
 
 def eligible_passed_over(patch: pytest.MonkeyPatch) -> None:
     """Where an unclean election may be, it is held as soon as the ISR is empty, be there an ELR or not."""
     honest = elections._elect
 
-    def elect(image: MetadataImage, leader: int, replicas: Sequence[int], *rest: Any) -> tuple[int, str]:
-        isr, elr, _last_known, barred, _preferred, unclean = rest
-        others = [node for node in replicas if node not in elr and node not in barred and image.eligible(node)]
-        if unclean and not isr and others:
-            return others[0], "unclean"
-        return honest(image, leader, replicas, *rest)
+    def elect(image: MetadataImage, leader: int, *rest: Any) -> tuple[int, str]:
+        isr, elr, barred, _preferred, last_resort = rest
+        others = [node for node in last_resort if node not in (*elr, *barred) and image.eligible(node)]
+        return (others[0], "unclean") if others and not isr else honest(image, leader, *rest)
 
     patch.setattr(elections, "_elect", elect)
+
+
+def logs_not_compared(patch: pytest.MonkeyPatch) -> None:
+    """The first member of the ELR that returns leads, although its node has started again."""
+    patch.setattr(elections, "_candidates", lambda image, rules, elr, *_: elr)
 
 
 def act_uncommitted(patch: pytest.MonkeyPatch) -> None:

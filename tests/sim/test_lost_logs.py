@@ -8,6 +8,7 @@ from logeion.actors import messages as m
 from logeion.log import mending, names
 from logeion.log.config import LogConfig
 from logeion.log.store import Store
+from tests.sim.bad_disk import restore, snapshot
 from tests.sim.configs import DATA
 from tests.sim.disk import ProcessFiles
 from tests.sim.stage import Stage
@@ -49,7 +50,7 @@ def test_a_leader_that_has_written_on_in_an_emptied_directory_gets_its_records_b
 
 
 @pytest.mark.parametrize("what", ["directory", "files", "segments", "newest segments", "tail"])
-def test_a_replica_that_is_elected_after_a_power_cut_makes_way_for_a_sound_one(what: str) -> None:
+def test_a_replica_that_returns_first_after_a_power_cut_makes_way_for_a_sound_one(what: str) -> None:
     stage = Rotting(scrub_ms=0, nodes=5, voters=5, replicas=2)
     [sound] = stage.others
     stage.down(sound)
@@ -59,9 +60,22 @@ def test_a_replica_that_is_elected_after_a_power_cut_makes_way_for_a_sound_one(w
     stage.wait(lambda: not stage.isr)
     lose(stage, stage.first, what)
     host.start()
-    stage.wait(lambda: stage.leads(stage.first) or "damaged" in stage.files(stage.first))
+    stage.wait(lambda: stage.truth.newest.has_reported(stage.first) or "damaged" in stage.files(stage.first))
     stage.hosts[sound].start()
     stage.restored()
+
+
+def test_a_leader_whose_log_is_rolled_back_while_its_node_runs_gives_up() -> None:
+    stage = Rotting(scrub_ms=0)
+    disk = stage.hosts[stage.first].disk
+    saved = snapshot(disk)
+    stage.send(stage.writer, 3)
+    stage.run(stage.engine.time + 1)
+    stage.sound = stage.content(stage.first)
+    stage.leader().kill()
+    restore(disk, saved, keep=tuple(path for path in disk.names if path != stage.path))
+    stage.restored()
+    assert stage.said("are lost here")
 
 
 def test_a_partition_whose_directories_are_all_gone_waits_for_an_operator() -> None:

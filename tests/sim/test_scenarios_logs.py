@@ -43,7 +43,7 @@ def test_a_follower_that_restarts_before_it_heard_of_the_watermark_keeps_what_it
 
 def test_logs_that_differ_at_the_same_offset_after_hard_failures_are_told_apart_by_epoch() -> None:
     """KIP-101, second case: the one that returns first takes writes where the other has its tail."""
-    stage = Stage(replicas=2, min_isr=2)
+    stage = Stage(replicas=2, min_isr=2, unclean="on")  # otherwise the first one would wait for the other
     producer = stage.producer()
     stage.send(producer, 3)
     old = stage.leader()
@@ -73,7 +73,7 @@ def test_failovers_in_a_row_are_truncated_in_as_many_rounds_as_it_takes() -> Non
     Two replicas that are never up together take what is acknowledged by themselves alone: 2 has the epochs a, c and e,
     3 has a, b and d. When 3 follows 2, d is answered with c, and b with a.
     """
-    stage = Stage(min_isr=2, voters=1, assigned=[2, 3])
+    stage = Stage(min_isr=2, voters=1, assigned=[2, 3], unclean="on")
     producer = stage.producer()
     assert stage.leader().host == 2
     stage.send(producer, 2)

@@ -12,6 +12,7 @@ from logeion.actors.offsets_topic import OFFSETS_TOPIC
 from logeion.actors.runtime.shell import ActorSpec
 from logeion.log.checkpoints import decode_topic_id
 from logeion.wire.errors import MalformedError
+from tests.sim.bad_disk import BadDiskJudge
 from tests.sim.clients import CarelessProducer, Client, Consumer, Producer, make_batch
 from tests.sim.cluster_judge import Judge, Key, Truth
 from tests.sim.controllers import ControllerProcess
@@ -78,6 +79,8 @@ class Settings(msgspec.Struct, kw_only=True):
     seesaw: bool = False
     # Few things happen, and each at the worst moment: whoever is left to follow a new leader has lost all it had.
     hunted: bool = False
+    # One host's disk comes back damaged or rolled back.
+    bad_disk: bool = False
     # The quorum's voters come and go, and their disks fail.
     moves_voters: bool = False
     # All who may lead are lost, and others lead all the same: "on" from the beginning, "switched" on meanwhile, or
@@ -117,7 +120,9 @@ class World:
         # All processes that ever were.
         self.made: list[Process] = []
         self.network = Network(self.engine)
-        self.judge = UncleanJudge(self) if settings.unclean else Judge(self)
+        self.judge = (
+            UncleanJudge(self) if settings.unclean else BadDiskJudge(self) if settings.bad_disk else Judge(self)
+        )
         self.gateway_judge = GatewayJudge(self)
         self._inspectors: list[Inspector] = []
         self.voters = tuple(range(1, settings.voters + 1))

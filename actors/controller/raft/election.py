@@ -127,7 +127,7 @@ def answered(voter: Voter, message: VoteAnswered, now: float, out: Effects) -> N
     if not message.granted:
         return
     if isinstance(role, PreCandidate) and message.pre and message.asked == voter.term + 1:
-        if _counted(voter, role, message):
+        if _counted(voter, role, message) and _may_go_on(voter, role, now):
             stand(voter, now, out)
     elif (
         isinstance(role, Candidate)
@@ -136,6 +136,16 @@ def answered(voter: Voter, message: VoteAnswered, now: float, out: Effects) -> N
         and _counted(voter, role, message)
     ):
         leader.begin(voter, now, out)
+
+
+def _may_go_on(voter: Voter, role: PreCandidate, now: float) -> bool:
+    """Whether a majority is enough. When a whole cluster starts, one voter of that majority may have been rolled back.
+
+    So the other voters get a moment to come. All voters together elect only the newest log.
+    """
+    if voter.gather_until is None:
+        voter.gather_until = now + voter.settings.gather_s
+    return now >= voter.gather_until or role.granted.issuperset(voter.log.voters)
 
 
 def _counted(voter: Voter, role: PreCandidate | Candidate, message: VoteAnswered) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from ...messages.quorum import AppendEntries, EntriesAppended, Entry, InstallSnapshot, Snapshot, SnapshotReceived
 from .effects import AppendLog, Effects, SaveSnapshot, TruncateLog, send
-from .roles import Follower, Incoming, Leader
+from .roles import LONG_AGO, Follower, Incoming, Leader
 from .state import Voter
 
 
@@ -120,7 +120,7 @@ def install(voter: Voter, message: InstallSnapshot, now: float, out: Effects) ->
 
 def _heed(voter: Voter, term: int, leader: int, now: float) -> Follower:
     """Follow this leader, which has sent a message in this voter's term or a later one."""
-    role = voter.role
+    role, voter.gather_until = voter.role, LONG_AGO
     assert term > voter.term or not isinstance(role, Leader), f"voters {voter.me} and {leader} both lead term {term}"
     if term > voter.term or not isinstance(role, Follower):
         return voter.follow(term, leader, now, heard=True)

@@ -27,6 +27,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     lease_s: float = 0.45
     answer_s: float = 0.2
     """A message is sent again when no answer has come for this long."""
+    gather_s: float = 0.0
+    """How long a voter that has just started waits for all voters, once a majority would elect it."""
     join_s: float = 10.0
     """The leader gives up adding a node that has not received the log within this time."""
     append_bytes_max: int = 1_048_576
@@ -83,6 +85,8 @@ class Voter:
         self._seed = seed
         self._draws = 0
         self.role: Role = self._first_role(now)
+        # Until when a pre-vote needs all voters; None before the first majority (see ``election._may_go_on``).
+        self.gather_until: float | None = None if self.log.end else LONG_AGO
         # Whether this voter must still tell the others that it has restarted: it may have been the leader of its term.
         self.restarted: bool = bool(self.peers) and self.term > 0 and self.voted_for == me
 

@@ -105,6 +105,14 @@ class Chronicle:
             case md.TopicDeleted() if record.topic_id in image.topics:
                 name = image.topics[record.topic_id].name
                 self._note("info", "topic.deleted", f"topic {name} is deleted", logged, topic=name)
+            case md.ConfigChanged(resource=md.LOSS, key=subject, value=None):
+                self._note(
+                    "info", "loss.acknowledged", f"the loss of {subject} is acknowledged", logged, subject=subject
+                )
+            case md.ConfigChanged(resource=md.LOSS, key=subject, value=str(text)):
+                self._note("error", "loss.found", text, logged, subject=subject)
+            case md.ConfigChanged(resource=md.HISTORY):
+                pass
             case md.ConfigChanged(resource=resource, name=name, key=key):
                 text = f"{key} of {resource} {name or '(default)'} is {'reset' if record.value is None else 'set'}"
                 loudness: Level = "debug" if name.startswith("__") else "info"
@@ -134,6 +142,12 @@ class Chronicle:
             note("error" if unclean else "info", "leader", text, leader=now.leader, epoch=now.leader_epoch)
             # The actor of the other role does not come back.
             self._failed.pop(f"{'replica' if now.leader == self._node else 'partition'}/{name}", None)
+        if now.compares and now.ends != before.ends:
+            awaited = [node for node in now.elr if not now.has_reported(node)]
+            text = (
+                f"{name} waits for the log of node {' or '.join(map(str, awaited or now.elr))} before a replica leads"
+            )
+            note("info", "waiting", text, nodes=awaited)
         for node in before.isr:
             if node not in now.isr:
                 level: Level = "info" if node in stopping or node not in now.replicas else "warning"

@@ -39,6 +39,7 @@ class Mender:
         # The highest watermark of the peers that have answered.
         self._committed = 0
         self._scrub_s = 0.0
+        self._maybe_torn = False
         self.fetched: int = 0
 
     async def run(self, order: Mend) -> Mended:
@@ -50,7 +51,13 @@ class Mender:
             cause, passing = str(error), isinstance(error.__cause__, OSError) and error.__cause__.errno in TRANSIENT
         if (cause or order.hopeless) and not passing and await self._leader_is_sound():
             return Mended(key=key, outcome="replace")
-        return Mended(key=key, outcome="stuck" if cause else "mended", cause=cause, pause_s=self._scrub_s * PAUSES)
+        return Mended(
+            key=key,
+            outcome="stuck" if cause else "mended",
+            cause=cause,
+            pause_s=self._scrub_s * PAUSES,
+            maybe_torn=self._maybe_torn or passing,
+        )
 
     async def _locked(self, cause: str) -> str:
         copy, store, run = self._copy, self._copy.store, self._copies.run
@@ -101,6 +108,7 @@ class Mender:
             # Records that no other replica has were never acknowledged with acks=all. The only copy is never cut.
             unsure = not self._copy.peers or self._silent or hole.start < self._committed
             if hole.start < survey.certain or (unsure and not await self._leader_is_sound()):
+                self._maybe_torn = bool(self._silent) and hole.start >= max(survey.certain, self._committed)
                 return left[::-1]
             if len(left) == len(scrub.holes):
                 await run(mending.cut, survey, hole)

@@ -28,6 +28,7 @@ export async function loadOverview() {
 
 export function healthBadge(cluster) {
   if (cluster.healthy) return badge("Healthy", "good");
+  if (cluster.losses.length) return badge("Data lost", "bad");
   const outage = cluster.controller === null || cluster.offline.total || cluster.under_min_isr.total;
   return outage ? badge("Outage", "bad") : badge("Degraded", "warn");
 }
@@ -73,6 +74,7 @@ function problems(cluster) {
   });
   return [
     cluster.controller === null && notice("bad", "The metadata quorum has no leader. This page may be out of date."),
+    cluster.losses.map((loss) => notice("bad", `${loss}. To clear this: logeion cluster losses --acknowledge`)),
     away.map((node) => notice("bad", `Node ${node.node} is ${node.state}. ${MEANINGS[node.state]}`)),
     partitions,
   ];

@@ -165,14 +165,14 @@ def test_recovery_outlasts_a_restart_of_the_leader() -> None:
 # The configuration
 
 
-@pytest.mark.parametrize("least", ["1", "3"])
-def test_another_min_isr_ends_the_elr_where_somebody_leads(least: str) -> None:
+@pytest.mark.parametrize(("least", "elr"), [("1", []), ("3", [2, 3])])
+def test_another_min_isr_ends_the_elr_if_the_isr_suffices_for_it(least: str, elr: list[int]) -> None:
     world = World()
     world.topic("t", [1, 2, 3], min_insync_replicas=2)
     world.propose([1])
     assert world.state().elr == [2, 3]
     world.configure("t", "min.insync.replicas", least)
-    assert world.shown() == (1, [1], [])
+    assert world.shown() == (1, [1], elr)
 
 
 def test_another_min_isr_leaves_the_elr_to_those_that_wait_for_it() -> None:

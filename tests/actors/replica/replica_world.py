@@ -150,6 +150,7 @@ class World:
 
         self.followers[node] = FollowerService(
             self.system,
+            report=lambda report: None,
             log=self.opened(node),
             hello=hello,
             path=self.root / f"node{node}" / "r.sock",
