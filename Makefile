@@ -64,6 +64,10 @@ mac: install ## on a Mac: try the broker, and write what happens into mac-report
 	{ uname -a; sw_vers; $(PY) -VV; git rev-parse HEAD; $(BIN)/logeion demo; \
 		$(PY) -m pytest tests/host tests/log/test_log.py tests/testing; } 2>&1 | tee mac-report.txt
 
+.PHONY: matrix
+matrix: install ## the wheel on each Python, with its lowest dependencies, and on Debian's kernel (PARTS="3.14 kernel")
+	$(PY) -m tests.matrix $(PARTS)
+
 .PHONY: sim
 sim: install ## simulate a whole cluster, transactions, a group's machine and the quorum's Raft: SEEDS=10000 worlds each from SEED=0 on
 	$(PY) -m tests.sim.cluster_world --start $(SEED) --seeds $(SEEDS) --jobs 2 --keep

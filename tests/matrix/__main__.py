@@ -1,0 +1,103 @@
+"""Tests the built wheel on other Pythons, with its lowest dependencies, and on Debian's kernel (docs/platforms.md)."""
+
+from __future__ import annotations
+
+import argparse
+import fcntl
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+from tests.matrix import kernel
+from tests.matrix.pythons import CACHE, DEBIAN, NEWEST, VERSIONS, SetupError, call, conda_forge, environment, lowest
+from tests.tools import ROOT
+
+PARTS = (*VERSIONS, "debian", "lowest", "kernel")
+ON_EACH_PYTHON = (
+    "tests/matrix/installed.py",
+    "tests/access/test_guide.py",
+    "tests/actors/storage/test_cold.py",
+    "tests/actors/test_patterns.py",
+    "tests/authentication/test_tls_stream.py",
+    "tests/authentication/test_tokens.py",
+    "tests/host/test_twins.py",
+    "tests/wire/test_sasl.py",
+)
+ON_THE_KERNEL = (
+    "tests/matrix/in_guest.py",
+    "tests/actors/storage/test_cold.py",
+    "tests/authentication/test_tls_stream.py",
+    "tests/host/test_broken_ext4.py",
+    "tests/log/test_files.py",
+)
+DESCRIBE = "import ssl, sys; print('Python', sys.version.split()[0], 'with', ssl.OPENSSL_VERSION)"
+
+
+def stage(folder: Path) -> Path:
+    """Copy the tests without the product's source, so that they can import only the wheel. Returns the wheel."""
+    for name in ("tests", "docs", "bench"):
+        shutil.copytree(ROOT / name, folder / name, ignore=shutil.ignore_patterns("__pycache__", "node_modules"))
+    shutil.copy(ROOT / "setup.cfg", folder)
+    return Path(call(sys.executable, ".ci/check_tree.py", "--wheel", folder).splitlines()[-1])
+
+
+def python_of(part: str, wheel: Path, own: Path | None) -> Path:
+    if part in VERSIONS:
+        return environment(part, conda_forge(part), NEWEST, wheel)
+    if part == "lowest":
+        return environment(part, conda_forge(VERSIONS[0]), lowest(), wheel)
+    return environment("own" if own else "debian", own or DEBIAN, NEWEST, wheel)
+
+
+def passes(part: str, python: Path, folder: Path, instead: str | None) -> bool:
+    print(call(python, "-c", DESCRIBE), flush=True)
+    tests = ON_THE_KERNEL if part == "kernel" else ON_EACH_PYTHON
+    command = ["env", f"PATH={python.parent}:{os.environ['PATH']}:/usr/sbin:/sbin", "LOGEION_REQUIRE_ALL=1"]
+    command += ["sh", "-c", instead] if instead else ["python", "-m", "pytest", "-q", "--tb=short", *tests]
+    if part != "kernel":
+        return subprocess.call(command, cwd=folder) == 0
+    # The guest would compile many times more slowly.
+    call(python, "-m", "compileall", "-q", python.parent.parent / "lib")
+    if not instead:
+        call(*command, "--collect-only", cwd=folder)
+    return kernel.run(command, folder) == 0
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="python -m tests.matrix", description=__doc__)
+    parser.add_argument("parts", nargs="*", metavar="PART", help=f"{', '.join(PARTS)}; all by default")
+    parser.add_argument("--python", type=Path, help="another Python for the parts debian and kernel")
+    parser.add_argument("--run", metavar="COMMAND", help="a shell command in place of the tests")
+    options = parser.parse_args()
+    if unknown := set(options.parts) - set(PARTS):
+        parser.error(f"there is no part {min(unknown)}; choose from {', '.join(PARTS)}")
+    for name in ("PYTHONPATH", "PYTHONDONTWRITEBYTECODE"):
+        os.environ.pop(name, None)
+    CACHE.mkdir(parents=True, exist_ok=True)
+    results = []
+    with (CACHE / "lock").open("w") as lock, tempfile.TemporaryDirectory(dir=CACHE) as name:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            sys.exit(f"another run uses {CACHE}; wait for its end")
+        wheel = stage(Path(name))
+        for part in options.parts or PARTS:
+            print(f"== {part}", flush=True)
+            began = time.monotonic()
+            try:
+                passed = passes(part, python_of(part, wheel, options.python), Path(name), options.run)
+            except SetupError as error:
+                print(error)
+                passed = False
+            results.append((part, passed, time.monotonic() - began))
+    for part, passed, seconds in results:
+        print(f"{part:8}{'passed' if passed else 'FAILED'}{seconds:5.0f} s")
+    return 0 if all(passed for _, passed, _ in results) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())

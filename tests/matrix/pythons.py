@@ -1,0 +1,72 @@
+"""Environments that have the built wheel, each with another Python or other versions of the dependencies."""
+
+from __future__ import annotations
+
+import configparser
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+from packaging.requirements import Requirement
+
+from tests.tools import ROOT, TOOLS
+
+CACHE = (TOOLS / "matrix").resolve()
+DEBIAN = Path("/usr/bin/python3")
+TEST_TOOLS = ("pytest", "pytest-asyncio", "pytest-timeout", "hypothesis", "psutil", "httpx")
+
+_SETUP = configparser.ConfigParser()
+_SETUP.read(ROOT / "setup.cfg")
+VERSIONS: list[str] = re.findall(r"Python :: (3\.\d+)", _SETUP["metadata"]["classifiers"])
+NEWEST = _SETUP["options"]["install_requires"].strip().splitlines()
+
+
+class SetupError(Exception):
+    """A part of the matrix cannot be set up."""
+
+
+def call(*command: str | Path, cwd: Path = ROOT) -> str:
+    """The output of a command that must succeed."""
+    if not shutil.which(command[0]):
+        raise SetupError(f"{command[0]} is not installed; docs/platforms.md says what each part needs")
+    done = subprocess.run(command, cwd=cwd, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=900)
+    if done.returncode:
+        raise SetupError(f"{' '.join(map(str, command))} failed:\n{done.stdout}{done.stderr}")
+    return done.stdout.strip()
+
+
+def lowest() -> list[str]:
+    """Each dependency at its lower bound."""
+    pins = []
+    for requirement in map(Requirement, NEWEST):
+        bounds = [one.version for one in requirement.specifier if one.operator == ">="]
+        if not bounds:
+            raise SetupError(f"{requirement} needs a lower bound (>=) in setup.cfg")
+        pins.append(f"{requirement.name}=={bounds[0]}")
+    return pins
+
+
+def conda_forge(version: str) -> Path:
+    """conda-forge's build of this Python."""
+    home = CACHE / f"conda-{version}"
+    if not (home / "complete").exists():
+        shutil.rmtree(home, ignore_errors=True)
+        call("micromamba", "create", "-qy", "-p", home, "--override-channels", "-c", "conda-forge", f"python={version}")
+        (home / "complete").touch()
+    return home / "bin/python"
+
+
+def environment(name: str, base: Path, dependencies: list[str], wheel: Path) -> Path:
+    """The Python of a virtual environment with this wheel. The dependencies stay from run to run."""
+    home = CACHE / f"venv-{name}"
+    python, stamp = home / "bin/python", home / "complete"
+    install = (sys.executable, "-m", "pip", "--python", python, "install", "--quiet", "--no-compile")
+    wanted = "\n".join([call(base, "-VV"), *dependencies, *TEST_TOOLS])
+    if not stamp.exists() or stamp.read_text() != wanted:
+        call(base, "-m", "venv", "--clear", "--without-pip", home)
+        call(*install, *dependencies, *TEST_TOOLS)
+        stamp.write_text(wanted)
+    call(*install, "--no-index", "--no-deps", "--force-reinstall", wheel)
+    return python
