@@ -37,6 +37,7 @@ from ..lanes.kept_lane import raise_errors
 from ..lanes.stream import Frame, FrameError
 from ..lanes.taps import taps
 from ..listeners import ANONYMOUS, Listener
+from ..runtime.collector import no_full_collection
 from .access.rules import guarded
 from .access.throttle import PRODUCE, Throttle
 from .client_trace import trace_client
@@ -358,13 +359,19 @@ class Connection:
 
     async def _run(self, exchange: Exchange, handler: Any) -> None:
         begin_pace()
-        header = exchange.header
-        if exchange.request is None:
+        if exchange.request is not None:
+            await self._handle(exchange, handler)
+            return
+        with no_full_collection():
             try:
-                exchange.request = await self.timing(finished(decode_request_in_steps(header, exchange.view)))
+                exchange.request = await self.timing(finished(decode_request_in_steps(exchange.header, exchange.view)))
             except WireError as error:
-                self._refuse_request(header, error)
+                self._refuse_request(exchange.header, error)
                 return
+            await self._handle(exchange, handler)
+
+    async def _handle(self, exchange: Exchange, handler: Any) -> None:
+        header = exchange.header
         if type(handler) is Direct:
             if self._throttle is not None:
                 self._throttle.started(header, exchange.request, exchange.size)
@@ -418,6 +425,8 @@ class Connection:
         steps = exchange.encode()
         if next(steps, True) if self._throttle is None else self._throttle.timed(next, steps, True):
             return True
+        # Freeing a large request takes a step, and freeing its response another.
+        exchange.request = None
         self._encoding = self.gateway.loop.create_task(self._encode_rest(exchange.header, steps))
         self._encoding.add_done_callback(raise_errors)
         return False
@@ -425,7 +434,8 @@ class Connection:
     async def _encode_rest(self, header: RequestHeader, steps: Generator[None, None, None]) -> None:
         begin_pace()
         try:
-            await self.timing(finished(steps))
+            with no_full_collection():
+                await self.timing(finished(steps))
         except EncodeError as error:
             self._cannot_answer(header, error)
             return

@@ -40,6 +40,8 @@ if TYPE_CHECKING:
 
 # OffsetForLeaderEpoch carries no timeout; its clients wait 30 s.
 TIMEOUT_S = 10.0
+# The partitions that one DeleteRecords trims at once. Each trim syncs files in its worker's loop.
+TRIMS = 8
 
 
 def _partition(gateway: GatewayState, name: str, index: int) -> tuple[Topic, PartitionChanged]:
@@ -86,7 +88,7 @@ async def delete_records(
         async for one in paced(request.topics)
         async for part in paced(one.partitions)
     ]
-    results = iter(await each(asked, trim))
+    results = iter(await each(asked, trim, TRIMS))
     return DeleteRecordsResponse(
         topics=[
             DeleteRecordsTopicResult(name=one.name, partitions=list(islice(results, len(one.partitions))))

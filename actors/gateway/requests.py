@@ -207,8 +207,8 @@ async def until_running(gateway: GatewayState, topic_ids: Iterable[str], deadlin
     return await gateway.wait_running(topic_ids, min(deadline.left, RUNNING_S))
 
 
-async def each(items: Sequence[Item], work: Callable[[Item], Awaitable[Result]]) -> list[Result]:
-    """Run ``work`` for every item, at most ``TOGETHER`` at once; the results are in the items' order."""
+async def each(items: Sequence[Item], work: Callable[[Item], Awaitable[Result]], most: int = 0) -> list[Result]:
+    """Run ``work`` for every item, ``most`` or ``TOGETHER`` at once; the results are in the items' order."""
     results: list[Any] = [None] * len(items)
     rest = paced(enumerate(items))
 
@@ -216,7 +216,7 @@ async def each(items: Sequence[Item], work: Callable[[Item], Awaitable[Result]])
         async for at, item in rest:
             results[at] = await work(item)
 
-    await asyncio.gather(*(worker() for _ in range(min(TOGETHER, len(items)))))
+    await asyncio.gather(*(worker() for _ in range(min(most or TOGETHER, len(items)))))
     return results
 
 

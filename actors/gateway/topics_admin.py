@@ -118,6 +118,7 @@ async def create_topics(
     count = await counted(map(attrgetter("name"), request.topics))
     async for topic in paced(request.topics):
         try:
+            check_count(gateway, len(count))
             if count[topic.name] > 1:
                 raise InvalidRequestError(f"topic {topic.name!r} is listed more than once in this request")
             wanted.append(await _creation(topic))
@@ -129,7 +130,6 @@ async def create_topics(
         message = m.CreateTopics(topics=wanted, validate_only=request.validate_only)
         absent = {topic.name async for topic in paced(wanted) if gateway.image.topic(topic.name) is None}
         try:
-            check_count(gateway, len(wanted))
             reply, again = await ask_in_pieces(gateway, message, ["topics"], m.TopicsChanged, deadline)
         except KafkaError as error:
             results.update({topic.name: _refused_creation(topic.name, error) async for topic in paced(wanted)})

@@ -6,9 +6,11 @@ Python looks at its oldest objects only after a hundred collections of young one
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import gc
 import sys
 import time
+from collections.abc import Iterator
 
 from logeion import host
 
@@ -19,6 +21,24 @@ BLOCKS_MIN, GROWTH = 2_000, 0.25
 TIME_SHARE = 0.0005
 
 
+# So many looks in a row may be left out for ``no_full_collection``.
+SKIPS_MAX = 5
+
+# One entry for each block under way; the first has the usual thresholds.
+_postponed: list[tuple[int, int, int]] = []
+
+
+@contextlib.contextmanager
+def no_full_collection() -> Iterator[None]:
+    """For work that keeps a million objects for some seconds. A look at them all would hold up the process in vain."""
+    _postponed.append(gc.get_threshold())
+    gc.set_threshold(*_postponed[0][:2], 2**30)
+    try:
+        yield
+    finally:
+        gc.set_threshold(*_postponed.pop())
+
+
 class Collector:
     """Collects all garbage of a process that has grown. Returns free memory, so that a peak does not stay."""
 
@@ -27,7 +47,10 @@ class Collector:
         self._inherited = self._alive = sys.getallocatedblocks()
         loop.call_later(LOOK_S, self._look)
 
-    def _look(self) -> None:
+    def _look(self, skipped: int = 0) -> None:
+        if _postponed and skipped < SKIPS_MAX:
+            self._loop.call_later(LOOK_S, self._look, skipped + 1)
+            return
         began = time.thread_time()
         if sys.getallocatedblocks() - self._alive > max(BLOCKS_MIN, GROWTH * (self._alive - self._inherited)):
             gc.collect()

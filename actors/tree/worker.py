@@ -10,6 +10,7 @@ import asyncio
 import logging
 import os
 import resource
+from collections import OrderedDict
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
@@ -58,6 +59,8 @@ THREADS = 16
 OPEN_LOGS = 500
 # A worker with more actors leaves the last sync of small logs to Node, when the node stops.
 MANY = 100
+# So many actors are stopped in one turn of the loop. The deletion of a topic may stop thousands.
+STOPS = 8
 
 
 def shell_of(spec: ActorSpec) -> type[Shell]:
@@ -83,6 +86,9 @@ class WorkerShell(Shell):
         self._open_logs = OpenLogs(min(OPEN_LOGS, resource.getrlimit(resource.RLIMIT_NOFILE)[0] // 16))
         self._openings = Openings(self.loop, self._is_busy)
         self._leaving = False
+        # The actors that Node wants stopped, and whether by force.
+        self._to_stop: OrderedDict[Resident, bool] = OrderedDict()
+        self._stopped = 0
         self._paused: set[Resident] = set()
         self._rounds = Rounds(self.loop)
         self._finder = Finder(self.system)
@@ -116,14 +122,27 @@ class WorkerShell(Shell):
                 resident = self.residents.get(message.actor)
                 if resident is None or resident.spec.incarnation != message.incarnation:
                     return
-                if message.force:
-                    resident.crash()
-                else:
-                    resident.stop()
+                self._to_stop[resident] = message.force or self._to_stop.get(resident, False)
+                self._stop_some()
             case DescribeLogs() if self.node_lane is not None:
                 self.node_lane.reply(request, log_figures.described(self.residents.values(), message))
             case _:
                 super().on_node(request, message)
+
+    def _stop_some(self) -> None:
+        while self._to_stop and self._stopped < STOPS:
+            self._stopped += 1
+            if self._stopped == STOPS:
+                self.loop.call_soon(self._stop_more)
+            resident, force = self._to_stop.popitem(last=False)
+            if force:
+                resident.crash()
+            else:
+                resident.stop()
+
+    def _stop_more(self) -> None:
+        self._stopped = 0
+        self._stop_some()
 
     def work(self) -> dict[str, Work]:
         return super().work() | {actor: one.loop.work() for actor, one in self.residents.items()}
