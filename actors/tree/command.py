@@ -428,7 +428,7 @@ class Command:
                 if isinstance(outage := orders.take(), outages.Stop):
                     if outage.restart and reloads and not can_reload():
                         continue
-                    log.warning("an operator %s this node", "restarts" if outage.restart else "stops")
+                    log.info("an operator %s this node", "restarts" if outage.restart else "stops")
                     return RESTART if outage.restart else ""
                 if outage is not None:
                     self._endure(outage)
