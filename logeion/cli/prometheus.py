@@ -10,7 +10,9 @@ import click
 
 RULES_FILE = "logeion-rules.yml"
 _MANAGER, _CONTROLLER = "kafka_server_replicamanager", "kafka_controller_kafkacontroller"
-_NODE = "{{ $labels.instance }}"
+_NODE, _FILE = "{{ $labels.instance }}", "{{ $labels.file }}"
+_DAYS_LEFT = "(logeion_certificate_expiry_timestamp_seconds - time()) / 86400"
+_FAILED_LOGINS = "kafka_server_socket_server_metrics_failed_authentication_total"
 
 # By severity: the alert, its condition, how long the condition must hold, and what a person is told.
 ALERTS: dict[str, list[tuple[str, str, str, str]]] = {
@@ -26,6 +28,18 @@ ALERTS: dict[str, list[tuple[str, str, str, str]]] = {
             f"{_CONTROLLER}_offlinepartitionscount > 0",
             "1m",
             "{{ $value }} partitions have no leader. Run: logeion cluster health",
+        ),
+        (
+            "PartitionsStalled",
+            "logeion_partitions_stalled > 0",
+            "1m",
+            "{{ $value }} partitions have a leader that takes no records. Run: logeion cluster health",
+        ),
+        (
+            "CertificateAlmostExpired",
+            f"{_DAYS_LEFT} < 3",
+            "5m",
+            f"{_FILE} of {_NODE} is unreadable, has expired, or expires within 3 days. Replace the file.",
         ),
         (
             "UnderMinIsr",
@@ -73,6 +87,18 @@ ALERTS: dict[str, list[tuple[str, str, str, str]]] = {
             "and on (job, consumergroup) kafka_consumergroup_members > 0",
             "5m",
             "Group {{ $labels.consumergroup }} commits nothing in {{ $labels.topic }}-{{ $labels.partition }}.",
+        ),
+        (
+            "CertificateExpiresSoon",
+            f"{_DAYS_LEFT} >= 3 < 30",
+            "5m",
+            f"{_FILE} of {_NODE} expires within 30 days. Replace the file.",
+        ),
+        (
+            "LoginsFail",
+            f"sum without (gateway) (increase({_FAILED_LOGINS}[5m])) > 10",
+            "0m",
+            f"Logins fail at the listener {{{{ $labels.listener }}}} of {_NODE}. The node's log names the clients.",
         ),
         (
             "ActorKeepsCrashing",

@@ -1,7 +1,9 @@
 """Metrics and alerts for certificates, logins, ACLs and quotas."""
 
+import json
 import os
 import re
+import subprocess
 import time
 from contextlib import suppress
 
@@ -9,8 +11,10 @@ import httpx
 import pytest
 
 import logeion
+from logeion.cli import prometheus
 from tests.authentication.secured import Secrets, SecuredClient, addresses_of, secured_broker
 from tests.cluster.broker import until
+from tests.tools import require_tool
 
 EXPIRY = "logeion_certificate_expiry_timestamp_seconds"
 LOGINS = "kafka_server_socket_server_metrics_failed_authentication_total"
@@ -43,3 +47,26 @@ def test_a_node_tells_when_its_certificates_expire_and_counts_what_it_refuses(tm
             client.admin.set_quota({"producer_byte_rate": 100_000}, client_id="greedy")
             producer.send("open", os.urandom(200_000)).result(30)
         until(lambda: value("logeion_acl_denials_total") and value("logeion_quota_pauses_total"), 30, "the refusals")
+
+
+def test_the_alerts_fire_for_what_needs_an_operator_and_for_nothing_else(tmp_path):
+    series = {f'{EXPIRY}{{file="{days}"}}': f"{days * 86_400}+0x10" for days in (0, 20, 300)}
+    series |= {f'{LOGINS}{{listener="often"}}': "0+5x10", f'{LOGINS}{{listener="seldom"}}': "0+1x10"}
+    series["logeion_partitions_stalled"] = "1+0x10"
+    firing = [
+        'alertname="LogeionCertificateAlmostExpired",file="0"',
+        'alertname="LogeionCertificateExpiresSoon",file="20"',
+        'alertname="LogeionLoginsFail",listener="often"',
+        'alertname="LogeionPartitionsStalled"',
+    ]
+    check = {
+        "expr": 'sum without (alertstate, severity) (ALERTS{alertstate="firing"})',
+        "eval_time": "10m",
+        "exp_samples": [{"labels": f"{{{labels}}}", "value": 1} for labels in firing],
+    }
+    given = [{"series": name, "values": values} for name, values in series.items()]
+    test = {"interval": "1m", "input_series": given, "promql_expr_test": [check]}
+    (tmp_path / "rules.yml").write_text(prometheus.rules())
+    (tmp_path / "test.yml").write_text(json.dumps({"rule_files": ["rules.yml"], "tests": [test]}))
+    promtool = require_tool("promtool", "apt-get install prometheus")
+    subprocess.run([promtool, "test", "rules", "test.yml"], cwd=tmp_path, check=True)

@@ -8,6 +8,7 @@ import { bytes, count, plural, short } from "./format.js";
 import { badge, card, empty, link, notice, stateBadge, table, tiles } from "./parts.js";
 import { PROBLEMS } from "./topics.js";
 
+const STALLED = ["stalled by a leader that does not answer or cannot write", "bad"];
 const MEANINGS = {
   fenced: "It is down, cut off or still starting, and leads nothing.",
   unreachable: "It does not answer the node that serves this page.",
@@ -29,7 +30,8 @@ export async function loadOverview() {
 export function healthBadge(cluster) {
   if (cluster.healthy) return badge("Healthy", "good");
   if (cluster.losses.length) return badge("Data lost", "bad");
-  const outage = cluster.controller === null || cluster.offline.total || cluster.under_min_isr.total;
+  const outage =
+    cluster.controller === null || cluster.offline.total || cluster.stalled.total || cluster.under_min_isr.total;
   return outage ? badge("Outage", "bad") : badge("Degraded", "warn");
 }
 
@@ -65,7 +67,7 @@ export function overviewPage() {
 
 function problems(cluster) {
   const away = cluster.nodes.filter((node) => node.state !== "running");
-  const partitions = Object.entries(PROBLEMS).map(([name, [text, tone]]) => {
+  const partitions = Object.entries({ stalled: STALLED, ...PROBLEMS }).map(([name, [text, tone]]) => {
     const { total, rows } = cluster[name];
     const links = rows.map((row) => link(`${row.topic}-${row.partition}`, "topic", { name: row.topic }));
     const more = total > rows.length && link(`and ${count(total - rows.length)} more`, "topics");
