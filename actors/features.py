@@ -40,6 +40,9 @@ SUPPORTED: dict[str, list[int]] = {
 LOG_REPORTS = "log.reports"
 OFFERED: dict[str, list[int]] = {**SUPPORTED, LOG_REPORTS: [0, 1]}
 
+# No operator needs to finalise these features. They work as soon as every node supports them.
+ON_DEMAND = frozenset((SETTINGS, SECURITY, GROUP_VERSION))
+
 # Kafka's numbers by Logeion's level of metadata.version: 4.2-IV1 and 4.3-IV0.
 KAFKAS = {1: 29, 2: 30}
 _OURS = {kafkas: level for level, kafkas in KAFKAS.items()}

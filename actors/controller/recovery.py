@@ -78,6 +78,8 @@ def rewrite(image: MetadataImage, reports: Sequence[Report]) -> Findings:
         for copy in report.copies:
             copies[copy.topic_id, copy.partition][report.node] = copy
     findings = Findings([], [], [], [], [], [])
+    # The old quorum may never have committed the last deletions in this image.
+    image.deleted.clear()
     _adopt(image, copies, findings)
     for topic in image.topics.values():
         # Otherwise the first node to start would lead, even with an empty disk.

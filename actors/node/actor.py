@@ -273,6 +273,7 @@ class NodeShell(Shell):
         if isinstance(event, m.Committed) and self.machine.caught_up:
             self.monitor.chronicle.members(self.machine.image, self.machine.quorum_leader)
             self._note_levels()
+            self._sweeper.committed(event, self.machine)
             self.steering.injector.metadata_changed()
         if self.machine.image.cluster_id not in ("", self.identity.cluster_id):
             self.identity = identity.joined(

@@ -2,25 +2,28 @@
 
 A directory is touched only if its ``partition.metadata`` names the topic that is meant: a new topic of the same name
 uses the same directory name. A directory to delete is first renamed to ``<topic id>-<partition>.deleted``. A failed
-log, which may still help an operator, is renamed to ``<topic id>-<partition>.failed``.
+log, which may still help an operator, is renamed to ``<topic id>-<partition>.failed``. A stray, whose partition the
+metadata does not know, is renamed to ``<topic>.<topic id>-<partition>.stray``.
 """
 
 from __future__ import annotations
 
 import logging
 import re
-from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple
 
 from logeion.log.checkpoints import LIMIT, decode_topic_id
 from logeion.log.files import Files
-from logeion.log.names import DELETED, METADATA
+from logeion.log.names import DELETED, FAILED_LOG, METADATA, SET_ASIDE, STRAY
 from logeion.wire.errors import MalformedError
 
 log: logging.Logger = logging.getLogger(__name__)
 
-STRAY, FAILED = ".stray", ".failed"
+FAILED = FAILED_LOG
+_NAMED = re.compile(r"([0-9a-f]{32})-\d+\.(?:stray|failed)$")
+# So much of a topic's name fits into the name of a stray.
+_TOPIC_MAX = 180
 _PARTITION = re.compile(r"([a-zA-Z0-9._-]{1,249})-(\d{1,9})", re.ASCII)
 _OURS = frozenset(("__cluster_metadata-0",))
 DISK = Files()
@@ -33,6 +36,10 @@ class Found(NamedTuple):
     topic_id: str
     partition: int
 
+    @property
+    def topic(self) -> str:
+        return self.path.name.rpartition("-")[0]
+
 
 def put_aside(
     data_dir: Path, topic: str, topic_id: str, partition: int, suffix: str = DELETED, files: Files = DISK
@@ -42,7 +49,11 @@ def put_aside(
     if not files.is_directory(str(path)) or _topic_id(path, files) not in (topic_id, None):
         return None
     aside = data_dir / f"{topic_id}-{partition}{suffix}"
-    if files.exists(str(aside)):
+    if suffix == STRAY:
+        aside = data_dir / f"{topic[:_TOPIC_MAX]}.{aside.name}"
+        while files.exists(str(aside)):
+            aside = data_dir / f"_{aside.name}"
+    elif files.exists(str(aside)):
         remove(aside, files)
     files.rename(str(path), str(aside))
     return aside
@@ -77,16 +88,14 @@ def partitions(data_dir: Path, files: Files = DISK) -> list[Found]:
     return found
 
 
-def set_strays_aside(strays: Iterable[Found], files: Files = DISK) -> None:
-    """Directories of topics that the cluster does not know: their names are freed, their bytes are kept."""
-    for path, topic_id, partition in strays:
-        aside = path.parent / f"{topic_id}-{partition}{STRAY}"
-        try:
-            files.rename(str(path), str(aside))
-        except OSError as error:
-            log.warning("%s: belongs to no topic, and cannot be set aside: %s", path, error)
-        else:
-            log.warning("%s: belongs to no topic of this cluster; set aside as %s", path, aside.name)
+def kept(data_dir: Path, files: Files = DISK) -> dict[Path, str | None]:
+    """The directories that were set aside for an operator, each with its topic's id."""
+    found = {}
+    for name in _names(data_dir, files):
+        if name.endswith(SET_ASIDE):
+            named = _NAMED.search(name)
+            found[data_dir / name] = named[1] if named else _topic_id(data_dir / name, files)
+    return found
 
 
 def _names(data_dir: Path, files: Files) -> list[str]:

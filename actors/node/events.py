@@ -277,12 +277,13 @@ class Drained(Effect, frozen=True, kw_only=True):
 
 class RemoveDirectory(Effect, frozen=True, kw_only=True):
     """Rename the partition's directory out of the way (then say ``DirectoryRemoved``) and delete it at leisure, or
-    (``keep``) leave it there for a person."""
+    (``keep``) leave it there for a person. A ``stray`` is kept too: nothing proves that its topic was deleted."""
 
     topic: str
     topic_id: str
     partition: int
     keep: bool = False
+    stray: bool = False
 
 
 class Mend(Effect, frozen=True, kw_only=True):

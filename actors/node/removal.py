@@ -89,9 +89,13 @@ class Directories:
 
     def remove(self, local: Local, *, keep: bool = False) -> None:
         """Have the directory put out of the way; no actor holds it any more."""
-        local.removing = True
+        local.removing, image = True, self.machine.image
+        # Metadata that was rolled back lacks partitions which were never deleted.
+        stray = image.partition(*local.key) is None and local.topic_id not in image.deleted
         self.machine.emit(
-            RemoveDirectory(topic=local.topic, topic_id=local.topic_id, partition=local.partition, keep=keep)
+            RemoveDirectory(
+                topic=local.topic, topic_id=local.topic_id, partition=local.partition, keep=keep, stray=stray
+            )
         )
 
     def remove_unknown(self, process: Process) -> None:

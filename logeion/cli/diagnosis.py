@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Literal, NamedTuple
 
+from logeion.actors.features import ON_DEMAND
 from logeion.addresses import is_loopback
 from logeion.client.health import Health
 from logeion.client.operations import Feature, NodeState
@@ -19,6 +20,7 @@ FREE_BYTES, FREE_SHARE = 2 * 10**9, 0.1
 LOAD_A_CORE = 4
 CLOCK_S = 1.0
 CERTIFICATE_DAYS = 30
+STRAYS_NAMED = 20
 
 Verdict = Literal["ok", "warning", "problem"]
 
@@ -41,10 +43,25 @@ def _judged(
     return Finding(where, check, "problem" if problem else "warning", found, advice)
 
 
-def of_host(where: str, host: HostFacts) -> Iterator[Finding]:
-    """Limits, disk, load and certificates."""
+def of_host(where: str, host: HostFacts, *, has_data: bool = True) -> Iterator[Finding]:
+    """Limits, load and certificates; with ``has_data`` also the disk."""
     advice = f"raise the hard limit to {OPEN_FILES} or more: LimitNOFILE in a systemd unit, nofile in limits.conf"
     yield _judged(where, "open files", f"at most {host.open_files}", advice, warning=0 <= host.open_files < OPEN_FILES)
+    if has_data:
+        yield from _of_disk(where, host)
+    found = f"{host.load:.1f} on {count(host.cores, 'core')}"
+    advice = "answers are late at this load: stop other work, or add cores"
+    yield _judged(where, "load", found, advice, warning=host.load > LOAD_A_CORE * host.cores)
+    for file, until in host.certificates.items():
+        days = -1 if until is None else (until - host.now) / 86_400
+        state = "cannot be read" if until is None else "has expired" if days < 0 else f"lasts {days:.0f} more days"
+        advice = "replace the file; the node reads it again without a restart"
+        yield _judged(
+            where, "certificate", f"{file} {state}", advice, warning=days < CERTIFICATE_DAYS, problem=days < 0
+        )
+
+
+def _of_disk(where: str, host: HostFacts) -> Iterator[Finding]:
     if not host.writable:
         advice = "give the folder to the node's user, or choose another with node.data_dir"
         yield Finding(where, "disk", "problem", f"{host.data_dir} cannot be written", advice)
@@ -56,16 +73,13 @@ def of_host(where: str, host: HostFacts) -> Iterator[Finding]:
         warning=host.free_bytes < FREE_SHARE * host.disk_bytes,
         problem=host.free_bytes < FREE_BYTES,
     )
-    found = f"{host.load:.1f} on {count(host.cores, 'core')}"
-    advice = "answers are late at this load: stop other work, or add cores"
-    yield _judged(where, "load", found, advice, warning=host.load > LOAD_A_CORE * host.cores)
-    for file, until in host.certificates.items():
-        days = -1 if until is None else (until - host.now) / 86_400
-        state = "cannot be read" if until is None else "has expired" if days < 0 else f"lasts {days:.0f} more days"
-        advice = "replace the file; the node reads it again without a restart"
-        yield _judged(
-            where, "certificate", f"{file} {state}", advice, warning=days < CERTIFICATE_DAYS, problem=days < 0
-        )
+    largest = sorted(host.strays, key=host.strays.__getitem__, reverse=True)
+    advice = "the node does not use these records: read them with `logeion log dump`, or delete the directory"
+    for name in largest[:STRAYS_NAMED]:
+        yield Finding(where, "stray", "warning", f"{host.data_dir}/{name} holds {size_text(host.strays[name])}", advice)
+    if rest := [host.strays[name] for name in largest[STRAYS_NAMED:]]:
+        found = f"{len(rest)} more with {size_text(sum(rest))}"
+        yield Finding(where, "stray", "warning", found, f"see *.stray, *.failed and *.cut in {host.data_dir}")
 
 
 def of_clock(where: str, theirs: float, asked: float, answered: float) -> Finding:
@@ -102,8 +116,8 @@ def of_versions(versions: Mapping[str, str], features: Sequence[Feature]) -> Ite
     distinct = set(versions.values())
     found = ", ".join([f"{where} has {one}" for where, one in versions.items()] if len(distinct) > 1 else distinct)
     yield _judged("cluster", "versions", found, "install the same release on all hosts", warning=len(distinct) > 1)
-    behind = [one for one in features if one.level < one.highest]
-    found = ", ".join(f"{one.name} is {one.level} of {one.highest}" for one in behind) or "all at their highest level"
+    behind = [one for one in features if one.level < one.highest and one.name not in ON_DEMAND]
+    found = ", ".join(f"{one.name} is {one.level} of {one.highest}" for one in behind) or "nothing to finalise"
     flags = " ".join(f"--set {one.name}={one.highest}" for one in behind)
     advice = f"once all nodes are upgraded: `logeion cluster features {flags}`"
     yield _judged("cluster", "features", found, advice, warning=bool(behind))

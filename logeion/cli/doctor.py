@@ -50,8 +50,8 @@ COLOURS = {"ok": "green", "warning": "yellow", "problem": "red"}
 def doctor(file: Path | None, host_only: bool, output: str, bootstrap: str, timeout_s: float) -> int:
     """Check this host and the cluster, and say what to do.
 
-    The checks: settings, open files, disk, load, certificates, clocks, health, addresses and versions. The exit code is
-    10 if there is a problem, and 0 if there are only warnings.
+    The checks: settings, open files, disk, stray directories, load, certificates, clocks, health, addresses and
+    versions. The exit code is 10 if there is a problem, and 0 if there are only warnings.
     """
     found = findings(file, "" if host_only else bootstrap, timeout_s)
     verdicts = [one.verdict for one in found]
@@ -72,7 +72,9 @@ def findings(file: Path | None, bootstrap: str, timeout_s: float) -> list[Findin
         config = Config()
         found.append(Finding(HERE, "settings", "problem", str(error), "correct this; no node starts with it"))
     here = host_facts(config.node.data_dir, config.cert_files())
-    found += diagnosis.of_host(HERE, here)
+    # The nodes of a cluster tell of their own disks. The default directory depends on where this command runs.
+    is_default = config.node.data_dir == Config().node.data_dir and not os.path.exists(here.data_dir)
+    found += diagnosis.of_host(HERE, here, has_data=not (bootstrap and is_default))
     if bootstrap:
         found += _of_cluster(bootstrap, timeout_s, {HERE: here.version})
     order = list(dict.fromkeys(one.where for one in found))

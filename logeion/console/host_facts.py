@@ -9,15 +9,19 @@ import resource
 import shutil
 import time
 from collections.abc import Iterable
+from contextlib import suppress
 from pathlib import Path
 
 import msgspec
+
+from logeion.log.names import SET_ASIDE
 
 
 class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
     """``open_files`` is the hard limit, to which a node raises its own. Times are seconds since 1970.
 
-    ``certificates`` has the end of each certificate file's validity; None if the file cannot be read.
+    ``certificates`` has the end of each certificate file's validity; None if the file cannot be read. ``strays`` has
+    the bytes of each directory that the node has set aside.
     """
 
     version: str
@@ -32,6 +36,7 @@ class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
     free_bytes: int
     certificates: dict[str, float | None]
     now: float
+    strays: dict[str, int] = {}
 
 
 def host_facts(data_dir: str, cert_files: Iterable[str] = ()) -> HostFacts:
@@ -52,7 +57,17 @@ def host_facts(data_dir: str, cert_files: Iterable[str] = ()) -> HostFacts:
         free_bytes=disk.free,
         certificates={file: valid_until(file) for file in cert_files if file},
         now=time.time(),
+        strays=_strays(data),
     )
+
+
+def _strays(data: Path) -> dict[str, int]:
+    found = {}
+    with suppress(OSError):
+        for path in sorted(one for one in data.iterdir() if one.name.endswith(SET_ASIDE)):
+            with suppress(OSError):
+                found[path.name] = sum(file.stat().st_size for file in path.iterdir())
+    return found
 
 
 def valid_until(file: str, *, authorities: bool = False) -> float | None:

@@ -15,6 +15,9 @@ CLEANED = ".cleaned"
 SWAP = ".swap"
 # The suffix of a directory beside the log, with segments from which committed records were removed.
 CUT = ".cut"
+# The suffixes of logs that a node has set aside: of a partition that the metadata does not know, and after a failure.
+STRAY, FAILED_LOG = ".stray", ".failed"
+SET_ASIDE = (CUT, STRAY, FAILED_LOG)
 SEGMENT_FILES = (LOG, INDEX, TIME_INDEX)
 # Only some segments have the last of these.
 ALL_SEGMENT_FILES = (*SEGMENT_FILES, TXN_INDEX)

@@ -10,6 +10,7 @@ from typing import TypeVar
 from logeion.wire.errors import MalformedError, StorageError
 
 from .files import Data, Entry, Files
+from .names import METADATA
 
 FULL = frozenset((errno.ENOSPC, errno.EDQUOT))
 
@@ -159,10 +160,13 @@ class Store:
         self.names_dirty = True
 
     def keep(self, names: Sequence[str], directory: str) -> None:
-        """Give these files second names in another directory, unless it has such names. No byte is copied."""
+        """Give these files second names in another directory, unless it has such names. No byte is copied.
+
+        The topic's id goes along, so that the files are removed with their topic.
+        """
         try:
             self.files.mkdir(directory)
-            for name in names:
+            for name in (METADATA, *names):
                 if self.files.exists(self.path(name)) and not self.files.exists(f"{directory}/{name}"):
                     self.files.link(self.path(name), f"{directory}/{name}")
             self.files.sync_dir(directory)

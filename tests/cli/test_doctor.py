@@ -8,7 +8,7 @@ import zipfile
 import pytest
 from msgspec.structs import replace
 
-from logeion.cli import diagnosis
+from logeion.cli import diagnosis, doctor
 from logeion.client.operations import Feature, NodeState
 from logeion.console.host_facts import host_facts
 from tests.cli.test_usage import run
@@ -28,6 +28,7 @@ def troubles(findings):
         ({"free_bytes": 10**10}, ["disk: warning"]),
         ({"free_bytes": 10**8}, ["disk: problem"]),
         ({"writable": False}, ["disk: problem"]),
+        ({"strays": {f"{number}.stray": 1 for number in range(99)}}, ["stray: warning"] * 21),
         ({"load": 9, "cores": 2}, ["load: warning"]),
         ({"certificates": {"a.pem": 86_400}}, ["certificate: warning"]),
         ({"certificates": {"a.pem": -1, "b.pem": None}}, ["certificate: problem"] * 2),
@@ -49,8 +50,8 @@ def test_a_loopback_address_is_wrong_only_on_a_network():
 
 
 def test_an_unfinished_upgrade_is_named():
-    versions, features = diagnosis.of_versions({"node 1": "1", "node 2": "2"}, [Feature("group.version", 0, 1, 0)])
-    assert versions.verdict == "warning" and "--set group.version=1" in features.advice
+    versions, features = diagnosis.of_versions({"node 1": "1", "node 2": "2"}, [Feature("metadata.version", 1, 2, 1)])
+    assert versions.verdict == "warning" and "--set metadata.version=2" in features.advice
 
 
 def test_a_low_limit_and_an_address_that_clients_cannot_reach_are_found(tmp_path, monkeypatch):
@@ -60,6 +61,12 @@ def test_a_low_limit_and_an_address_that_clients_cannot_reach_are_found(tmp_path
         done = subprocess.run(["sh", "-c", command], capture_output=True)
     advice = {one["check"]: one["advice"] for one in json.loads(done.stdout)}
     assert done.returncode == 10 and "LimitNOFILE" in advice["open files"] and "advertise" in advice["address"]
+
+
+def test_the_default_data_directory_counts_only_where_a_node_would_use_it(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    assert "disk" in [one.check for one in doctor.findings(None, "", 1)]
+    assert "disk" not in [one.check for one in doctor.findings(None, "127.0.0.1:1", 1)]
 
 
 def test_a_bundle_is_written_without_a_cluster_but_not_over_a_file(tmp_path, capsys):

@@ -188,7 +188,7 @@ def test_a_follower_keeps_the_committed_records_that_an_operator_has_given_up() 
     mending.accept_loss(Store(ProcessFiles(disk), stage.path), LogConfig())
     stage.wait(lambda: not stage.content(away.number))
     kept = away.disk.names[stage.path + ".cut"]
-    assert b"".join(kept[name].data for name in sorted(kept)) == stage.sound
+    assert b"".join(kept[name].data for name in sorted(kept) if name.endswith(".log")) == stage.sound
 
 
 def test_a_voter_with_a_wrong_term_does_not_open_its_log_and_gets_a_new_one_once_that_is_moved_away() -> None:

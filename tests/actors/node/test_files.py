@@ -80,9 +80,12 @@ def test_strays_are_found_by_their_topic_and_keep_their_bytes(tmp_path: Path) ->
     partition(tmp_path, "__cluster_metadata-0", TWO)
     [found] = directories.partitions(tmp_path)
     assert found == directories.Found(path, ONE, 7)
-    directories.set_strays_aside([found])
-    assert not path.exists()
-    assert (tmp_path / f"{ONE}-7.stray" / f"{0:020d}.log").read_bytes() == b"x"
+    first = directories.put_aside(tmp_path, found.topic, ONE, 7, names.STRAY)
+    assert first == tmp_path / f"a-b.{ONE}-7.stray"
+    partition(tmp_path, "a-b-7", ONE)
+    second = directories.put_aside(tmp_path, found.topic, ONE, 7, names.STRAY)
+    assert first != second and directories.kept(tmp_path) == {first: ONE, second: ONE}
+    assert (first / f"{0:020d}.log").read_bytes() == b"x"
 
 
 def test_a_failed_directory_is_kept_under_another_name_and_the_next_replaces_it(tmp_path: Path) -> None:

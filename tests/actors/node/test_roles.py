@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from logeion.actors import messages as m
+from logeion.actors.metadata import TopicDeleted
 from logeion.actors.node.adoption import KILLED_S, START_S
 from logeion.actors.node.events import Parted, Stale, Stop, Stray
 from logeion.actors.node.local import OFFLINE_RETRY_S
@@ -224,6 +225,16 @@ def test_what_was_assigned_elsewhere_while_the_host_was_down_is_removed(host: Ho
     assert list(host.processes) == [FOLLOWER]
     host.step(Stray(topic_id=topic_id, partition=0))
     assert not host.removing, "it is ours"
+
+
+@pytest.mark.parametrize("proven", [True, False])
+def test_a_snapshot_without_a_topic_removes_it_only_with_proof_of_the_deletion(host: Host, proven: bool) -> None:
+    topic_id = orders(host, [2, 1])
+    image = host.controller.image.restored([*host.controller.image.records(), TopicDeleted(topic_id=topic_id)])
+    records = [one for one in image.records() if proven or not isinstance(one, TopicDeleted)]
+    host.step(m.Committed(offset=0, next_offset=len(host.log), records=records, snapshot=True))
+    host.step(m.ActorExited(actor=FOLLOWER, incarnation=host.node.processes[FOLLOWER].incarnation, status=-9))
+    assert [one.stray for one in host.removing] == [not proven]
 
 
 # Slices
