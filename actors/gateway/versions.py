@@ -22,7 +22,7 @@ from logeion.wire.apis import (
 )
 from logeion.wire.errors import InvalidRequestError
 
-from ..features import kafkas
+from ..features import LOG_REPORTS, kafkas
 
 if TYPE_CHECKING:
     from logeion.wire.codec import RequestHeader
@@ -104,5 +104,7 @@ def versions_of(gateway: GatewayState, header: RequestHeader, request: ApiVersio
     from .dispatch import HANDLERS  # not at the top: ``dispatch`` imports this module
 
     own = gateway.image.brokers.get(gateway.node)
-    features = Features(own.features if own is not None else {}, gateway.image.features, gateway.applied)
+    # Tools would try to finalise every feature that they are told of.
+    supported = {name: levels for name, levels in own.features.items() if name != LOG_REPORTS} if own else {}
+    features = Features(supported, gateway.image.features, gateway.applied)
     return answer(request, header.api_version, HANDLERS, features)

@@ -48,4 +48,4 @@ def test_a_node_that_missed_a_deletion_removes_that_topic_and_keeps_unknown_part
         eventually(lambda: holders() == kept[:1], holders)
         told = run.attempt("doctor")[1]
         assert f"newer.{'7' * 32}-0.stray holds " in told
-        assert "nothing to finalise" in told
+        assert "nothing to finalise" in told, told
