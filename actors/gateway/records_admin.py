@@ -41,7 +41,7 @@ if TYPE_CHECKING:
 # OffsetForLeaderEpoch carries no timeout; its clients wait 30 s.
 TIMEOUT_S = 10.0
 # The partitions that one DeleteRecords trims at once. Each trim syncs files in its worker's loop.
-TRIMS = 8
+TRIMS = 4
 
 
 def _partition(gateway: GatewayState, name: str, index: int) -> tuple[Topic, PartitionChanged]:
