@@ -1,15 +1,17 @@
-"""Asks the leaders of partitions whether they could take records. Nothing is written."""
+"""Asks the leaders of partitions whether they could take records, and where their records end. Nothing is written."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import cast
 
 from logeion.wire.apis import (
     PROBE_REPLICA_ID,
+    RECORDS_END_REPLICA_ID,
     ListOffsetsPartition,
+    ListOffsetsPartitionResponse,
     ListOffsetsRequest,
     ListOffsetsResponse,
     ListOffsetsTopic,
@@ -27,8 +29,6 @@ from .positions import by_topic
 PATIENCE_S = 5.0
 AGAIN_S = 0.2
 
-Codes = dict[tuple[str, int], int]
-
 
 async def stalled(cluster: Cluster, partitions: Sequence[PartitionState]) -> list[Stalled]:
     """Those of the partitions whose leader could take no record now.
@@ -38,11 +38,9 @@ async def stalled(cluster: Cluster, partitions: Sequence[PartitionState]) -> lis
     patience_s = min(PATIENCE_S, cluster.deadline_s)
     began = progress_at = clock.now()
     while True:
-        led: dict[int, list[PartitionState]] = {}
-        for one in partitions:
-            led.setdefault(one.leader, []).append(one)
-        answers = await asyncio.gather(*(_ask(cluster, node, some, patience_s) for node, some in led.items()))
-        codes = {where: code for answer in answers for where, code in answer.items() if code}
+        leaders = {(one.topic, one.partition): one.leader for one in partitions}
+        answers = await _latest(cluster, leaders, PROBE_REPLICA_ID)
+        codes = {where: one.error_code for where, one in answers.items() if one.error_code}
         if len(codes) < len(partitions):
             progress_at = clock.now()
         is_late = clock.now() >= min(progress_at + patience_s, began + cluster.deadline_s)
@@ -53,17 +51,37 @@ async def stalled(cluster: Cluster, partitions: Sequence[PartitionState]) -> lis
         partitions = [one for one in await Operations(cluster).partitions() if (one.topic, one.partition) in codes]
 
 
-async def _ask(cluster: Cluster, node: int, partitions: Sequence[PartitionState], timeout_s: float) -> Codes:
-    """The error code of each partition. Every Kafka tells the end of a log only while the log's leader serves."""
-    codes = {(one.topic, one.partition): RequestTimedOutError.code for one in partitions}
-    topics = [
-        ListOffsetsTopic(name=name, partitions=[ListOffsetsPartition(partition_index=n, timestamp=LATEST) for n in of])
-        for name, of in by_topic(codes).items()
-    ]
+async def records_ends(cluster: Cluster, partitions: Iterable[tuple[str, int]]) -> dict[tuple[str, int], int]:
+    """The offset behind the last record that is not aborted, for the partitions whose leaders answer.
+
+    Other brokers than Logeion tell the end of the log.
+    """
+    leaders = {}
+    for where in partitions:
+        with suppress(LogeionError):
+            leaders[where] = cluster.metadata.leader(*where)
+    answers = await _latest(cluster, leaders, RECORDS_END_REPLICA_ID)
+    return {where: one.offset for where, one in answers.items() if not one.error_code}
+
+
+async def _latest(
+    cluster: Cluster, leaders: Mapping[tuple[str, int], int], replica_id: int
+) -> dict[tuple[str, int], ListOffsetsPartitionResponse]:
+    """Each leader's answer to ListOffsets, by one request a node. Without an answer, the error is a time-out."""
+    found = dict.fromkeys(leaders, ListOffsetsPartitionResponse(error_code=RequestTimedOutError.code))
     # The broker must give up first, because only its answer tells the silent leaders from the others.
-    request = ListOffsetsRequest(replica_id=PROBE_REPLICA_ID, topics=topics, timeout_ms=int(timeout_s * 500))
-    with suppress(LogeionError):
-        answer = await cluster.call(LIST_OFFSETS, request, node=node, timeout_s=cluster.request_timeout_s + timeout_s)
-        for topic in cast(ListOffsetsResponse, answer).topics:
-            codes.update(((topic.name, one.partition_index), one.error_code) for one in topic.partitions)
-    return codes
+    timeout_ms = int(min(PATIENCE_S, cluster.deadline_s) * 500)
+
+    async def ask(node: int) -> None:
+        topics = [
+            ListOffsetsTopic(name, [ListOffsetsPartition(number, timestamp=LATEST) for number in numbers])
+            for name, numbers in by_topic(where for where, leader in leaders.items() if leader == node).items()
+        ]
+        request = ListOffsetsRequest(replica_id=replica_id, topics=topics, timeout_ms=timeout_ms)
+        with suppress(LogeionError):
+            answer = await cluster.call(LIST_OFFSETS, request, node=node, timeout_s=cluster.request_timeout_s + 1)
+            for topic in cast(ListOffsetsResponse, answer).topics:
+                found.update(((topic.name, one.partition_index), one) for one in topic.partitions)
+
+    await asyncio.gather(*map(ask, set(leaders.values())))
+    return found

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from logeion.log.records_end import RECORDS_END
 from logeion.wire.apis import (
     PROBE_REPLICA_ID,
+    RECORDS_END_REPLICA_ID,
     ListOffsetsPartition,
     ListOffsetsPartitionResponse,
     ListOffsetsRequest,
@@ -106,6 +108,8 @@ async def _find(
     if error is not None:
         raise error
 
+    if request.replica_id == RECORDS_END_REPLICA_ID:
+        timestamp = RECORDS_END
     needed = -1
     if timestamp not in OLDEST:
         if not await gateway.confirmation.confirm(min(deadline.left, CONFIRM_S), began=began):

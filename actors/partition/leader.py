@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from logeion.log.config import LogConfig
 from logeion.log.log import Log
-from logeion.log.records_end import RecordsEnd
+from logeion.log.records_end import RECORDS_END, RecordsEnd
 from logeion.log.store import DamageError, is_full
 from logeion.wire.batch import claims_transaction
 from logeion.wire.errors import (
@@ -291,6 +291,8 @@ class LeaderService:
                 self._check(message.epoch)
                 if message.probe and (obstacle := self.obstacle()):
                     raise KafkaStorageError(obstacle)
+                if message.timestamp == RECORDS_END:
+                    return OffsetFound(offset=self.records_end.search(self.loop.time()))
                 return self._find(message.timestamp, read_committed=message.read_committed)
             case FindEpochEnd():
                 self._check(message.epoch)

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar
 from logeion.client.consumer import EARLIEST, LATEST, Consumer
 from logeion.client.groups import GroupInfo, GroupMember, Groups
 from logeion.client.positions import TopicPartition
+from logeion.client.probe import records_ends
 from logeion.errors import (
     GroupAuthorizationFailedError,
     GroupIdNotFoundError,
@@ -43,13 +44,15 @@ class Row(NamedTuple):
     host: str | None
     client: str | None
     start: int | None = None
+    # The offsets of markers and aborted records just before ``end``. They are asked for only if a group lags.
+    trailing: int = 0
 
     @property
     def lag(self) -> int | None:
         """The records from the committed position to the end; without a position, all records of the partition."""
         if self.end is None:
             return None
-        return max(0, self.end - (self.committed if self.committed is not None else self.start or 0))
+        return max(0, self.end - self.trailing - max(self.committed or 0, self.start or 0))
 
 
 async def describe(cluster: Cluster, name: str) -> GroupInfo:
@@ -95,6 +98,13 @@ async def rows_of(infos: Sequence[GroupInfo], cluster: Cluster) -> list[list[Row
     owners = [{where: member for member in info.members for where in member.partitions} for info in infos]
     known = set[TopicPartition]().union(*positions, *owners)
     starts, ends = await asyncio.gather(bounds(cluster, known, EARLIEST), bounds(cluster, known, LATEST))
+    behind = {
+        where
+        for committed, owned in zip(positions, owners, strict=True)
+        for where in (*committed, *owned)
+        if committed.get(where, 0) < ends.get(where, 0)
+    }
+    last = await records_ends(cluster, behind)
 
     def row(where: TopicPartition, committed: int | None, owner: GroupMember | None) -> Row:
         return Row(
@@ -106,6 +116,7 @@ async def rows_of(infos: Sequence[GroupInfo], cluster: Cluster) -> list[list[Row
             None if owner is None else owner.host,
             None if owner is None else owner.client_id,
             starts.get(where),
+            max(0, ends[where] - last[where]) if where in last else 0,
         )
 
     return [

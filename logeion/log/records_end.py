@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 from itertools import islice, takewhile
+from typing import TYPE_CHECKING
 
 from logeion.wire.errors import StorageError
 
-from .log import Log
+if TYPE_CHECKING:
+    from .log import Log
 
+# The special timestamp by which a Gateway asks a leader for this offset.
+RECORDS_END = -101
 # One call of ``search`` ends after about this many batch headers.
 HEADERS = 1_000
 

@@ -69,6 +69,7 @@ def test_markers_and_aborted_records_at_the_end_are_no_lag(cluster, run):
     def check(position, expected):
         run(f"group reset reader -t {topic} --to-offset {position} --yes")
         eventually(lambda: lags(cluster) == [expected] * 2, lambda: lags(cluster))
+        assert run.json("group lag reader")[0]["lag"] == expected
 
     check(0, 1)
     check(1, 0)

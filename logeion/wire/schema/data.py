@@ -23,6 +23,8 @@ from ..fields import (
 # A ListOffsets request with this ``replica_id`` also asks whether the leader could take records. If the leader could
 # not, Logeion answers KAFKA_STORAGE_ERROR. Apache Kafka answers such a request as it answers a follower.
 PROBE_REPLICA_ID = -100
+# With this ``replica_id``, Logeion's latest offset lies before the markers and aborted records at the log's end.
+RECORDS_END_REPLICA_ID = -101
 
 
 class PartitionProduceData(Struct):
