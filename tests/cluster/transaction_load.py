@@ -12,7 +12,7 @@ import itertools
 import random
 import time
 from collections import Counter
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 
 import logeion.aio
@@ -47,7 +47,7 @@ class Writer:
         )
         await until_answered(self.producer.init_transactions)
         self.load.note(Op("init", "ok", self.proc, began, transactional_id=self.name))
-        await self.producer.prepare(OUTPUT)
+        await self.producer.prepare(self.load.output)
 
     async def transact(
         self, plan: str, group: str, spans: dict[TopicPartition, tuple[int, int]], *consumers: Any
@@ -81,12 +81,15 @@ class Writer:
 
     def _send(self, producer: logeion.aio.Producer) -> list[tuple[str, int, logeion.aio.Delivery]]:
         chosen = [(number, next(self.load.numbers)) for number in self.load.chance.choices(range(PARTITIONS), k=2)]
-        return [(f"{OUTPUT}-{n}", v, producer.send_nowait(OUTPUT, b"%d" % v, partition=n)) for n, v in chosen]
+        return [
+            (f"{self.load.output}-{n}", v, producer.send_nowait(self.load.output, b"%d" % v, partition=n))
+            for n, v in chosen
+        ]
 
     async def _interlude(self, plan: str) -> None:
         if plan == "zombie":
             await self.start()
-        pause_s = self.load.chance.uniform(0, PAUSE_S) + (TIMEOUT_MS / 1000 if plan == "timeout" else 0)
+        pause_s = self.load.chance.uniform(0, self.load.pause_s) + (TIMEOUT_MS / 1000 if plan == "timeout" else 0)
         await asyncio.sleep(pause_s)  # nothing may happen: readers must not get the open records
 
     async def _commit(self, producer: logeion.aio.Producer, op: Op) -> None:
@@ -101,14 +104,24 @@ class Writer:
 class Load:
     """All clients of a run. ``record`` gets each operation of the history."""
 
-    def __init__(self, client: logeion.aio.Client, seed: int, record: Callable[[Op], object]) -> None:
+    def __init__(
+        self,
+        client: logeion.aio.Client,
+        seed: int,
+        record: Callable[[Op], object],
+        prefix: str = "",
+        pause_s: float = PAUSE_S,
+    ) -> None:
+        """``prefix`` begins the names of all topics, groups and transactional ids."""
         self.client = client
+        self.output, self.input, self.copiers = prefix + OUTPUT, prefix + INPUT, prefix + COPIERS
+        self.pause_s = pause_s
         self.chance = random.Random(seed)
         self.numbers = itertools.count(1)
         self.outcomes: Counter[str] = Counter()
         self.fatal: Counter[str] = Counter()
         self.commits: Counter[str] = Counter()  # by group
-        self.groups = [*(f"writer-{number}" for number in range(WRITERS)), COPIERS]
+        self.groups = [*(f"{prefix}writer-{number}" for number in range(WRITERS)), self.copiers]
         self.stopping = False
         self._record = record
         self._offsets = Groups(client.cluster)
@@ -120,22 +133,22 @@ class Load:
         if op.f == "txn" and op.type == "ok":
             self.commits[op.group] += 1
 
-    async def run(self, replicas: int) -> None:
+    async def run(self, replicas: int, more_configs: Mapping[str, str] = {}) -> None:
         """Creates the topics, works until ``stopping`` is set, and reads everything once more."""
         # Small segments: transactions span them, and recovery needs the indexes and snapshots.
-        configs = {"min.insync.replicas": str(min(2, replicas)), "segment.ms": "10000"}
-        for name in (OUTPUT, INPUT):
+        configs = {"min.insync.replicas": str(min(2, replicas)), "segment.ms": "10000", **more_configs}
+        for name in (self.output, self.input):
             await self.client.admin.create_topic(
                 name, partitions=PARTITIONS, replication_factor=replicas, configs=configs
             )
         async with self.client.producer(batch_size=4000) as producer:
-            await producer.prepare(INPUT)
+            await producer.prepare(self.input)
             for number in range(INPUT_RECORDS):
-                producer.send_nowait(INPUT, b"", partition=number % PARTITIONS)
+                producer.send_nowait(self.input, b"", partition=number % PARTITIONS)
         async with asyncio.TaskGroup() as tasks:
             reader = tasks.create_task(self._read(next(self.numbers), {}))
             work = [self._write(Writer(self, self.groups[n], 1 + n % 2)) for n in range(WRITERS)]
-            work += [self._copy(Writer(self, f"copier-{version}", version)) for version in (1, 2)]
+            work += [self._copy(Writer(self, f"{self.copiers}-{version}", version)) for version in (1, 2)]
             await asyncio.wait([tasks.create_task(one) for one in work])
             await self._read_to_the_end()
             reader.cancel()
@@ -144,31 +157,31 @@ class Load:
         return self.chance.choices(list(PLANS), list(PLANS.values()))[0]
 
     async def _write(self, writer: Writer) -> None:
-        tp = TopicPartition(INPUT, 0)
+        tp = TopicPartition(self.input, 0)
         await writer.start()
         while not self.stopping:
             at = (await self._committed(writer.name))[tp]
             await writer.transact(self._plan(), writer.name, {tp: (at, at + 1)})
-            await asyncio.sleep(self.chance.uniform(0, PAUSE_S))
+            await asyncio.sleep(self.chance.uniform(0, self.pause_s))
 
     async def _copy(self, writer: Writer) -> None:
         await writer.start()
         settings = {"session_timeout_ms": 6000, "heartbeat_interval_ms": 500, "max_partition_fetch_bytes": 1000}
         while not self.stopping:
-            async with member(self.client, INPUT, COPIERS, **settings) as consumer:
+            async with member(self.client, self.input, self.copiers, **settings) as consumer:
                 while not self.stopping and await self._copy_one(writer, consumer):
-                    await asyncio.sleep(self.chance.uniform(0, PAUSE_S))
+                    await asyncio.sleep(self.chance.uniform(0, self.pause_s))
 
     async def _copy_one(self, writer: Writer, consumer: Any) -> bool:
         record = consumer.take()
         if record is None:
             await consumer.fill(1.0)
             return True
-        span = {TopicPartition(INPUT, record.partition): (record.offset, record.offset + 1)}
-        return await writer.transact(self._plan(), COPIERS, span, consumer)
+        span = {TopicPartition(self.input, record.partition): (record.offset, record.offset + 1)}
+        return await writer.transact(self._plan(), self.copiers, span, consumer)
 
     async def _committed(self, group: str) -> dict[TopicPartition, int]:
-        wanted = [TopicPartition(INPUT, number) for number in range(PARTITIONS)]
+        wanted = [TopicPartition(self.input, number) for number in range(PARTITIONS)]
         found = await self._offsets.committed(group, wanted, stable=True)
         return {tp: found[tp].offset if tp in found else 0 for tp in wanted}
 
@@ -177,7 +190,7 @@ class Load:
         found = set()
         async with self.client.consumer(isolation_level="read_committed", max_partition_fetch_bytes=3000) as consumer:
             for number in range(PARTITIONS):
-                consumer.place(TopicPartition(OUTPUT, number), 0, ends.get(number))
+                consumer.place(TopicPartition(self.output, number), 0, ends.get(number))
             while not consumer.finished:
                 began = time.monotonic()
                 for tp, records in (await consumer.getmany()).items():
@@ -189,11 +202,11 @@ class Load:
     async def _read_to_the_end(self) -> None:
         """Reads up to the high watermarks, so a hanging transaction keeps this call from ending."""
         proc, began = next(self.numbers), time.monotonic()
-        ends = await self.client.consumer().offsets(OUTPUT, range(PARTITIONS), LATEST)
+        ends = await self.client.consumer().offsets(self.output, range(PARTITIONS), LATEST)
         found = await self._read(proc, ends)
         for number, end in ends.items():
             gaps = [[at, at] for at in range(end) if (number, at) not in found]  # a committed record here is "unseen"
-            self.note(Op("final", "ok", proc, began, value={f"{OUTPUT}-{number}": [0, end, gaps]}))
+            self.note(Op("final", "ok", proc, began, value={f"{self.output}-{number}": [0, end, gaps]}))
         for group in self.groups:
             offsets = {key_of(tp): offset for tp, offset in (await self._committed(group)).items()}
             self.note(Op("committed", "ok", proc, began, value=offsets, group=group))

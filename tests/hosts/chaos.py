@@ -4,7 +4,7 @@
     python -m tests.hosts.chaos --hosts 5 --faults split_ring --count 20  twenty of one (or of several, by commas)
     python -m tests.hosts.results                                         all runs together
 
-A run has one cluster and several rounds. Each round loads a topic of its own, and is judged and appended to
+A run has one cluster and several rounds. Each round loads topics of its own, and is judged and appended to
 bench/results/hosts.jsonl when it ends, also if it fails. Exits with 1 if anything was found or left behind.
 """
 
@@ -24,10 +24,12 @@ from pathlib import Path
 import msgspec
 from confluent_kafka.admin import AdminClient
 
+from tests.checker.judge import judge_files
 from tests.checker.report import report
 from tests.cluster.chaos import HEAL_S, Chaos
 from tests.cluster.faults import FAULTS
 from tests.cluster.histories import create_topic
+from tests.cluster.transaction_load import INPUT, OUTPUT
 from tests.hosts import results, sandbox
 from tests.hosts.cluster import HostCluster
 from tests.hosts.faults import CARDS, HostFaults
@@ -38,8 +40,9 @@ from tests.tools import ROOT
 DECK = dict.fromkeys(FAULTS, 1) | CARDS
 PARTITIONS = 3
 ROUND_S, SAMPLE_S = 300.0, 10.0
-# Segments close often. A false clock must neither delete records nor refuse them, as it would by Kafka's defaults.
-TOPIC = {"segment.ms": "4000", "retention.ms": "-1", "message.timestamp.after.max.ms": str(2**63 - 1)}
+# A false clock must neither delete records nor refuse them, as it would by Kafka's defaults.
+ANY_CLOCK = {"retention.ms": "-1", "message.timestamp.after.max.ms": str(2**63 - 1)}
+TOPIC = {"segment.ms": "4000"} | ANY_CLOCK
 
 
 class Round(Chaos):
@@ -63,12 +66,14 @@ class Round(Chaos):
         try:
             create_topic(self.cluster.bootstrap, self.run.topic, PARTITIONS, 3, TOPIC)
             self.run.start(per_second=per_second, members=1, followers=0, ends=1.0)
+            self.run.start_transactions(self.outcome.seed, ANY_CLOCK)
             self.cluster.wait_healthy(HEAL_S)
             self._strike(names, seconds)
             self.run.finish()
             verdict = report(self.judge()[1], self.run.paths, self.outcome.seconds)
             (self.run.folder / "verdict.json").write_bytes(msgspec.json.encode(verdict))
             self.outcome.notes.clear()
+            self._judge_transactions()
         except (Exception, KeyboardInterrupt) as error:
             self.interrupted = isinstance(error, KeyboardInterrupt)
             self.run.end()
@@ -76,6 +81,14 @@ class Round(Chaos):
         if broken := +self.faults.broken:
             self.outcome.anomalies |= broken
             self.outcome.valid = False
+
+    def _judge_transactions(self) -> None:
+        load = self.run.transactions
+        assert load is not None
+        judgement = judge_files([load.history])
+        self.faults.broken.update({f"transactions: {name}": n for name, n in judgement.findings.strict.items()})
+        self.faults.broken["transactions: no verdict"] += judgement.valid is None
+        self.faults.effects.update({f"transactions, {name}": count for name, count in load.counts.items()})
 
     def _strike(self, names: Iterator[str], seconds: float) -> None:
         began = time.monotonic()
@@ -106,8 +119,12 @@ class Round(Chaos):
             rack.network.heal()
             rack.power_off(*rack.running())
             rack.power_on(*rack.hosts)
+            for host in rack.hosts.values():
+                host.disk.make_room()
         admin = AdminClient({"bootstrap.servers": self.cluster.bootstrap, "log_level": 0})
-        admin.delete_topics([self.run.topic])[self.run.topic].exception(2 * HEAL_S)
+        topics = [self.run.topic, f"{self.run.topic}.{OUTPUT}", f"{self.run.topic}.{INPUT}"]
+        for deleted in admin.delete_topics(topics).values():
+            deleted.exception(2 * HEAL_S)
         self.cluster.wait_healthy(HEAL_S)
 
 
@@ -124,7 +141,7 @@ def play(wanted: argparse.Namespace) -> bool:
     rack = Rack(sandbox.prepare(), wanted.hosts, wanted.seed)
     for host in rack.hosts.values():
         host.source = wanted.source
-    cluster = HostCluster(rack)
+    cluster = HostCluster(rack, plain=wanted.plain)
     cluster.start()
     names = itertools.islice(drawn(wanted.faults, wanted.seed), wanted.count or None)
     end, clean = time.monotonic() + wanted.minutes * 60, True
@@ -150,6 +167,7 @@ def options(arguments: list[str]) -> argparse.Namespace:
     parser.add_argument("--seed", type=int, default=0)
     parser.add_argument("--hosts", type=int, choices=(3, 5), default=3)
     parser.add_argument("--per-second", type=float, default=700.0, help="records (default 700)")
+    parser.add_argument("--plain", action="store_true", help="no TLS between the hosts, only their secret")
     parser.add_argument("--source", type=Path, default=ROOT, help="the checkout that the hosts run")
     parser.add_argument("--results", type=Path, default=results.FILE)
     parser.add_argument("--keep", action="store_true", help="keep the hosts' logs after a clean run too")

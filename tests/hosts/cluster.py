@@ -7,9 +7,12 @@ import os
 import secrets
 import sys
 import time
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
+from logeion import certificates
 from tests.cluster.actors import Processes
 from tests.cluster.broker import until
 from tests.cluster.cluster import FIXED, Cluster
@@ -18,9 +21,10 @@ from tests.hosts.host import Rack, proc_number
 # All time-outs are the defaults. The scrubber comes every few seconds instead of every day.
 CONFIG = """
 node = {{ id = {host.number}, data_dir = "{host.disk.path}/data" }}
-listeners = {{ bind = ["{host.address}"] }}
+listeners = {{ bind = ["{host.address}"], more = [{{ protocol = "SSL", bind = ["{host.address}"], port = 9093 }}] }}
+tls = {{ cert_file = "{mine.cert_file}", key_file = "{mine.key_file}" }}
 http = {{ bind = ["{host.address}"] }}
-cluster = {{ voters = {voters}, bind = "{host.address}", secret_file = "{secret}" }}
+cluster = {{ voters = {voters}, bind = "{host.address}", secret_file = "{secret}"{between} }}
 topics = {{ auto_create = false, configs = {{ "min.insync.replicas" = "2" }} }}
 storage = {{ flush = "ack" }}
 scrub = {{ interval_ms = 4_000, bytes_per_s = 200_000_000 }}
@@ -28,19 +32,34 @@ chaos = {{ enabled = true }}
 """
 
 
-class HostCluster(Cluster):
-    """Every node is a voter."""
+def _certificates(rack: Rack, name: str) -> tuple[str, dict[int, certificates.Issued]]:
+    """An authority's file, and a certificate for each host. They are old enough for a clock that is far behind."""
+    with mock.patch.object(certificates, "EARLIER", timedelta(days=2)):
+        authority = certificates.Authority(rack.folder / "certificates", name)
+        issued = {n: authority.issue(f"{name}-{n}", hosts=[host.address]) for n, host in rack.hosts.items()}
+    return str(authority.cert_file), issued
 
-    def __init__(self, rack: Rack) -> None:
+
+class HostCluster(Cluster):
+    """Every node is a voter, and has a second listener with TLS. ``plain``: the hosts use no TLS among themselves."""
+
+    def __init__(self, rack: Rack, *, plain: bool) -> None:
         super().__init__(rack.folder, len(rack.hosts))
         self.rack = rack
         secret = rack.folder / "secret"
         secret.touch(0o600)
         secret.write_text(secrets.token_hex(32))
         voters = json.dumps([f"{number}@{host.address}:9645" for number, host in rack.hosts.items()])
+        self.ca_file, for_clients = _certificates(rack, "clients")
+        hosts_ca, for_hosts = _certificates(rack, "hosts")
+        self.tls_bootstrap = ",".join(f"{host.address}:9093" for host in rack.hosts.values())
         for number, host in rack.hosts.items():
+            files = {} if plain else for_hosts[number]._asdict() | {"ca_file": hosts_ca}
+            between = "".join(f', {key} = "{file}"' for key, file in files.items())
             config = host.folder / "node.toml"
-            config.write_text(CONFIG.format(host=host, voters=voters, secret=secret))
+            config.write_text(
+                CONFIG.format(host=host, voters=voters, secret=secret, mine=for_clients[number], between=between)
+            )
             host.service = [sys.executable, "-m", "logeion", "serve", "--config", str(config)]
             self.details[number] = {"listeners": [f"{host.address}:9092"], "admin": [f"{host.address}:9644"]}
 

@@ -77,6 +77,7 @@ class Disk:
                     os.posix_fallocate(filler.fileno(), os.fstat(filler.fileno()).st_size, step)
                 except OSError:
                     step //= 2
+            os.fsync(filler.fileno())
 
     def make_room(self) -> None:
         (self.path / "filler").unlink(missing_ok=True)
@@ -98,6 +99,8 @@ class Disk:
         """ext4 hides a torn append, which other file systems show: so a part of the lost end is put back."""
         if not path.exists() or not written.startswith(kept := path.read_bytes()) or len(written) - len(kept) < 2:
             return False
+        if (self.path / "filler").exists():
+            return False
         lost = written[len(kept) :]
         part = lost[: self._chance.randrange(1, len(lost))]
         rest = len(lost) - len(part)
@@ -114,10 +117,10 @@ def _readable(path: Path) -> bytes:
         return b""
 
 
-def flip_bit(path: Path, chance: random.Random) -> None:
-    """Flip any one bit of a file. The time of its last change stays."""
+def flip_bit(path: Path, chance: random.Random, within: range | None = None) -> None:
+    """Flip any one bit of a file, or of these bytes. The time of its last change stays."""
     before = path.stat()
-    at = chance.randrange(before.st_size)
+    at = chance.choice(within or range(before.st_size))
     with path.open("r+b") as file:
         os.pwrite(file.fileno(), bytes([os.pread(file.fileno(), 1, at)[0] ^ 1 << chance.randrange(8)]), at)
         os.utime(file.fileno(), ns=(before.st_atime_ns, before.st_mtime_ns))

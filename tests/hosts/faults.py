@@ -6,6 +6,7 @@ import contextlib
 import itertools
 import math
 import random
+import signal
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
@@ -13,6 +14,7 @@ from pathlib import Path
 
 from tests.cluster.broker import until
 from tests.cluster.faults import Faults, Struck
+from tests.hosts import copies, sandbox
 from tests.hosts.clock import NOTICED_S
 from tests.hosts.cluster import HostCluster
 from tests.hosts.disk import cut_short, flip_bit
@@ -27,6 +29,12 @@ TAKEN_OVER_S = 15.0
 JUMP_S = (1.0, 12 * 3600.0)
 SLOW_S, SLOWER = 5.0, 5
 DAMAGED_AT_ONCE, MENDED_S = 48, 60.0
+# Two faults at once: one of SECOND strikes while one of FIRST lasts. No pair breaks two disks.
+HOST_IS_LOST = ("power_one", "unplug", "disk_read_only", "disk_write_error", "disk_sync_error")
+FIRST = (*HOST_IS_LOST, "split_halves", "split_bridge", "split_one_way", "packet_loss", "disk_full", "disk_slow")
+SECOND = ("power_one", "unplug", "split_halves", "disk_full", "disk_slow", "no_files", "process_kill")
+# How much later a late host returns: the others have time to elect leaders without it.
+LATE_S = (3.0, 6.0)
 
 
 def halves(order: Sequence[int]) -> set[Link]:
@@ -57,6 +65,8 @@ def deaf(order: Sequence[int]) -> set[Link]:
 class HostFaults(Faults):
     """``effects`` counts what the faults did, and ``broken`` the promises that the cluster did not keep."""
 
+    cluster: HostCluster
+
     def __init__(self, cluster: HostCluster, run: HostRun, chance: random.Random) -> None:
         super().__init__(cluster, run.keys, chance, run.crash)
         self.rack = cluster.rack
@@ -64,6 +74,79 @@ class HostFaults(Faults):
         self.run = run
         self.effects: Counter[str] = Counter()
         self.broken: Counter[str] = Counter()
+        # The two faults that strike at once, and whether the second has begun.
+        self._pair: tuple[str, str] | None = None
+        self._second = False
+        self._order_of_first: list[int] = []
+
+    # Two at once
+
+    def two_at_once(self) -> Struck:
+        first = self.chance.choice(FIRST)
+        # The end of the second fault must not end the first.
+        same = "split_halves" if first.startswith(("split", "packet")) else first
+        second = self.chance.choice([name for name in SECOND if name != same or name in HOST_IS_LOST])
+        self._pair, self._second = (first, second), False
+        try:
+            struck = getattr(self, first)()
+            assert self._second, f"{first} has ended before a second fault"
+        finally:
+            self._pair, self._second = None, False
+        return struck._replace(majority=False, note=f"{first} {struck.note}, and {second}")
+
+    def _lasts(self) -> None:
+        """Let a fault last. The second fault of a pair comes before, during or after the failover."""
+        if self._pair is None or self._second:
+            self._wait(*LASTS_S)
+            return
+        self._wait(0.0, LASTS_S[1])
+        self._second = True
+        self.cluster.note(f"during {self._pair[0]} {self._order_of_first}: {self._pair[1]}")
+        getattr(self, self._pair[1])()
+        self._wait(0.0, LASTS_S[1])
+
+    def process_kill(self) -> Struck:
+        """kill -9 of any process of a host. The cluster is not asked for the process, so it need not answer."""
+        host, struck = self._victim()
+        self.cluster.signal(self.chance.choice(until(host.pids, MENDED_S, "a process")), signal.SIGKILL)
+        return struck
+
+    # A power cut of all hosts, after which the copies of one host are bad
+
+    def power_all_cut_short(self) -> Struck:
+        return self._bad_copy(self._victim()[0], lambda data: copies.cut_short(data, self.chance))
+
+    def power_all_flipped(self) -> Struck:
+        return self._bad_copy(self._victim()[0], lambda data: copies.flip_last_batch(data, self.chance))
+
+    def power_all_emptied(self) -> Struck:
+        return self._bad_copy(self._victim()[0], lambda data: copies.empty(data, self.chance))
+
+    def power_all_rolled_back(self) -> Struck:
+        host, struck = self._victim()
+        snapshot = host.snapshot(self.cluster.folder_of(host.number))
+        self._taken_over("a snapshot")
+        self._wait(*LASTS_S)
+        # Both other voters get the newest metadata. Otherwise the stated exception for rolled-back voters could apply.
+        self.cluster.wait_healthy(MENDED_S)
+        return self._bad_copy(host, lambda data: copies.roll_back(data, snapshot))._replace(began=struck.began)
+
+    def _bad_copy(self, victim: Host, harm: Callable[[Path], int]) -> Struck:
+        """The hosts return in any order. Each comes at once or late."""
+        order, began = self.chance.sample(self.cluster.nodes, self.cluster.count), time.monotonic()
+        self._power_off(*order)
+        self.effects["torn writes"] += sum(host.disk.power_on() for host in self.rack.hosts.values())
+        with victim.disk.in_use:
+            harmed = harm(self.cluster.folder_of(victim.number))
+        assert harmed >= len(self.keys) or self.cluster.count > 3, "the fault has missed a log"
+        sandbox.run("sync", "-f", victim.disk.path)
+        self.effects["bad copies after a power cut"] += harmed
+        for place, number in enumerate(order):
+            if self.chance.random() < place / len(order):
+                self._wait(*LATE_S)
+            self.cluster.note(f"host {number} returns; the copies of host {victim.number} are bad")
+            self.rack.hosts[number].boot()
+        return Struck(began, majority=False, note=f"host {victim.number}, back in the order {order}")
 
     # Power
 
@@ -123,11 +206,11 @@ class HostFaults(Faults):
     def _split(self, shape: Callable[[Sequence[int]], set[Link]]) -> Struck:
         order, began = self._shuffled(), time.monotonic()
         self.network.cut(shape(order))
-        self._wait(*LASTS_S)
+        self._lasts()
         # Of five hosts, the smaller side may have two replicas of a partition. In a ring of three, no two can talk.
-        if len(order) == 3 and shape is not ring:
+        if len(order) == 3 and shape is not ring and self._pair is None:
             self._taken_over(shape.__name__)
-        self.effects["splits that changed an ISR"] += not self.cluster.healthy()
+        self.effects["splits that changed an ISR"] += self._pair is None and not self.cluster.healthy()
         self.network.heal()
         return Struck(began, note=f"{shape.__name__} {order}")
 
@@ -140,7 +223,7 @@ class HostFaults(Faults):
     def _worsen(self, **how: float) -> Struck:
         host, struck = self._victim()
         self.network.worsen(between([host.number], self.cluster.nodes), **how)
-        self._wait(*LASTS_S)
+        self._lasts()
         self.network.heal()
         return struck
 
@@ -149,14 +232,14 @@ class HostFaults(Faults):
     def disk_full(self) -> Struck:
         host, struck = self._victim()
         host.disk.fill()
-        self._wait(*LASTS_S)
+        self._lasts()
         host.disk.make_room()
         return struck
 
     def disk_slow(self) -> Struck:
         host, struck = self._victim()
         host.disk.slow(self.chance.uniform(0.05, 1.0))
-        self._wait(*LASTS_S)
+        self._lasts()
         host.disk.slow(0.0)
         return struck
 
@@ -226,16 +309,20 @@ class HostFaults(Faults):
     def no_files(self) -> Struck:
         host, struck = self._victim()
         with host.out_of_files():
-            self._wait(*LASTS_S)
+            self._lasts()
         return struck
 
     # How
 
     def _shuffled(self) -> list[int]:
-        """All hosts in a random order. The first leads a partition under load."""
+        """All hosts in a random order. The first leads a partition under load; for a second fault it is not lost."""
         order = self.chance.sample(self.cluster.nodes, self.cluster.count)
+        if self._pair is not None and self._second:
+            lost = self._order_of_first[0] if self._pair[0] in HOST_IS_LOST else None
+            return sorted(order, key=lambda node: node == lost)
         partition = self.cluster.partition(self.chance.choice(self.keys))
-        return sorted(order, key=lambda node: partition is None or node != partition.leader)
+        self._order_of_first = sorted(order, key=lambda node: partition is None or node != partition.leader)
+        return self._order_of_first
 
     def _victim(self) -> tuple[Host, Struck]:
         number = self._shuffled()[0]
@@ -247,6 +334,9 @@ class HostFaults(Faults):
             time.sleep(left)
 
     def _taken_over(self, name: str) -> None:
+        if self._pair is not None:
+            self._lasts()  # two faults may leave no majority
+            return
         self.broken[f"no failover at {name}"] += not self.run.goes_on(TAKEN_OVER_S)
 
 
@@ -263,6 +353,8 @@ def _has(segment: Path, data: bytes) -> bool:
 CARDS = {
     "power_one": 24,
     "power_all": 12,
+    "two_at_once": 24,
+    **{f"power_all_{harm}": 4 for harm in ("cut_short", "flipped", "emptied", "rolled_back")},
     **dict.fromkeys(("split_halves", "split_bridge", "split_ring", "split_one_way", "split_flapping"), 6),
     "clock_jump": 8,
     "damage": 4,

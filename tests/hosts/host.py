@@ -6,6 +6,7 @@ import contextlib
 import itertools
 import os
 import resource
+import shutil
 import signal
 import subprocess
 import threading
@@ -20,7 +21,7 @@ from tests.cluster.broker import until
 from tests.hosts.clock import Clock
 from tests.hosts.disk import Disk
 from tests.hosts.network import Network, address
-from tests.hosts.sandbox import COMMAND_S, UNSHARE
+from tests.hosts.sandbox import COMMAND_S, UNSHARE, run
 from tests.tools import ROOT
 
 # The first process of a host. It waits for its network, and then keeps its service running, as systemd would.
@@ -81,6 +82,17 @@ class Host:
     def memory(self) -> int:
         """The bytes that its service has allocated. Pages that processes share count once, files not at all."""
         return sum(proc_number(pid, "smaps_rollup", "Pss_Anon") for pid in self.pids()) * 1024
+
+    def snapshot(self, folder: Path) -> Path:
+        """Copy this folder of its disk, while its processes stand still. Returns the copy."""
+        copy = self.folder / "snapshot"
+        signals.freeze(self.init)
+        try:
+            shutil.rmtree(copy, ignore_errors=True)
+            run("cp", "-a", folder, copy)
+        finally:
+            signals.send([self.init, *self.pids()][::-1], signal.SIGCONT)
+        return copy
 
     @contextlib.contextmanager
     def slowed(self, times: int) -> Iterator[None]:

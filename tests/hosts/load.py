@@ -34,6 +34,9 @@ OPTIONS = {
     },
     "aiokafka": {"request_timeout_ms": 500},
 }
+OWN_CLIENT = {"request_timeout_ms": 2_000, "socket_connection_setup_timeout_ms": 1_000}
+# The longest pause before a transaction and inside it.
+PAUSE_S = 0.4
 # How much of a history's end is searched for acknowledgements.
 RECENT_BYTES = 32 * 1024
 
@@ -54,12 +57,40 @@ class HostTail(Tail):
 
 
 class HostRun(Run):
+    """confluent-kafka and the transactions use TLS. aiokafka does not, so its fetches are sent by ``sendfile``."""
+
+    cluster: HostCluster
+    transactions: Load | None = None
+
     def __init__(self, cluster: HostCluster, folder: Path, topic: str, partitions: int) -> None:
         super().__init__(cluster, folder, topic, partitions)
         self.tail = HostTail(cluster, self.keys)
 
     def _load(self, module: str, options: Mapping[str, Any]) -> Load:
-        return super()._load(module, {**options, **OPTIONS})
+        options = {**options, **OPTIONS}
+        if module == "confluent":
+            tls = {"security.protocol": "SSL", "ssl.ca.location": self.cluster.ca_file}
+            options |= {"bootstrap": self.cluster.tls_bootstrap, "librdkafka": options["librdkafka"] | tls}
+        return super()._load(module, options)
+
+    def start_transactions(self, seed: int, topic: Mapping[str, str]) -> None:
+        """The transactions have topics of their own, with these configs, and a history of their own."""
+        client = OWN_CLIENT | {"security_protocol": "SSL", "ssl_cafile": self.cluster.ca_file}
+        options = {"bootstrap": self.cluster.tls_bootstrap, "client": client, "seed": seed, "topic": topic}
+        self.transactions = super()._load("transactions", options | {"prefix": f"{self.topic}.", "pause_s": PAUSE_S})
+        self.transactions.until("running")
+
+    def finish(self) -> None:
+        assert self.transactions is not None
+        self.transactions.tell("stop")
+        self.transactions.until("ended")
+        self.transactions.end()
+        super().finish()
+
+    def end(self) -> None:
+        if self.transactions is not None:
+            self.transactions.end()
+        super().end()
 
     def readers(self) -> list[int]:
         return self.cluster.nodes[:1]

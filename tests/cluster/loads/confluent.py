@@ -305,7 +305,9 @@ class Asker(threading.Thread):
 
     def run(self) -> None:
         proc = HISTORY.process()
-        consumer = Consumer({"bootstrap.servers": OPTIONS.bootstrap, "group.id": "nobody"})
+        consumer = Consumer(
+            {"bootstrap.servers": OPTIONS.bootstrap, "group.id": "nobody", **(OPTIONS.librdkafka or {})}
+        )
         number = 0
         while not TOLD.stop.wait(1 / OPTIONS.ends_per_second):
             number = (number + 1) % OPTIONS.partitions
@@ -326,6 +328,7 @@ class Arriver(threading.Thread):
     def run(self) -> None:
         proc = HISTORY.process()
         settings = {"bootstrap.servers": OPTIONS.bootstrap, "group.id": "nobody", "enable.partition.eof": True}
+        settings |= OPTIONS.librdkafka or {}
         consumer = Consumer(settings | {"max.partition.fetch.bytes": 1_000, "fetch.wait.max.ms": 100})
         number = 0
         while not TOLD.stop.wait(1 / OPTIONS.ends_per_second):
