@@ -16,11 +16,12 @@ from ..runtime.system import System
 class Room:
     """The room on the disk of one log, as ``measure`` last found it. The amounts are bytes, and may be negative."""
 
-    __slots__ = ("_directory", "_free", "_headroom", "_system")
+    __slots__ = ("_cause", "_directory", "_free", "_headroom", "_system")
 
     def __init__(self, system: System, directory: str) -> None:
         self._system, self._directory = system, directory
         self._free, self._headroom = sys.maxsize, 0
+        self._cause = ""
 
     def measure(self) -> Room:
         """Ask the file system. If it tells no size, only a failed write shows that the disk is full."""
@@ -28,7 +29,9 @@ class Room:
             free, size = self._system.files.space(self._directory)
         except OSError as error:
             self._free = 0 if error.errno == errno.ENOSPC else sys.maxsize
+            self._cause = error.strerror or ""
         else:
+            self._cause = ""
             self._free = free if size else sys.maxsize
             self._headroom = reserve.headroom(self._system.config.storage.reserve_bytes, size)
         return self
@@ -60,7 +63,8 @@ class Room:
 
     def refusal(self) -> str:
         """Why records are refused, and what helps."""
+        cause = self._cause or f"{self._free:,} bytes are free, and the node keeps {self._headroom:,} in reserve"
         return (
-            f"No space left for records in {self._directory}: {self._free:,} bytes are free, and the node keeps "
-            f"{self._headroom:,} in reserve; delete records or topics, shorten a retention, or enlarge the disk"
+            f"No space left for records in {self._directory}: {cause}; "
+            "delete records or topics, shorten a retention, or enlarge the disk"
         )
