@@ -16,7 +16,7 @@ from .shapes import Found, Search, Shown, ShownRecord
 # The budget of one request in bytes of records. Each record and each batch counts as some further bytes.
 BUDGET, RECORD_COST, BATCH_COST = 16 * 2**20, 256, 4096
 # A larger batch is not unpacked.
-BATCH_BYTES_MAX, BATCH_RECORDS_MAX = 32 * 2**20, 200_000
+BATCH_BYTES_MAX, BATCH_RECORDS_MAX, BATCH_HEADERS_MAX = 32 * 2**20, 200_000, 200_000
 # A record is shown with one header for each HEADER_COST bytes of ``Search.cut``.
 HEADER_COST, HEADERS_MAX, HEADER_BYTES_MAX = 64, 200, 4096
 
@@ -79,7 +79,7 @@ def _search_batch(batch: ByteRange, fate: Fate, wanted: Search, found: Found) ->
     needle, cost = wanted.contains.encode(), 0
     for record in reversed(records) if wanted.backward else records:
         parts = _parts(record)
-        cost += RECORD_COST + sum(map(len, parts))
+        cost += RECORD_COST + HEADER_COST * len(record.headers) + sum(map(len, parts))
         if not found.low <= record.offset < found.high:
             continue
         found.searched += 1
@@ -97,7 +97,9 @@ def _unpack(batch: ByteRange, header: BatchHeader) -> list[Record]:
         raise OversizedError(f"the batch has {batch.size} bytes; use `logeion consume`")
     data = memoryview(batch.read())
     verify_crc(data, header, 0)
-    return batch_records(data, header, max_bytes=BATCH_BYTES_MAX, max_records=BATCH_RECORDS_MAX)
+    return batch_records(
+        data, header, max_bytes=BATCH_BYTES_MAX, max_records=BATCH_RECORDS_MAX, max_headers=BATCH_HEADERS_MAX
+    )
 
 
 def _parts(record: Record) -> list[bytes]:

@@ -40,7 +40,7 @@ class Aborts:
         """The aborted transactions whose markers are at or above ``offset``, in the order of the markers."""
         if offset > self.last_offset:
             return
-        for segment in self._from(offset):
+        for segment in list(self._from(offset)):
             if segment.abort_count:
                 yield from txn_index.ending_from(partial(_read, segment), segment.abort_count, offset)
 

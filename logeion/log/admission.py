@@ -1,29 +1,31 @@
 """The topic's checks of a batch before it is written. Pure; most batches pass unchanged.
 
-A batch is decoded only if the topic's configuration needs it: a forced ``compression.type``, a compacted topic (each
-record needs a key), or a limit on a record's age. The caller has already checked the CRC.
+A batch is *inspected*, in steps, only for a forced ``compression.type``, a compacted topic (each record needs a key), a
+limit on a record's age, or a header without the newest timestamp. The caller has already checked the CRC.
 """
 
 from __future__ import annotations
 
+from functools import partial
 from typing import NamedTuple
 
-import msgspec
+from msgspec.structs import replace
 
 from logeion.wire.batch import CODEC_MASK, HEADER_SIZE, BatchHeader, pack_batch, read_header, restamp_time
-from logeion.wire.compression import CODECS, compress, decompress
+from logeion.wire.compression import CODECS
 from logeion.wire.errors import (
     CorruptMessageError,
     InvalidRecordError,
     InvalidTimestampError,
     KafkaError,
     MessageTooLargeError,
-    WireError,
 )
-from logeion.wire.records import Record, batch_records
+from logeion.wire.spans import pages
 
+from .bodies import UNREADABLE, check_count, compressed, with_body
 from .config import LONG_MAX, LogConfig
 from .files import Data
+from .steps import Steps, finish
 
 # An error lists at most ``NAMED_MAX`` bad records of a batch; its message shows the first ``SHOWN``.
 NAMED_MAX, SHOWN = 1_000, 3
@@ -37,30 +39,20 @@ class Admitted(NamedTuple):
     append_time_ms: int
 
 
-def admit(view: Data, header: BatchHeader, config: LogConfig, now_ms: int) -> Admitted:
-    """Check the batch, and change it where the topic's configuration asks for it.
+class Inspected(NamedTuple):
+    """A batch that has passed ``inspect``."""
 
-    Raises ``MessageTooLargeError`` (also after recompression), ``InvalidTimestampError`` (KIP-937, or a client that
-    claims LogAppendTime), ``InvalidRecordError`` (records that cannot be read, or without key on a compacted topic);
-    the last two errors name the records.
-    """
-    _check_size(header, config)
+    view: Data
+    header: BatchHeader
+
+
+def admit(batch: tuple[Data, BatchHeader], config: LogConfig, now_ms: int) -> Admitted:
+    """Check the batch, and change it where the topic's configuration asks for it. Raises what ``inspect`` raises."""
+    view, header = batch
+    if type(batch) is not Inspected and needs_inspection(header, config, now_ms):
+        view, header = finish(inspect(view, header, config, now_ms))
+    _check_header(header, config)
     append_time = -1
-    if config.log_append_time and header.log_append_time:
-        claimed = InvalidTimestampError("a producer must not set the timestamp type to LogAppendTime")
-        claimed.records = tuple((number, str(claimed)) for number in range(min(header.count, NAMED_MAX)))
-        raise claimed
-    newest = LONG_MAX if config.log_append_time else now_ms + config.timestamp_after_max_ms
-    bounded = not config.log_append_time and config.timestamp_before_max_ms != LONG_MAX
-    if config.compact or bounded or header.max_timestamp > newest:
-        oldest = now_ms - config.timestamp_before_max_ms if bounded else -1
-        _check_records(_records(view, header, config), config.compact, oldest, newest)
-        if header.max_timestamp > newest:
-            raise InvalidTimestampError(f"the batch claims the timestamp {header.max_timestamp}, past {newest}")
-    wanted = _codec(config)
-    if wanted is not None and wanted != header.codec:
-        view, header = _recompress(view, header, wanted, config)
-        _check_size(header, config)
     if config.log_append_time:
         append_time = now_ms
         view = restamp_time(view, now_ms)
@@ -71,61 +63,114 @@ def admit(view: Data, header: BatchHeader, config: LogConfig, now_ms: int) -> Ad
     return Admitted(view, header, append_time)
 
 
-def _check_size(header: BatchHeader, config: LogConfig) -> None:
+def needs_inspection(header: BatchHeader, config: LogConfig, now_ms: int) -> bool:
+    """Whether the batch's records must be read before the append."""
+    return _has_rules(header, config, now_ms) or _lacks_time(header, config) or _codec(header, config) != header.codec
+
+
+def inspect(view: Data, header: BatchHeader, config: LogConfig, now_ms: int) -> Steps[Inspected]:
+    """Check the batch's records, and give the batch the topic's codec and its newest timestamp.
+
+    Raises ``MessageTooLargeError`` (also after recompression), ``InvalidTimestampError`` (KIP-937, or a client that
+    claims LogAppendTime), ``InvalidRecordError`` (records that cannot be read, or without key on a compacted topic);
+    the last two errors name the records.
+    """
+    _check_header(header, config)
+    strict, codec = _has_rules(header, config, now_ms), _codec(header, config)
+    newest, body = header.max_timestamp, None
+    if strict or _lacks_time(header, config):
+        try:
+            check_count(header, config)
+            newest = yield from with_body(view, header, config, partial(_check_records, header, config, now_ms))
+        except UNREADABLE as error:
+            if strict:
+                raise InvalidRecordError(f"the records cannot be read: {error}") from error
+    if codec != header.codec:
+        try:
+            body = yield from with_body(view, header, config, partial(_recompressed, codec, config))
+        except UNREADABLE as error:
+            raise InvalidRecordError(f"the records cannot be recompressed: {error}") from error
+    elif newest == header.max_timestamp:
+        return Inspected(view, header)
+    changed = replace(header, attributes=header.attributes & ~CODEC_MASK | codec, max_timestamp=newest)
+    batch = pack_batch(changed, memoryview(view)[HEADER_SIZE : header.size] if body is None else body)
+    return Inspected(batch, read_header(batch))
+
+
+def _has_rules(header: BatchHeader, config: LogConfig, now_ms: int) -> bool:
+    """Whether a record of the batch may break a rule of the topic."""
+    if config.compact or config.log_append_time:
+        return config.compact
+    return config.timestamp_before_max_ms != LONG_MAX or header.max_timestamp > now_ms + config.timestamp_after_max_ms
+
+
+def _lacks_time(header: BatchHeader, config: LogConfig) -> bool:
+    """Some clients, such as older releases of sarama, leave the newest timestamp to the broker."""
+    return (header.max_timestamp < 0 or header.max_timestamp < header.base_timestamp) and not config.log_append_time
+
+
+def _check_header(header: BatchHeader, config: LogConfig) -> None:
+    _check_size(header.size, config)
+    if config.log_append_time and header.log_append_time:
+        claimed = InvalidTimestampError("a producer must not set the timestamp type to LogAppendTime")
+        claimed.records = tuple((number, str(claimed)) for number in range(min(header.count, NAMED_MAX)))
+        raise claimed
+
+
+def _check_size(size: int, config: LogConfig) -> None:
     limit = min(config.max_message_bytes, config.segment_bytes)
-    if header.size > limit:
+    if size > limit:
         raise MessageTooLargeError(
-            f"batch of {header.size} bytes; the topic takes at most {limit} (max.message.bytes, segment.bytes)"
+            f"batch of {size} bytes; the topic takes at most {limit} (max.message.bytes, segment.bytes)"
         )
 
 
-def _records(view: Data, header: BatchHeader, config: LogConfig) -> list[Record]:
-    try:
-        records = batch_records(
-            memoryview(view), header, max_bytes=config.max_decompressed_bytes, max_records=config.max_decoded_records
-        )
-    except (CorruptMessageError, WireError) as error:
-        raise InvalidRecordError(f"the records cannot be read: {error}") from error
-    for delta, record in enumerate(records):
-        if record.offset != delta:
-            raise InvalidRecordError(f"record {delta} of the batch has offset delta {record.offset}")
-    return records
-
-
-def _check_records(records: list[Record], keyed: bool, oldest: int, newest: int) -> None:
-    """Raise an error that names the records that break a rule of the topic, up to ``NAMED_MAX`` of them."""
+def _check_records(header: BatchHeader, config: LogConfig, now_ms: int, body: memoryview) -> Steps[int]:
+    """The newest timestamp. An error names the records that break a rule, up to ``NAMED_MAX`` of them."""
+    low, high = max(now_ms - config.timestamp_before_max_ms, 0), now_ms + config.timestamp_after_max_ms
+    if config.log_append_time:
+        low, high = 0, LONG_MAX
     bad: list[tuple[int, str]] = []
     kind: type[KafkaError] = InvalidRecordError
-    for number, record in enumerate(records):
-        if keyed and record.key is None:
-            bad.append((number, "a compacted topic takes no record without a key"))
-        elif record.timestamp >= 0 and not oldest <= record.timestamp <= newest:
-            kind = InvalidTimestampError
-            bad.append((number, f"its timestamp {record.timestamp} is not between {max(oldest, 0)} and {newest}"))
-    if not bad:
-        return
-    first = "; ".join(f"record {number}: {reason}" for number, reason in bad[:SHOWN])
-    more = f"; and {len(bad) - SHOWN} more" if len(bad) > SHOWN else ""
-    error = kind(f"{len(bad)} of {len(records)} records in the batch are refused: {first}{more}")
-    error.records = tuple(bad[:NAMED_MAX])
-    raise error
+    number, unnamed, newest = 0, 0, -1
+    for page in pages(body, header):
+        for delta, timestamp, key, _, _, _ in page:
+            if delta != number:
+                raise CorruptMessageError(f"record {number} of the batch has offset delta {delta}")
+            if key is None and config.compact:
+                bad.append((number, "a compacted topic takes no record without a key"))
+            elif timestamp >= 0 and not low <= timestamp <= high:
+                kind = InvalidTimestampError
+                bad.append((number, f"its timestamp {timestamp} is not between {low} and {high}"))
+            elif timestamp > newest:
+                newest = timestamp
+            number += 1
+        unnamed += len(bad[NAMED_MAX:])
+        del bad[NAMED_MAX:]
+        yield None
+    if bad:
+        raise _refusal(kind, bad, len(bad) + unnamed, number)
+    if header.max_timestamp > high:
+        raise InvalidTimestampError(f"the batch claims the timestamp {header.max_timestamp}, past {high}")
+    return newest
 
 
-def _codec(config: LogConfig) -> int | None:
-    """The codec that ``compression.type`` forces; None keeps the producer's."""
+def _refusal(kind: type[KafkaError], named: list[tuple[int, str]], refused: int, count: int) -> KafkaError:
+    first = "; ".join(f"record {number}: {reason}" for number, reason in named[:SHOWN])
+    more = f"; and {refused - SHOWN} more" if refused > SHOWN else ""
+    error = kind(f"{refused} of {count} records in the batch are refused: {first}{more}")
+    error.records = tuple(named)
+    return error
+
+
+def _codec(header: BatchHeader, config: LogConfig) -> int:
+    """The codec in which the topic stores this batch."""
     if config.compression_type == "producer":
-        return None
+        return header.codec
     return CODECS["none" if config.compression_type == "uncompressed" else config.compression_type]
 
 
-def _recompress(view: Data, header: BatchHeader, codec: int, config: LogConfig) -> tuple[bytes, BatchHeader]:
-    body = memoryview(view)[HEADER_SIZE : header.size]
-    try:
-        plain = decompress(header.codec, body, config.max_decompressed_bytes)
-    except WireError as error:
-        raise InvalidRecordError(f"the records cannot be recompressed: {error}") from error
-    attributes = (header.attributes & ~CODEC_MASK) | codec
-    batch = pack_batch(
-        msgspec.structs.replace(header, attributes=attributes), compress(codec, plain, config.compression_level())
-    )
-    return batch, read_header(batch)
+def _recompressed(codec: int, config: LogConfig, body: memoryview) -> Steps[Data]:
+    packed = yield from compressed(codec, body, config.compression_level())
+    _check_size(HEADER_SIZE + len(packed), config)
+    return packed

@@ -8,7 +8,6 @@ a replica is out of sync: that replica may have the transaction's records withou
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterable
 
 from logeion.wire.batch import BatchHeader
 
@@ -16,14 +15,16 @@ from .txn_index import Ended
 
 
 class CompactedTransactions:
-    """``aborted`` are all aborted transactions that the log still has records of, in the order of their markers."""
+    """``add`` gets all aborted transactions that the log still has records of, in the order of their markers."""
 
-    def __init__(self, aborted: Iterable[Ended]) -> None:
+    def __init__(self) -> None:
         # By producer: the first offset and the marker's offset of each aborted transaction, in one ascending list.
         self._bounds: dict[int, list[int]] = {}
-        for one in aborted:
-            self._bounds.setdefault(one.producer_id, []).extend((one.first_offset, one.last_offset))
         self._open: set[int] = set()
+
+    def add(self, aborted: Ended) -> None:
+        """Note the next aborted transaction."""
+        self._bounds.setdefault(aborted.producer_id, []).extend((aborted.first_offset, aborted.last_offset))
 
     def is_aborted(self, header: BatchHeader) -> bool:
         """Whether this batch of records belongs to an aborted transaction."""

@@ -11,25 +11,32 @@ leaves either the old segments or the new one:
 3. ``.log.swap`` is removed. While it exists, each start repeats steps 2 and 3.
 
 A reader never misses a record: the new segment is in place before the old ones are removed.
+
+A *round* maps the keys of as many new batches as its map has room for, and then rewrites the log up to there. So a
+round may end inside a segment.
 """
 
 from __future__ import annotations
 
-import hashlib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from functools import partial
 from typing import TYPE_CHECKING
 
 from logeion.wire.batch import BatchHeader, read_header
 from logeion.wire.errors import CorruptMessageError, MalformedError, StorageError
-from logeion.wire.records import Record, build_batch
 
 from . import checkpoints, gaps, names
 from . import index as indexes
+from .bodies import UNREADABLE, check_count, with_body
+from .compacted_batch import emptied, map_keys, rebuilt, thinned
 from .compacted_transactions import CompactedTransactions
 from .config import LONG_MAX
 from .lookup import read_batch
+from .offset_map import SPAN_MAX, OffsetMap
 from .producers import ProducerStates
 from .segment import Segment
+from .steps import Steps, T
 from .store import Store
 from .walk import Walk
 
@@ -40,6 +47,8 @@ if TYPE_CHECKING:
 _PIECE = 1 << 20
 # Output is synced each time it has grown by this much, so that no single sync takes long.
 _SYNC_BYTES = 4 << 20
+# One swap replaces at most so many segments, because a swap is one step.
+_GROUP_MAX = 100
 _MAX_RELATIVE = 2**31 - 1
 # After this long without a write, an overdue active segment is closed without waiting for the next record.
 QUIET_MS = 15_000
@@ -53,8 +62,8 @@ def compact(log: Log, now_ms: int) -> int:
     return int(before - log.size)
 
 
-def compaction(log: Log, now_ms: int) -> Iterator[None]:
-    """Compaction in steps of one batch; between the steps the log may append, roll and be read.
+def compaction(log: Log, now_ms: int) -> Steps[None]:
+    """Compaction in short steps; between the steps the log may append, roll and be read.
 
     A truncation, a reset or retention between two steps ends the compaction early. Raises ``StorageError``.
     """
@@ -65,40 +74,76 @@ def compaction(log: Log, now_ms: int) -> Iterator[None]:
     if log.synced_end > log.durability.recovery_point:
         log.durability.write_recovery_point(log.synced_end)
     candidates = _cleanable(log, now_ms, log.durability.recovery_point)
-    first_dirty = _first_dirty(log)
-    dirty = [segment for segment in candidates if segment.base >= first_dirty]
-    if not dirty or not _worthwhile(log, candidates, dirty, now_ms):
+    if not _worthwhile(log, candidates, now_ms):
         return
     generation, start = log.generation, log.start_offset
-    latest: dict[bytes, int] = {}
-    transactions = CompactedTransactions(log.aborts.ending_from(0))
-    mapped = 0
-    for segment in dirty:
-        for position, header in segment.walk(0):
-            if not header.is_control and not transactions.is_aborted(header):
-                for record in read_batch(segment, position, header, log.config) or ():
-                    if record.key is not None:
-                        latest[_hashed(record.key)] = record.offset
-            yield
+    end = log.segment_files.end_of(candidates[-1], log.end_offset)
+    begin = max(_first_dirty(log), candidates[0].base)
+    # After a truncation the checkpoint may lie inside a batch.
+    if (found := _between(log, begin, end)[0].locate(begin)) is not None:
+        begin = min(begin, found[1].base_offset)
+    with closing(_rounds(log, begin, end, now_ms)) as steps:
+        for need in steps:
+            yield need
             if log.generation != generation or log.start_offset != start:
                 return
-        mapped += 1
-        if len(latest) >= log.config.compaction_keys:
-            break
-    done = dirty[:mapped]
-    stop = log.segment_files.end_of(done[-1], log.end_offset)
-    gaps.allow(log.store, stop, log.end_offset)
-    for group in _groups(log, [segment for segment in candidates if segment.base < stop]):
-        cleaner = _Cleaner(log, group, latest, transactions, now_ms)
-        try:
-            for _ in cleaner.run():
-                yield
-                if log.generation != generation or log.start_offset != start:
+
+
+def _rounds(log: Log, begin: int, end: int, now_ms: int) -> Steps[None]:
+    while begin < end:
+        transactions = CompactedTransactions()
+        for aborted in log.aborts.ending_from(0):
+            transactions.add(aborted)
+            yield None
+        # The map must have room for any one batch, or no round would get past that batch.
+        room = min(end - begin, max(log.config.compaction_keys, log.config.max_decoded_records))
+        with closing(OffsetMap(begin, room)) as latest:
+            yield from _map(log, latest, transactions, end)
+            segments = _between(log, 0, latest.end)
+            stop = log.segment_files.end_of(segments[-1], log.end_offset)
+            gaps.allow(log.store, stop, log.end_offset)
+            for group in _groups(log, segments):
+                cleaner = _Cleaner(log, group, latest, transactions, now_ms, stop)
+                try:
+                    yield from cleaner.run()
+                    cleaner.swap()
+                finally:
+                    cleaner.discard()
+                yield None
+        begin = latest.end
+        log.store.replace(names.CLEANER, checkpoints.encode_offset(begin), durable=False)
+
+
+def _map(log: Log, latest: OffsetMap, transactions: CompactedTransactions, end: int) -> Steps[None]:
+    """Note the keys of whole batches up to ``end``, or until the map is full."""
+    for segment in _between(log, latest.base, end):
+        for position, header in segment.walk(0):
+            if header.last_offset >= latest.base and not header.is_control and not transactions.is_aborted(header):
+                keys = min(header.count, header.last_offset_delta + 1, log.config.max_decoded_records)
+                if keys > latest.room or header.next_offset - latest.base > SPAN_MAX:
+                    latest.end = header.base_offset
                     return
-            cleaner.swap()
-        finally:
-            cleaner.discard()
-    log.store.replace(names.CLEANER, checkpoints.encode_offset(stop), durable=False)
+                yield from _decoded(log, read_batch(segment, position, header), header, partial(map_keys, latest))
+            yield None
+    latest.end = end
+
+
+def _decoded(
+    log: Log, batch: bytes, header: BatchHeader, use: Callable[[BatchHeader, memoryview], Steps[T]]
+) -> Steps[T | None]:
+    """What ``use`` makes of the records; None if they cannot be read. That is the producer's fault, and no damage."""
+    try:
+        check_count(header, log.config)
+        return (yield from with_body(batch, header, log.config, partial(use, header)))
+    except UNREADABLE:
+        return None
+
+
+def _between(log: Log, begin: int, end: int) -> list[Segment]:
+    """The segments with offsets in this range."""
+    if begin >= end:
+        return []
+    return list(log.segments.values()[max(log.segments.bisect_right(begin) - 1, 0) : log.segments.bisect_left(end)])
 
 
 def is_due(log: Log, now_ms: int) -> bool:
@@ -108,9 +153,7 @@ def is_due(log: Log, now_ms: int) -> bool:
     if _is_overdue(log, now_ms):
         return True
     candidates = _cleanable(log, now_ms, max(log.synced_end, log.durability.recovery_point))
-    first_dirty = _first_dirty(log) if candidates else 0
-    dirty = [segment for segment in candidates if segment.base >= first_dirty]
-    return bool(dirty) and _worthwhile(log, candidates, dirty, now_ms)
+    return _worthwhile(log, candidates, now_ms)
 
 
 def close_overdue(log: Log, now_ms: int) -> bool:
@@ -163,7 +206,12 @@ def _first_dirty(log: Log) -> int:
     return checkpoint if checkpoint <= log.end_offset else 0
 
 
-def _worthwhile(log: Log, candidates: list[Segment], dirty: list[Segment], now_ms: int) -> bool:
+def _worthwhile(log: Log, candidates: list[Segment], now_ms: int) -> bool:
+    if not candidates:
+        return False
+    dirty = _between(log, _first_dirty(log), log.segment_files.end_of(candidates[-1], log.end_offset))
+    if not dirty:
+        return False
     total = sum(segment.size for segment in candidates)
     share = sum(segment.size for segment in dirty) / total if total else 0.0
     if share > log.config.min_cleanable_dirty_ratio or share == 1.0:
@@ -179,7 +227,7 @@ def _groups(log: Log, segments: list[Segment]) -> Iterator[list[Segment]]:
     group: list[Segment] = []
     for segment in segments:
         fits = (
-            group
+            0 < len(group) < _GROUP_MAX
             and sum(one.size for one in group) + segment.size <= log.config.segment_bytes
             and log.segment_files.end_of(segment, log.end_offset) - group[0].base <= _MAX_RELATIVE
         )
@@ -191,38 +239,21 @@ def _groups(log: Log, segments: list[Segment]) -> Iterator[list[Segment]]:
         yield group
 
 
-def _hashed(key: bytes) -> bytes:
-    """The key if it has less than 16 bytes, else a hash of 16 bytes; so no short key can equal a hash."""
-    return key if len(key) < 16 else hashlib.blake2b(key, digest_size=16).digest()
-
-
-def _rebuilt(header: BatchHeader, kept: list[Record], horizon: int | None) -> bytes:
-    """The batch with only these records, and this delete horizon."""
-    return build_batch(
-        kept,
-        codec=header.codec if kept else 0,
-        base_offset=header.base_offset,
-        last_offset=header.last_offset,
-        leader_epoch=header.leader_epoch,
-        producer_id=header.producer_id,
-        producer_epoch=header.producer_epoch,
-        base_sequence=header.base_sequence,
-        transactional=header.is_transactional,
-        control=header.is_control,
-        append_time_ms=header.max_timestamp if header.log_append_time else None,
-        delete_horizon_ms=horizon,
-        # Retention goes by the newest timestamp of a segment, also when no record is left in it.
-        max_timestamp=None if kept else header.max_timestamp,
-    )
-
-
 class _Cleaner:
-    """Compacts one group of segments into one segment."""
+    """Compacts one group of segments into one segment. The last group of the round ends at ``stop``."""
 
     def __init__(
-        self, log: Log, group: list[Segment], latest: dict[bytes, int], transactions: CompactedTransactions, now_ms: int
+        self,
+        log: Log,
+        group: list[Segment],
+        latest: OffsetMap,
+        transactions: CompactedTransactions,
+        now_ms: int,
+        stop: int,
     ) -> None:
         self._log = log
+        self._stop = stop
+        self._horizon = min(now_ms + log.config.delete_retention_ms, LONG_MAX)
         self._group = group
         self._latest = latest
         self._now_ms = now_ms
@@ -238,67 +269,56 @@ class _Cleaner:
         self._transactions = transactions
         self._last_dropped_marker = -1
 
-    def run(self) -> Iterator[None]:
-        """Write the batches that are kept; each step handles one batch."""
+    def run(self) -> Steps[None]:
+        """Write the batches that are kept."""
         self._fd = self._store.open_write(self._name + names.LOG + names.CLEANED, create=True, empty=True)
         for segment in self._group:
             for position, header in segment.walk(0):
-                kept = self._keep(segment, position, header)
+                kept = yield from self._keep(segment, position, header)
                 if kept is not None:
                     self._add(kept)
-                yield
+                yield None
         self._flush()
         # The new segment takes the age of the old ones: without timestamps, retention goes by the last write.
         self._store.files.set_modified_ms(self._fd, max(segment.modified_ms() for segment in self._group))
         self._sync()
 
-    def _keep(self, segment: Segment, position: int, header: BatchHeader) -> bytes | None:
+    def _keep(self, segment: Segment, position: int, header: BatchHeader) -> Steps[bytes | None]:
         """The batch to write: unchanged, with fewer records or with none; None drops the batch."""
+        batch = read_batch(segment, position, header)
+        kept: bytes | None = batch
         if header.is_control:
-            return self._keep_marker(segment, position, header)
-        self._transactions.note(header)
-        if not header.count:
-            keeps = self._is_last_of_producer(header)
-            self._changed |= not keeps
-            return segment.read(position, header.size) if keeps else None
-        aborted = self._transactions.is_aborted(header)
-        records = [] if aborted else read_batch(segment, position, header, self._log.config)
-        if records is None:
-            return segment.read(position, header.size)
-        horizon = header.delete_horizon_ms
-        expired = horizon is not None and self._now_ms > horizon
-        kept = [record for record in records if self._retained(record, expired)]
-        tombstones = any(record.value is None for record in kept)
-        if len(kept) == header.count and (horizon is not None or not tombstones):
-            return segment.read(position, header.size)
-        self._changed = True
-        if not kept and not self._is_last_of_producer(header):
-            return None
-        if tombstones and horizon is None:
-            horizon = self._now_ms + self._log.config.delete_retention_ms
-        return _rebuilt(header, kept, horizon if tombstones else None)
+            kept = yield from self._keep_marker(batch, header)
+        else:
+            self._transactions.note(header)
+            if header.count and self._transactions.is_aborted(header):
+                kept = emptied(header)
+            elif header.count and header.base_offset < self._latest.end:
+                # A later batch is not in the map: its tombstones must not begin to expire before they have had effect.
+                thin = partial(thinned, self._latest, self._now_ms, self._horizon)
+                kept = (yield from _decoded(self._log, batch, header, thin)) or batch
+            if kept and not read_header(kept).count and not self._is_last_of_producer(header):
+                kept = None
+        if kept is None and header.next_offset == self._stop:
+            # Only the round's last batch may tell a reader or a new replica where the log ends (KAFKA-17076).
+            kept = emptied(header)
+        self._changed |= kept != batch
+        return kept
 
-    def _keep_marker(self, segment: Segment, position: int, header: BatchHeader) -> bytes | None:
+    def _keep_marker(self, batch: bytes, header: BatchHeader) -> Steps[bytes | None]:
         """The control batch to write; None drops it."""
         state = self._producers.get(header.producer_id)
         # Only its markers tell a new replica the epoch of a producer that has no batch in that epoch.
         fences = state is not None and not state.batches and state.epoch == header.producer_epoch
         if not self._transactions.ends_any(header) and not fences and header.has_producer:
             if header.delete_horizon_ms is None:
-                self._changed = True
-                records = read_batch(segment, position, header, self._log.config) or []
-                return _rebuilt(header, records, min(self._now_ms + self._log.config.delete_retention_ms, LONG_MAX))
-            if self._now_ms > header.delete_horizon_ms and not self._log.keeps_markers:
-                self._changed, self._last_dropped_marker = True, header.base_offset
+                dated = partial(rebuilt, b"\1" * min(header.count, 1), self._horizon)
+                return (yield from _decoded(self._log, batch, header, dated)) or batch
+            is_last = header.next_offset == self._stop
+            if self._now_ms > header.delete_horizon_ms and not self._log.keeps_markers and not is_last:
+                self._last_dropped_marker = header.base_offset
                 return None
-        return segment.read(position, header.size)
-
-    def _retained(self, record: Record, expired: bool) -> bool:
-        if record.key is None:
-            return False
-        if record.value is None and expired:
-            return False
-        return record.offset >= self._latest.get(_hashed(record.key), -1)
+        return batch
 
     def _is_last_of_producer(self, header: BatchHeader) -> bool:
         """Whether this is the producer's last batch.

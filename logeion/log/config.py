@@ -449,9 +449,10 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
     # These are no topic configs: the broker sets them for all of its logs.
     producer_id_expiration_ms: int = 86_400_000
     max_decompressed_bytes: int = 64 * 1_048_576
-    # A record of seven bytes takes over a hundred once decoded, so a batch is limited in records and in bytes.
+    # Compaction takes memory for each record of a batch, so a batch is limited in records and in bytes.
     max_decoded_records: int = 500_000
-    compaction_keys: int = 1_000_000
+    # The keys of one round of a compaction. Their map takes 122 MiB.
+    compaction_keys: int = 6_000_000
 
     def compression_level(self) -> int | None:
         """The level for the codec that ``compression.type`` names; None for the codec's default."""

@@ -539,8 +539,8 @@ class Log:
         """Keep only each key's last record, if the topic is compacted and dirty enough; returns the bytes saved."""
         return compaction.compact(self, now_ms)
 
-    def compact_in_steps(self, now_ms: int) -> Iterator[None]:
-        """``compact`` in steps of one batch, so that the caller can do other work between them.
+    def compact_in_steps(self, now_ms: int) -> Iterator[object]:
+        """``compact`` in short steps, so that the caller can do other work between them.
 
         The log may append, roll and be read meanwhile; a truncation or a moved log start ends the compaction early.
         """

@@ -5,16 +5,20 @@ The time index narrows the search by timestamp to a few batches, and only the ri
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from functools import partial
+from itertools import islice
 from typing import TYPE_CHECKING
 
 from logeion.wire.batch import BatchHeader, verify_crc
-from logeion.wire.errors import CorruptMessageError, OffsetOutOfRangeError, WireError
-from logeion.wire.records import Record, batch_records
+from logeion.wire.errors import CorruptMessageError, OffsetOutOfRangeError
+from logeion.wire.spans import pages
 
 from . import index as indexes
-from .config import LogConfig
+from .bodies import UNREADABLE, check_count, with_body
 from .names import LOG, TIME_INDEX
 from .segment import Segment
+from .steps import Steps, finish
 from .store import DamageError
 
 if TYPE_CHECKING:
@@ -22,26 +26,26 @@ if TYPE_CHECKING:
 
 LATEST, EARLIEST, MAX_TIMESTAMP, EARLIEST_LOCAL = -1, -2, -3, -4
 
+# The headers of batches that one step reads.
+HEADERS = 64
+
 Found = tuple[int, int, int]
 
 
 def find_offset(log: Log, timestamp: int) -> Found | None:
     """See ``Log.find_offset`` (KIP-33, KIP-79, KIP-734)."""
+    return finish(search(log, timestamp))
+
+
+def search(log: Log, timestamp: int) -> Steps[Found | None]:
+    """``find_offset`` in steps. Between them the log may grow, rest, lose old records and be compacted."""
     if timestamp == LATEST:
         return log.high_watermark, -1, log.epochs.epoch_at(log.high_watermark)
     if timestamp in (EARLIEST, EARLIEST_LOCAL):
         return log.start_offset, -1, log.epochs.epoch_at(log.start_offset)
     if timestamp == MAX_TIMESTAMP:
-        return _newest(log)
-    if timestamp < 0:
-        return None
-    for segment in log.segments.values():
-        if segment.newest()[0] < timestamp:
-            continue
-        found = _in_segment(log, segment, timestamp)
-        if found is not None:
-            return found if found[0] < log.high_watermark else None
-    return None
+        return (yield from _newest(log))
+    return None if timestamp < 0 else (yield from _first(log, timestamp))
 
 
 def position_of(log: Log, offset: int) -> tuple[int, int]:
@@ -58,92 +62,103 @@ def position_of(log: Log, offset: int) -> tuple[int, int]:
     return log.active.base, log.active.size
 
 
-def _newest(log: Log) -> Found | None:
-    best: Segment | None = None
-    for segment in log.segments.values():
-        if segment.base < log.high_watermark and segment.size and (best is None or segment.newest() > best.newest()):
-            best = segment
-    if best is None or best.newest()[0] < 0:
+def _newest(log: Log) -> Steps[Found | None]:
+    newest, offset = -1, 0
+    for segment in list(log.segments.values()):
+        if log.segments.get(segment.base) is not segment:
+            return (yield from _newest_by_headers(log))
+        if segment.base < log.high_watermark and segment.size:
+            newest, offset = max((newest, offset), (segment.newest()[0], segment.base))
+        yield None
+    if newest < 0:
         return None
-    newest, offset = best.newest()
-    found = _in_segment(log, best, newest) if offset < log.high_watermark else None
-    if found is None or found[0] >= log.high_watermark:
-        # The newest record lies above the high watermark or below the log start: search the batches in between.
-        return _newest_by_headers(log)
-    return found
+    # The newest record may lie above the high watermark or below the log start. Then the batches between are searched.
+    return (yield from _first(log, newest, offset)) or (yield from _newest_by_headers(log))
 
 
-def _newest_by_headers(log: Log) -> Found | None:
-    best: tuple[Segment, int, BatchHeader] | None = None
-    for segment in log.segments.values():
-        if segment.base >= log.high_watermark:
-            break
-        for position, header in segment.walk(0):
-            if header.next_offset > log.high_watermark:
-                break
+def _newest_by_headers(log: Log) -> Steps[Found | None]:
+    newest, offset = -1, 0
+    for batch in _batches(log, 0, 0):
+        if batch is not None and batch[2].max_timestamp > newest:
+            newest, offset = batch[2].max_timestamp, batch[2].base_offset
+        yield None
+    return None if newest < 0 else (yield from _first(log, newest, offset))
+
+
+def _first(log: Log, timestamp: int, begin: int = 0) -> Steps[Found | None]:
+    """The first committed record that is not older, in the batches from offset ``begin`` on."""
+    for batch in _batches(log, timestamp, begin):
+        if batch is not None:
+            data, header = read_batch(*batch), batch[2]
+            try:
+                check_count(header, log.config)
+                found = yield from with_body(data, header, log.config, partial(_in_body, log, header, timestamp))
+            except UNREADABLE:
+                # Batches are appended unread, so this is the producer's fault. A reader that starts at the batch's
+                # first offset misses no record that is new enough.
+                found = max(header.base_offset, log.start_offset), header.max_timestamp, header.leader_epoch
+            if found is not None:
+                return found if found[0] < log.high_watermark else None
+        yield None
+    return None
+
+
+def _batches(log: Log, timestamp: int, offset: int) -> Iterator[tuple[Segment, int, BatchHeader] | None]:
+    """The committed batches from ``offset`` on that have a record that is not older; None after other work.
+
+    The log may change between two items, so no file stays open, and a segment that was replaced is found again.
+    """
+    end = log.high_watermark
+    while (offset := max(offset, log.start_offset)) < end:
+        segment = log.segments.peekitem(max(log.segments.bisect_right(offset) - 1, 0))[1]
+        after = log.segment_files.end_of(segment, end)
+        for position, header in _headers(segment, timestamp, offset):
+            if header.base_offset >= end:
+                return
             # A batch that compaction has emptied keeps its time, but holds no record to be found.
-            if (
-                header.count
-                and header.last_offset >= log.start_offset
-                and (best is None or header.max_timestamp > best[2].max_timestamp)
-            ):
-                best = (segment, position, header)
-    if best is None or best[2].max_timestamp < 0:
-        return None
-    return _in_batch(log, best[0], best[1], best[2], best[2].max_timestamp)
+            yield (segment, position, header) if header.count and header.max_timestamp >= timestamp else None
+            offset = header.next_offset
+            if log.segments.get(segment.base) is not segment:
+                break
+        else:
+            offset = after
+            yield None
 
 
-def _in_segment(log: Log, segment: Segment, timestamp: int) -> Found | None:
-    """The first record of this segment that is not older and not below the log start."""
-    begin = max(segment.base, log.start_offset)
+def _headers(segment: Segment, timestamp: int, begin: int) -> Iterator[tuple[int, BatchHeader]]:
+    if segment.newest()[0] < timestamp:
+        return
     if segment.time_count:
         with segment.reading(TIME_INDEX) as fd:
             # No record at or before the entry's offset is newer than the entry, so the search can begin there.
-            entry = indexes.floor(
-                lambda size, at: log.store.files.read_exactly(fd, size, at),
-                indexes.TIME_ENTRY,
-                segment.time_count,
-                timestamp - 1,
-            )
+            read = partial(segment.store.files.read_exactly, fd)
+            entry = indexes.floor(read, indexes.TIME_ENTRY, segment.time_count, timestamp - 1)
         if entry is not None:
             begin = max(begin, segment.base + entry[1])
-    start = segment.locate(begin)
-    if start is None:
-        return None
-    for position, header in segment.walk(start[0]):
-        if header.max_timestamp >= timestamp and header.last_offset >= log.start_offset:
-            found = _in_batch(log, segment, position, header, timestamp)
-            if found is not None:
-                return found
+    start = segment.locate(max(begin, segment.base))
+    some = [] if start is None else [start]
+    most = 1
+    while some:
+        yield from some
+        some = list(islice(segment.walk(some[-1][0] + some[-1][1].size), most))
+        most = min(2 * most, HEADERS)
+
+
+def _in_body(log: Log, header: BatchHeader, timestamp: int, body: memoryview) -> Steps[Found | None]:
+    for page in pages(body, header):
+        for delta, when, _, _, _, _ in page:
+            if when >= timestamp and log.start_offset <= header.base_offset + delta <= header.last_offset:
+                return header.base_offset + delta, when, header.leader_epoch
+        yield None
     return None
 
 
-def _in_batch(log: Log, segment: Segment, position: int, header: BatchHeader, timestamp: int) -> Found | None:
-    records = read_batch(segment, position, header, log.config)
-    if records is None:
-        # The batch cannot be decoded. A reader that starts at its first offset misses no record that is new enough.
-        return max(header.base_offset, log.start_offset), header.max_timestamp, header.leader_epoch
-    for record in records:
-        if record.timestamp >= timestamp and log.start_offset <= record.offset <= header.last_offset:
-            return record.offset, record.timestamp, header.leader_epoch
-    return None
-
-
-def read_batch(segment: Segment, position: int, header: BatchHeader, config: LogConfig) -> list[Record] | None:
-    """The records of one batch within the limits of ``config``; None if they cannot be decoded.
-
-    Batches are appended without decoding them, so records that cannot be decoded are the producer's fault, not damage
-    on this disk. Raises ``StorageError`` if the CRC is wrong.
-    """
-    data = memoryview(segment.read(position, header.size))
+def read_batch(segment: Segment, position: int, header: BatchHeader) -> bytes:
+    """One whole batch. Raises ``StorageError``, also if the CRC is wrong."""
+    data = segment.read(position, header.size)
     try:
         verify_crc(data, header)
     except CorruptMessageError as error:
         path = segment.store.path(segment.name + LOG)
         raise DamageError(f"{path} is damaged at byte {position}: {error}", path) from error
-    try:
-        return batch_records(
-            data, header, max_bytes=config.max_decompressed_bytes, max_records=config.max_decoded_records
-        )
-    except (CorruptMessageError, WireError):
-        return None
+    return data

@@ -37,7 +37,8 @@ def append_produced(
     results: list[AppendInfo | LogeionError] = []
     run = Run(log.active.size, log.end_offset)
     broken: StorageError | None = None
-    for view, sent in batches:
+    for batch in batches:
+        view, sent = batch
         if broken is not None:
             results.append(broken)
             continue
@@ -48,7 +49,7 @@ def append_produced(
                 header, append_time, marker = sent, -1, read_marker(view, sent)
                 log.producers.check_marker(header, marker)
             else:
-                view, header, append_time = admit(view, sent, log.config, now_ms)
+                view, header, append_time = admit(batch, log.config, now_ms)
                 duplicate = log.producers.check(sent) if sent.producer_id >= 0 else None
         except (KafkaError, WireError) as error:
             results.append(error)

@@ -6,6 +6,7 @@ The broker uses them off the hot path only (compaction, a forced ``compression.t
 from __future__ import annotations
 
 import functools
+import mmap
 import struct
 import zlib
 from typing import Any
@@ -76,25 +77,31 @@ def _oversized(name: str, limit: int) -> OversizedError:
     return OversizedError(f"{name}: the decompressed data has more than {limit} bytes")
 
 
+def _buffer(size: int) -> memoryview:
+    """Room for output. Python would stop all threads while it fills a large bytearray with zeros."""
+    return memoryview(bytearray(size) if size <= 4 * _PIECE else mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE))
+
+
 def _decompress_gzip(view: memoryview, limit: int) -> memoryview:
-    pieces: list[bytes] = []
-    size = 0
-    rest: Bytes = view
+    """Input and output go in pieces: zlib copies the unused input after each member, and joins all output at once."""
+    out, at = bytearray(), 0
+    member = zlib.decompressobj(_GZIP)
     while True:
-        member = zlib.decompressobj(_GZIP)
+        given = view[at : at + _GZIP_INPUT]
         try:
-            piece = member.decompress(rest, limit + 1 - size)
+            piece = member.decompress(given, min(limit + 1 - len(out), _PIECE))
         except zlib.error as cause:
             raise DecompressionError(f"gzip: {cause}") from cause
-        pieces.append(piece)
-        size += len(piece)
-        if size > limit:
+        if len(out) + len(piece) > limit:
             raise _oversized("gzip", limit)
-        if not member.eof:
+        out += piece
+        at += len(given) - len(member.unused_data if member.eof else member.unconsumed_tail)
+        if member.eof:
+            if at == len(view):
+                return memoryview(out)
+            member = zlib.decompressobj(_GZIP)
+        elif not given and not piece:
             raise DecompressionError("gzip: cut short")
-        rest = member.unused_data
-        if not rest:
-            return memoryview(pieces[0] if len(pieces) == 1 else b"".join(pieces))
 
 
 def _compress_snappy(view: memoryview) -> bytes:
@@ -132,7 +139,7 @@ def _decompress_snappy(view: memoryview, limit: int) -> memoryview:
             raise DecompressionError(f"snappy: {len(view)} bytes cannot decompress to {size}")
         if size > limit:
             raise _oversized("snappy", limit)
-        out = bytearray(size)
+        out = _buffer(size)
         if _cramjam().snappy.decompress_raw_into(view, out) != size:
             raise DecompressionError("snappy: the data is shorter than its header says")
     except _cramjam().DecompressionError as cause:
@@ -167,7 +174,7 @@ def _decompress_growing(name: str, view: memoryview, declared: int | None, limit
     into = _cramjam().lz4.decompress_into if name == "lz4" else _cramjam().zstd.decompress_into
     size = min(max(4 * len(view), 1 << 16) if declared is None else declared, limit)
     while True:
-        out = bytearray(size)
+        out = _buffer(size)
         try:
             made = into(view, out)
         except _cramjam().DecompressionError as cause:
@@ -197,6 +204,7 @@ def _zstd_content_size(view: memoryview) -> int | None:
 
 
 _GZIP = 31  # zlib's wbits for a gzip wrapper and the full window
+_GZIP_INPUT, _PIECE = 32 * 1024, 1024 * 1024
 _I32 = struct.Struct(">i")
 _U32_LE = struct.Struct("<I")
 _XERIAL_MAGIC = b"\x82SNAPPY\x00"

@@ -1,4 +1,4 @@
-"""The records inside a batch, for clients, compaction and tools. The broker's hot path does not decode records.
+"""The records inside a batch, for clients, coordinators and tools. The broker's hot path does not decode records.
 
     record = length varint | attributes i8 | timestamp delta varlong | offset delta varint
            | key length varint | key | value length varint | value | headers varint | header...
@@ -60,12 +60,17 @@ def read_records(view: Bytes, *, max_bytes: int, check_crc: bool = True, control
 
 
 def batch_records(
-    batch: memoryview, header: BatchHeader, *, max_bytes: int, max_records: int | None = None
+    batch: memoryview,
+    header: BatchHeader,
+    *,
+    max_bytes: int,
+    max_records: int | None = None,
+    max_headers: int | None = None,
 ) -> list[Record]:
     """The records of one whole batch whose header was read.
 
-    A record of seven bytes becomes an object of a hundred, so callers that read untrusted batches set ``max_records``.
-    Raises CorruptMessageError, OversizedError.
+    A record of seven bytes becomes an object of a hundred, so callers that read untrusted batches set ``max_records``,
+    and ``max_headers`` for all records together. Raises CorruptMessageError, OversizedError.
     """
     if max_records is not None and header.count > max_records:
         raise OversizedError(f"a batch of {header.count} records; at most {max_records} can be read")
@@ -79,7 +84,7 @@ def batch_records(
     if 7 * header.count > len(body):
         raise CorruptMessageError(f"{header.count} records announced in {len(body)} bytes")
     try:
-        return _parse(body, header)
+        return _parse(body, header, len(body) if max_headers is None else max_headers)
     except IndexError as cause:
         raise CorruptMessageError(f"batch at offset {header.base_offset}: a record is cut short") from cause
 
@@ -155,19 +160,19 @@ def _encode(records: Sequence[Record], base_offset: int, base_timestamp: int) ->
     for record in records:
         part.clear()
         part.append(0)
-        _put(part, record.timestamp - base_timestamp)
-        _put(part, record.offset - base_offset)
+        put_varint(part, record.timestamp - base_timestamp)
+        put_varint(part, record.offset - base_offset)
         _put_sized(part, record.key)
         _put_sized(part, record.value)
         headers = record.headers
         if headers:
-            _put(part, len(headers))
+            put_varint(part, len(headers))
             for name, content in headers:
                 _put_sized(part, name.encode("utf-8", "surrogateescape"))
                 _put_sized(part, content)
         else:
             part.append(0)
-        _put(body, len(part))
+        put_varint(body, len(part))
         body += part
     return body
 
@@ -180,11 +185,11 @@ def _put_sized(out: bytearray, value: bytes | None) -> None:
     if size < 64:
         out.append(size << 1)
     else:
-        _put(out, size)
+        put_varint(out, size)
     out += value
 
 
-def _put(out: bytearray, value: int) -> None:
+def put_varint(out: bytearray, value: int) -> None:
     """Append a zigzag varint: 0, -1, 1, -2 … become 0, 1, 2, 3 …"""
     value = value << 1 if value >= 0 else (-value << 1) - 1
     while value > 127:
@@ -193,7 +198,7 @@ def _put(out: bytearray, value: int) -> None:
     out.append(value)
 
 
-def _get(data: bytes, at: int) -> tuple[int, int]:
+def get_varint(data: Bytes, at: int) -> tuple[int, int]:
     """The zigzag varint at this position and the position after it; at most ten bytes."""
     byte = data[at]
     at += 1
@@ -214,7 +219,7 @@ def _get(data: bytes, at: int) -> tuple[int, int]:
 _SMALL = tuple((byte >> 1) ^ -(byte & 1) for byte in range(128))
 
 
-def _parse(body: memoryview, header: BatchHeader) -> list[Record]:
+def _parse(body: memoryview, header: BatchHeader, headers_left: int) -> list[Record]:
     data = bytes(body)
     end = len(data)
     at = 0
@@ -231,7 +236,7 @@ def _parse(body: memoryview, header: BatchHeader) -> list[Record]:
             size = high << 6 | (byte & 127) >> 1
             at += 2
         else:
-            size, at = _get(data, at)
+            size, at = get_varint(data, at)
         stop = at + size
         if size < 0 or stop > end:
             raise CorruptMessageError(f"record of {size} bytes, {end - at} left")
@@ -242,7 +247,7 @@ def _parse(body: memoryview, header: BatchHeader) -> list[Record]:
             timestamp = high << 6 | (byte & 127) >> 1
             at += 3
         else:
-            timestamp, at = _get(data, at + 1)
+            timestamp, at = get_varint(data, at + 1)
         if (byte := data[at]) < 128:
             offset = small[byte]
             at += 1
@@ -250,7 +255,7 @@ def _parse(body: memoryview, header: BatchHeader) -> list[Record]:
             offset = high << 6 | (byte & 127) >> 1
             at += 2
         else:
-            offset, at = _get(data, at)
+            offset, at = get_varint(data, at)
         if (byte := data[at]) == 1:
             key = None
             at += 1
@@ -259,7 +264,7 @@ def _parse(body: memoryview, header: BatchHeader) -> list[Record]:
                 size = small[byte]
                 at += 1
             else:
-                size, at = _get(data, at)
+                size, at = get_varint(data, at)
             key = None
             if size >= 0:
                 after = at + size
@@ -272,7 +277,7 @@ def _parse(body: memoryview, header: BatchHeader) -> list[Record]:
             size = high << 6 | (byte & 127) >> 1
             at += 2
         else:
-            size, at = _get(data, at)
+            size, at = get_varint(data, at)
         value = None
         if size >= 0:
             after = at + size
@@ -280,7 +285,8 @@ def _parse(body: memoryview, header: BatchHeader) -> list[Record]:
             at = after
         headers: list[tuple[str, bytes | None]] = []
         if data[at]:
-            at = _headers(data, at, stop, headers)
+            at = _headers(data, at, stop, headers, headers_left)
+            headers_left -= len(headers)
         else:
             at += 1
         # A slice may have been shorter than its announced size; then ``at`` is past the record's end.
@@ -293,10 +299,12 @@ def _parse(body: memoryview, header: BatchHeader) -> list[Record]:
     return records
 
 
-def _headers(data: bytes, at: int, stop: int, headers: list[tuple[str, bytes | None]]) -> int:
-    count, at = _get(data, at)
+def _headers(data: bytes, at: int, stop: int, headers: list[tuple[str, bytes | None]], most: int) -> int:
+    count, at = get_varint(data, at)
     if not 0 <= 2 * count <= stop - at:
         raise CorruptMessageError(f"{count} headers announced, {stop - at} bytes left in the record")
+    if count > most:
+        raise OversizedError("the batch has more headers than can be read")
     for _ in range(count):
         name, at = _sized(data, at, stop)
         content, at = _sized(data, at, stop)
@@ -307,7 +315,7 @@ def _headers(data: bytes, at: int, stop: int, headers: list[tuple[str, bytes | N
 
 
 def _sized(data: bytes, at: int, stop: int) -> tuple[bytes | None, int]:
-    size, at = _get(data, at)
+    size, at = get_varint(data, at)
     if size < 0:
         return None, at
     if size > stop - at:

@@ -1,0 +1,57 @@
+"""Long work as a generator of short steps. Pure.
+
+A step yields None, or what the next step needs. A caller that shares its process with others heeds these needs
+(``actors/runtime/pacer.py``). Any other caller only iterates.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator
+from typing import Any, TypeVar, cast
+
+T = TypeVar("T")
+
+
+class Aside:
+    """A long call that should run in a thread. The caller then replaces ``call`` by a function that has the result."""
+
+    def __init__(self, call: Callable[[], Any]) -> None:
+        self.call = call
+
+
+class Claim:
+    """The need for much memory, until the ``with`` block ends. A process grants one claim of each kind at a time."""
+
+    def __init__(self, kind: str) -> None:
+        self.kind = kind
+        self.over: bool = False
+
+    def __enter__(self) -> Claim:
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        self.over = True
+
+
+Steps = Generator[Aside | Claim | None, None, T]
+
+
+def aside(call: Callable[[], T], *, long: bool = True) -> Steps[T]:
+    """The result of a call that cannot be split. The call must use no file: it may outlive its actor."""
+    need = Aside(call)
+    if long:
+        yield need
+    try:
+        return cast(T, need.call())
+    finally:
+        # An error would form a cycle with this frame, and keep the call's buffers until the next collection.
+        del need.call
+
+
+def finish(steps: Steps[T]) -> T:
+    """Take all steps here and now."""
+    try:
+        while True:
+            next(steps)
+    except StopIteration as end:
+        return cast(T, end.value)

@@ -1,0 +1,130 @@
+"""Checks, searches and compactions in steps and rounds give the same results as at once."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from msgspec.structs import replace
+
+from logeion.log import names
+from logeion.log.compacted_batch import rebuilt
+from logeion.log.compaction import compaction
+from logeion.log.log import Log
+from logeion.log.lookup import search
+from logeion.log.offset_map import OffsetMap, digest
+from logeion.log.steps import Aside, finish
+from logeion.wire.batch import HEADER_SIZE, pack_batch, read_header
+from logeion.wire.records import Record, batch_records, build_batch
+from tests.log.disk import MemoryDisk
+from tests.log.test_compaction import _log, _settle
+from tests.log.world import NOW, append, batches_of, records_of
+from tests.wire.test_spans import RECORDS
+
+
+def put(log: Log, batch: bytes) -> None:
+    log.append(batch, read_header(batch), epoch=log.epoch, now_ms=NOW)
+
+
+def table(log: Log) -> dict[bytes | None, bytes]:
+    """What a reader of the whole log ends up with."""
+    last = {r.key: r.value for header, data in batches_of(log) for r in batch_records(data, header, max_bytes=2**24)}
+    return {key: value for key, value in last.items() if value is not None}
+
+
+@given(st.lists(st.binary(max_size=1), min_size=1))
+def test_a_full_map_knows_the_last_offset_of_each_key(keys: list[bytes]) -> None:
+    expected = {key: offset for offset, key in enumerate(keys, 2**40)}
+    latest = OffsetMap(2**40, len(expected))
+    latest.put(b"".join(latest.entry(digest(key), offset) for offset, key in enumerate(keys, 2**40)))
+    assert {key: latest.last(digest(key)) for key in keys} == expected
+    assert (latest.room, latest.last(digest(b"other"))) == (0, -1)
+
+
+@given(RECORDS, st.randoms(), st.none() | st.just(NOW))
+def test_a_thinned_batch_equals_a_new_one(records: list[Record], chance: random.Random, horizon: int | None) -> None:
+    kept = [one for one in records if chance.random() < 0.5] or records
+    batch = memoryview(build_batch(records))
+    made = finish(rebuilt(bytes(one in kept for one in records), horizon, read_header(batch), batch[HEADER_SIZE:]))
+    assert made == build_batch(kept, base_offset=0, last_offset=len(records) - 1, delete_horizon_ms=horizon)
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_rounds_that_end_inside_segments_and_are_interrupted_change_no_keys_value(seed: int) -> None:
+    chance, disk = random.Random(seed), MemoryDisk()
+    small = {"compaction_keys": 5, "max_decoded_records": 3, "delete_retention_ms": 0}
+    log = _log(disk, **small)
+    for number in range(60):
+        values = [chance.choice([None, b"%d" % number]) for _ in range(chance.randint(1, 3))]
+        records = [Record(n, NOW, b"%d" % chance.randrange(25), value) for n, value in enumerate(values)]
+        put(log, build_batch(records, codec=chance.randrange(5)))
+    _settle(log)
+    expected, checkpoints = table(log), set()
+    for later in range(12):
+        steps = compaction(log, NOW + later)
+        for _ in zip(range(chance.randrange(150)), steps, strict=False):
+            checkpoints.add(log.store.read(names.CLEANER, 100))
+        steps.close()
+        log.close()
+        log = _log(disk, **small)
+        assert table(log) == expected
+    log.compact(NOW + 12)
+    assert table(log) == expected and len(checkpoints) > 5
+    assert sum(value is not None for value in records_of(log).values()) == len(expected)
+
+
+def test_the_last_batch_of_a_compaction_stays_without_its_records_until_another_follows() -> None:
+    log = _log(compact=False)
+    append(log, b"a", key=b"x")
+    append(log, b"b", key=None)
+    log.configure(replace(log.config, compact=True))
+    for expected in ([(0, 1), (1, 0)], [(0, 1), (2, 1)]):
+        _settle(log)
+        log.compact(NOW)
+        assert [(header.base_offset, header.count) for header, _ in batches_of(log)] == expected
+        append(log, b"c", key=b"y")
+
+
+def test_a_batch_whose_end_cannot_be_read_hides_no_older_record() -> None:
+    log = _log(compact=False, segment_bytes=2**20)
+    append(log, b"good", key=b"x")
+    sound = build_batch([Record(n, NOW, b"x", b"") for n in range(1_000)])
+    put(log, pack_batch(read_header(sound), sound[HEADER_SIZE:-1]))
+    log.configure(replace(log.config, compact=True))
+    _settle(log)
+    assert log.compact(NOW) == 0
+
+
+@pytest.mark.parametrize("codec", [1, 2, 3, 4])
+def test_large_keys_and_values_are_unpacked_hashed_and_packed_aside(codec: int) -> None:
+    log, large = _log(segment_bytes=2**20), bytes(range(8)) * 2**18
+    append(log, b"old", large, key=large, codec=codec)
+    _settle(log)
+    assert sum(isinstance(need, Aside) for need in compaction(log, NOW)) >= 7
+    assert records_of(log) == {1: large}
+
+
+@pytest.mark.parametrize("claimed", [-1, 0])
+@pytest.mark.parametrize("codec", [0, 1])
+def test_a_batch_without_its_newest_timestamp_is_found_by_time(codec: int, claimed: int) -> None:
+    log = _log(compact=False)
+    put(log, build_batch([Record(0, NOW - 9), Record(1, NOW), Record(2, NOW - 5)], codec=codec, max_timestamp=claimed))
+    _settle(log)
+    assert log.find_offset(NOW - 7) == log.find_offset(-3) == (1, NOW, 0)
+
+
+@pytest.mark.parametrize("timestamp", [NOW + 30, -3])
+@pytest.mark.parametrize("taken", range(1, 7))
+def test_a_search_goes_on_after_its_segments_were_replaced_or_deleted(timestamp: int, taken: int) -> None:
+    log = _log(segment_bytes=400)
+    for number in range(31):
+        append(log, b"v", timestamp=NOW + number)
+    _settle(log)
+    steps = search(log, timestamp)
+    for _ in range(taken):
+        next(steps)
+    log.compact(NOW)
+    log.delete_before(12)
+    assert finish(steps) == (30, NOW + 30, 0)

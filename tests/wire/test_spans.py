@@ -1,0 +1,64 @@
+"""The broker's walk over records agrees with the clients' parser, and does a bounded amount of work for each page."""
+
+from __future__ import annotations
+
+import gzip
+import random
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from logeion.wire.batch import HEADER_SIZE, pack_batch, read_header
+from logeion.wire.compression import GZIP, decompress
+from logeion.wire.errors import CorruptMessageError, OversizedError
+from logeion.wire.records import Record, batch_records, build_batch
+from logeion.wire.spans import PAGE_ITEMS, pages, parts
+
+FIELD = st.none() | st.binary(max_size=80)
+RECORDS = st.lists(
+    st.tuples(st.integers(-1, 2**42), FIELD, FIELD, st.lists(st.tuples(st.text(max_size=3), FIELD), max_size=3)),
+    min_size=1,
+    max_size=6,
+).map(lambda rows: [Record(offset, *row) for offset, row in enumerate(rows)])
+
+
+@given(RECORDS, st.integers(0, 500), st.binary(max_size=2))
+def test_walk_and_parser_agree_on_whole_and_on_damaged_records(records: list[Record], at: int, noise: bytes) -> None:
+    sound = build_batch(records)
+    body = bytearray(sound[HEADER_SIZE:])
+    at %= len(body)
+    body[at : at + len(noise)] = noise
+    batch = memoryview(pack_batch(read_header(sound), body))
+    header = read_header(batch)
+    walk = (span[:4] for page in pages(batch[HEADER_SIZE:], header) for span in page)
+    try:
+        parsed = batch_records(batch, header, max_bytes=2**20)
+    except CorruptMessageError:
+        with pytest.raises(CorruptMessageError):
+            list(walk)
+    else:
+        assert list(walk) == [(one.offset, one.timestamp, one.key, one.value is None) for one in parsed]
+
+
+def test_the_headers_of_one_record_take_many_pages_and_count_against_a_limit() -> None:
+    batch = memoryview(build_batch([Record(n, 1, b"k", b"v", [("", None)] * 10 * PAGE_ITEMS) for n in range(2)]))
+    header = read_header(batch)
+    assert len(list(pages(batch[HEADER_SIZE:], header))) >= 20
+    with pytest.raises(OversizedError):
+        batch_records(batch, header, max_bytes=2**20, max_headers=15 * PAGE_ITEMS)
+
+
+def test_the_parts_of_a_batch_have_all_its_records() -> None:
+    records = [Record(7 + 2 * n, n, b"%d" % n, None, [("h", b"x")] * (n % 3)) for n in range(1_000)]
+    batch = memoryview(build_batch(records))
+    found = [batch_records(*part, max_bytes=2**20) for part in parts(batch, read_header(batch))]
+    assert [record for some in found for record in some] == records
+    assert max(map(len, found)) <= PAGE_ITEMS
+
+
+@given(st.lists(st.tuples(st.sampled_from([0, 5, 70_000]), st.sampled_from([0, 2**20])), min_size=1, max_size=3))
+def test_gzip_members_may_end_anywhere_in_a_piece(sizes: list[tuple[int, int]]) -> None:
+    members = [random.Random(1).randbytes(noise) + bytes(zeros) for noise, zeros in sizes]
+    plain = b"".join(members)
+    assert bytes(decompress(GZIP, b"".join(gzip.compress(one, 1) for one in members), len(plain))) == plain
