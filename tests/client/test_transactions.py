@@ -171,6 +171,19 @@ def test_a_transaction_fails_if_its_consumer_lost_the_partition_and_got_it_back(
     assert committed(kafka_bootstrap, name) == []
 
 
+def test_an_expelled_member_may_join_again_inside_its_next_transaction(
+    client: logeion.Client, name: str, source: str
+) -> None:
+    lost: list[Any] = []
+    settings = {"max_poll_interval_ms": 4000, "heartbeat_interval_ms": 100, "on_lost": lost.append}
+    with member(client, source, name, **settings) as consumer, client.producer(transactional_id=name) as producer:
+        producer.init_transactions()
+        until(lambda: lost, 30, "the loss of the partition")
+        with producer.transaction(consumer):
+            producer.send(name, consumer.poll(30).value)
+        assert consumer.committed() == {(source, 0): 1}
+
+
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
 @pytest.mark.parametrize("noticed", ["never", "before the transaction", "in the transaction"])
 def test_an_expelled_member_commits_nothing_although_no_offset_moved(
