@@ -7,6 +7,7 @@ import logging
 from collections.abc import Callable
 from functools import partial
 
+from logeion.log.steps import aside
 from logeion.wire.errors import RequestTimedOutError, UnknownServerError
 
 from ..config import Config
@@ -30,6 +31,7 @@ from ..messages import (
 from ..messages.groups import IDLE, KAFKA_FORMAT, UPKEEP
 from ..offsets_topic import coordinator_socket, index_socket
 from ..runtime.companion import START_S, CompanionShell
+from ..runtime.pacer import Line
 from ..runtime.shell import ActorSpec
 from ..runtime.system import System
 from ..runtime.topics import Topics
@@ -38,7 +40,7 @@ from .group_service import GroupService
 from .index_service import IndexService
 from .machine import GroupMachine
 from .step import Settings
-from .stored import GroupStore, Stored, assemble, unpack
+from .stored import LARGE_GROUP, GroupStore, Stored, assemble, unpack
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -79,6 +81,8 @@ class CoordinatorShell(CompanionShell):
         self.topics: Topics = Topics(self.system, spec.run_dir, self._topics_changed)
         # Heartbeats of a consumer group that wait until the topics are known.
         self._early: list[tuple[Lane, int, ConsumerHeartbeat]] = []
+        # The topics that were deleted while the group was loaded.
+        self._gone: list[str] = []
         self._kafka_format = KAFKA_FORMAT in self.spec.configs
 
     async def start(self) -> None:
@@ -136,7 +140,7 @@ class CoordinatorShell(CompanionShell):
         self.service = service
         if self._kafka_format or store.began_to_migrate:
             service.migrate()
-        if gone:
+        if gone := gone + self._gone:
             service.follow(machine.topics_gone(gone))
         if self.topics.known.is_set():
             self._topics_changed()
@@ -155,8 +159,13 @@ class CoordinatorShell(CompanionShell):
             for record, is_pending in unpack(read.records):
                 (pending if is_pending else settled).append(record)
             at, gone = read.next, read.gone
-        machine.restore(assemble(settled), assemble(pending))
-        return GroupStore(pending + settled), gone
+
+        def restore() -> GroupStore:
+            machine.restore(assemble(settled), assemble(pending))
+            return GroupStore(pending + settled)
+
+        steps = aside(restore, long=len(settled) + len(pending) > LARGE_GROUP)
+        return await Line(self.system.pacer, self.loop).run(steps), gone
 
     async def _know_topics(self, machine: GroupMachine, deadline: float) -> None:
         self.topics.start()
@@ -189,6 +198,8 @@ class CoordinatorShell(CompanionShell):
     def _on_index_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
         if isinstance(message, TopicsGone) and self.service is not None:
             self.service.follow(self.service.machine.topics_gone(message.topic_ids))
+        elif isinstance(message, TopicsGone):
+            self._gone += message.topic_ids
         elif isinstance(message, UseKafkaFormat):
             self._kafka_format = True
             if self.service is not None:

@@ -7,10 +7,12 @@ group (decision 0004).
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
+from functools import partial
 
 from sortedcontainers import SortedDict
 
+from logeion.log.steps import Steps, T, aside
 from logeion.wire.batch import BatchHeader
 from logeion.wire.markers import read_marker
 from logeion.wire.records import batch_records
@@ -22,9 +24,9 @@ from .machine import GroupMachine
 from .pending import Pending
 from .records import ClassicValue, GroupKey, MemberKey, OffsetKey, OffsetValue
 from .step import Now, Settings
-from .stored import UNREADABLE, GroupStore, Stored, assemble, checked_key, is_msgpack, keys_of
+from .stored import LARGE_GROUP, UNREADABLE, GroupStore, Stored, assemble, checked_key, is_msgpack, keys_of
 
-# Records read for one page of positions: that takes a few milliseconds, in which no other request is answered.
+# Records read for one page of positions.
 PAGE_RECORDS = 2_000
 
 
@@ -129,13 +131,23 @@ class GroupIndex:
         offsets = self._machine(group, found[0].values(), found[1].values()).offsets
         return OffsetsFetched(offsets=offsets.fetch(request.partitions, stable=request.require_stable))
 
-    def entries(self) -> list[GroupEntry]:
-        """A list entry for every group. Only groups that have a record of their own must be decoded for that."""
-        return [
-            self.machine(group).entry() if group in self._heads else GroupEntry(group=group) for group in self.groups
-        ]
+    def about(self, group: str, question: Callable[[], T]) -> Steps[T]:
+        """The answer to a question that decodes this group. The index must not change during the steps."""
+        size = len(self._settled(group)) + len(self._pending.of(group))
+        return (yield from aside(question, long=size > LARGE_GROUP))
 
-    def positions(self, after: str | None) -> PositionsListed:
+    def entries(self) -> Steps[list[GroupEntry]]:
+        """A list entry for every group. Only groups that have a record of their own must be decoded for that."""
+        found = []
+        for group in self.groups:
+            if group in self._heads:
+                found.append((yield from self.about(group, partial(self.machine, group))).entry())
+            else:
+                found.append(GroupEntry(group=group))
+            yield None
+        return found
+
+    def positions(self, after: str | None) -> Steps[PositionsListed]:
         """One page of committed positions: those of the groups whose names follow ``after``, sorted by name."""
         assert isinstance(self.groups, SortedDict)
         found: list[GroupPositions] = []
@@ -143,7 +155,10 @@ class GroupIndex:
         for group in self.groups.irange(after, inclusive=(False, False)):
             if records >= PAGE_RECORDS:
                 return PositionsListed(groups=found, more=True)
-            found.append(self._listed.get(group) or self._listed.setdefault(group, self._positions(group)))
+            if group not in self._listed:
+                self._listed[group] = yield from self.about(group, partial(self._positions, group))
+                yield None
+            found.append(self._listed[group])
             records += len(self.groups[group])
         return PositionsListed(groups=found)
 

@@ -10,12 +10,14 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Coroutine
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from logeion.log.steps import Steps
 from logeion.log.view import Descriptors, LogView
 from logeion.wire.batch import BatchHeader
-from logeion.wire.errors import InvalidRequestError, KafkaError
+from logeion.wire.errors import InvalidRequestError, KafkaError, NotCoordinatorError
 
 from ..features import writes_kafka_format
 from ..lanes.lane import Lane, LaneError
@@ -36,6 +38,7 @@ from ..messages import (
     UseKafkaFormat,
 )
 from ..messages.groups import KAFKA_FORMAT
+from ..runtime.pacer import Line
 from ..runtime.topics import Topics
 from ..storage.tail import Tail
 from .index import GroupIndex
@@ -53,8 +56,7 @@ REACH_S = 10.0
 CHUNK_BYTES = 8 * 1024 * 1024
 # Upkeep waits until clients that survived a restart have come back, and their Coordinators with them.
 FIRST_UPKEEP_S = 5.0
-# Groups looked at in one turn of the loop, and Coordinators asked for at once.
-TOGETHER = 200
+# Coordinators asked for at once.
 UPKEEPS = 4
 UPKEEP_S = 20.0
 
@@ -71,10 +73,13 @@ class IndexService:
         self._loop: asyncio.AbstractEventLoop = shell.loop
         self._topics = topics
         directory = Path(spec.data_dir) / f"{spec.topic}-{spec.partition}"
+        # All that reads or changes the index is a job of this line.
+        self._line = Line(shell.system.pacer, shell.loop)
         self._tail = Tail(
             partition,
             epoch=spec.epoch,
             view=LogView(directory, descriptors=Descriptors(shell.system.files, later=shell.loop.call_later)),
+            line=self._line,
             on_batch=self._take,
             suspicion=shell.suspicion,
         )
@@ -141,30 +146,37 @@ class IndexService:
     async def _reply(self, lane: Lane, message: AnyMessage) -> Message:
         if isinstance(message, ReadGroup):
             await self._tail.reach(message.end, REACH_S)
-            return self._read(lane, message)
-        if isinstance(message, ListPositions) and message.after is not None:
-            return self.index.positions(message.after)
-        await self._tail.complete(REACH_S)
+        elif not isinstance(message, ListPositions) or message.after is None:
+            await self._tail.complete(REACH_S)
+        return await self._line.run(self._look_up(lane, message))
+
+    def _look_up(self, lane: Lane, message: AnyMessage) -> Steps[Message]:
+        index = self.index
         match message:
+            case ReadGroup():
+                return (yield from self._read(lane, message))
             case ListGroups():
-                return GroupsListed(groups=self.index.entries())
+                return GroupsListed(groups=(yield from index.entries()))
             case ListPositions():
-                return self.index.positions(None)
+                return (yield from index.positions(message.after))
             case DescribeGroup(group=group):
-                return self.index.machine(group).describe()
+                return (yield from index.about(group, lambda: index.machine(group).describe()))
             case FetchOffsets():
-                return self.index.fetch(message)
+                return (yield from index.about(message.group, partial(index.fetch, message)))
             case _:
                 raise InvalidRequestError(f"a group index does not answer {type(message).__name__}")
 
-    def _read(self, lane: Lane, message: ReadGroup) -> GroupRead:
+    def _read(self, lane: Lane, message: ReadGroup) -> Steps[GroupRead]:
         """A part of the group's records. All parts show the same moment, although markers may come between them."""
-        records = self._loading.pop(lane, None) or self.index.read(message.group)
+        about = partial(self.index.about, message.group)
+        records = self._loading.pop(lane, None) or (yield from about(partial(self.index.read, message.group)))
         at, size = message.at, 0
         while at < len(records) and size < CHUNK_BYTES:
             size += records[at][0].size
             at += 1
         more = at < len(records)
+        if lane.closed:
+            raise NotCoordinatorError("the Coordinator that loads this group has ended")
         if more:
             self._loading[lane] = records
         else:
@@ -172,7 +184,9 @@ class IndexService:
                 lane.tell(UseKafkaFormat())
             self._coordinators[message.group] = lane
             self._asked.pop(message.group, None)
-        gone = [] if more or not self._topics.known.is_set() else self.index.gone(message.group, self._existing)
+        gone: list[str] = []
+        if not more and self._topics.known.is_set():
+            gone = yield from about(partial(self.index.gone, message.group, self._existing))
         return GroupRead(records=pack(records[message.at : at]), next=at if more else -1, gone=gone)
 
     # Upkeep
@@ -202,17 +216,17 @@ class IndexService:
         while True:
             self._look_again.clear()
             await self._tail.catch_up()
-            groups = list(self.index.groups)
-            for at in range(0, len(groups), TOGETHER):
-                now = Now(self._loop.time(), self._shell.system.now_ms())
-                for group in groups[at : at + TOGETHER]:
-                    if group not in self._coordinators and self.index.due(group, self._existing, now):
-                        await self._have_upkeep(group)
-                await asyncio.sleep(0)
+            for group in list(self.index.groups):
+                if group not in self._coordinators and await self._line.run(self._is_due(group)):
+                    await self._have_upkeep(group)
             try:
                 await asyncio.wait_for(self._look_again.wait(), OFFSETS_CHECK_MS / 1000)
             except TimeoutError:
                 continue
+
+    def _is_due(self, group: str) -> Steps[bool]:
+        now = Now(self._loop.time(), self._shell.system.now_ms())
+        return (yield from self.index.about(group, partial(self.index.due, group, self._existing, now)))
 
     async def _have_upkeep(self, group: str) -> None:
         """Ask Node for this group's Coordinator, once fewer than ``UPKEEPS`` are under way."""

@@ -21,6 +21,9 @@ from .records import GroupRecord, Key, OffsetKey, decode, decode_key, encode
 # The record header for what Kafka's schemas have no field for.
 HEADER = "logeion"
 
+# A group of more records than this is decoded in a thread.
+LARGE_GROUP = 200
+
 # What reading raises for bytes that no Coordinator of this release wrote.
 UNREADABLE: tuple[type[Exception], ...] = (msgspec.DecodeError, WireError, ValueError)
 

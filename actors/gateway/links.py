@@ -289,7 +289,8 @@ class Link:
             self.held_batches.withdraw(held)
             part.failed(NotLeaderOrFollowerError("the client went away before a leader served"))
             return
-        message = Append(epoch=epoch, acks=held.acks, timeout_ms=part.timeout_ms)
+        from_zero = part.call.verification is not None and part.call.verification.from_zero
+        message = Append(epoch=epoch, acks=held.acks, timeout_ms=part.timeout_ms, from_zero=from_zero)
         suspicion = self.gateway.suspicion
         # With acks=all a late answer may be due to followers, so the leader is probed before it is suspected to hang.
         # A leader on another host is watched by that host's Node.

@@ -51,6 +51,8 @@ class Verification:
         self._gateway = gateway
         self._transactional_id = transactional_id
         self._version = version
+        # Whether each transaction has its own producer epoch, and so begins at sequence 0.
+        self.from_zero: bool = version >= ADDS_SINCE
         self._next: dict[Producer, _Round] = {}
         self._early: dict[tuple[Producer, NamedPartition], _Round] = {}
 

@@ -19,7 +19,8 @@ class Append(Message, frozen=True, kw_only=True):
     ``incarnation`` is the one that last sent ``OpenWriter``.
 
     ``enlisted_at`` is an offset that the log had reached before the TransactionCoordinator confirmed this partition. A
-    batch opens a transaction only if its producer has no marker from that offset on (KIP-890).
+    batch opens a transaction only if its producer has no marker from that offset on (KIP-890). ``from_zero``: each
+    transaction of this producer begins at sequence 0, as with transaction version 2.
     """
 
     epoch: int
@@ -29,6 +30,7 @@ class Append(Message, frozen=True, kw_only=True):
     writer: str = ""
     incarnation: int = 0
     enlisted_at: int = -1
+    from_zero: bool = False
 
 
 class Appended(Message, frozen=True, kw_only=True):

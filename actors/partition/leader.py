@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Hashable, Mapping, Sequence
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 from typing import assert_never, cast
 
@@ -13,7 +13,9 @@ from msgspec.structs import replace
 
 from logeion.log.config import LogConfig
 from logeion.log.log import Log
+from logeion.log.lookup import search
 from logeion.log.records_end import RECORDS_END, RecordsEnd
+from logeion.log.steps import Steps
 from logeion.log.store import DamageError, is_full
 from logeion.wire.batch import claims_transaction
 from logeion.wire.errors import (
@@ -21,6 +23,7 @@ from logeion.wire.errors import (
     InvalidRequestError,
     KafkaError,
     KafkaStorageError,
+    RequestTimedOutError,
     StorageError,
     UnknownServerError,
     for_code,
@@ -54,6 +57,7 @@ from ..messages import (
     Watch,
     WriteMarker,
 )
+from ..runtime.pacer import Line
 from ..runtime.system import System
 from ..storage.leader_state import StateFile
 from ..storage.room import Room
@@ -80,15 +84,18 @@ from .effects import (
     refusal,
 )
 from .feeder import Feeder
+from .inspections import Inspections
 from .machine import ACKS_ALL, Machine
 from .verification import Mailbox, Verification
 from .writer import Batch, Writer, as_kafka
 
 log: logging.Logger = logging.getLogger(__name__)
 
-LATEST, EARLIEST, NEWEST, EARLIEST_LOCAL, LATEST_TIERED, PENDING_UPLOAD = -1, -2, -3, -4, -5, -6
+LATEST, EARLIEST, NEWEST, EARLIEST_LOCAL = -1, -2, -3, -4
 # The least time between two warnings of a full disk.
 WARN_AGAIN_S = 60.0
+# The most searches by time that wait.
+SEARCHES_MAX = 10_000
 
 OnAltered = Callable[[PartitionAltered | int], None]
 """What the controller said to a proposal, or the code of its refusal (0: no answer)."""
@@ -132,6 +139,10 @@ class LeaderService:
         self._fatal = fatal
         self._propose = propose
         self._mail: list[Mail] = []
+        self._inspections = Inspections(log, system, self._accept, self._refuse)
+        self._pacer = system.pacer
+        # None until the first search by time.
+        self._searches: Line | None = None
         # None until the first transaction.
         self._verification: Verification | None = None
         self._alarm: Alarm = Alarm(loop, self._tick)
@@ -188,6 +199,9 @@ class LeaderService:
     def close(self, *, clean: bool = True) -> None:
         """Finish what is under way, and mark the log as cleanly closed. Raises ``StorageError``."""
         self._closed = True
+        self._inspections.close()
+        if self._searches is not None:
+            self._searches.close()
         if self._verification is not None:
             self._verification.close()
         if self._listener is not None:
@@ -218,16 +232,9 @@ class LeaderService:
         if type(message) is Append:
             frame.retain()
             deadline = self.loop.time() + message.timeout_ms / 1000
-            batch = Batch(frame, message.enlisted_at)
+            batch = Batch(frame, message.enlisted_at, message.from_zero)
             mail = Mail(ticket, message.epoch, message.acks, deadline, batch, message.writer, message.incarnation)
-            if claims_transaction(frame.view) and self.machine.check_epoch(message.epoch) is None:
-                self._verifying().take_batch(mail)
-            elif frame.alone and not self._mail and self._listener is not None and len(self._listener.lanes) == 1:
-                # Nothing can join a batch that came alone by the only lane.
-                self._mail.append(mail)
-                self._drain()
-            else:
-                self._post(mail)
+            self._inspections.take(mail, frame.view)
         elif type(message) is Persisted:
             self._run(self.machine.persisted(lane, message, self.loop.time()))
         elif type(message) is FetchLog:
@@ -239,25 +246,43 @@ class LeaderService:
                 self._has_room[message.node] = not message.no_room
                 self._run(self.machine.fetched(lane, message, self.loop.time()))
         elif type(message) is Watch:
-            # Earlier batches of this lane are written before the watch is answered.
+            # Earlier batches of this lane are written before the watch is answered, unless they wait for a check.
             self._drain()
             self._run(self.machine.watch(lane, ticket, message.epoch, message.offset))
         elif type(message) is WriteMarker:
             mail = Mail(ticket, message.epoch, ACKS_ALL, self.loop.time() + message.timeout_ms / 1000, message)
-            self._verifying().take_marker(mail, message.producer_id)
+            self._inspections.then(partial(self._verifying().take_marker, mail, message.producer_id))
         elif type(message) is OpenWriter:
-            self._drain()
-            self._run(self.machine.open_writer(ticket, message.epoch, message.writer, message.incarnation))
+            self._inspections.then(partial(self._open_writer, ticket, message))
         else:
             self._drain()
             try:
-                lane.reply(request, self._rare(message))
-            except KafkaError as error:
-                lane.reply(request, refusal(error, self.machine.epoch))
-            except StorageError as error:
-                lane.reply(request, refusal(as_kafka(error), self.machine.epoch))
-                if not is_full(error):
-                    self._fatal(error)
+                if type(message) is FindOffset and (message.timestamp >= 0 or message.timestamp == NEWEST):
+                    self._begin_search(ticket, message)
+                else:
+                    lane.reply(request, self._rare(message))
+            except (KafkaError, StorageError) as error:
+                self._fail(ticket, error)
+
+    def _fail(self, ticket: Ticket, error: KafkaError | StorageError) -> None:
+        _reply(ticket, refusal(as_kafka(error), self.machine.epoch))
+        if isinstance(error, StorageError) and not is_full(error):
+            self._fatal(error)
+
+    def _accept(self, mail: Mail) -> None:
+        frame = cast(Batch, mail.batch).frame
+        if claims_transaction(frame.view) and self.machine.check_epoch(mail.epoch) is None:
+            self._verifying().take_batch(mail)
+        elif frame.alone and not self._mail and self._listener is not None and len(self._listener.lanes) == 1:
+            # Nothing can join a batch that came alone by the only lane.
+            self._mail.append(mail)
+            self._drain()
+        else:
+            self._post(mail)
+
+    def _open_writer(self, ticket: Ticket, message: OpenWriter) -> None:
+        self._drain()
+        self._run(self.machine.open_writer(ticket, message.epoch, message.writer, message.incarnation))
 
     def _verifying(self) -> Verification:
         if self._verification is None:
@@ -349,18 +374,34 @@ class LeaderService:
             raise error
 
     def _find(self, timestamp: int, *, read_committed: bool) -> OffsetFound:
-        machine, found = self.machine, None
+        machine = self.machine
         end = self.log.last_stable_offset if read_committed else machine.high_watermark
         if timestamp == LATEST:
             offset = min(machine.latest(), end)
             return OffsetFound(offset=offset, leader_epoch=self._epoch_at(offset))
         if timestamp in (EARLIEST, EARLIEST_LOCAL):
             return OffsetFound(offset=machine.log_start, leader_epoch=self._epoch_at(machine.log_start))
-        if timestamp not in (LATEST_TIERED, PENDING_UPLOAD):
-            found = self.log.find_offset(timestamp)
-        if found is None or found[0] >= end:
-            return OffsetFound(offset=-1)
-        return OffsetFound(offset=found[0], timestamp=found[1], leader_epoch=found[2])
+        return OffsetFound(offset=-1)  # the other values ask for tiered storage
+
+    def _begin_search(self, ticket: Ticket, message: FindOffset) -> None:
+        self._check(message.epoch)
+        if self._searches is None:
+            self._searches = Line(self._pacer, self.loop)
+        if self._searches.jobs >= SEARCHES_MAX:
+            raise RequestTimedOutError(f"{SEARCHES_MAX} searches by time wait at this partition; ask again later")
+        self._searches.add(self._search(ticket, message))
+
+    def _search(self, ticket: Ticket, message: FindOffset) -> Steps[None]:
+        try:
+            found = yield from search(self.log, message.timestamp)
+            self._check(message.epoch)
+        except (KafkaError, StorageError) as error:
+            self._fail(ticket, error)
+            return
+        if found is None or (message.read_committed and found[0] >= self.log.last_stable_offset):
+            _reply(ticket, OffsetFound(offset=-1))
+        else:
+            _reply(ticket, OffsetFound(offset=found[0], timestamp=found[1], leader_epoch=found[2]))
 
     def _epoch_at(self, offset: int) -> int:
         """The leader epoch of the record at this offset; at the log's end the epoch of the next record."""

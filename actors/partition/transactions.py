@@ -78,15 +78,15 @@ class Transactions:
             return False
         return last.marker.producer_epoch == header.producer_epoch and last.marker.transaction_version < EPOCH_EACH
 
-    def objection(self, header: BatchHeader, enlisted_at: int) -> KafkaError | None:
-        """The error for a transactional batch that must not be appended; see ``Append.enlisted_at``."""
+    def objection(self, header: BatchHeader, enlisted_at: int, from_zero: bool) -> KafkaError | None:
+        """The error for a transactional batch that must not be appended; see ``Append``."""
         if not self.would_open(header):
             return None
         if enlisted_at < 0 or self.ended_since(header, enlisted_at):
             return InvalidTxnStateError(f"producer {header.producer_id} has no ongoing transaction with this partition")
         if enlisted_at < self._epoch_start and header.producer_id in self._producers:
             return NotEnoughReplicasError("the leader changed while the transaction was verified: send the batch again")
-        first = self._first.get((header.producer_id, header.producer_epoch), header.base_sequence)
+        first = 0 if from_zero else self._first.get((header.producer_id, header.producer_epoch), header.base_sequence)
         if first < header.base_sequence and header.producer_id not in self._producers:
             return OutOfOrderSequenceNumberError(
                 f"producer {header.producer_id} sent sequence {header.base_sequence}, expected {first}"

@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 
 import msgspec
 
+from logeion.log.admission import Inspected
 from logeion.log.files import Data
 from logeion.log.log import AppendInfo, Log
 from logeion.log.store import is_full
@@ -33,10 +34,13 @@ from .transactions import Transactions
 
 
 class Batch(msgspec.Struct):
-    """One received batch: its frame is given back once it is written or refused. See ``Append.enlisted_at``."""
+    """One received batch: its frame is given back once it is written or refused. See ``Append``."""
 
     frame: Frame
     enlisted_at: int = -1
+    from_zero: bool = False
+    # The result of its inspection; None if the batch needed none.
+    inspected: Inspected | KafkaError | None = None
 
 
 class Writer:
@@ -109,18 +113,22 @@ class Writer:
         view: Data
         room = self._room.measure().for_producers
         for item in mail:
-            batch = item.batch
+            batch, inspected = item.batch, None
             try:
                 if type(batch) is Batch:
                     view = batch.frame.view
-                    header = _check_own(view, limit) if item.writer else check_produced(view, limit)
+                    header = checked(item, view, limit)
                     if room <= 0:
                         self._check_room(item, header)
                     room -= len(view)
                     if self._refusals:
                         self._check_order(header)
                     if header.attributes & TRANSACTIONAL:
-                        self._check_transactional(header, batch.enlisted_at)
+                        self._check_transactional(header, batch)
+                    if isinstance(batch.inspected, KafkaError):
+                        results.append(batch.inspected)
+                        continue
+                    inspected = batch.inspected
                 else:
                     assert isinstance(batch, WriteMarker)
                     original = self.transactions.check_marker(batch)
@@ -132,7 +140,7 @@ class Writer:
                 results.append(error)
                 continue
             results.append(None)
-            batches.append((view, header))
+            batches.append(inspected or (view, header))
             self._new_batches += 1
             self._new_bytes += len(view)
         infos = iter(log.append_many(batches, epoch=self._epoch, now_ms=now_ms)) if batches else iter(())
@@ -158,14 +166,16 @@ class Writer:
                 item.batch.frame.release()
         return settled, broken
 
-    def _check_transactional(self, header: BatchHeader, enlisted_at: int) -> None:
-        error = self.transactions.objection(header, enlisted_at)
+    def _check_transactional(self, header: BatchHeader, batch: Batch) -> None:
+        error = self.transactions.objection(header, batch.enlisted_at, batch.from_zero)
         if error is not None:
             raise error
 
 
-def _check_own(view: memoryview, limit: int) -> BatchHeader:
-    """``check_produced`` for a writer's batch. A group writes a transaction's offsets without a sequence."""
+def checked(mail: Mail, view: memoryview, limit: int) -> BatchHeader:
+    """``check_produced`` for this mail's batch. A group writes a transaction's offsets without a sequence."""
+    if not mail.writer:
+        return check_produced(view, limit)
     header = check_produced(view, limit, sequenced=False)
     return msgspec.structs.replace(header, base_sequence=-1) if header.is_transactional else header
 

@@ -19,6 +19,7 @@ from ..lanes.exchange import Exchange
 from ..messages import Message
 from .actor_loop import ActorExit, ActorLoop
 from .own_files import OwnFiles
+from .pacer import Pacer
 from .shared_threads import SharedThreads
 from .shell import ActorSpec, Shell
 from .system import System
@@ -64,6 +65,7 @@ class ResidentSystem(System):
             running -= 1
             if not running:
                 self.files.release()
+                self.pacer.end(self.loop)
                 done()
 
         for share in self._threads:
@@ -86,6 +88,7 @@ class Resident:
         process: asyncio.AbstractEventLoop,
         pool: ThreadPoolExecutor,
         exchange: Exchange | None = None,
+        pacer: Pacer | None = None,
         on_end: Callable[[Resident, int], None],
         on_hung: Callable[[Resident], None],
     ) -> None:
@@ -98,6 +101,8 @@ class Resident:
             process, spec.hello(), on_exit=self._end, on_error=self._failed
         )
         self.system: ResidentSystem = ResidentSystem(self.loop, Config.decode(spec.config), pool, exchange)
+        if pacer is not None:
+            self.system.pacer = pacer
         self.loop.call_soon(self._begin)
 
     @property

@@ -9,6 +9,7 @@ import time
 import uuid
 from collections.abc import Callable
 from concurrent.futures import Executor, ThreadPoolExecutor
+from functools import cached_property
 from pathlib import Path
 from typing import ClassVar, NoReturn
 
@@ -24,6 +25,7 @@ from ..lanes.lane import Lane, LaneListener, OnClosed, OnLane, OnMessage, dial, 
 from ..lanes.stream import FrameStream
 from ..lanes.tls_stream import stream_over
 from .large_files import LargeFiles
+from .pacer import Pacer
 
 # All actors share this generator, which has no state but takes 2.5 KB.
 _chance = random.SystemRandom()
@@ -122,6 +124,11 @@ class System:
     def threads(self, most: int, name: str) -> Executor:
         """Threads for calls that block."""
         return ThreadPoolExecutor(most, thread_name_prefix=name)
+
+    @cached_property
+    def pacer(self) -> Pacer:
+        """The turns for long work. The actors of a worker share one pacer."""
+        return Pacer(self.loop, self.threads)
 
     def tree(self) -> str:
         """The id of the Supervisor that this process runs under. The id changes with each start of the node."""

@@ -4,26 +4,24 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 
-from logeion.log.compaction import is_due
+from logeion.log.compaction import compaction, is_due
 from logeion.log.log import Log
+from logeion.log.steps import Claim, Steps
 from logeion.log.store import DamageError
 from logeion.wire.errors import StorageError
+
+from ..runtime.pacer import Line, Pacer
 
 log: logging.Logger = logging.getLogger(__name__)
 
 # Kafka's log.cleaner.backoff.ms, in seconds.
 CHECK_S = 15.0
 
-# How long a turn may take, and how long the loop serves clients before the next one. A turn ends only after a whole
-# batch, so it can be longer by the time that the largest batch takes.
-TURN_S = 0.003
-PAUSE_S = 0.003
-
 
 class Compaction:
-    """Compacts one log again and again, a few steps in each turn.
+    """Compacts one log again and again, in turns of the ``pacer``. A process compacts one log at a time.
 
     Only synced segments are compacted. Compaction itself may close a segment, so it calls ``sync``, which starts a sync
     in the background. ``fatal`` gets the error if a compaction fails after it has begun to replace files: then memory
@@ -34,6 +32,7 @@ class Compaction:
         self,
         of: Log,
         loop: asyncio.AbstractEventLoop,
+        pacer: Pacer,
         *,
         name: str,
         now_ms: Callable[[], int],
@@ -42,66 +41,65 @@ class Compaction:
         has_room: Callable[[], bool],
     ) -> None:
         self._has_room = has_room
-        self.turn_s = TURN_S
+        self.pacer = pacer
         self._log = of
         self._loop = loop
         self._name = name
         self._now_ms = now_ms
         self._sync = sync
         self._fatal = fatal
-        self._steps: Iterator[None] | None = None
+        self._line: Line | None = None
         self._timer: asyncio.TimerHandle | None = None
 
     @property
     def busy(self) -> bool:
         """Whether a compaction is under way."""
-        return self._steps is not None
+        return self._line is not None
 
     def arm(self) -> None:
         """Schedule the next compaction of a compacted log, unless the log rests or one is under way or due."""
-        if self._log.config.compact and not self._log.resting and self._steps is None and self._timer is None:
+        if self._log.config.compact and not self._log.resting and self._line is None and self._timer is None:
             self._timer = self._loop.call_later(CHECK_S, self.begin)
 
     def begin(self) -> None:
         """Start a compaction now."""
         if self._timer is not None:
             self._timer.cancel()
-        self._steps = self._work(self._now_ms())
-        self._turn()
-
-    def _work(self, now_ms: int) -> Iterator[None]:
-        # A look that finds no work must not keep the log from resting.
-        if self._log.failed is not None or is_due(self._log, now_ms):
-            look_at = self._loop.time()
-            for step in self._log.compact_in_steps(now_ms):
-                if self._loop.time() >= look_at:
-                    look_at = self._loop.time() + self.turn_s
-                    if not self._has_room():
-                        log.warning("compaction of %s waits for room on the disk", self._name)
-                        return
-                yield step
-
-    def _turn(self) -> None:
         self._timer = None
-        steps = self._steps
-        assert steps is not None
-        until = self._loop.time() + self.turn_s
+        if self._line is None:
+            self._line = Line(self.pacer, self._loop, background=True)
+            self._line.add(self._work())
+
+    def _work(self) -> Steps[None]:
         try:
-            for _ in steps:
-                if self._loop.time() >= until:
-                    self._timer = self._loop.call_later(PAUSE_S, self._turn)
-                    return
+            # A look that finds no work must not keep the log from resting.
+            if self._log.failed is not None or is_due(self._log, self._now_ms()):
+                with Claim("a map of keys") as claim:
+                    yield claim
+                    yield from self._while_room(compaction(self._log, self._now_ms()))
         except StorageError as error:
             log.warning("compaction of %s: %s", self._name, error)
             if self._log.failed is not None or isinstance(error, DamageError):
                 self._fatal(error)
-        self._steps = None
+        self._line = None
         if self._log.unsynced and self._log.failed is None:
             self._sync()
         self.arm()
+
+    def _while_room(self, steps: Steps[None]) -> Steps[None]:
+        look_at = self._loop.time()
+        for step in steps:
+            if self._loop.time() >= look_at:
+                look_at = self._loop.time() + self.pacer.turn_s
+                if not self._has_room():
+                    log.warning("compaction of %s waits for room on the disk", self._name)
+                    return
+            yield step
 
     def close(self) -> None:
         """Give up the compaction that is under way; the files that it has written are removed."""
         if self._timer is not None:
             self._timer.cancel()
-        self._timer, self._steps = None, None
+        if self._line is not None:
+            self._line.close()
+        self._timer, self._line = None, None

@@ -9,14 +9,17 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
+from logeion.log.steps import Steps
 from logeion.log.view import LogView
 from logeion.wire.batch import BatchHeader, iter_headers
 from logeion.wire.errors import RequestTimedOutError, UnknownServerError
 from logeion.wire.records import batch_records
+from logeion.wire.spans import parts
 
 from ..lanes.lane import Lane, LaneTimeout
 from ..lanes.suspicion import Suspicion
 from ..messages import Advanced, Message, Watch
+from ..runtime.pacer import Line
 
 READ_BYTES = 1_048_576
 BATCH_BYTES_MAX = 128 * 1024 * 1024
@@ -30,7 +33,8 @@ STATE_S = 10.0
 class Tail:
     """Calls ``on_record(key, value)`` for every record, in order. Raises ``LaneError`` when the leader is gone.
 
-    A reader that needs markers or record headers gives ``on_batch(batch, header)`` instead.
+    A reader that needs markers or record headers gives ``on_batch(batch, header)`` instead. A large batch comes in
+    parts. The calls are jobs of ``line``, so no other job of that line sees half a batch.
     """
 
     def __init__(
@@ -39,6 +43,7 @@ class Tail:
         *,
         epoch: int,
         view: LogView,
+        line: Line,
         on_record: Callable[[bytes, bytes | None], None] | None = None,
         on_batch: Callable[[memoryview, BatchHeader], None] | None = None,
         suspicion: Suspicion,
@@ -47,6 +52,7 @@ class Tail:
         self._lane = lane
         self._epoch = epoch
         self._view = view
+        self._line = line
         self._on_record = on_record
         self._on_batch = on_batch or self._each_record
         self._suspicion = suspicion
@@ -129,14 +135,16 @@ class Tail:
                 data = found.read()
             finally:
                 found.release()
-            self._take(memoryview(data))
+            await self._line.run(self._take(memoryview(data)))
             # The first read of a long log must not keep pings waiting.
             await asyncio.sleep(0)
 
-    def _take(self, data: memoryview) -> None:
+    def _take(self, data: memoryview) -> Steps[None]:
         for at, header in iter_headers(data):
             if header.last_offset >= self.read_to:
-                self._on_batch(data[at : at + header.size], header)
+                for part in parts(data[at : at + header.size], header):
+                    self._on_batch(*part)
+                    yield None
             self.read_to = max(self.read_to, header.next_offset)
 
     def _each_record(self, batch: memoryview, header: BatchHeader) -> None:

@@ -45,6 +45,7 @@ class Upkeep:
         self.compaction: Compaction = Compaction(
             of,
             loop,
+            system.pacer,
             name=name,
             now_ms=system.true_ms,
             sync=syncer.background,

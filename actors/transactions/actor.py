@@ -7,6 +7,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, cast
 
+from logeion.log.steps import Steps
 from logeion.log.view import Descriptors, LogView
 from logeion.wire.errors import InvalidRequestError, RequestTimedOutError
 from logeion.wire.records import Record, build_batch
@@ -16,6 +17,7 @@ from ..lanes.lane import Lane, LaneError, LaneListener, socket_path
 from ..lanes.stream import Frame
 from ..runtime.companion import START_S, CompanionShell
 from ..runtime.leader_lanes import LeaderLanes
+from ..runtime.pacer import Line
 from ..runtime.topics import Topics
 from ..storage.tail import Tail
 from ..transactions_topic import transactions_socket
@@ -27,7 +29,7 @@ log: logging.Logger = logging.getLogger(__name__)
 
 WRITER = "transactions"
 # The limits for the appends under way, for the time of one append, and for the size at which a batch is closed.
-APPENDS, APPEND_MS, BATCH_BYTES = 4, 10_000, 1_048_576
+APPENDS, APPEND_MS, BATCH_BYTES, BATCH_RECORDS = 4, 10_000, 1_048_576, 250
 # How often the machine is told the time: while it has deadlines, and otherwise.
 TICK_S, IDLE_TICK_S = 0.1, 60.0
 
@@ -65,19 +67,32 @@ class TransactionShell(CompanionShell):
         self._partition = await self._dial(m.leader_socket(spec.topic_id, spec.partition), deadline)
         opening = m.OpenWriter(epoch=self._epoch, writer=WRITER, incarnation=spec.incarnation)
         opened: m.WriterOpened = await self._ask(self._partition, opening, deadline)
-        stored = records.decode_all(await self._read(opened.end))
-        self.machine = TransactionMachine(self.config.transactions, stored, opened.end, self._epoch)
+        line = Line(self.system.pacer, self.loop)
+        newest = await self._read(line, opened.end)
+        self.machine = TransactionMachine(self.config.transactions, opened.end, self._epoch)
+        await line.run(self._load(newest))
         path = socket_path(spec.run_dir, transactions_socket(spec.topic_id, spec.partition))
         self.listener: LaneListener | None = self.system.listen(path, self._on_lane)
         self._wake()
 
-    async def _read(self, end: int) -> dict[bytes, bytes | None]:
+    def _load(self, newest: dict[bytes, bytes | None]) -> Steps[None]:
+        while newest:
+            if (stored := records.decode(*newest.popitem())) is not None:
+                self.machine.load(*stored)
+            yield None
+
+    async def _read(self, line: Line, end: int) -> dict[bytes, bytes | None]:
         """The newest value of each key, once the log is committed up to ``end``."""
         newest: dict[bytes, bytes | None] = {}
         directory = Path(self.spec.data_dir) / f"{self.spec.topic}-{self.spec.partition}"
         view = LogView(directory, descriptors=Descriptors(self.system.files))
         tail = Tail(
-            self._partition, epoch=self._epoch, view=view, on_record=newest.__setitem__, suspicion=self.suspicion
+            self._partition,
+            epoch=self._epoch,
+            view=view,
+            line=line,
+            on_record=newest.__setitem__,
+            suspicion=self.suspicion,
         )
         try:
             await tail.reach(end, START_S)
@@ -152,7 +167,7 @@ class TransactionShell(CompanionShell):
         while waiting and self._appends < APPENDS:
             batch: list[Record] = []
             size, now_ms = 0, self.system.now_ms()
-            while waiting and size < BATCH_BYTES:
+            while waiting and size < BATCH_BYTES and len(batch) < BATCH_RECORDS:
                 key, value = records.encode(*waiting.popleft())
                 batch.append(Record(len(batch), now_ms, key, value))
                 size += len(key) + len(value or b"")

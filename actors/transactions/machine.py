@@ -9,9 +9,9 @@ nothing writes the id's state again. ``_needs_proof`` has the exceptions.
 
 from __future__ import annotations
 
-from collections import OrderedDict, deque
-from collections.abc import Hashable, Mapping
-from itertools import islice, takewhile
+from collections import deque
+from collections.abc import Hashable
+from itertools import islice
 from typing import NamedTuple
 
 from sortedcontainers import SortedList
@@ -34,8 +34,8 @@ from .states import ONGOING, PREPARED, Request, Transaction
 PARKED_MS, PARKED_MAX = 1_000, 1_000
 # Ids in one page of a list. An id has up to 32 KiB, and a message up to 16 MiB.
 PAGE = 400
-# Ids that expire in one step.
-EXPIRING = 1_000
+# Ids that expire in one step, and transactions that time out in one step.
+EXPIRING = 100
 
 
 class Answer(NamedTuple):
@@ -54,6 +54,8 @@ class Mark(NamedTuple):
 
 
 Effect = Answer | Mark
+# A time in milliseconds, and a transactional id.
+_Deadline = tuple[int, str]
 
 
 class _Parked(NamedTuple):
@@ -69,8 +71,8 @@ class TransactionMachine:
     ``awaited`` is the highest number for which an effect has waited.
     """
 
-    def __init__(self, settings: TransactionsSection, stored: Mapping[str, Transaction], end: int, epoch: int) -> None:
-        """``stored`` is the content of the log, committed up to its ``end``. ``epoch`` is the coordinator's."""
+    def __init__(self, settings: TransactionsSection, end: int, epoch: int) -> None:
+        """The log is committed up to its ``end``; ``load`` gets its content. ``epoch`` is the coordinator's."""
         self._epoch = epoch
         self.settings: TransactionsSection = settings
         self.transactions: dict[str, Transaction] = {}
@@ -78,19 +80,22 @@ class TransactionMachine:
         self.effects: deque[Effect] = deque()
         self.made: int = end
         self.awaited: int = end
-        self._sorted: SortedList[str] = SortedList(stored)
+        self._sorted: SortedList[str] = SortedList()
         # The time-outs of ongoing transactions, and the expiry of ids without a transaction, the earliest first.
-        self._timeouts: dict[str, int] = {}
-        self._expiries: OrderedDict[str, int] = OrderedDict()
+        self._timeouts: SortedList[_Deadline] = SortedList()
+        self._expiries: SortedList[_Deadline] = SortedList()
         self._parked: dict[str, list[_Parked]] = {}
         # The records that are not committed, each with its id and the effects that wait for it; the newest of each id.
         self._uncommitted: dict[int, tuple[str, list[Effect]]] = {}
         self._newest: dict[str, int] = {}
         self._committed = end
-        for name, transaction in sorted(stored.items(), key=lambda item: item[1].updated_ms):
-            self._enter(name, transaction)
 
     # Events
+
+    def load(self, name: str, transaction: Transaction) -> None:
+        """Take an id's newest state from the log. All ids come before the first request."""
+        self._sorted.add(name)
+        self._enter(name, transaction)
 
     def handle(self, token: Hashable, request: Request, now_ms: int) -> None:
         """Decide a producer's request. Exactly one ``Answer`` with this token follows."""
@@ -142,21 +147,21 @@ class TransactionMachine:
 
         Returns the ids of the aborted transactions.
         """
-        late = [name for name, due_ms in self._timeouts.items() if due_ms <= now_ms]
+        late = _due(self._timeouts, now_ms)
         for name in late:
             self._change(name, states.fenced(self.transactions[name], now_ms, may_return=True))
         for name in [name for name, waiting in self._parked.items() if waiting[0].until_ms <= now_ms]:
             for parked in self._parked.pop(name):
                 self._turn_away(parked)
-        for name, _ in list(takewhile(lambda item: item[1] <= now_ms, islice(self._expiries.items(), EXPIRING))):
+        for name in _due(self._expiries, now_ms):
             self._record(name, None)
             self._sorted.remove(name)
-            del self.transactions[name], self._expiries[name]
+            del self.transactions[name], self._expiries[0]
         return late
 
     def has_deadlines(self, until_ms: int) -> bool:
         """Whether ``elapsed`` may have work before this time."""
-        return bool(self._timeouts or self._parked) or next(iter(self._expiries.values()), until_ms) < until_ms
+        return bool(self._timeouts or self._parked) or bool(self._expiries and self._expiries[0][0] < until_ms)
 
     # Requests. None means that the request waits for the markers of the previous transaction.
 
@@ -231,15 +236,21 @@ class TransactionMachine:
 
     def _enter(self, name: str, transaction: Transaction) -> None:
         """Take this state, from a decision or from the log, and begin what the state calls for."""
+        before = self.transactions.get(name)
+        if before is not None and before.state not in PREPARED:
+            deadlines, due_ms = self._deadline(before)
+            deadlines.remove((due_ms, name))
         self.transactions[name] = transaction
-        self._timeouts.pop(name, None)
-        self._expiries.pop(name, None)
-        if transaction.state == ONGOING:
-            self._timeouts[name] = transaction.started_ms + transaction.timeout_ms
-        elif transaction.state in PREPARED:
+        if transaction.state in PREPARED:
             self._when_durable(name, Mark(name, transaction, self.made))
         else:
-            self._expiries[name] = transaction.updated_ms + self.settings.id_expiration_ms
+            deadlines, due_ms = self._deadline(transaction)
+            deadlines.add((due_ms, name))
+
+    def _deadline(self, transaction: Transaction) -> tuple[SortedList[_Deadline], int]:
+        if transaction.state == ONGOING:
+            return self._timeouts, transaction.started_ms + transaction.timeout_ms
+        return self._expiries, transaction.updated_ms + self.settings.id_expiration_ms
 
     def _when_durable(self, name: str, effect: Effect) -> None:
         number = self._newest.get(name)
@@ -248,6 +259,10 @@ class TransactionMachine:
         else:
             self._uncommitted[number][1].append(effect)
             self.awaited = max(self.awaited, number)
+
+
+def _due(deadlines: SortedList[_Deadline], now_ms: int) -> list[str]:
+    return [name for _, name in islice(deadlines.irange(maximum=(now_ms + 1, ""), inclusive=(True, False)), EXPIRING)]
 
 
 def _entry(name: str, transaction: Transaction, *, whole: bool) -> m.TransactionEntry:

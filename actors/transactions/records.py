@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import Annotated
 
 from logeion.wire.errors import MalformedError
@@ -13,6 +12,8 @@ from .states import COMPLETE_ABORT, EMPTY, Transaction
 
 KEY_VERSION, VALUE_VERSION = 0, 1
 _KEY_HEAD, _VALUE_HEAD = KEY_VERSION.to_bytes(2), VALUE_VERSION.to_bytes(2)
+# A million empty sets would take 200 MB, and each collection of garbage would visit them.
+_NO_PARTITIONS: frozenset[tuple[str, int]] = frozenset()
 
 
 class TransactionLogKey(Struct):
@@ -69,16 +70,14 @@ def encode(transactional_id: str, transaction: Transaction | None) -> tuple[byte
     return key, _VALUE_HEAD + encode_stored(value, VALUE_VERSION, True)
 
 
-def decode_all(newest: Mapping[bytes, bytes | None]) -> dict[str, Transaction]:
-    """The state of each id, from the newest value of each key. Keys of other kinds are skipped, as in Kafka.
+def decode(key: bytes, value: bytes | None) -> tuple[str, Transaction] | None:
+    """The id and its state. None for a tombstone, and for keys of other kinds, which Kafka skips too.
 
     Raises ``WireError``: a state that cannot be read may be a decision, so it must not be skipped.
     """
-    return {
-        decode_stored(TransactionLogKey, key, KEY_VERSION, False, 2).transactional_id: _decode(value)
-        for key, value in newest.items()
-        if value is not None and key.startswith(_KEY_HEAD)
-    }
+    if value is None or not key.startswith(_KEY_HEAD):
+        return None
+    return decode_stored(TransactionLogKey, key, KEY_VERSION, False, 2).transactional_id, _decode(value)
 
 
 def _decode(data: bytes) -> Transaction:
@@ -88,12 +87,13 @@ def _decode(data: bytes) -> Transaction:
     value = decode_stored(TransactionLogValue, data, version, version > 0, 2)
     if not EMPTY <= value.status <= COMPLETE_ABORT:
         raise MalformedError(f"a transaction's record has the unknown state {value.status}: upgrade this node")
+    partitions = frozenset((one.topic, partition) for one in value.topics or () for partition in one.partition_ids)
     return Transaction(
         producer_id=value.producer_id,
         epoch=value.producer_epoch,
         timeout_ms=value.timeout_ms,
         state=value.status,
-        partitions=frozenset((one.topic, partition) for one in value.topics or () for partition in one.partition_ids),
+        partitions=partitions or _NO_PARTITIONS,
         started_ms=value.started_ms,
         updated_ms=value.updated_ms,
         previous_id=value.previous_producer_id,

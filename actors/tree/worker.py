@@ -198,6 +198,7 @@ class WorkerShell(Shell):
             process=self.loop,
             pool=self._pool,
             exchange=self.system.exchange,
+            pacer=self.system.pacer,
             on_end=self.ended,
             on_hung=self._hangs,
         )

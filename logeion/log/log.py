@@ -9,7 +9,7 @@ failed sync is final.
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from sortedcontainers import SortedDict
@@ -538,13 +538,6 @@ class Log:
     def compact(self, now_ms: int) -> int:
         """Keep only each key's last record, if the topic is compacted and dirty enough; returns the bytes saved."""
         return compaction.compact(self, now_ms)
-
-    def compact_in_steps(self, now_ms: int) -> Iterator[object]:
-        """``compact`` in short steps, so that the caller can do other work between them.
-
-        The log may append, roll and be read meanwhile; a truncation or a moved log start ends the compaction early.
-        """
-        return compaction.compaction(self, now_ms)
 
     def configure(self, config: LogConfig) -> None:
         """Use this configuration from now on."""

@@ -193,7 +193,8 @@ def test_the_log_has_each_state_in_kafkas_format(producer: Producer) -> None:
         reader.assign([TopicPartition(topic, one, 0) for one in reader.list_topics(topic, 30).topics[topic].partitions])
         while len(found) < 4:
             record: Any = reader.poll(30)
-            if state := records.decode_all({record.key(): record.value()}).get(producer.name):
+            name, state = records.decode(record.key(), record.value()) or ("", None)
+            if state and name == producer.name:
                 assert records.encode(producer.name, state) == (record.key(), record.value())
                 found.append((state.state, len(state.partitions)))
     finally:

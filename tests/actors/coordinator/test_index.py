@@ -10,6 +10,7 @@ from logeion.actors.coordinator.records import GroupKey, GroupRecord, OffsetKey,
 from logeion.actors.coordinator.step import Now, Settings
 from logeion.actors.coordinator.stored import Stored, assemble, pack, unpack
 from logeion.actors.messages import GroupPositions
+from logeion.log.steps import finish
 from tests.actors.coordinator.test_machine import TOPIC_ID, Driver
 
 NOW = Now(0.0, 10_000_000_000)
@@ -34,7 +35,7 @@ def test_an_index_answers_what_the_groups_own_coordinator_would() -> None:
     index = indexed(group.log, [position("other", 7)])
     assert index.machine("g").describe() == group.machine.describe()
     assert index.machine("other").offsets.fetch(None)[0].offset == 7
-    assert {e.group: (e.group_type, e.state, e.protocol_type) for e in index.entries()} == {
+    assert {e.group: (e.group_type, e.state, e.protocol_type) for e in finish(index.entries())} == {
         "g": ("classic", "Stable", "consumer"),
         "other": ("classic", "Empty", ""),
     }
@@ -53,7 +54,7 @@ def test_a_coordinator_that_is_handed_its_group_stands_where_the_last_one_stood(
 
 def test_a_group_without_records_is_gone_from_the_index() -> None:
     index = indexed([position("g", 1), GroupRecord(OffsetKey("g", "t", 0), None)])
-    assert index.read("g") == [] and index.entries() == [] and index.groups == {}
+    assert index.read("g") == [] and finish(index.entries()) == [] and index.groups == {}
     index.apply(Stored(*encode(GroupRecord(GroupKey("never there"), None))))
     assert index.groups == {}
 
@@ -77,13 +78,13 @@ def test_positions_are_told_a_page_at_a_time_with_the_members_of_each_group() ->
     group.stable("a", "b")
     others = [position(f"other-{number:05}", number) for number in range(PAGE_RECORDS + 10)]
     index = indexed(group.log, others)
-    first = index.positions(None)
+    first = finish(index.positions(None))
     assert first.more and first.groups[0] == GroupPositions("g", 2, {})
     assert first.groups[8] == GroupPositions("other-00007", 0, {TOPIC_ID: [(0, 7)]})
-    rest = index.positions(first.groups[-1].group)
+    rest = finish(index.positions(first.groups[-1].group))
     assert not rest.more
     assert [one.group for one in first.groups + rest.groups] == sorted(index.groups)
-    assert index.positions("zz").groups == []
+    assert finish(index.positions("zz")).groups == []
 
 
 def test_ten_thousand_groups_are_indexed_and_listed() -> None:
@@ -91,5 +92,5 @@ def test_ten_thousand_groups_are_indexed_and_listed() -> None:
     index = GroupIndex(Settings())
     for key, value in records:
         index.apply(Stored(key, value))
-    assert len(index.entries()) == 10_000
+    assert len(finish(index.entries())) == 10_000
     assert not any(index.due(group, {TOPIC_ID}, NOW) for group in index.groups)

@@ -28,6 +28,7 @@ from logeion.actors.coordinator.stored import UNREADABLE, GroupStore, Stored, as
 from logeion.actors.messages import FetchOffsets, GroupProtocol, TopicPartitions
 from logeion.log.config import LogConfig
 from logeion.log.log import Log
+from logeion.log.steps import finish
 from logeion.wire.batch import iter_headers, read_header
 from logeion.wire.markers import build_marker
 from logeion.wire.records import build_batch
@@ -220,4 +221,4 @@ def test_a_damaged_record_is_refused_or_leaves_the_index_readable(one: Stored, p
         index.apply(Stored(*parts))
     except UNREADABLE:
         assert index.fetch(FetchOffsets(group="g")).offsets[0].offset == 1
-    assert "g" in [entry.group for entry in index.entries()]
+    assert "g" in [entry.group for entry in finish(index.entries())]

@@ -201,7 +201,7 @@ async def test_appends_are_answered_while_the_log_is_compacted(tmp_path: Path) -
         for n in range(60):
             await lane.request(append(), [keyed((b"key", b"%d" % n))], timeout_s=5)
         first = leader.log.segments[0].size
-        leader.upkeep.compaction.turn_s = 0.0  # one step a turn of the loop
+        leader.upkeep.compaction.pacer.turn_s = 0.0  # one step a turn of the loop
         leader.upkeep.compaction.begin()
         answered = 0
         while leader.upkeep.compaction.busy:
@@ -219,7 +219,7 @@ async def test_a_leader_that_ends_while_it_compacts_leaves_a_log_that_opens_agai
     async with serving(tmp_path, cleanup_policy="compact", segment_bytes="2000") as (leader, lane, _ended):
         for n in range(100):
             await lane.request(append(), [keyed((b"key", b"%d" % n))], timeout_s=5)
-        leader.upkeep.compaction.turn_s = 0.0
+        leader.upkeep.compaction.pacer.turn_s = 0.0
         leader.upkeep.compaction.begin()
         await lane.request(append(), [keyed((b"key", b"last"))], timeout_s=5)
         assert leader.upkeep.compaction.busy

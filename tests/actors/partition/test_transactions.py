@@ -102,3 +102,10 @@ async def test_a_groups_batch_needs_a_verification_that_is_newer_than_the_last_m
         await lane.request(m.OpenWriter(epoch=1, writer="g", incarnation=0), timeout_s=10)
         sent = [peer.abort(), *(peer.write(0, writer="g", enlisted_at=at) for at in (-1, 0, 1, -1))]
         assert await asyncio.gather(*sent) == [0, -48, -48, 1, 2]
+
+
+@running
+async def test_a_transaction_of_version_2_must_begin_at_sequence_0(tmp_path: Path) -> None:
+    async with serving(tmp_path) as (_leader, lane, _ended):
+        peer = Peer(lane)
+        assert await peer.verified(*(peer.write(sequence, from_zero=True) for sequence in (5, 0, 1))) == [-45, 0, 1]

@@ -12,6 +12,8 @@ from logeion.actors.lanes.lane import Lane, LaneListener, dial, introduce, socke
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.lanes.suspicion import Suspicion
 from logeion.actors.messages import Advanced, AnyMessage, Hello, Watch
+from logeion.actors.runtime.pacer import Line
+from logeion.actors.runtime.system import System
 from logeion.actors.storage.tail import Tail
 from logeion.log.config import LogConfig
 from logeion.log.log import Log
@@ -83,6 +85,7 @@ def test_what_a_former_leader_has_acknowledged_is_waited_for(tmp_path: Path) -> 
             lane,
             epoch=EPOCH,
             view=LogView(tmp_path / "offsets-0"),
+            line=Line(System(loop).pacer, loop),
             on_record=lambda key, value: read.append(value),
             suspicion=Suspicion(loop),
         )

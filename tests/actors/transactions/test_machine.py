@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from logeion.actors import messages as m
 from logeion.actors.config import TransactionsSection
 from logeion.actors.transactions import records, states
-from logeion.actors.transactions.machine import PAGE, PARKED_MAX, PARKED_MS, Answer, Mark, TransactionMachine
+from logeion.actors.transactions.machine import EXPIRING, PAGE, PARKED_MAX, PARKED_MS, Answer, Mark, TransactionMachine
 from logeion.actors.transactions.states import Transaction
 from logeion.actors.transactions_topic import LAST_EPOCH
 from logeion.wire.errors import WireError
@@ -47,6 +47,10 @@ def end(epoch: int, commit: bool = True, version: int = 0) -> m.EndTransaction:
     )
 
 
+def decode_all(log: list[tuple[bytes, bytes | None]]) -> dict[str, states.Transaction]:
+    return dict(filter(None, (records.decode(*newest) for newest in dict(log).items())))
+
+
 class World:
     """A coordinator whose id "x" has an ongoing transaction on partition A."""
 
@@ -57,9 +61,9 @@ class World:
         assert self.ask(enlist(epoch, A)) == [[]]
 
     def restart(self) -> None:
-        self.machine = TransactionMachine(
-            self.settings, records.decode_all(dict(self.log)), len(self.log), COORDINATOR_EPOCH
-        )
+        self.machine = TransactionMachine(self.settings, len(self.log), COORDINATOR_EPOCH)
+        for stored in decode_all(self.log).items():
+            self.machine.load(*stored)
         self.marks: list[Mark] = []
         self.commit()
 
@@ -69,7 +73,7 @@ class World:
         self.log += [records.encode(*record) for record in machine.records]
         machine.records.clear()
         machine.committed(len(self.log))
-        assert records.decode_all(dict(self.log)) == machine.transactions
+        assert decode_all(self.log) == machine.transactions
         effects = list(machine.effects)
         machine.effects.clear()
         self.marks += [one for one in effects if isinstance(one, Mark)]
@@ -235,4 +239,18 @@ def test_a_damaged_record_raises_only_wire_errors(start: int, length: int, noise
     key, value = World().log[-1]
     assert value is not None
     with contextlib.suppress(WireError):
-        records.decode_all({key: value[:start] + noise + value[start + length :]})
+        records.decode(key, value[:start] + noise + value[start + length :])
+
+
+@pytest.mark.parametrize("state", [states.EMPTY, states.ONGOING])
+def test_ids_expire_and_transactions_time_out_some_at_a_time_and_the_earliest_first(state: int) -> None:
+    machine = TransactionMachine(TransactionsSection(), 0, COORDINATOR_EPOCH)
+    for at in reversed(range(2 * EXPIRING)):
+        machine.load(
+            str(at), Transaction(producer_id=at, epoch=0, timeout_ms=1, state=state, started_ms=at, updated_ms=at)
+        )
+    for done in (EXPIRING, 2 * EXPIRING):
+        assert machine.has_deadlines(2**50)
+        machine.elapsed(2**50)
+        assert [int(name) for name, _ in machine.records] == list(range(done))
+    assert not machine.has_deadlines(2**50)

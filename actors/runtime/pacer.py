@@ -1,0 +1,176 @@
+"""The long work of all actors of a process, in turns between which the event loop serves its clients.
+
+The actors share one budget. With a budget each, a request for a thousand partitions would stop the loop for seconds.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+from concurrent.futures import Executor
+from functools import cache, partial
+from typing import Any
+
+from logeion.log.steps import Aside, Claim, Steps, T
+
+from ..lanes.lane import run_as
+
+# How long a turn may take, plus one step. New work has a budget of the same size, so that short work ends at once.
+TURN_S = 0.002
+# If the loop had more than ``IDLE_S`` of other work after a turn, background work pauses.
+IDLE_S, PAUSE_S = 0.0001, 0.003
+# One thread may be busy with a large batch for seconds.
+THREADS = 2
+
+
+class Pacer:
+    """Gives turns to the lines of one process, round robin, and grants their claims in order."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, threads: Callable[[int, str], Executor]) -> None:
+        self.turn_s = TURN_S
+        self.threads: Callable[[], Executor] = cache(partial(threads, THREADS, "aside"))
+        self._loop = loop
+        self._ready: deque[Line] = deque()
+        # The first claim of each kind is granted.
+        self._claims: dict[str, deque[tuple[Claim, Line]]] = {}
+        # The time that new work has taken since the last turn.
+        self._spent = 0.0
+        self._planned = False
+        self._pause: asyncio.TimerHandle | None = None
+
+    def begin(self, line: Line) -> None:
+        """Let new work run at once, as far as the budget goes."""
+        if self._spent >= self.turn_s:
+            self.ready(line)
+            return
+        began = self._loop.time()
+        line.advance(began + self.turn_s - self._spent)
+        self._spent += self._loop.time() - began
+        if self._spent >= self.turn_s / 2:
+            self._plan()
+
+    def ready(self, line: Line) -> None:
+        """This line waits for a turn."""
+        self._ready.append(line)
+        if self._pause is not None and not line.background:
+            self._pause.cancel()
+            self._pause, self._planned = None, False
+        self._plan()
+
+    def claim(self, claim: Claim, line: Line) -> bool:
+        """Whether the claim is granted now. If not, the line gets a turn once the claim is granted."""
+        waiting = self._claims.setdefault(claim.kind, deque())
+        waiting.append((claim, line))
+        return len(waiting) == 1
+
+    def pass_on(self) -> None:
+        """Grant the next claim of each kind whose holder is done or has ended."""
+        for waiting in self._claims.values():
+            while waiting and (waiting[0][0].over or waiting[0][1].closed):
+                waiting.popleft()
+                if waiting:
+                    self.ready(waiting[0][1])
+
+    def end(self, loop: asyncio.AbstractEventLoop) -> None:
+        """The actor of this loop has ended: free the memory that it has claimed."""
+        for line in [line for waiting in self._claims.values() for _, line in waiting if line.loop is loop]:
+            line.close()
+
+    def _plan(self) -> None:
+        if not self._planned:
+            self._planned = True
+            # With one ``call_soon`` the turn would come before the sockets that are ready by then.
+            self._loop.call_soon(self._loop.call_soon, self._look, self._loop.time())
+
+    def _look(self, since: float) -> None:
+        self._spent = 0.0
+        if self._ready and self._loop.time() - since > IDLE_S and all(line.background for line in self._ready):
+            self._pause = self._loop.call_later(PAUSE_S, self._turn)
+        else:
+            self._turn()
+
+    def _turn(self) -> None:
+        self._pause, until = None, self._loop.time() + self.turn_s
+        while self._ready:
+            line = self._ready.popleft()
+            run_as(line.loop, line.advance, until)
+            if self._loop.time() >= until:
+                break
+        self._planned = False
+        if self._ready:
+            self._plan()
+
+
+class Line:
+    """Jobs of the actor that owns ``loop``, one after the other. A job's exception is the actor's."""
+
+    def __init__(self, pacer: Pacer, loop: asyncio.AbstractEventLoop, *, background: bool = False) -> None:
+        """``background``: no client waits for these jobs."""
+        self.loop = loop
+        self.background = background
+        self.closed: bool = False
+        self._pacer = pacer
+        self._jobs: deque[Steps[None]] = deque()
+
+    @property
+    def jobs(self) -> int:
+        """How many jobs have not ended. The line's owner sets the limit."""
+        return len(self._jobs)
+
+    def add(self, job: Steps[None]) -> None:
+        """Do this job after the others. It may end before this call returns."""
+        self._jobs.append(job)
+        if len(self._jobs) == 1:
+            self._pacer.begin(self)
+
+    async def run(self, job: Steps[T]) -> T:
+        """The result of this job, or its exception."""
+        result: asyncio.Future[T] = self.loop.create_future()
+
+        def reporting() -> Steps[None]:
+            try:
+                value = yield from job
+            except Exception as error:
+                if result.done():
+                    raise
+                result.set_exception(error)
+            else:
+                if not result.done():
+                    result.set_result(value)
+
+        self.add(reporting())
+        return await result
+
+    def close(self) -> None:
+        """Give up all jobs, for good. Their ``finally`` blocks run."""
+        self.closed = True
+        self._jobs.clear()
+        self._pacer.pass_on()
+
+    def advance(self, until: float) -> None:
+        """Take one step, and further steps until that time."""
+        while self._jobs and not self.closed and self._step():
+            if self._jobs and self.loop.time() >= until:
+                self._pacer.ready(self)
+                break
+        self._pacer.pass_on()
+
+    def _step(self) -> bool:
+        """Returns False if the next step has to wait."""
+        try:
+            need = next(self._jobs[0])
+        except StopIteration:
+            if not self.closed:
+                self._jobs.popleft()
+            return True
+        if isinstance(need, Aside):
+            self.loop.run_in_executor(self._pacer.threads(), need.call).add_done_callback(partial(self._returned, need))
+            return False
+        return need is None or self._pacer.claim(need, self)
+
+    def _returned(self, need: Aside, future: asyncio.Future[Any]) -> None:
+        # A closed line never looks at the error, and asyncio would end the actor for that.
+        future.exception()
+        need.call = future.result
+        self._pacer.ready(self)

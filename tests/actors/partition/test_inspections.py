@@ -1,0 +1,53 @@
+"""A leader answers others while it reads a large batch, and keeps the order of its batches."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from typing import Any
+from unittest.mock import patch
+
+from logeion.actors import messages as m
+from logeion.actors.lanes.lane import Lane
+from logeion.actors.partition import inspections, leader
+from logeion.wire.records import Record, build_batch
+from tests.actors.partition.test_leader import append, keyed, running, serving
+
+LARGE = build_batch([Record(0, 1, b"k", bytes(2**21), [("", None)] * 30_000), Record(1, 2, b"k", b"v")], codec=1)
+SMALL = keyed((b"k", b"v"))
+
+
+def ask(lane: Lane, message: m.Message, *payload: bytes) -> asyncio.Future[Any]:
+    reply = lane.loop.create_future()
+    lane.call(message, payload, on_reply=reply.set_result, timeout_s=20)
+    return reply
+
+
+async def answers_before(lane: Lane, slow: asyncio.Future[Any]) -> int:
+    count = 0
+    while not slow.done():
+        count += isinstance(await ask(lane, m.FindOffset(epoch=1, timestamp=-1)), m.OffsetFound)
+    return count
+
+
+@running
+async def test_questions_pass_a_large_batch_but_batches_and_a_new_writer_do_not(tmp_path: Path) -> None:
+    async with serving(tmp_path, cleanup_policy="compact", logeion_flush="os") as (service, lane, _ended):
+        service.upkeep.compaction.pacer.turn_s = 0.0
+        large, keyless, small = (ask(lane, append(), one) for one in (LARGE, build_batch([Record()]), SMALL))
+        opened = ask(lane, m.OpenWriter(epoch=1, writer="g", incarnation=1))
+        assert await answers_before(lane, large) > 20
+        assert [(await large).base_offset, (await keyless).code, (await small).base_offset] == [0, 87, 2]
+        assert (await opened).end == 3
+        search = ask(lane, m.FindOffset(epoch=1, timestamp=2))
+        assert await answers_before(lane, search) > 20 and (await search).offset == 1
+
+
+@running
+async def test_batches_and_searches_past_the_limits_get_an_error_that_clients_retry(tmp_path: Path) -> None:
+    async with serving(tmp_path, cleanup_policy="compact") as (_service, lane, _ended):
+        with patch.object(inspections, "BYTES_MAX", 1), patch.object(leader, "SEARCHES_MAX", 1):
+            taken, refused = await asyncio.gather(ask(lane, append(), LARGE), ask(lane, append(), SMALL))
+            assert (taken.base_offset, refused.code, (await ask(lane, append(), SMALL)).base_offset) == (0, 19, 2)
+            found, refused = await asyncio.gather(*(ask(lane, m.FindOffset(epoch=1, timestamp=2)) for _ in range(2)))
+            assert (found.offset, refused.code) == (1, 7)

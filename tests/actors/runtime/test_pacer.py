@@ -1,0 +1,63 @@
+"""The turns of long work: one budget for all actors, and one claim of a kind at a time."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+import time
+from pathlib import Path
+
+import pytest
+
+from logeion.actors.messages import Hello
+from logeion.actors.runtime.actor_loop import ActorLoop
+from logeion.actors.runtime.pacer import TURN_S, Line
+from logeion.actors.runtime.system import System
+from logeion.log.steps import Claim, Steps, aside
+from tests.actors.partition.test_leader import running
+
+
+@running
+async def test_many_lines_together_take_one_turn_at_a_time(tmp_path: Path) -> None:
+    loop = asyncio.get_running_loop()
+    pacer, taken, seen = System(loop).pacer, list[int](), 0
+
+    def job(number: int) -> Steps[None]:
+        for _ in range(2):
+            time.sleep(TURN_S)
+            taken.append(number)
+            yield None
+
+    for number in range(20):
+        Line(pacer, loop, background=bool(number % 2)).add(job(number))
+    while seen < 40:
+        assert len(taken) - seen <= 1
+        seen = len(taken)
+        await asyncio.sleep(0)
+    assert set(taken[:21]) == set(range(20))
+
+
+@running
+async def test_a_claim_passes_on_when_its_holder_is_done_or_its_actor_has_ended(tmp_path: Path) -> None:
+    loop = asyncio.get_running_loop()
+    hello = Hello(actor="a", kind="test", node=1, pid=1)
+    actor = ActorLoop(loop, hello, on_exit=print, on_error=print)  # type: ignore[abstract]
+    pacer, events = System(loop).pacer, list[str]()
+
+    def job(name: str) -> Steps[None]:
+        with Claim("memory") as claim:
+            yield claim
+            events.append(name)
+            assert (yield from aside(threading.get_ident)) != threading.get_ident()
+            events.append(name.upper())
+
+    Line(pacer, actor).add(job("a"))
+    given_up = Line(pacer, loop)
+    given_up.add(job("b"))
+    given_up.close()
+    actor.end()
+    loop.call_later(0.01, pacer.end, actor)
+    await asyncio.gather(*(Line(pacer, loop).run(job(name)) for name in "cd"))
+    assert "".join(events) in ("acCdD", "adDcC")
+    with pytest.raises(ZeroDivisionError):
+        await Line(pacer, loop).run(aside(lambda: 1 / 0))
