@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
+import os
 from collections.abc import Callable, Mapping
 from concurrent.futures import Executor
 from functools import lru_cache
 from typing import Generic, NoReturn, Protocol, TypeVar
 
-from logeion.log import held
+from logeion.log import held, names
 from logeion.log.config import LogConfig
 from logeion.log.log import Log
 from logeion.log.opening import has_to_be_checked
@@ -36,6 +38,8 @@ LOCK_AGAIN_S = 0.01
 
 # A log of at most so many bytes is checked quickly, also without the mark of a clean close.
 SMALL = 1024 * 1024
+# A log with more files, or with a larger snapshot of its producers, is opened in a thread.
+MANY_FILES, SNAPSHOT_BYTES = 200, 64 * 1024
 
 
 class Served(Protocol):
@@ -77,6 +81,16 @@ S = TypeVar("S", bound=Served)
 def _log_config(configs: tuple[tuple[str, str], ...]) -> LogConfig:
     """Logs that are configured alike share one object."""
     return LogConfig.from_topic(dict(configs))
+
+
+def is_large(directory: str) -> bool:
+    """Whether opening this log takes long even after a clean stop. The look itself is short."""
+    with contextlib.suppress(OSError), os.scandir(directory) as entries:
+        return any(
+            number >= MANY_FILES or (entry.name.endswith(names.SNAPSHOT) and entry.stat().st_size > SNAPSHOT_BYTES)
+            for number, entry in enumerate(entries)
+        )
+    return False
 
 
 class LogShell(Shell, Generic[S]):
@@ -124,7 +138,9 @@ class LogShell(Shell, Generic[S]):
     async def _unlocked(self) -> Log:
         deadline = self.loop.time() + LOCK_S
         thread: Executor | None = None
-        if self.syncs is not None and has_to_be_checked(self.system.files, self._directory):
+        if self.syncs is not None and (
+            has_to_be_checked(self.system.files, self._directory) or is_large(self._directory)
+        ):
             # The other actors of the worker go on. If they could not, Node would kill the worker again and again.
             thread = self.system.threads(1, "recovery")
         while True:

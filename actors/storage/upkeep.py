@@ -8,8 +8,10 @@ from collections.abc import Callable
 
 from logeion.log import retention
 from logeion.log.log import Log
+from logeion.log.steps import aside
 from logeion.wire.errors import StorageError
 
+from ..runtime.pacer import Line
 from ..runtime.system import System
 from .compaction import Compaction
 from .room import Room
@@ -61,11 +63,14 @@ class Upkeep:
         self._retain_at = loop.time() + RETENTION_CHECK_S
         self._alarm = Alarm(loop, self._retention)
         self._late: asyncio.TimerHandle | None = None
+        self._pacer = system.pacer
+        # Set while retention waits for its turn.
+        self._retaining: Line | None = None
         self.wake()
 
     def rest(self) -> bool:
         """Close the log's files and stop its timers. Returns False if the log is in use; see ``Log.rest``."""
-        if self.compaction.busy or not self._log.rest():
+        if self.compaction.busy or self._retaining is not None or not self._log.rest():
             return False
         self.close()
         return True
@@ -100,6 +105,8 @@ class Upkeep:
                 retention.free_now(self._log)
             except StorageError as error:
                 log.warning("removal of deleted records of %s: %s", self._name, error)
+        if self._log.segment_files.unfinished:
+            self._alarm.set(self._loop.time())
 
     def written(self) -> None:
         """Note that the log has grown. With flush=interval this plans the next sync; with flush=os, closed segments are
@@ -114,6 +121,9 @@ class Upkeep:
         if self._late is not None:
             self._late.cancel()
             self._late = None
+        if self._retaining is not None:
+            self._retaining.close()
+            self._retaining = None
         self.compaction.close()
 
     def _retention(self) -> None:
@@ -123,6 +133,13 @@ class Upkeep:
         self._retain()
 
     def _retain(self) -> None:
+        """A new setting comes for all partitions of a topic at once, so they take turns."""
+        if self._retaining is None:
+            self._retaining = Line(self._pacer, self._loop)
+            self._retaining.add(aside(self._retain_some, long=False))
+
+    def _retain_some(self) -> None:
+        self._retaining, self._log.segment_files.unfinished = None, False
         now_ms = self._now_ms()
         try:
             if not self._log.resting or retention.is_due(self._log, now_ms):

@@ -76,16 +76,16 @@ def compaction(log: Log, now_ms: int) -> Steps[None]:
     candidates = _cleanable(log, now_ms, log.durability.recovery_point)
     if not _worthwhile(log, candidates, now_ms):
         return
-    generation, start = log.generation, log.start_offset
+    generation, start, first = log.generation, log.start_offset, candidates[0].base
     end = log.segment_files.end_of(candidates[-1], log.end_offset)
-    begin = max(_first_dirty(log), candidates[0].base)
+    begin = max(_first_dirty(log), first)
     # After a truncation the checkpoint may lie inside a batch.
     if (found := _between(log, begin, end)[0].locate(begin)) is not None:
         begin = min(begin, found[1].base_offset)
     with closing(_rounds(log, begin, end, now_ms)) as steps:
         for need in steps:
             yield need
-            if log.generation != generation or log.start_offset != start:
+            if log.generation != generation or log.start_offset != start or first not in log.segments:
                 return
 
 

@@ -5,12 +5,14 @@ from __future__ import annotations
 import contextlib
 import sys
 from collections.abc import Iterator
+from itertools import islice
 from typing import TYPE_CHECKING
 
 from logeion.wire.errors import OffsetOutOfRangeError, StorageError
 
 from . import checkpoints, names
 from .segment import Segment
+from .segments import REMOVALS_MAX
 from .store import is_full
 
 if TYPE_CHECKING:
@@ -82,14 +84,17 @@ def _roll(log: Log) -> None:
 
 def remove_below_start(log: Log) -> None:
     """Put aside the segments that lie wholly below the log start, oldest first; never the active one."""
-    while len(log.segments) > 1 and log.segments.peekitem(1)[0] <= log.start_offset:
+    for _ in range(REMOVALS_MAX):
+        if len(log.segments) == 1 or log.segments.peekitem(1)[0] > log.start_offset:
+            return
         log.snapshots.drop(log.segment_files.drop_first().base)
+    log.segment_files.unfinished = True
 
 
 def _removable(log: Log) -> Iterator[Segment]:
-    """The segments wholly below the high watermark, oldest first; the active one only if it is not empty."""
+    """The first segments wholly below the high watermark, oldest first; the active one only if it is not empty."""
     segments = log.segments.values()
-    for number, segment in enumerate(segments):
+    for number, segment in enumerate(islice(segments, REMOVALS_MAX)):
         end = segments[number + 1].base if number + 1 < len(segments) else log.end_offset
         if end > log.high_watermark or (segment is log.active and not segment.size):
             return

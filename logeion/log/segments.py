@@ -17,6 +17,9 @@ from .files import Data
 from .segment import Placed, Segment
 from .store import Store
 
+# One call of retention puts aside at most so many segments, and removes at most so many files.
+REMOVALS_MAX = 64
+
 
 class Segments:
     """The segments ``by_base``, oldest first. Only the newest one, ``active``, grows. ``size`` is that of all together.
@@ -37,6 +40,8 @@ class Segments:
         self.unsynced: list[Segment] = [segment for segment in sealed if self.end_of(segment, end) > synced]
         # Files put aside, and when to remove them; None until the next ``purge`` sets the time.
         self._aside: list[tuple[int | None, str]] = []
+        # Set when a call has reached ``REMOVALS_MAX``: retention should be applied again soon.
+        self.unfinished: bool = False
         self._half_made: Segment | None = None
 
     def end_of(self, segment: Segment, end: int) -> int:
@@ -168,10 +173,13 @@ class Segments:
     def purge(self, now_ms: int, delay_ms: int) -> None:
         """Remove the files that were put aside long enough ago."""
         waiting: list[tuple[int | None, str]] = []
+        left = REMOVALS_MAX
         for deadline, name in self._aside:
             due = now_ms + delay_ms if deadline is None else deadline
-            if due <= now_ms:
+            if due <= now_ms and left:
                 self.store.unlink(name)
+                left -= 1
             else:
                 waiting.append((due, name))
         self._aside = waiting
+        self.unfinished |= not left
