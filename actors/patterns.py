@@ -5,7 +5,7 @@ Whatever pattern a client sends, RE2 matches in a time that is linear in the top
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator
 from typing import Any
 
 import re2
@@ -51,16 +51,25 @@ class Patterns:
         return found
 
     def _match(self, pattern: str, topics: Collection[str]) -> frozenset[str]:
-        seen = self._seen.get(pattern, {})
-        if not all(topic in seen for topic in topics):
-            try:
-                expression = compiled(pattern)
-            except ValueError:
-                # An older release accepted this pattern. The member keeps the topics that it names.
-                return frozenset()
-            seen = {t: seen[t] if t in seen else expression.fullmatch(t) is not None for t in topics}
-            self._seen[pattern] = seen
-        return frozenset(topic for topic in topics if seen[topic])
+        for _ in self.learn(pattern, topics):
+            pass
+        return frozenset(filter(self._seen.get(pattern, {}).get, topics))
+
+    def learn(self, pattern: str, topics: Collection[str]) -> Iterator[None]:
+        """Match the topics that are new for this pattern, one in each step. After that ``matching`` is quick."""
+        before = self._seen.get(pattern, {})
+        if all(map(before.__contains__, topics)):
+            return
+        try:
+            expression = compiled(pattern)
+        except ValueError:
+            # An older release accepted this pattern. The member keeps the topics that it names.
+            return
+        seen = {}
+        for topic in topics:
+            seen[topic] = before[topic] if topic in before else expression.fullmatch(topic) is not None
+            yield
+        self._seen[pattern] = seen
 
     def keep(self, patterns: Iterable[str]) -> None:
         """Forget all patterns but these."""

@@ -169,10 +169,11 @@ def _value(resource: str, change: ConfigChange, lookup: Mapping[str, str]) -> st
     if row.type != LIST:
         raise InvalidConfigError(f"{change.key} is no list, so nothing can be appended to or subtracted from it")
     items = _items(lookup.get(change.key, row.default))
+    present, given = set(items), set(_items(change.value))
     if change.operation == "append":
-        items += [item for item in _items(change.value) if item not in items]
+        items += [item for item in _items(change.value) if item not in present]
     elif change.operation == "subtract":
-        items = [item for item in items if item not in _items(change.value)]
+        items = [item for item in items if item not in given]
     else:
         raise InvalidRequestError(f"{change.operation!r} is no operation on a configuration")
     return _checked(row, ",".join(items), resource)

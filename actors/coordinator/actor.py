@@ -7,7 +7,7 @@ import logging
 from collections.abc import Callable
 from functools import partial
 
-from logeion.log.steps import aside
+from logeion.log.steps import Steps, aside
 from logeion.wire.errors import RequestTimedOutError, UnknownServerError
 
 from ..config import Config
@@ -83,6 +83,8 @@ class CoordinatorShell(CompanionShell):
         self._early: list[tuple[Lane, int, ConsumerHeartbeat]] = []
         # The topics that were deleted while the group was loaded.
         self._gone: list[str] = []
+        # Heartbeats and changes of the topics, in their order, while patterns are matched.
+        self._matching = Line(self.system.pacer, loop)
         self._kafka_format = KAFKA_FORMAT in self.spec.configs
 
     async def start(self) -> None:
@@ -192,8 +194,10 @@ class CoordinatorShell(CompanionShell):
             # The first heartbeat of a consumer group: the server assigns, so it must know the topics first.
             self.topics.start()
             self._early.append((lane, request, message))
+        elif isinstance(message, ConsumerHeartbeat) and (message.subscribed_regex or self._matching.jobs):
+            self._matching.add(self._heartbeat(self.service, lane, request, message))
         else:
-            self.service.on_message(lane, request, message, frame)
+            self.service.on_message(lane, request, message)
 
     def _on_index_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
         if isinstance(message, TopicsGone) and self.service is not None:
@@ -211,11 +215,21 @@ class CoordinatorShell(CompanionShell):
         service = self.service
         if service is None:
             return
-        self._configure(service.machine)
-        service.follow(service.machine.topics_changed(self.topics.partitions, service.now()))
+        self._matching.add(self._take_topics(service))
         early, self._early = self._early, []
         for lane, request, message in early:
-            service.handle(lane, request, message)
+            self._matching.add(self._heartbeat(service, lane, request, message))
+
+    def _take_topics(self, service: GroupService) -> Steps[None]:
+        topics = self.topics.partitions
+        yield from service.machine.match_ahead(topics)
+        self._configure(service.machine)
+        service.follow(service.machine.topics_changed(topics, service.now()))
+
+    def _heartbeat(self, service: GroupService, lane: Lane, request: int, message: ConsumerHeartbeat) -> Steps[None]:
+        if message.subscribed_regex:
+            yield from service.machine.match_ahead(service.machine.topics, message.subscribed_regex)
+        service.on_message(lane, request, message)
 
     # Idle
 

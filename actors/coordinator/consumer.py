@@ -48,7 +48,7 @@ class ConsumerGroup:
         """Unused member ids that were given out to members of the classic protocol, and when each is forgotten."""
         self.empty_since_ms: int = 0
         self.deadline: float = math.inf
-        self._patterns = Patterns()
+        self.patterns: Patterns = Patterns()
 
     @property
     def state(self) -> str:
@@ -266,7 +266,7 @@ class ConsumerGroup:
             self.refresh(known, now, step)
 
     def _wanted(self, known: Mapping[str, tuple[str, int]]) -> dict[str, set[str]]:
-        self._patterns.keep(m.subscribed_regex for m in self.members.values() if m.subscribed_regex)
+        self.patterns.keep(m.subscribed_regex for m in self.members.values() if m.subscribed_regex)
         return {m.member_id: self._subscription(m, known) for m in self.members.values()}
 
     def _aim(self, wanted: Mapping[str, set[str]], known: Mapping[str, tuple[str, int]], now: Now, step: Step) -> None:
@@ -298,7 +298,7 @@ class ConsumerGroup:
     def _subscription(self, member: Member, known: Mapping[str, tuple[str, int]]) -> set[str]:
         names = {name for name in member.subscribed_topics if name in known}
         if member.subscribed_regex:
-            names |= self._visible(member, self._patterns.matching(member.subscribed_regex, known))
+            names |= self._visible(member, self.patterns.matching(member.subscribed_regex, known))
         return names
 
     def _visible(self, member: Member, names: frozenset[str]) -> frozenset[str]:

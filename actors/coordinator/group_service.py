@@ -14,6 +14,10 @@ import math
 from collections import deque
 from collections.abc import Callable
 
+from msgspec.structs import replace
+
+from logeion.log.steps import Steps
+from logeion.wire.batch import HEADER_SIZE, pack_batch, read_header
 from logeion.wire.errors import (
     CoordinatorLoadInProgressError,
     InvalidProducerEpochError,
@@ -25,7 +29,6 @@ from logeion.wire.errors import (
 from logeion.wire.records import build_batch
 
 from ..lanes.lane import Lane, LaneError, RefusedError
-from ..lanes.stream import Frame
 from ..lanes.suspicion import Suspicion
 from ..messages import (
     AnyMessage,
@@ -49,6 +52,7 @@ from ..messages import (
     SyncGroup,
     Watch,
 )
+from ..runtime.pacer import Line
 from ..runtime.system import System
 from .machine import GroupMachine, Request
 from .records import GroupRecord, OffsetKey, OffsetValue
@@ -77,6 +81,8 @@ APPEND_S = 10.0
 BATCH_BYTES = 4 * 1024 * 1024
 # With these codes the partition refuses a transactional batch, and writes nothing of it.
 NOT_WRITTEN: tuple[int, ...] = (InvalidProducerEpochError.code, InvalidTxnStateError.code, NotEnoughReplicasError.code)
+# The records that are encoded in one step.
+STEP_RECORDS = 100
 INDEX_S = 10.0
 # How often the index is asked about positions in doubt, so that they can expire.
 SETTLE_S = 60.0
@@ -91,13 +97,30 @@ class _Batch:
         self.records: list[Stored] = []
         self.size = 0
 
-    def build(self, timestamp: int) -> bytes:
-        records = [one.record(offset, timestamp) for offset, one in enumerate(self.records)]
+    def build(self, timestamp: int) -> Steps[bytes]:
+        part = self._part(0, timestamp)
+        if len(self.records) <= STEP_RECORDS:
+            return part
+        body = bytearray(part[HEADER_SIZE:])
+        for first in range(STEP_RECORDS, len(self.records), STEP_RECORDS):
+            yield None
+            part = self._part(first, timestamp)
+            body += part[HEADER_SIZE:]
+        return pack_batch(replace(read_header(part), count=len(self.records)), body)
+
+    def _part(self, first: int, timestamp: int) -> bytes:
+        some = self.records[first : first + STEP_RECORDS]
+        records = [one.record(offset, timestamp) for offset, one in enumerate(some, first)]
         if self.pending is None:
-            return build_batch(records)
+            return build_batch(records, base_offset=0)
         of = self.pending.transaction
         return build_batch(
-            records, producer_id=of.producer_id, producer_epoch=of.producer_epoch, base_sequence=0, transactional=True
+            records,
+            base_offset=0,
+            producer_id=of.producer_id,
+            producer_epoch=of.producer_epoch,
+            base_sequence=0,
+            transactional=True,
         )
 
 
@@ -137,6 +160,8 @@ class GroupService:
         self._fatal, self._went_idle = fatal, went_idle
         self._suspicion = suspicion
         self._probe = Watch(epoch=epoch, offset=-1)
+        # Decisions are carried out in their order, large ones in steps. The machine may be ahead meanwhile.
+        self._line = Line(system.pacer, system.loop)
         self._tokens = itertools.count(1)
         self._waiting: dict[Token, tuple[Lane, int]] = {}
         # Fetches that the index must answer, and commits that the partition has refused.
@@ -171,7 +196,7 @@ class GroupService:
 
     # Requests
 
-    def on_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
+    def on_message(self, lane: Lane, request: int, message: AnyMessage) -> None:
         """Take a request from a gateway."""
         if self.leaving:
             reason = "this coordinator is idle and about to end; ask for the next one"
@@ -214,21 +239,25 @@ class GroupService:
 
     def follow(self, step: Step) -> None:
         """Append the records of this step, and send its answers once they are committed."""
+        if step.records and type(step.records[-1].key) is not OffsetKey:
+            self._note_state(written=True)
+        self._line.add(self._carry_out(step))
+        if step.pending is not None:
+            self._settle_later()
+        self._arm()
+
+    def _carry_out(self, step: Step) -> Steps[None]:
         if step.records:
-            if type(step.records[-1].key) is not OffsetKey:
-                self._note_state(written=True)
-            self._queue(self._stored(step.records))
+            self._queue((yield from self._stored(step.records)))
         if step.pending is not None:
             # A transaction shows that the feature is finalised. No tombstone of the migration may abort with it.
-            self.migrate()
-            self._queue(self._stored(step.pending.records), step.pending)
-            self._settle_later()
+            yield from self._migrate()
+            self._queue((yield from self._stored(step.pending.records)), step.pending)
         for token, reply in step.replies:
             if self._made == self._done:
                 self._answer(token, reply)
             else:
                 self._replies.append((self._made, token, reply))
-        self._arm()
 
     def _answer(self, token: Token, reply: Message) -> None:
         fetch = self._referred.pop(token, None)
@@ -253,7 +282,12 @@ class GroupService:
     def _settle_later(self) -> None:
         if self.machine.offsets.in_doubt and not self._settling:
             self._settling = True
-            self._loop.call_later(SETTLE_S, self._settle, dict(self.machine.offsets.in_doubt), self._made)
+            self._line.add(self._plan_settling(dict(self.machine.offsets.in_doubt)))
+
+    def _plan_settling(self, asked: dict[tuple[str, int], OffsetValue]) -> Steps[None]:
+        """A job behind those that put these writes into batches."""
+        yield None
+        self._loop.call_later(SETTLE_S, self._settle, asked, self._made)
 
     def _settle(self, asked: dict[tuple[str, int], OffsetValue], made: int) -> None:
         """Ask the index about these writes, which are in the batches up to ``made``."""
@@ -267,11 +301,20 @@ class GroupService:
 
     def migrate(self) -> None:
         """Rewrite the group's msgpack records, and write Kafka's format from now on. A second call does nothing."""
+        self._line.add(self._migrate())
+
+    def _migrate(self) -> Steps[None]:
         for stored in self._store.migrate():
             self._queue(stored)
+            yield None
 
-    def _stored(self, records: list[GroupRecord]) -> list[Stored]:
-        return [one for record in records for one in self._store.write(record)]
+    def _stored(self, records: list[GroupRecord]) -> Steps[list[Stored]]:
+        stored: list[Stored] = []
+        for number, record in enumerate(records, 1):
+            stored += self._store.write(record)
+            if not number % STEP_RECORDS:
+                yield None
+        return stored
 
     def _queue(self, stored: list[Stored], pending: PendingRecords | None = None) -> None:
         if not stored:
@@ -293,10 +336,10 @@ class GroupService:
         while self._unsent:
             if self._unsent[0].number - self._done > (PENDING_APPENDS if self._unsent[0].pending else APPENDS):
                 return
-            self._send(self._unsent.popleft())
+            self._line.add(self._send(self._unsent.popleft()))
 
-    def _send(self, batch: _Batch) -> None:
-        data, pending = batch.build(self._system.now_ms()), batch.pending
+    def _send(self, batch: _Batch) -> Steps[None]:
+        data, pending = (yield from batch.build(self._system.now_ms())), batch.pending
         message = Append(
             epoch=self._epoch,
             acks=-1,
@@ -360,7 +403,7 @@ class GroupService:
         self._leave()
 
     def _leave(self) -> None:
-        if self._done == self._made and not self._waiting:
+        if self._done == self._made and not self._waiting and not self._line.jobs:
             self._went_idle()
         else:
             self._loop.call_later(0.01, self._leave)

@@ -8,7 +8,7 @@ after every record made before them is committed.
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import assert_never
 
 from logeion.wire import errors
@@ -36,6 +36,7 @@ from ..messages import (
     OffsetsFetched,
     SyncGroup,
 )
+from ..patterns import Patterns
 from . import classic_members, migration
 from .classic import ClassicGroup
 from .classic import State as ClassicState
@@ -75,6 +76,7 @@ class GroupMachine:
         self.migrates: bool = False
         """Whether a group with members may change its protocol: all nodes that may coordinate it must support that."""
         self._check_at = math.inf
+        self._patterns = Patterns()
 
     def configure(self, configs: Mapping[str, str]) -> None:
         """Take over the settings of this group itself. They apply from each member's next heartbeat on."""
@@ -171,6 +173,14 @@ class GroupMachine:
             self.membership.topics_changed(topics, now, step)
         return step
 
+    def match_ahead(self, topics: Collection[str], new_pattern: str | None = None) -> Iterator[None]:
+        """Match the members' patterns in steps, so that the next decision need not. One match may take milliseconds."""
+        members = self.membership.members.values() if isinstance(self.membership, ConsumerGroup) else ()
+        patterns = sorted(filter(None, {new_pattern, *(member.subscribed_regex for member in members)}))
+        self._patterns.keep(patterns)
+        for pattern in patterns:
+            yield from self._patterns.learn(pattern, topics)
+
     def restore(self, settled: Iterable[GroupRecord], pending: Iterable[GroupRecord]) -> None:
         """Take over the group's records, and the positions of open transactions."""
         for record in settled:
@@ -209,6 +219,7 @@ class GroupMachine:
     def _consumer(self) -> ConsumerGroup:
         if not isinstance(self.membership, ConsumerGroup):
             self.membership = ConsumerGroup(self.group, self.settings)
+            self.membership.patterns = self._patterns
         return self.membership
 
     def loaded(self, now: Now) -> None:
@@ -265,7 +276,7 @@ class GroupMachine:
             return
         fresh = ConsumerGroup(self.group, self.settings)
         fresh.group_epoch = fresh.assignment_epoch = group.generation if group is not None else 0
-        self.membership = fresh
+        self.membership, fresh.patterns = fresh, self._patterns
         fresh.heartbeat(token, request, self.topics, now, fresh_id, step)
 
     def _take_along(
@@ -281,7 +292,7 @@ class GroupMachine:
             reason = f"{self.group} is a classic group and cannot become a consumer group now: {error}"
             step.reply(token, ConsumerHeartbeatAnswered(code=errors.GroupIdNotFoundError.code, reason=reason))
             return
-        self.membership = group
+        self.membership, group.patterns = group, self._patterns
         group.heartbeat(token, request, self.topics, now, fresh_id, step)
         for syncing in migration.syncing(classic):
             step.reply(syncing, GroupSynced(code=errors.RebalanceInProgressError.code))

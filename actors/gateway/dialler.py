@@ -10,6 +10,8 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
+from logeion.log.steps import Steps
+
 from ..lanes.kept_lane import raise_errors, reach
 from ..lanes.lane import Lane, socket_path
 from ..lanes.metadata_lane import MetadataLane
@@ -28,6 +30,9 @@ from ..messages import (
     leader_socket,
 )
 from ..metadata import Key
+from ..runtime.pacer import Line
+from ..security_metadata import SecurityRecord
+from .requests import PIECE
 from .state import GatewayState
 from .verification import verify
 
@@ -56,6 +61,9 @@ class Dialler:
         gateway.want = self._want
         self._controller: MetadataLane | None = None
         self._closed = False
+        # The metadata up to this offset is applied, or waits in the line.
+        self._heard = 0
+        self._line = Line(gateway.system.pacer, gateway.loop)
 
     def start(self) -> None:
         """Dial the Controller; partitions follow when Node names them."""
@@ -64,7 +72,7 @@ class Dialler:
             self._loop,
             partial(gateway.system.dial, socket_path(self._run_dir, "controller")),
             image=lambda: gateway.image,
-            applied=lambda: gateway.applied,
+            applied=lambda: max(gateway.applied, self._heard),
             take=self._take,
             on_open=gateway.controller_connected,
             on_closed=lambda: gateway.controller_connected(None),
@@ -74,15 +82,27 @@ class Dialler:
     def close(self) -> None:
         """Stop dialling."""
         self._closed = True
+        self._line.close()
         if self._controller is not None:
             self._controller.close()
         for task in list(self._dialling.values()):
             task.cancel()
 
     def _take(self, message: Committed) -> None:
+        self._heard = max(self._heard, message.next_offset)
+        self._line.add(self._apply(message))
+
+    def _apply(self, message: Committed) -> Steps[None]:
+        """Many ACLs, users or quotas are applied in steps. Clients must never see a part of a topic."""
         gateway = self._gateway
         gateway.quorum_leader = message.leader
-        gateway.apply(message.offset, message.next_offset, message.records, message.snapshot)
+        offset, records, done = message.offset, message.records, 0
+        for cut in () if message.snapshot else range(PIECE, len(records), PIECE):
+            if isinstance(records[cut], SecurityRecord):
+                gateway.apply(offset + done, offset + cut, records[done:cut], False)
+                done = cut
+                yield None
+        gateway.apply(offset + done, message.next_offset, records[done:], message.snapshot)
         for key in list(self._wanted):
             self._dial(key)
 

@@ -24,7 +24,7 @@ from ..lanes.lane import Lane, LaneClosed, LaneError, RefusedError, socket_path
 from ..offsets_topic import OFFSETS_TOPIC, coordinator_socket, index_socket
 from .coordinator_topic import CoordinatorTopic
 from .lane_errors import COORDINATOR, as_kafka, checked
-from .requests import Deadline
+from .requests import Deadline, each
 
 if TYPE_CHECKING:
     from ..metadata import Key
@@ -303,5 +303,5 @@ class Groups(CoordinatorTopic):
                 entries.pop(group, None)
                 entries.update((entry.group, entry) for entry in reply.groups)
 
-        await asyncio.gather(*(ask_one(group) for group in self.running))
+        await each(self.running, ask_one)
         return list(entries.values())

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
+from logeion.log.steps import Steps
 from logeion.wire.acls import Operation, ResourceType
 
 from ..authorizer import Authorizer
@@ -20,6 +21,7 @@ from ..lanes.lane import Lane, LaneError, socket_path
 from ..lanes.metadata_lane import MetadataLane
 from ..messages import AnyMessage, Committed, DescribeQuorum, QuorumDescribed
 from ..metadata import MetadataImage
+from .pacer import Line
 from .system import System
 
 # The longest pause between two attempts to dial the Controller: there may be hundreds of groups on a host.
@@ -35,7 +37,9 @@ class Topics:
         self.image: MetadataImage = MetadataImage()
         self.known: asyncio.Event = asyncio.Event()
         """Set once the image has everything that the quorum's leader reported as committed."""
-        self._applied = 0
+        # The records between these two offsets wait in the line.
+        self._applied = self._heard = 0
+        self._line = Line(system.pacer, system.loop)
         self._known_end = 0
         # Up to where the log was committed when the quorum's leader was first asked; None until it has said so.
         self._committed: int | None = None
@@ -52,8 +56,8 @@ class Topics:
                 self._system.loop,
                 partial(self._system.dial, self._path),
                 image=lambda: self.image,
-                applied=lambda: self._applied,
-                take=self._apply,
+                applied=lambda: self._heard,
+                take=self._take,
                 on_open=self._ask_committed,
                 longest_s=LONGEST_S,
             )
@@ -89,13 +93,18 @@ class Topics:
         if self._committed is None and not lane.closed:
             lane.call(DescribeQuorum(), on_reply=on_reply, timeout_s=COMMITTED_S)
 
-    def _apply(self, message: Committed) -> None:
+    def _take(self, message: Committed) -> None:
+        self._heard = max(self._heard, message.next_offset)
+        self._line.add(self._apply(message))
+
+    def _apply(self, message: Committed) -> Steps[None]:
         if message.known_end >= 0:
             self._known_end = message.known_end
-        if message.snapshot:
-            self.image = self.image.restored(message.records)
-        else:
-            self.image.apply_all(message.records[self._applied - message.offset :])
+        image = self.image.restored(()) if message.snapshot else self.image
+        for record in message.records[0 if message.snapshot else self._applied - message.offset :]:
+            image.apply(record)
+            yield None
+        self.image = image
         self._applied = max(self._applied, message.next_offset)
         self._look()
 

@@ -14,6 +14,7 @@ from logeion.actors.coordinator.step import Settings
 from logeion.actors.coordinator.stored import GroupStore
 from logeion.actors.lanes.lane import RefusedError
 from logeion.actors.messages import Appended, CommitOffsets, FetchOffsets, OffsetsFetched
+from logeion.actors.runtime.pacer import Pacer
 from logeion.wire.batch import read_header
 from logeion.wire.errors import InvalidTxnStateError
 from tests.actors.coordinator.test_pending import TRANSACTION, at
@@ -27,7 +28,7 @@ async def serving(*requests: Any) -> tuple[group_service.GroupService, Mock]:
     """A service that has taken these requests, and its lanes."""
     lanes = Mock()
     service = group_service.GroupService(
-        Mock(loop=asyncio.get_running_loop(), now_ms=lambda: 1),
+        Mock(loop=asyncio.get_running_loop(), now_ms=lambda: 1, pacer=Pacer(asyncio.get_running_loop(), Mock())),
         lanes.partition,
         GroupMachine("g", Settings()),
         store=GroupStore(),
@@ -42,7 +43,7 @@ async def serving(*requests: Any) -> tuple[group_service.GroupService, Mock]:
     )
     for number, request in enumerate(requests):
         service.handle(lanes.gateway, number, request)
-    while not lanes.partition.call.called:
+    while not lanes.partition.call.called or service._line.jobs or service._flushing:
         await asyncio.sleep(0)
     return service, lanes
 

@@ -301,7 +301,7 @@ class Part:
     def __init__(self) -> None:
         self.answers: list[object] = []
         frame = SimpleNamespace(retain=lambda: None, release=lambda: None)
-        self.call = SimpleNamespace(exchange=SimpleNamespace(closed=False), frame=frame)
+        self.call = SimpleNamespace(exchange=SimpleNamespace(closed=False), frame=frame, verification=None)
         self.replied = self.failed = self.answers.append
 
 

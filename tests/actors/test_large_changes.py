@@ -1,0 +1,70 @@
+"""Large commits of metadata and of offsets take many turns of the loop, and keep their order."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from logeion.actors import messages as m
+from logeion.actors import patterns
+from logeion.actors.config import Config
+from logeion.actors.coordinator.machine import GroupMachine
+from logeion.actors.coordinator.step import Now, Settings
+from logeion.actors.gateway.dialler import Dialler
+from logeion.actors.gateway.state import GatewayState
+from logeion.actors.runtime.topics import Topics
+from logeion.actors.security_metadata import Acl, AclChanged
+from logeion.wire.batch import read_header
+from logeion.wire.records import batch_records
+from tests.actors.coordinator.test_service import APPENDED, serving
+
+
+@pytest.mark.asyncio
+async def test_many_acls_are_applied_in_steps_and_before_the_next_commit(tmp_path: Path) -> None:
+    gateway = GatewayState(node=1, config=Config(), data_dir=tmp_path, loop=asyncio.get_running_loop())
+    gateway.system.pacer.turn_s = 0
+    acls = [AclChanged(acl=Acl(2, 3, f"t{number}", "User:u", "*", 3, 3)) for number in range(1_000)]
+    topics = Topics(gateway.system, tmp_path, lambda: None)
+    for take, follower in ((Dialler(gateway, tmp_path)._take, gateway), (topics._take, topics)):
+        take(m.Committed(offset=0, next_offset=1_000, records=acls))
+        take(m.Committed(offset=1_000, next_offset=1_001, records=[AclChanged(acl=acls[-1].acl, removed=True)]))
+        seen = set()
+        while follower.applied < 1_001:
+            seen.add(follower.image.security.acl_count)
+            await asyncio.sleep(0)
+        assert seen >= {250, 500, 750} and follower.image.security.acl_count == 999
+
+
+@pytest.mark.asyncio
+async def test_a_large_commit_is_one_batch_and_no_answer_overtakes_it() -> None:
+    offsets = [m.OffsetToCommit(topic="t", partition=number, offset=1) for number in range(5_050)]
+    commit = m.CommitOffsets(group="g", generation=-1, member_id="", offsets=offsets)
+    _, lanes = await serving(commit, m.FetchOffsets(group="g", partitions=[("t", 0)]))
+    [call] = lanes.partition.call.call_args_list
+    batch = memoryview(call.args[1][0])
+    assert [one.offset for one in batch_records(batch, read_header(batch), max_bytes=1 << 20)] == [*range(5_050)]
+    assert not lanes.gateway.reply.called
+    call.kwargs["on_reply"](APPENDED)
+    assert [one.args[0] for one in lanes.gateway.reply.call_args_list] == [0, 1]
+
+
+def test_a_pattern_that_was_matched_ahead_costs_the_decision_no_match(monkeypatch: pytest.MonkeyPatch) -> None:
+    machine = GroupMachine("g", Settings())
+    machine.topics = {f"t{number}": (f"{number:032}", 1) for number in range(100)}
+    assert len([*machine.match_ahead(machine.topics, "t1.")]) == 100
+    monkeypatch.setattr(patterns, "compiled", Mock(side_effect=AssertionError))
+    join = m.ConsumerHeartbeat(
+        group="g",
+        member_id="a",
+        member_epoch=0,
+        client_id="c",
+        client_host="/h",
+        rebalance_timeout_ms=1,
+        subscribed_regex="t1.",
+        owned=[],
+    )
+    [(_, answer)] = machine.handle(1, join, Now(0, 0), "").replies
+    assert len(answer.assignment) == 10
