@@ -194,6 +194,8 @@ def test_lost_voters_that_return_stay_out_until_they_rejoin(site: Site) -> None:
     shutil.rmtree(site.folder / "data-3/orders-0")
     site.recover("rejoin", 3, "-y", "-b", site.bootstrap)
     site.start(2, 3)
+    until(lambda: (site.folder / "data-2/orders-0.cut").exists(), 30)
+    assert "orders-0 has lost the committed" in run("cluster", "losses", "--acknowledge", "-b", site.listener(2))
     site.healthy()
     site.send("orders", b"after")
     assert values(site.bootstrap, "orders") == [b"before", b"after"]
