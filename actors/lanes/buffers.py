@@ -7,6 +7,8 @@ import mmap
 import os
 from collections.abc import Callable
 
+from logeion.host import avoid_huge_pages
+
 # Buffers of this size or more are mapped and pooled; smaller buffers come from the ordinary heap.
 POOLED_FROM = 64 * 1024
 POOL_BYTES = 32 * 1024 * 1024
@@ -48,7 +50,7 @@ class Pool:
             return free.pop()
         pages = mmap.mmap(-1, rounded, flags=_FLAGS)
         # With huge pages, one byte that arrives would take two megabytes.
-        pages.madvise(mmap.MADV_NOHUGEPAGE)
+        avoid_huge_pages(pages)
         return memoryview(pages)
 
     def give(self, buffer: memoryview) -> None:

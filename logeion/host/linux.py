@@ -11,6 +11,7 @@ import contextlib
 import ctypes
 import errno
 import functools
+import mmap
 import os
 import resource
 import select
@@ -467,6 +468,12 @@ def allowance() -> tuple[int, int | None]:
         quota, most_bytes = cgroups.limits(*texts)
         return min(cores, quota or cores), most_bytes
     return cores, None
+
+
+def avoid_huge_pages(pages: mmap.mmap) -> None:
+    """Let this mapping take memory in small pages. A kernel without huge pages refuses the advice."""
+    with contextlib.suppress(OSError):
+        pages.madvise(mmap.MADV_NOHUGEPAGE)
 
 
 def give_back_memory() -> None:

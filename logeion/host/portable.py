@@ -17,6 +17,7 @@ import array
 import contextlib
 import errno
 import functools
+import mmap
 import os
 import resource
 import secrets
@@ -470,6 +471,10 @@ def dirty_bytes() -> int:
 def allowance() -> tuple[int, int | None]:
     """All cores, and no limit on memory: a Mac has no control groups."""
     return os.cpu_count() or 1, None
+
+
+def avoid_huge_pages(pages: mmap.mmap) -> None:
+    """Nothing: macOS uses huge pages only on request."""
 
 
 def give_back_memory() -> None:

@@ -6,6 +6,7 @@ that tests start with LOGEION_PORTABLE=1. It changes only those that run ``logei
 
 from __future__ import annotations
 
+import mmap
 import os
 import signal
 import socket
@@ -22,6 +23,7 @@ MISSING = {
         "sched_setaffinity sched_setscheduler getrandom getresuid setresuid getxattr setxattr listxattr setns "
         "unshare"
     ),
+    mmap: "MADV_HUGEPAGE MADV_NOHUGEPAGE MADV_DONTFORK MADV_DONTDUMP MADV_REMOVE MAP_POPULATE MAP_STACK",
     signal: "pidfd_send_signal sigtimedwait sigwaitinfo SIGRTMIN SIGRTMAX SIGPWR SIGPOLL SIGSTKFLT SIGCLD",
     socket: (
         "SO_PEERCRED SO_PASSCRED SCM_CREDENTIALS SO_PEERSEC SO_PRIORITY SO_MARK SO_BINDTODEVICE SO_DOMAIN SO_PROTOCOL "
