@@ -85,7 +85,8 @@ def close_inherited(kept: Iterable[int]) -> None:
     for descriptor in sorted(one for one in kept if one > 2):
         os.closerange(last + 1, descriptor)
         last = descriptor
-    os.closerange(last + 1, resource.getrlimit(resource.RLIMIT_NOFILE)[0])
+    # Not up to the limit, which may be a million: conda-forge's Python makes a system call for each number.
+    os.closerange(last + 1, max(last + 1, *map(int, os.listdir("/proc/self/fd"))) + 1)
 
 
 def set_title(title: str) -> None:
