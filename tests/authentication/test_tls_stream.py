@@ -11,8 +11,10 @@ from pathlib import Path
 
 import pytest
 
+from logeion.actors.config import ClusterSection, Config
 from logeion.actors.lanes.new_connection import NewConnection
 from logeion.actors.lanes.stream import Frame
+from logeion.actors.lanes.tls import cluster_context
 from logeion.actors.lanes.tls_stream import stream_over
 from logeion.certificates import files_of
 from logeion.wire.buffers import Buffer, FileRange
@@ -20,13 +22,11 @@ from tests.actors.lanes.exchange_world import until
 from tests.authentication.secured import Secrets
 
 
-async def secured_pair(files: Secrets) -> list[socket.socket]:
+async def secured_pair(port_context: ssl.SSLContext, peer_context: ssl.SSLContext) -> list[socket.socket]:
     with socket.create_server(("127.0.0.1", 0)) as port:
         ends = socket.create_connection(port.getsockname()), port.accept()[0]
     server, client = (NewConnection(asyncio.get_running_loop(), sock) for sock in ends)
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(*files_of(files.folder, "node"))
-    await asyncio.gather(server.begin_tls(context), client.begin_tls(files.context(), host="localhost"))
+    await asyncio.gather(server.begin_tls(port_context), client.begin_tls(peer_context, host="localhost"))
     return [server.sock, client.sock]
 
 
@@ -34,6 +34,8 @@ async def secured_pair(files: Secrets) -> list[socket.socket]:
 @pytest.mark.parametrize("seed", range(12))
 async def test_bytes_and_file_ranges_arrive_as_they_were_written(files: Secrets, tmp_path: Path, seed: int) -> None:
     chance, loop = random.Random(seed), asyncio.get_running_loop()
+    cert, key = map(str, files_of(files.folder, "node"))
+    config = Config(cluster=ClusterSection(cert_file=cert, key_file=key, ca_file=str(files.authority.cert_file)))
     content = chance.randbytes(400_000)
     (tmp_path / "segment").write_bytes(content)
     written, arrived, sent, closed = [], [], [], []
@@ -55,7 +57,7 @@ async def test_bytes_and_file_ranges_arrive_as_they_were_written(files: Secrets,
             trusted=bool(seed % 2),
             socket_buffer=(70_000, 200_000, 1 << 20)[seed % 3],
         )
-        for sock in await secured_pair(files)
+        for sock in await secured_pair(cluster_context(config, dials=False), cluster_context(config, dials=True))
     )
     with (tmp_path / "segment").open("rb") as file:
         for number in range(60):

@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from logeion import host
+from logeion.certificates import files_of
 from logeion.wire import apis
 from logeion.wire.codec import decode_response, encode_request
 from tests.authentication.secured import Secrets, SecuredClient, addresses_of, secured_broker
@@ -43,7 +44,9 @@ def kernel_sessions() -> int:
 
 def test_other_programs_get_kernel_tls_here(files: Secrets) -> None:
     before = kernel_sessions()
-    for sock in asyncio.run(secured_pair(files)):
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(*files_of(files.folder, "node"))
+    for sock in asyncio.run(secured_pair(context, files.context())):
         sock.close()
     assert kernel_sessions() > before
 
