@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import hashlib
+import struct
+from functools import lru_cache
 
 OFFSETS_TOPIC = "__consumer_offsets"
 
 
+# One request asks several times, and the longest id takes milliseconds.
+@lru_cache(maxsize=1024)
 def partition_of(group: str, partitions: int) -> int:
     """The partition of the offsets topic that holds this group: Kafka's rule, Java's ``String.hashCode`` modulo."""
     code = 0
     data = group.encode("utf-16-be", "surrogatepass")
-    for at in range(0, len(data), 2):
-        code = (31 * code + (data[at] << 8) + data[at + 1]) & 0xFFFFFFFF
+    for unit in struct.unpack(f">{len(data) // 2}H", data):
+        code = (31 * code + unit) & 0xFFFFFFFF
     # A Java int, and Kafka's Utils.abs of it, which is 0 for the smallest int.
     signed = code - (1 << 32) if code & 0x80000000 else code
     return (0 if signed == -(1 << 31) else abs(signed)) % partitions

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
-from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
@@ -52,8 +51,6 @@ CONFIGS: dict[str, str | None] = {
     "unclean.leader.election.enable": "false",
 }
 
-_partition_of = lru_cache(maxsize=1024)(partition_of)
-
 
 class Transactions(CoordinatorTopic):
     """The TransactionCoordinators, as one gateway sees them."""
@@ -86,7 +83,7 @@ class Transactions(CoordinatorTopic):
         """The answer of this id's coordinator, which must be on this node. Raises ``KafkaError``."""
         self.check(transactional_id)
         topic = self._gateway.image.topic(TRANSACTIONS_TOPIC) or await self.topic(Deadline(ANSWER_S))
-        return await self.ask_partition(_partition_of(transactional_id, len(topic.partitions)), message, expected)
+        return await self.ask_partition(partition_of(transactional_id, len(topic.partitions)), message, expected)
 
     async def ask_partition(self, partition: int, message: m.Message, expected: type[Reply]) -> Reply:
         """The answer of this partition's coordinator, which must be on this node. Raises ``KafkaError``."""
@@ -162,7 +159,7 @@ class Transactions(CoordinatorTopic):
             done(dict.fromkeys(message.partitions, error))
 
         topic = self._gateway.image.topic(TRANSACTIONS_TOPIC)
-        partition = _partition_of(message.transactional_id, len(topic.partitions)) if topic is not None else 0
+        partition = partition_of(message.transactional_id, len(topic.partitions)) if topic is not None else 0
         self._call(partition, message, on_reply, max(AGAIN_S, until - loop.time()))
 
     def _call(self, partition: int, message: m.Message, on_reply: OnReply, timeout_s: float) -> None:
