@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import os
 from collections import deque
 from functools import partial
 from itertools import count
@@ -14,6 +13,7 @@ from typing import assert_never
 import msgspec
 
 from logeion.console.view import ActorRow, ClusterRow, Metric
+from logeion.host import allowance
 from logeion.wire.errors import InvalidRequestError, NotControllerError
 
 from .. import log_levels
@@ -98,7 +98,7 @@ class NodeShell(Shell):
         # The port is bound now, so that its address can be announced. HTTP is served later.
         self.admin: AdminPort = await self.open_admin_port()
         voters = self.config.voters()
-        cores = os.cpu_count() or 1
+        cores, memory = allowance()
         self.machine: NodeMachine = NodeMachine(
             spec.node,
             starts_max=self.config.starts(cores),
@@ -109,7 +109,7 @@ class NodeShell(Shell):
             coordinators_max=self.config.groups.coordinators_max,
         )
         self.workers: Workers = Workers(
-            spec.node, self.config.workers(cores), self.machine.new_incarnation, self.machine.beats.in_touch
+            spec.node, self.config.workers(cores, memory), self.machine.new_incarnation, self.machine.beats.in_touch
         )
         # Events that have come while another one is dealt with.
         self._events: deque[AnyEvent] = deque()

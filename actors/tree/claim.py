@@ -13,6 +13,7 @@ import shutil
 import time
 from pathlib import Path
 
+from logeion.volumes import contents
 from logeion.wire.errors import LogeionError
 
 from ..runtime import reserve
@@ -102,6 +103,25 @@ def claim(directory: Path, fresh: bool, mark: str = META) -> Claim:
     return Claim(directory, lock, tree)
 
 
+def check_usable(directory: Path) -> bool:
+    """Raise the ``StartError`` of a claim that lacks rights, but change nothing. Returns whether a node runs here."""
+    try:
+        nearest = next(path for path in (directory, *directory.parents) if os.path.lexists(path))
+        if not nearest.is_dir():
+            raise NotADirectoryError(errno.ENOTDIR, os.strerror(errno.ENOTDIR), str(nearest))
+        for path in (nearest, directory / LOCK, directory / TREE_LOCK):
+            if path.exists() and not os.access(path, os.W_OK):
+                raise PermissionError(errno.EACCES, "cannot be written by this user", str(path))
+        with contextlib.suppress(FileNotFoundError):
+            _check_owner(directory)
+            # A start waits for this lock, so it does not fail while the check holds the lock.
+            with open(directory / TREE_LOCK, "r+b") as tree:
+                return not _lock(tree.fileno())
+    except OSError as error:
+        raise unusable(directory, error) from error
+    return False
+
+
 def _identity(directory: Path) -> tuple[int, int] | None:
     """The device and inode of the directory that has this name now; (0, 0) for none, None if that cannot be told."""
     try:
@@ -130,9 +150,8 @@ def unusable(directory: Path, error: OSError) -> StartError:
         me = _user(os.geteuid())
         if owner != me:
             if seen.is_relative_to(directory):
-                hint = (
-                    f"name another --data, or give this one to {me}: sudo chown -R {me} {shlex.quote(str(directory))}"
-                )
+                command = shlex.join(["sudo", "chown", "-R", me.removeprefix("uid "), str(directory)])
+                hint = f"name another --data, or give this one to {me}: {command}"
             return StartError(f"{seen} belongs to {owner}, but this command runs as {me}", hint)
     return StartError(f"{path}: {error.strerror}", hint)
 
@@ -155,7 +174,7 @@ def _user(number: int) -> str:
 def _check_ours(directory: Path, mark: str) -> None:
     """Refuse to erase a directory that is not Logeion's. Raises ``StartError``."""
     if directory.is_dir() and not any((directory / name).exists() for name in (META, NODES)):
-        foreign = sorted(entry.name for entry in directory.iterdir() if entry.name not in (LOCK, TREE_LOCK, "run"))
+        foreign = sorted(entry.name for entry in contents(directory) if entry.name not in (LOCK, TREE_LOCK, "run"))
         if foreign:
             raise StartError(
                 f"{directory} has {foreign[0]}, but no {mark}: it is not a data directory of Logeion",
@@ -208,7 +227,7 @@ def erase(directory: Path) -> None:
     """
     try:
         # The file that marks the directory as Logeion's is erased last, so that an interrupted erasure can be repeated.
-        for entry in sorted(directory.iterdir(), key=lambda one: one.name in (META, NODES)):
+        for entry in sorted(contents(directory), key=lambda one: one.name in (META, NODES)):
             if entry.name in (LOCK, TREE_LOCK, "run"):
                 continue
             if entry.is_dir() and not entry.is_symlink():
@@ -221,6 +240,9 @@ def erase(directory: Path) -> None:
 
 def _make_run_dir(directory: Path) -> None:
     run_dir = directory / "run"
+    if run_dir.exists() and run_dir.stat().st_uid != os.geteuid():
+        # A container may come back as another user of the same group, and only the owner can change a mode.
+        shutil.rmtree(run_dir)
     run_dir.mkdir(mode=0o700, exist_ok=True)
     run_dir.chmod(0o700)
     clear_run(run_dir)

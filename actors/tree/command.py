@@ -37,7 +37,7 @@ from ..runtime.supervisor_lane import LIFE
 from ..runtime.thespian_traps import forget_system, keep_open, own_logging
 from ..runtime.thespian_traps import install as install_traps
 from . import generation
-from .claim import Claim, StartError, claim, clear_run, erase
+from .claim import Claim, StartError, check_usable, claim, clear_run, erase
 from .options import Options, check_cluster, check_guarded, check_kind, check_tie, held_by, located, settings
 from .ports import Ports
 from .reloading import can_reload, reload
@@ -123,7 +123,7 @@ def check(options: Options, defaults: Mapping[str, object]) -> int:
         config, directory = _checked_settings(options, defaults)
         if found := flaws(config):
             raise StartError(". Also, ".join(found), "replace the certificate; `logeion generate certs` makes one")
-        Ports(node_runs=True).check(config)
+        Ports(node_runs=check_usable(directory)).check(config)
         if options.ready_file is not None:
             forget_ready(options.ready_file, only_check=True)
         if directory.exists():
