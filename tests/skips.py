@@ -10,15 +10,20 @@ from collections.abc import Generator
 
 import pytest
 
-# The beginning of a test's id, and the beginning of the reason that its skip must give. Only what the kernel or the
-# file system denies stands here: all that a package can give is installed by `.ci/run`.
+# The beginning of a test's id, and the beginning of the reason that its skip must give. No missing tool stands
+# here: `.ci/run` installs all that a package can give.
 ALLOWED = (
+    # What a kernel or a file system may deny.
     ("tests/actors/lanes/test_cluster_port.py::", "this kernel has no IPv6"),
     ("tests/actors/storage/test_cold.py::", "this file system keeps its pages"),
     ("tests/cluster/test_disk_faults.py::", "cannot mount a tmpfs here"),
     ("tests/cluster/test_surroundings.py::", "cannot mount a tmpfs here"),
     ("tests/hosts/test_hosts.py::", "test hosts need namespaces, veth, routing rules, TUN, FUSE and loop devices"),
     ("tests/log/test_files.py::", "no ext4 here"),
+    # test_tansu.py runs the client's tests once more, against another broker. On Logeion none of them skips.
+    ("tests/client/", "Tansu: "),
+    ("tests/client/test_broker.py::", "kills processes of Logeion; KAFKA_BOOTSTRAP names another broker"),
+    ("tests/client/test_sync.py::", "stops a process of Logeion; KAFKA_BOOTSTRAP names another broker"),
 )
 REQUIRED = os.environ.get("LOGEION_REQUIRE_ALL") == "1"
 

@@ -16,7 +16,7 @@ WITHIN_S = 40.0
 
 @pytest.fixture(scope="module")
 def shared():
-    with testing.cluster(3, {"node.workers": "1", "node.spares": "0"}) as running:
+    with testing.cluster(3) as running:
         yield running
 
 
