@@ -8,10 +8,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 
 from ..lanes.lane import Lane, LaneError
 from ..messages import HoldAppends, ResumeAppends
 from .leader import LeaderService
+
+log: logging.Logger = logging.getLogger(__name__)
 
 # After so long the move is called off: the gateways must not hold batches until they expire.
 SETTLE_S = 0.5
@@ -37,4 +40,5 @@ async def settle(leader: LeaderService) -> bool:
             return True
     for lane in leader.gateways:
         lane.tell(ResumeAppends())
+    log.info("the move of %s is called off: a batch or a sync is still under way after %g s", leader.name, SETTLE_S)
     return False

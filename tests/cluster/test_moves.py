@@ -1,13 +1,13 @@
 """A busy leader moves to another worker, and a producer that never tries again gets no error."""
 
-import contextlib
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from bench.rawclient import RawClient, batch
-from logeion.testing.disturb import disturb
+from logeion.console.steering import Order
+from logeion.testing.disturb import disturb, steer
 from tests.cluster.broker import until
 from tests.cluster.cluster import running_cluster
 from tests.cluster.histories import create_topic
@@ -42,13 +42,17 @@ def move(node, actor):
         rows = node.rows(1)
         return next((r for r in rows if (r["id"], r["state"]) == (actor, "running") and r["pid"] != not_in), None)
 
-    before = until(running, 10, actor)["pid"]
-    # A slow disk calls a move off.
-    for _ in range(5):
-        assert not disturb(node.folder_of(1), actor, "move", 10)
-        with contextlib.suppress(AssertionError):
-            return until(lambda: running(not_in=before), 5)
-    pytest.fail(f"{actor} stays in its worker\n{node.tail()}")
+    def called_off():
+        return node.log.read_text().count("is called off")
+
+    before = until(running, 30, actor)["pid"]
+    # A slow disk calls a move off, and the leader says so. Only then may the move be ordered again.
+    while True:
+        said = called_off()
+        assert not disturb(node.folder_of(1), actor, "move", 30)
+        until(lambda said=said: running(not_in=before) or called_off() > said, 30, f"{actor} moves or says why not")
+        if row := running(not_in=before):
+            return row
 
 
 @pytest.mark.parametrize("acks", [-1, 0])
@@ -76,19 +80,22 @@ def test_a_batch_with_acks_0_is_appended_although_its_client_has_gone_before_the
 
 
 def test_a_leader_stays_and_serves_on_while_a_batch_waits_for_a_follower(tmp_path):
-    settings = {"LOGEION_NODE__WORKERS": "2"}
+    settings = {"LOGEION_NODE__WORKERS": "2", "LOGEION_REPLICA__LAG_TIME_MAX_MS": "600000"}
     with running_cluster(tmp_path, 2, environment=settings) as cluster:
         create_topic(cluster.bootstrap, "slow", 1, 2, {"min.insync.replicas": "1"})
         cluster.wait_healthy()
         leader = cluster.leader("slow-0")
         with RawClient(cluster.listener(leader.node)) as client:
             client.settle("slow", 1)
-            cluster.pause(cluster.actor("replica", name="slow-0"))
+            pause = Order(verb="pause", targets=[f"replica/slow-0@{3 - leader.node}"], seconds=200)
+            assert not steer(cluster.folder_of(1), pause, 30)
             client.produce("slow", 0, batch(1, b"waits"))
             segment = cluster.folder_of(leader.node, "slow-0") / f"{0:020d}.log"
             until(lambda: b"waits" in segment.read_bytes(), 10, "the batch in the leader's log")
             assert not disturb(cluster.folder_of(leader.node), "partition/slow-0", "move", 10)
+            until(lambda: "is called off" in cluster.log.read_text(), 30, "the leader stays")
+            assert not steer(cluster.folder_of(1), Order(verb="resume", targets=pause.targets), 30)
             client.must_be_acked("slow")
             client.produce("slow", 0, batch(1, b"follows"))
             client.must_be_acked("slow")
-        cluster.resume_all()
+        assert cluster.leader("slow-0") == leader
