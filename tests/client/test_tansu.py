@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import subprocess
 import sys
@@ -17,7 +18,6 @@ from tests.interop.peers import TANSU_VENV, tansu_broker
 from tests.tools import ROOT, require_file
 
 FILES = ("test_broker", "test_sync", "test_subscriber", "test_compat", "test_guide")
-SKIPPED = re.compile(r"^SKIPPED \[(\d+)\] .*?: (.*)$", re.MULTILINE)
 
 
 def needs_tansu() -> None:
@@ -29,14 +29,12 @@ def test_the_clients_tests_pass_on_tansu() -> None:
     # Most of it waits for Tansu's groups, so it waits for several at once.
     tests = [f"tests/client/{name}.py" for name in FILES]
     command = [sys.executable, "-m", "tests.interop.peers", "run", "tansu", "--", sys.executable, "-m", "pytest"]
-    command += ["-q", "-rs", "-n", "4", "-p", "no:cacheprovider", *tests]
-    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=230)
+    command += ["-q", "-n", "4", "-p", "no:cacheprovider", *tests]
+    strict = os.environ | {"LOGEION_REQUIRE_ALL": "1"}
+    done = subprocess.run(command, cwd=ROOT, env=strict, capture_output=True, text=True, timeout=230)
     assert done.returncode == 0, done.stdout[-8000:] + done.stderr[-2000:]
     passed = re.search(r"(\d+) passed", done.stdout)
     assert passed is not None and int(passed[1]) >= 26, done.stdout[-2000:]
-    # Nothing is left out but what Tansu lacks, and what needs the processes of Logeion.
-    for _, why in SKIPPED.findall(done.stdout):
-        assert why.startswith("Tansu: ") or "KAFKA_BOOTSTRAP names another broker" in why, why
 
 
 @pytest.fixture(scope="module")

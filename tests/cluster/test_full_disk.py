@@ -21,8 +21,6 @@ from .broker import running_broker, until
 from .cluster import running_cluster
 from .histories import create_topic
 
-pytestmark = pytest.mark.timeout(240)
-
 MIB = 1 << 20
 WAIT_S = 60
 RECORD = 100_000

@@ -35,7 +35,6 @@ class Proxy(BaseHTTPRequestHandler):
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(180)
 def test_the_console_opens_under_each_kind_of_path(tmp_path: Path) -> None:
     (tmp_path / "node.toml").write_text('[http]\nprivate = true\nprefix = "/kept/"')
     with (

@@ -35,8 +35,6 @@ from logeion.wire.records import Record, build_batch
 from tests.cluster.broker import until
 from tests.deploy.commands import records, run, values
 
-pytestmark = pytest.mark.timeout(120)
-
 
 class Case:
     """A topic of two partitions, which is saved, and restored under another name."""

@@ -128,7 +128,6 @@ def health(site: Site, node: int) -> str:
     return CliRunner().invoke(cli, ["cluster", "health", "-b", site.listener(node)]).output
 
 
-@pytest.mark.timeout(120)
 def test_health_names_the_awaited_node_and_then_the_loss_until_it_is_acknowledged(site: Site) -> None:
     site.healthy()
     site.stop(3)
@@ -145,7 +144,6 @@ def test_health_names_the_awaited_node_and_then_the_loss_until_it_is_acknowledge
     assert values(site.bootstrap, "orders") == [b"on two nodes"]
 
 
-@pytest.mark.timeout(120)
 def test_the_node_that_a_rolled_back_majority_has_left_out_can_be_the_survivor(site: Site) -> None:
     site.healthy()
     site.stop(1, 2, 3)

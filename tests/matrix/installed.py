@@ -21,8 +21,6 @@ from logeion.wire.apis import MetadataRequest
 from tests.authentication.secured import MECHANISMS, Secrets, SecuredClient, addresses_of, secured_broker
 from tests.cluster.broker import Broker, until
 
-pytestmark = pytest.mark.timeout(180)
-
 
 @pytest.fixture(scope="module")
 def files(tmp_path_factory: pytest.TempPathFactory) -> Secrets:
