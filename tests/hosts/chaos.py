@@ -126,6 +126,10 @@ class Round(Chaos):
         for deleted in admin.delete_topics(topics).values():
             deleted.exception(2 * HEAL_S)
         self.cluster.wait_healthy(HEAL_S)
+        # A node keeps each copy that it has replaced, until an operator deletes the copy.
+        for node in self.cluster.nodes:
+            for replaced in self.cluster.folder_of(node).glob("*.failed"):
+                shutil.rmtree(replaced, ignore_errors=True)
 
 
 def drawn(chosen: list[str], seed: int) -> Iterator[str]:
@@ -147,7 +151,8 @@ def play(wanted: argparse.Namespace) -> bool:
     end, clean = time.monotonic() + wanted.minutes * 60, True
     for number in itertools.count(1):
         one = Round(cluster, number, wanted.seed)
-        one.play(names, float("inf") if wanted.count else min(ROUND_S, end - time.monotonic()), wanted.per_second)
+        seconds = float("inf") if wanted.count else min(wanted.round_seconds, end - time.monotonic())
+        one.play(names, seconds, wanted.per_second)
         entry = results.Round(rack.folder.name, wanted.hosts, one.outcome, +one.faults.effects, one.samples)
         results.append(wanted.results, entry)
         print(f"round {number}: {results.headline([entry])}", *one.outcome.notes, sep="\n")
@@ -162,6 +167,7 @@ def play(wanted: argparse.Namespace) -> bool:
 def options(arguments: list[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--minutes", type=float, default=10.0)
+    parser.add_argument("--round-seconds", type=float, default=ROUND_S, help="how often the run is judged")
     parser.add_argument("--count", type=int, default=0, help="so many faults in one round, instead of minutes")
     parser.add_argument("--faults", type=lambda text: text.split(","), default=[], help=f"of {', '.join(DECK)}")
     parser.add_argument("--seed", type=int, default=0)

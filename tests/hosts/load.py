@@ -82,10 +82,11 @@ class HostRun(Run):
 
     def finish(self) -> None:
         assert self.transactions is not None
-        self.transactions.tell("stop")
+        with contextlib.suppress(BrokenPipeError):  # ``until`` tells why the load has ended
+            self.transactions.tell("stop")
+        super().finish()
         self.transactions.until("ended")
         self.transactions.end()
-        super().finish()
 
     def end(self) -> None:
         if self.transactions is not None:
