@@ -21,9 +21,11 @@ def map_keys(latest: OffsetMap, header: BatchHeader, body: memoryview) -> Steps[
     found = []
     for page in pages(body, header):
         entries = []
-        for delta, _, key, _, _, _ in page:
+        for delta, _, key, is_tombstone, _, _ in page:
             if not 0 <= delta <= header.last_offset_delta:
                 raise CorruptMessageError(f"a record has the offset delta {delta}")
+            if key is None or is_tombstone:
+                latest.mark(header.base_offset + delta)
             if key is not None:
                 hashed = digest(key) if len(key) < PAGE_BYTES else (yield from aside(partial(digest, key)))
                 entries.append(latest.entry(hashed, header.base_offset + delta))

@@ -293,8 +293,7 @@ class _Cleaner:
             self._transactions.note(header)
             if header.count and self._transactions.is_aborted(header):
                 kept = emptied(header)
-            elif header.count and header.base_offset < self._latest.end:
-                # A later batch is not in the map: its tombstones must not begin to expire before they have had effect.
+            elif header.count and self._latest.affects(header.base_offset, header.last_offset):
                 thin = partial(thinned, self._latest, self._now_ms, self._horizon)
                 kept = (yield from _decoded(self._log, batch, header, thin)) or batch
             if kept and not read_header(kept).count and not self._is_last_of_producer(header):

@@ -12,6 +12,8 @@ from hashlib import blake2b
 # The digest of a key, and the distance of its offset from the map's base, plus one. A free slot has 0 there.
 ENTRY = struct.Struct("<12sI")
 SPAN_MAX = 2**32 - 1
+# So many neighbouring offsets share one mark.
+_BLOCK = 256
 _FRESH = blake2b(digest_size=12)
 
 
@@ -31,6 +33,20 @@ class OffsetMap:
         self._slots = room * 4 // 3 + 1
         # The kernel gives these pages when they are first written, and gets all of them back.
         self._table = mmap.mmap(-1, self._slots * ENTRY.size, flags=mmap.MAP_PRIVATE)
+        self._marks = mmap.mmap(-1, SPAN_MAX // _BLOCK + 1, flags=mmap.MAP_PRIVATE)
+
+    def mark(self, offset: int) -> None:
+        """The record at this offset may have to change or go."""
+        self._marks[(offset - self.base) // _BLOCK] = 1
+
+    def affects(self, first: int, last: int) -> bool:
+        """Whether the round must read the batch with these offsets, to see which records stay.
+
+        A batch behind the map stays as it is: its tombstones must not begin to expire before they have had effect.
+        """
+        if not self.base <= first < self.end:
+            return first < self.base
+        return self._marks.find(b"\1", (first - self.base) // _BLOCK, (last - self.base) // _BLOCK + 1) >= 0
 
     def entry(self, key: bytes, offset: int) -> bytes:
         """What ``put`` takes for this digest."""
@@ -40,7 +56,9 @@ class OffsetMap:
         """Note these joined entries, in order. The map must have room for all of them."""
         for key, distance in ENTRY.iter_unpack(entries):
             at, before = self._find(key)
-            if not before:
+            if before:
+                self.mark(self.base + before - 1)
+            else:
                 self.room -= 1
             ENTRY.pack_into(self._table, at, key, distance)
 
@@ -61,3 +79,4 @@ class OffsetMap:
     def close(self) -> None:
         """Give the memory back."""
         self._table.close()
+        self._marks.close()

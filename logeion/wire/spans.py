@@ -47,7 +47,12 @@ def _pages(data: memoryview, header: BatchHeader) -> Iterator[list[Span]]:
         when = base_timestamp + when if append_time is None else append_time
         if when.bit_length() > 63:
             raise CorruptMessageError(f"a record has the timestamp {when}")
-        delta, rest = get_varint(data, at) if (byte := data[at]) & 0x81 else (byte >> 1, at + 1)
+        if not (byte := data[at]) & 0x81:
+            delta, rest = byte >> 1, at + 1
+        elif not byte & 1 and (high := data[at + 1]) < 128:
+            delta, rest = high << 6 | (byte & 127) >> 1, at + 2
+        else:
+            delta, rest = get_varint(data, at)
         size, at = get_varint(data, rest) if (byte := data[rest]) & 0x81 else (byte >> 1, rest + 1)
         key = None if size < 0 else data[at : (at := at + size)]
         size, at = get_varint(data, at) if (byte := data[at]) & 0x81 else (byte >> 1, at + 1)

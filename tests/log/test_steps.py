@@ -128,3 +128,14 @@ def test_a_search_goes_on_after_its_segments_were_replaced_or_deleted(timestamp:
     log.compact(NOW)
     log.delete_before(12)
     assert finish(steps) == (30, NOW + 30, 0)
+
+
+@pytest.mark.parametrize("outdated", [0, 255, 256, 767])
+def test_one_outdated_record_among_many_is_found(outdated: int) -> None:
+    log = _log(segment_bytes=2**20)
+    for first in range(0, 768, 128):
+        put(log, build_batch([Record(n, NOW, b"%d" % (first + n), b"") for n in range(128)]))
+    append(log, b"new", key=b"%d" % outdated)
+    _settle(log)
+    log.compact(NOW)
+    assert set(range(769)) - records_of(log).keys() == {outdated}
