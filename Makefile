@@ -148,6 +148,7 @@ bench: tools ## every figure of docs/performance.md (an hour; `python -m bench.c
 	$(PY) -m bench.transactions
 	$(PY) -m bench.transactions --flush ack
 	$(PY) -m bench.neighbours
+	$(PY) -m bench.large_work
 	$(PY) -m bench.large_requests
 	for fault in actor move worker; do $(PY) -m bench.pauses --fault $$fault || exit; done
 	$(PY) -m bench.overload
