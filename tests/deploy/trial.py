@@ -86,14 +86,14 @@ def shared(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture
-def hosts(tmp_path: Path, shared: Path) -> Iterator[list[Host]]:
+def hosts(request: pytest.FixtureRequest, tmp_path: Path, shared: Path) -> Iterator[list[Host]]:
     require_root()
     require_tool("systemctl", "apt-get install systemd python3-venv")
     holder = ["unshare", "--net", "sh", "-ec", "ip link set lo up; echo; exec cat"]
     with contextlib.ExitStack() as stack:
         network = stack.enter_context(subprocess.Popen(holder, stdin=subprocess.PIPE, stdout=subprocess.PIPE))
         assert network.stdout.readline()
-        made = [Host(tmp_path / address, shared, network.pid) for address in ADDRESSES]
+        made = [Host(tmp_path / address, shared, network.pid) for address in getattr(request, "param", ADDRESSES)]
         for host in made:
             stack.callback(host.close)
             host.boot()
@@ -140,6 +140,32 @@ def test_ansible_installs_three_hosts_and_systemd_keeps_them_running(hosts: list
     assert "another node" in third.sh("/shared/ansible/install.sh 1 /shared/clone", code=1)
     third.sh("cp -a /shared/clone /root; /shared/ansible/install.sh 3 /root/clone")
     assert "kept" in first.sh(f"{health}; {LOGEION} consume orders --from start -n 1")
+
+
+@pytest.mark.parametrize("hosts", [ADDRESSES[:1]], indirect=True)
+def test_the_installer_leaves_no_node_dead_and_calls_no_dead_node_started(hosts: list[Host], shared: Path) -> None:
+    out, [host] = shared / "one", hosts
+    install = "/shared/one/install.sh 1 /shared/wheels/logeion-*"
+    run("generate", "systemd", *ADDRESSES, "--out", out)
+    settings = out / "node-1.toml"
+    good = re.sub(r', "2@.*"', "", settings.read_text())
+    # The unit hides /home from the node, but not from the check.
+    hidden = f'{good}[http]\ncert_file = "/home/node-1.pem"\nkey_file = "/home/node-1.key"\n'
+    run("generate", "certs", "--out", host.root / "home")
+    settings.write_text(good)
+    assert "is started" in host.sh(install)
+
+    before = host.unit("MainPID")
+    settings.write_text(hidden)
+    assert "node-1.key: Permission denied" in host.sh(install, code=1) and host.unit("MainPID") == before
+    host.sh("chown logeion /home/node-1.key")
+    assert "runs again with its earlier" in host.sh(install, code=1)
+    assert (host.root / "etc/logeion/node.toml").read_text() == good
+    settings.write_text(f"{good}[http]\nprivate = true\n")
+    assert "is started" in host.sh(install) and "is unchanged" in host.sh(install)
+
+    settings.write_text(hidden)
+    assert "has ended after its start" in host.sh(f"systemctl stop logeion; {install}", code=1)
 
 
 def services(out: Path, *addresses: str) -> dict[str, Any]:

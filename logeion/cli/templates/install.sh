@@ -1,6 +1,7 @@
 #!/bin/sh
 # Installs or updates one node as a service of systemd. Needs Python 3.11 or newer with venv; PYTHON names another one.
 # A running node is restarted only if something has changed, and only while the cluster is healthy.
+# If the node then ends, it gets its earlier release and settings back.
 set -eu
 umask 022
 
@@ -23,9 +24,10 @@ if [ -e /var/lib/logeion/meta.properties ] && ! grep -qx "node.id=$1" /var/lib/l
     fail "/var/lib/logeion holds the data of another node than $1"
 fi
 
+work=$(mktemp -d)
+trap 'rm -rf "$work" /etc/logeion/node.toml.new' EXIT
 if [ -d "$source" ]; then
-    build=$(mktemp -d)
-    trap 'rm -rf "$build"' EXIT
+    build=$work/build
     "$python" -m venv "$build"
     # With a fixed date, the same code gives the same wheel.
     SOURCE_DATE_EPOCH=315532800 "$build/bin/pip" wheel --quiet --no-deps --wheel-dir "$build" "$source"
@@ -39,36 +41,84 @@ if [ ! -e "$release/complete" ]; then
     "$release/bin/pip" install --quiet "$source"
     touch "$release/complete"
 fi
-"$release/bin/logeion" config show --config "$settings" > /dev/null
+
+unit=/etc/systemd/system/logeion.service
+earlier=$(readlink /opt/logeion/current || true)
+running=false
+if systemctl is-active --quiet logeion; then
+    running=true
+    if [ "$earlier" = "$release" ] && cmp -s "$settings" /etc/logeion/node.toml && cmp -s "$here/logeion.service" $unit
+    then
+        echo "node $1 is unchanged"
+        exit
+    fi
+fi
+
+# The check runs as the service does: with its user, in its folder, and without root's environment.
+check() (
+    cd /etc/logeion
+    setpriv --reuid logeion --regid "$(id -g logeion)" --init-groups \
+        env -i LANG=C.UTF-8 "$release/bin/logeion" serve --check --config /etc/logeion/node.toml.new
+)
+
+# Arguments: the release, the settings and the unit.
+start() {
+    systemctl stop logeion 2> /dev/null || ! systemctl is-active --quiet logeion || fail "the node does not stop"
+    install -m 644 "$2" /etc/logeion/node.toml
+    install -m 644 "$3" $unit
+    ln -sfn "$1" /opt/logeion/current
+    ln -sf /opt/logeion/current/bin/logeion /usr/local/bin/logeion
+    systemctl daemon-reload
+    systemctl enable --quiet logeion
+    systemctl start logeion || echo "systemd cannot start the node" >&2
+}
+
+# Watches the node for so many seconds, or until it is ready. Fails as soon as the node has ended.
+survives() {
+    pid=$(systemctl show logeion --value -p MainPID)
+    for _ in $(seq "$1"); do
+        systemctl is-active --quiet logeion && [ "$(systemctl show logeion --value -p MainPID)" = "$pid" ] || return 1
+        [ ! -s /run/logeion/ready ] || return 0
+        sleep 1
+    done
+}
 
 wait_for_health() {
-    for _ in $(seq 300); do [ -s /run/logeion/ready ] || sleep 1; done
-    [ -s /run/logeion/ready ] || return 1
+    echo "waiting for a healthy cluster"
+    survives 300 && [ -s /run/logeion/ready ] || return 1
     set -- -b "$(head -n 1 /run/logeion/ready)"
     [ ! -e /etc/logeion/client.properties ] || set -- --profile /etc/logeion/client.properties
     "$release/bin/logeion" cluster health --wait 300 "$@"
 }
 
-running=false
-if systemctl is-active --quiet logeion; then
-    running=true
-    if [ "$(readlink /opt/logeion/current)" = "$release" ] && cmp -s "$settings" /etc/logeion/node.toml &&
-        cmp -s "$here/logeion.service" /etc/systemd/system/logeion.service; then
-        echo "node $1 is unchanged"
-        exit
-    fi
-    wait_for_health || fail "the cluster is not healthy; to update this node anyway, first: systemctl stop logeion"
-    systemctl stop logeion
+id logeion > /dev/null 2>&1 || useradd --system --user-group --home-dir /var/lib/logeion --shell /bin/false logeion
+mkdir -p /var/lib/logeion
+# systemd would do the same at the start, for a new volume or for copied data.
+[ "$(stat -L -c %U /var/lib/logeion)" = logeion ] || chown -R logeion: /var/lib/logeion/
+install -D -m 644 "$settings" /etc/logeion/node.toml.new
+[ -e /etc/logeion/cluster.secret ] || install -m 600 "$here/cluster.secret" /etc/logeion/cluster.secret
+chown logeion /etc/logeion/cluster.secret
+if ! check; then
+    [ -n "$earlier" ] || rm /etc/logeion/cluster.secret
+    fail "node $1 would not work with $settings as the user logeion; the service is left as it was"
 fi
 
-id logeion > /dev/null 2>&1 || useradd --system --user-group --home-dir /var/lib/logeion --shell /bin/false logeion
-install -D -m 644 "$settings" /etc/logeion/node.toml
-install -m 600 -o logeion "$here/cluster.secret" /etc/logeion/cluster.secret
-install -m 644 "$here/logeion.service" /etc/systemd/system/logeion.service
-ln -sfn "$release" /opt/logeion/current
-ln -sf /opt/logeion/current/bin/logeion /usr/local/bin/logeion
-systemctl daemon-reload
-systemctl enable --quiet --now logeion
+# A node of a new cluster gets ready only when most voters run, so it is watched only for a short time.
+seconds=10
+if $running; then
+    wait_for_health || fail "the cluster is not healthy; to update this node anyway, first: systemctl stop logeion"
+    cp /etc/logeion/node.toml $unit "$work"
+    seconds=300
+fi
+echo "starting node $1"
+start "$release" "$settings" "$here/logeion.service"
+if ! survives $seconds; then
+    journalctl -u logeion -n 20 -o cat --no-pager >&2 || true
+    $running || fail "node $1 has ended after its start; see: journalctl -u logeion"
+    start "$earlier" "$work/node.toml" "$work/logeion.service"
+    survives 300 || fail "node $1 has ended, also with its earlier release and settings; see: journalctl -u logeion"
+    fail "node $1 has ended after its start; it runs again with its earlier release and settings"
+fi
 if $running; then
     wait_for_health || fail "the cluster is not healthy after the restart; see: journalctl -u logeion"
 fi
