@@ -42,6 +42,8 @@ BY_NAME = {api.name: api for api in apis.APIS.values()}
 PROCESSES = ("gateway", "worker", "controller", "node")
 # Later requests need what these make, so their work is done also if they are not selected.
 PREPARING = ("CreateTopics", "CreatePartitions")
+# Each distinct group costs these a round trip, up to their time-out. So names repeat, except with --every-array.
+READING_GROUPS = ("OffsetFetch", "DescribeGroups", "ConsumerGroupDescribe")
 SETTINGS = {
     "LOGEION_NODE__WORKERS": "1",
     "LOGEION_ACLS__ENABLED": "true",
@@ -134,6 +136,8 @@ def requests(bootstrap: str, options: argparse.Namespace) -> Iterator[tuple[apis
         for path in [*arrays(api.request, version_of(api))][: None if options.every_array else 1] or [()]:
             if path and "elements" in options.shapes:
                 count, given = ELEMENTS_MAX["request"] - len(path) + 1, {"strings": "e{}".format}
+                if api.name in READING_GROUPS and not options.every_array:
+                    given = {"strings": lambda at: f"e{at % 10_000}"}
                 yield api, f"elements {'.'.join(path)}", filled(api, path, count, given)
             if "bytes" in options.shapes:
                 given = {"strings": lambda at: str(at).ljust(STRING_MAX, "x")}
