@@ -106,7 +106,7 @@ class Cluster(Running):
             try:
                 found += [
                     {"node": node, **actor}
-                    for actor in actors_at(str(self._node(node)["admin"][0]), ASK_S, self._node(node)["token_file"])
+                    for actor in actors_at(str(self._node(node)["admin"][0]), WITHIN_S, self._node(node)["token_file"])
                 ]
             except OSError as error:
                 found.append({"node": node, "id": f"(the actors are not available: {error})"})

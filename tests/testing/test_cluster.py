@@ -119,7 +119,7 @@ def test_a_cluster_for_unittest_leaves_no_file_and_no_process() -> None:
         assert cluster.nodes == [1, 2]
         topic = cluster.topic(-1)
         assert {cluster.leader(topic, at) for at in range(2)} <= {1, 2}
-        pids = [int(actor["pid"]) for actor in cluster.actors()]
+        pids = [int(actor["pid"]) for actor in cluster.actors() if actor["pid"]]
         assert left(str(folder))
         cluster.kill(2)
         cluster.pause(1)

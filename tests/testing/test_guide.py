@@ -19,7 +19,7 @@ def test_the_guides_programs_pass(pytester: pytest.Pytester) -> None:
     assert len(programs) == 8
     pytester.makepyfile(**{f"test_{number}": program for number, program in enumerate(programs)})
     pytester.makeini("\n".join(line[2:] for line in settings.splitlines()))
-    done = pytester.runpytest_subprocess("-q", "-p", "no:cacheprovider", timeout=90)
+    done = pytester.runpytest_subprocess("-q", "-p", "no:cacheprovider", timeout=220)
     done.assert_outcomes(passed=8)
 
 

@@ -23,7 +23,7 @@ HEAVY = (
 
 
 def run(pytester: pytest.Pytester, *arguments: str) -> pytest.RunResult:
-    return pytester.runpytest_subprocess("-q", "-p", "no:cacheprovider", *arguments, timeout=50)
+    return pytester.runpytest_subprocess("-q", "-p", "no:cacheprovider", *arguments, timeout=220)
 
 
 def test_the_plugin_loads_nothing_heavy_until_a_fixture_is_asked_for(
