@@ -157,12 +157,12 @@ def main() -> int:
     for name in parser.parse_args().parts or PARTS:
         with tempfile.TemporaryDirectory(prefix="logeion-bench-") as folder:
             rows += [
-                [what, took, limit, "" if took < limit else "TOO SLOW"]
+                [what, took, limit, "ok" if took < limit else "TOO SLOW"]
                 for what, took, limit in PARTS[name](Path(folder))
             ]
     print(report.heading("Limits on time"))
-    print(report.table(["", "seconds", "limit", ""], rows))
-    return int(any(row[-1] for row in rows))
+    print(report.table(["what", "seconds", "limit", "verdict"], rows))
+    return int(any(row[-1] != "ok" for row in rows))
 
 
 if __name__ == "__main__":

@@ -45,8 +45,13 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """The cluster of the session comes last: once started, its many processes run until the end."""
-    items.sort(key=lambda item: "logeion_cluster" in getattr(item, "fixturenames", ()))
+    """Test hosts come first, so that the other tests run beside this longest one.
+
+    The cluster of the session comes last: once started, its many processes run until the end.
+    """
+    items.sort(
+        key=lambda item: ("logeion_cluster" in getattr(item, "fixturenames", ()), item.path.parent.name != "hosts")
+    )
 
 
 def pytest_collection_finish() -> None:
