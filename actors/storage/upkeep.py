@@ -139,7 +139,8 @@ class Upkeep:
             self._retaining.add(aside(self._retain_some, long=False))
 
     def _retain_some(self) -> None:
-        self._retaining, self._log.segment_files.unfinished = None, False
+        self._retaining = None
+        self._log.segment_files.note_unfinished(False)
         now_ms = self._now_ms()
         try:
             if not self._log.resting or retention.is_due(self._log, now_ms):

@@ -88,7 +88,7 @@ def remove_below_start(log: Log) -> None:
         if len(log.segments) == 1 or log.segments.peekitem(1)[0] > log.start_offset:
             return
         log.snapshots.drop(log.segment_files.drop_first().base)
-    log.segment_files.unfinished = True
+    log.segment_files.note_unfinished(True)
 
 
 def _removable(log: Log) -> Iterator[Segment]:

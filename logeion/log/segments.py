@@ -170,6 +170,10 @@ class Segments:
         """Whether files wait for ``purge``."""
         return bool(self._aside)
 
+    def note_unfinished(self, unfinished: bool) -> None:
+        """Note whether retention has work left."""
+        self.unfinished = unfinished
+
     def purge(self, now_ms: int, delay_ms: int) -> None:
         """Remove the files that were put aside long enough ago."""
         waiting: list[tuple[int | None, str]] = []
