@@ -84,7 +84,8 @@ class VirtualLoop(asyncio.AbstractEventLoop):
     # Callbacks
 
     def call_soon(self, callback: Any, *arguments: Any, context: Any = None) -> Any:
-        # The context is for context variables, of which the product has none.
+        if context is not None:
+            callback, arguments = context.run, (callback, *arguments)
         handle = Handle(callback, arguments, self.time() if self.process.alive else 0.0)
         if self.process.alive:
             self._ready.append(handle)
