@@ -183,7 +183,10 @@ class UncleanJudge(Judge):
     def _partition_changed(self, before: PartitionChanged | None, record: PartitionChanged) -> None:
         # A reassignment ends with the one that is in sync at last: that may lead at once.
         vouched = self.vouched.get(str(record), [])
-        if before is not None and record.leader >= 0 and record.leader not in (*before.isr, *before.elr, *vouched):
+        # An admin may also elect a restarted member, whose log was not compared.
+        ordered = before is not None and record.recovering and str(record) in self.wished
+        members = () if before is None else {*before.isr, *before.elr} - set(before.restarted if ordered else ())
+        if before is not None and record.leader >= 0 and record.leader not in (*members, *vouched):
             self._elected_uncleanly(before, record)
         elif before is not None and record.recovering and not before.recovering:
             raise Violated(f"member {record.leader} was elected, and is to recover: {before}, {record}")
@@ -199,7 +202,8 @@ class UncleanJudge(Judge):
             raise Violated(f"{record.leader} was elected uncleanly, so it is alone and has to recover: {record}")
         for node in members:
             taken_away = node not in record.replicas and self.allowed(truth)
-            if self.image.eligible(node) and (node, key) not in self.lost and not taken_away:
+            unproven = node in before.restarted and not self.allowed(truth)
+            if self.image.eligible(node) and (node, key) not in self.lost and not taken_away and not unproven:
                 self._passed[node] = record
         held = 0
         if (record.leader, key) not in self.lost:
