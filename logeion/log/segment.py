@@ -319,7 +319,16 @@ class Segment:
         """
         builder = indexes.IndexBuilder(self.base, interval)
         with self.reading() as fd:
-            walk = Walk(self.store.files, fd, 0, self.size, next_offset=self.base, check_from=check_from)
+            # An index holds offsets as 32 bits, relative to the base.
+            walk = Walk(
+                self.store.files,
+                fd,
+                0,
+                self.size,
+                next_offset=self.base,
+                check_from=check_from,
+                below=self.base + 2**31,
+            )
             try:
                 for position, header in walk:
                     if on_batch is not None:

@@ -85,6 +85,18 @@ class Survey:
         """The leader epoch that the file names for this offset; -1 if it names none."""
         return self.epochs.epoch_at(offset) if self.epochs else UNKNOWN
 
+    def refutes(self, offset: int, epoch: int) -> bool:
+        """Whether the small files speak against this epoch of a batch, although a power cut may have set them back."""
+        if not self.crashed:
+            return False
+        if self.state is not None and offset < self.committed and epoch > self.state.epoch:
+            return True
+        # Once the recovery point has moved, each sync covers the epochs. So this batch has a flipped bit, or it was
+        # never synced and never acknowledged.
+        named = self.epoch_at(offset)
+        synced = self.recovery_point > 0 and self.config.flush == "ack" and named != UNKNOWN
+        return synced and (epoch ^ named).bit_count() == 1
+
     def is_compacted(self, offset: int) -> bool:
         """Whether compaction is known to have come as far as this offset."""
         return offset < self.gaps_end and (names.GAPS_END in self.sizes or names.CLEANER in self.sizes)
@@ -191,7 +203,7 @@ class Sieve:
         survey, offset, epoch = self._survey, header.base_offset, header.leader_epoch
         if offset != self.offset:
             after = self._at(position + header.size)
-            fits = header.next_offset <= (after.base_offset if after else self._limit)
+            fits = header.next_offset <= (after.base_offset if after else self._end_behind_gap())
             if not (fits and self.offset < offset <= survey.gaps_end):
                 return f"the batch there has offset {offset}"
         named = survey.epoch_at(offset)
@@ -200,6 +212,8 @@ class Sieve:
         after = self._at(position + header.size)
         later = after.leader_epoch if after else None
         if named == UNKNOWN or (survey.crashed and offset >= survey.recovery_point):
+            if epoch not in (self._epoch, later) and survey.refutes(offset, epoch):
+                return f"the batch has leader epoch {epoch}, which no other file confirms"
             in_order = self._epoch <= epoch and (later is None or not self._epoch <= later < epoch)
             return "" if in_order else f"leader epoch {epoch} is out of order"
         # One flipped bit changes one batch. If the file contradicts two neighbours alike, the file is wrong.
@@ -208,6 +222,14 @@ class Sieve:
             survey.epochs_wrong = True
             return ""
         return f"the batch has leader epoch {epoch}, but {names.EPOCHS} says {named}"
+
+    def _end_behind_gap(self) -> int:
+        """How far the segment's last batch may reach if a gap lies before it."""
+        survey = self._survey
+        if min(self._limit, survey.gaps_end) < LONG_MAX or names.STATE not in survey.sizes:
+            return self._limit
+        # No file says where the gaps end, but compaction leaves them only among committed records.
+        return max(survey.certain, survey.committed)
 
     def _behind(self) -> tuple[int, int] | None:
         """Position and offset of the next batch whose offset is confirmed: by the damaged header, or by what follows.

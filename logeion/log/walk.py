@@ -19,11 +19,19 @@ class Walk:
 
     After the iteration ``position`` is the end of the last good batch, and ``fault`` says why the walk stopped there:
     ``""`` at ``end``, ``"torn"`` if the last batch reaches beyond ``end``, else what is wrong with the bytes. CRCs are
-    checked from offset ``check_from`` on; None checks none. Raises ``OSError``.
+    checked from offset ``check_from`` on; None checks none. No offset may reach ``below``. Raises ``OSError``.
     """
 
     def __init__(
-        self, files: Files, fd: int, position: int, end: int, *, next_offset: int, check_from: int | None = None
+        self,
+        files: Files,
+        fd: int,
+        position: int,
+        end: int,
+        *,
+        next_offset: int,
+        check_from: int | None = None,
+        below: int = 2**64,
     ) -> None:
         self.position: int = position
         self.next_offset: int = next_offset
@@ -31,6 +39,7 @@ class Walk:
         self._files = files
         self._fd = fd
         self._end = end
+        self._below = below
         self._check_from = check_from
 
     def __iter__(self) -> Iterator[tuple[int, BatchHeader]]:
@@ -51,7 +60,10 @@ class Walk:
                 self.fault = str(error)
                 return
             size = LENGTH_OVERHEAD + header.length
-            if header.base_offset < self.next_offset or header.last_offset_delta < 0:
+            if (
+                header.base_offset < self.next_offset
+                or not 0 <= header.last_offset_delta < self._below - header.base_offset
+            ):
                 self.fault = f"offset {header.base_offset} after offset {self.next_offset - 1}"
                 return
             if self.position + size > self._end:
