@@ -147,9 +147,10 @@ def run(
         )
         producing = Producing(broker.bootstrap, topic, PER_SECOND)
         for _ in range(kills):
-            counts = [len(one.of("commit")) for one in population.there]
-            broker.kill(f"coordinator/{group}")
+            broker.process_of(f"coordinator/{group}")
             killed = time.monotonic()
+            broker.kill(f"coordinator/{group}")
+            counts = [len(one.of("commit")) for one in population.there]
             first_kill = first_kill or killed
             if churn or chance.random() < 0.2:
                 # The next kill finds the group in the middle of something.
