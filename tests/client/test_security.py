@@ -113,7 +113,7 @@ def test_a_store_is_refused_with_the_command_that_converts_it(tmp_path, start, s
 def test_the_layer_for_kafka_python_ignores_no_security_setting():
     with pytest.raises(ValueError, match="did you mean ssl_cafile"):
         kafka.KafkaProducer(bootstrap_servers="127.0.0.1:1", security_protocol="SSL", ssl_ca_file="ca.pem")
-    with pytest.raises(kafka.errors.KafkaConfigurationError, match="needs security_protocol"):
+    with pytest.raises(kafka.errors.KafkaConfigurationError, match="sasl_plain_password needs security_protocol"):
         kafka.KafkaProducer(bootstrap_servers="127.0.0.1:1", sasl_plain_password="tea")
 
 

@@ -81,7 +81,7 @@ def taken(kind: str, known: set[str], configs: Mapping[str, Any]) -> dict[str, A
     if unknown:
         close = difflib.get_close_matches(next(iter(unknown)), known | CLIENT, 1)
         raise ValueError(f"Unrecognized configs: {unknown}" + (f"; did you mean {close[0]}?" if close else ""))
-    if configs.get("security_protocol") is None and (lone := next(filter(found.get, CREDENTIALS), None)):
+    if configs.get("security_protocol") is None and (lone := next(filter(configs.get, CREDENTIALS), None)):
         raise KafkaConfigurationError(
             f"{kind}: {lone} needs security_protocol: set it to SSL, SASL_SSL or SASL_PLAINTEXT"
         )
