@@ -33,7 +33,8 @@ def files(tmp_path_factory: pytest.TempPathFactory) -> Secrets:
 
 @pytest.fixture(scope="module")
 def broker(files: Secrets) -> Iterator[Broker]:
-    with secured_broker(files) as running:
+    """Processes start so slowly here that they would count as hung."""
+    with secured_broker(files, "[node]\nhung_ms = 0\n") as running:
         yield running
 
 

@@ -29,10 +29,19 @@ system_default = defaults
 [defaults]
 Options = KTLS
 """
+# A page fault is slow in the guest, so a forked process needs seconds to start. A node allows its first processes 5 s.
+SITE = """\
+import sys
+if sys.orig_argv[1:4] in (["-m", "logeion", "up"], ["-m", "logeion", "serve"]):
+    from logeion.actors.runtime.thespian_traps import multiproc
+    from logeion.actors.tree import command
+    multiproc.MAX_ADMIN_STARTUP_DELAY *= 10
+    command.CREATE_S *= 10
+"""
 INIT = """\
 #!/bin/sh
 export PATH=/usr/sbin:/usr/bin:/sbin:/bin LANG=C.UTF-8 HOME=/run/disk TMPDIR=/run/disk
-export OPENSSL_CONF={scratch}/openssl.cnf BUSYBOX={busybox}
+export OPENSSL_CONF={scratch}/openssl.cnf PYTHONPATH={scratch} BUSYBOX={busybox}
 (
     set -e
     mount -n -t proc proc /proc
@@ -80,6 +89,7 @@ def run(command: Sequence[str], folder: Path) -> int:
         scratch = Path(name)
         call("/sbin/mkfs.ext4", "-q", scratch / "disk", "2G")
         (scratch / "openssl.cnf").write_text(OPENSSL)
+        (scratch / "sitecustomize.py").write_text(SITE)
         (scratch / "output").touch()
         (scratch / "init").touch(0o700)
         (scratch / "init").write_text(
