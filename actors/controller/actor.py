@@ -490,7 +490,8 @@ class ControllerShell(Shell):
                 "node %d has committed other metadata than this node, and is ignored: a voter's disk was rolled back. "
                 "See docs/reliability.md, 'After a loss'", node,
             )  # fmt: skip
-            if self.member.leader >= 0:
+            # A follower may be the odd one itself: a leader's fork shows only with that leader's first commit.
+            if self.member.leader == self.spec.node:
                 self._ask(UnregisterNode(node=node, forked=True))
         return True
 

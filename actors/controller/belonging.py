@@ -44,6 +44,7 @@ class Belonging:
 
     def note(self, member: Member) -> bool:
         """More is committed. Returns whether ``seen`` has changed: after a start the member knows less at first."""
+        self.known(member)
         now, entry, raft = history.of(member.image, member.applied), self.seen.entry, member.raft
         if now.end <= self.seen.history.end and not now.contradicts(self.seen.history):
             return False
@@ -61,6 +62,8 @@ class Belonging:
         """Whether the sender has committed other metadata than this node."""
         if not isinstance(message, (*_STAMPED, Subscribe)):
             return False
+        if self._known and message.cluster and message.cluster != self._known:
+            return False  # the history of another cluster says nothing about ours
         return history.decode(message.history).contradicts(self.seen.history)
 
     def cuts_committed(self, member: Member, message: Message) -> bool:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import pytest
 
 from logeion.actors.controller import history
+from logeion.actors.controller.belonging import Belonging, Seen
+from logeion.actors.messages import Subscribe
 from logeion.actors.metadata import MetadataImage
 from tests.sim.bad_disk import restore, snapshot
 from tests.sim.quorum_judge import DIRECTORY
@@ -70,10 +72,8 @@ def test_the_nodes_that_return_later_remove_nothing_and_the_loss_is_noted(same_t
     stage.wait(lambda: stage.controller().image.partition(*stage.key).isr == [1, 2, 3])
 
 
-def test_a_forked_leader_cuts_nothing_before_its_first_commit():
-    stage = rolled_back(1)
-    forget_history(stage)
-    before = logs(stage.hosts[1])
+def fork_without_a_commit(stage):
+    """Nodes 2 and 3 have just elected a leader. Returns its follower."""
     stage.isolate(1)
     for host in stage.hosts.values():
         host.start()
@@ -86,7 +86,14 @@ def test_a_forked_leader_cuts_nothing_before_its_first_commit():
         [leader] = leaders()
         stage.hosts[leader].processes["controller"].kill()
     stage.wait(leaders)
-    stage.down(5 - leaders()[0])
+    return 5 - leaders()[0]
+
+
+def test_a_forked_leader_cuts_nothing_before_its_first_commit():
+    stage = rolled_back(1)
+    forget_history(stage)
+    before = logs(stage.hosts[1])
+    stage.down(fork_without_a_commit(stage))
     stage.network.heal()
     stage.run(stage.engine.time + 5)
     after = logs(stage.hosts[1])
@@ -118,3 +125,23 @@ def test_a_history_is_bounded_and_contradicts_none_of_its_own_earlier_states():
     assert len(states[-1].parts) == history.PARTS_MAX
     assert not any(states[-1].contradicts(one) or one.contradicts(states[-1]) for one in states)
     assert history.History(states[-9].end + 6, states[-9].parts).contradicts(states[-1])
+
+
+def test_a_node_of_another_cluster_is_no_fork():
+    belonging = Belonging("ours", Seen(history.History(20, ((10, 1),))))
+    stamp = Belonging("", Seen(history.History(20, ((10, 2),)))).stamp
+    assert belonging.is_forked(Subscribe(from_offset=0, cluster="ours", history=stamp))
+    assert not belonging.is_forked(Subscribe(from_offset=0, cluster="theirs", history=stamp))
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_a_node_that_has_followed_the_forked_leader_does_not_put_that_leader_out(seed):
+    stage = rolled_back(seed)
+    forget_history(stage)
+    follower = fork_without_a_commit(stage)
+    stage.network.heal()
+    stage.isolate(follower)
+    stage.run(stage.engine.time + 0.3)
+    stage.network.heal()
+    stage.run(stage.engine.time + 15)
+    assert list(stage.controller().image.losses) == ["node 1"]
