@@ -73,11 +73,13 @@ class Survey:
         # Whether the checkpoint of the log start, which has no CRC, contradicts the state file.
         self.start_wrong: bool = names.LOG_START in self.sizes and self.state is not None
         self.start_wrong &= deleted is None or deleted > stated
+        self.epochs: EpochCache | None = store.decoded(names.EPOCHS, EpochCache.decode, 1 << 24)
         if bases and self.state is None:
-            self.start = max(self.start, bases[0])
+            # A power cut can take the state file. The first leader epoch then tells where the log began.
+            known = self.epochs.entries if self.epochs and point else []
+            self.start = max(self.start, min(known[0][1], bases[0]) if known else bases[0])
         self.bases: list[int] = bases[max(bisect_right(bases, self.start) - 1, 0) :]
         self.gaps_end: int = gaps.end(store, compact=config.compact)
-        self.epochs: EpochCache | None = store.decoded(names.EPOCHS, EpochCache.decode, 1 << 24)
         # Whether batches have shown that the file of the leader epochs is wrong.
         self.epochs_wrong: bool = self.epochs is None and names.EPOCHS in self.sizes
 
