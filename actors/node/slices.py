@@ -91,6 +91,7 @@ class Dirty:
         self.everything: bool = False
         self._keys: dict[Key, None] = {}
         self._brokers: set[int] = set()
+        self._losses: list[str] = []
 
     def note(self, record: MetadataRecord) -> None:
         """This record has been applied."""
@@ -99,13 +100,19 @@ class Dirty:
                 self._keys[record.topic_id, record.partition] = None
             case BrokerRegistered() | BrokerChanged():
                 self._brokers.add(record.node)
-            case ConfigChanged() if record.key in _THROTTLES or record.resource == LOSS:
+            case ConfigChanged() if record.resource == LOSS:
+                self._losses.append(record.key)
+            case ConfigChanged() if record.key in _THROTTLES:
                 self.everything = True
             case _:
                 pass
 
     def take(self, keys: Iterable[Key], image: MetadataImage) -> list[Key]:
         """The keys whose slices may have changed. These keys count as clean from now on."""
+        while self._losses:
+            name, _, partition = self._losses.pop().rpartition("-")
+            if (topic := image.topic(name)) is not None:
+                self._keys[topic.topic_id, int(partition)] = None
         found = list(self._keys)
         if self.everything:
             found = list(keys)
