@@ -97,9 +97,10 @@ def change(
     ranks = comparison.ranks(ends, epoch_gap)
     doubted = (*state.restarted, *restarted) if len(replicas) > 1 else ()
     candidates = in_sync or _candidates(image, rules, elr, doubted, ranks)
-    last_resort = _last_resort(replicas, adding, rules, ordered=unclean)
-    # A member whose log is not known yet is better than a replica that was out of sync.
-    last_resort = sorted(comparison.best_first(last_resort, ranks), key=lambda node: node in ranks or node not in elr)
+    last_resort = comparison.best_first(_last_resort(replicas, adding, rules, ordered=unclean), ranks)
+    if not any(node in ranks and image.eligible(node) for node in elr):
+        # A member without a report may be unable to open its log. It is still better than a replica out of sync.
+        last_resort.sort(key=lambda node: node not in elr)
     if not in_sync and not elr:
         last_resort = [*last_known, *last_resort]
     leader, kind = _elect(image, state.leader, in_sync, candidates, barred, preferred, last_resort)

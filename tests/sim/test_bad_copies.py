@@ -7,6 +7,8 @@ from itertools import permutations
 import pytest
 
 from logeion.actors import messages as m
+from logeion.actors.metadata import LOSS, ConfigChanged
+from logeion.actors.node.slices import Dirty
 from logeion.actors.partition.replication import Replication
 from logeion.log import names
 from logeion.wire.batch import iter_headers
@@ -125,7 +127,7 @@ def test_a_flip_outside_the_crc_of_the_last_batch_loses_no_record(at, bit):
     stage.restored()
 
 
-def test_a_write_that_is_torn_in_its_middle_does_not_leave_the_election_to_a_short_copy():
+def torn_copy_and_a_node_away():
     stage = Rotting(scrub_ms=0, assigned=[1, 2, 3])
     stage.down(3)
     stage.wait(lambda: stage.isr == [1, 2])
@@ -134,6 +136,11 @@ def test_a_write_that_is_torn_in_its_middle_does_not_leave_the_election_to_a_sho
         stage.append(stage.leader())
     cut_power(stage, (1,))
     stage.flip(1, -1, len(stage.files(2)[stage.segments(2)[-1]].data) + 65)
+    return stage
+
+
+def test_a_write_that_is_torn_in_its_middle_does_not_leave_the_election_to_a_short_copy():
+    stage = torn_copy_and_a_node_away()
     stage.shorten(2, -1, -5)
     start(stage, 1, 2)
     assert "damaged" in stage.files(1)
@@ -167,3 +174,27 @@ def test_the_records_of_a_leader_in_between_do_not_win_by_their_newer_epoch(monk
     monkeypatch.setattr(Replication, "_may_inherit", lambda *arguments: True)
     with pytest.raises(Violated, match="I2"):
         roll_back_to_the_records_of_a_leader_in_between()
+
+
+@pytest.mark.parametrize("bad", [1, 2])
+def test_a_lost_first_segment_is_not_taken_for_retention_after_a_power_cut(bad):
+    stage = Rotting(scrub_ms=0, assigned=[1, 2, 3])
+    cut_power(stage)
+    del stage.files(bad)[stage.segments(bad)[0]]
+    start(stage, 1, 2, 3)
+    stage.restored()
+
+
+def test_an_operator_does_not_get_the_member_that_cannot_open_its_log():
+    stage = torn_copy_and_a_node_away()
+    start(stage, 1, 2)
+    stage.faults.ask_controller(m.ElectLeaders(unclean=True))
+    assert stage.leader().host == 2
+    stage.send(stage.writer)
+
+
+def test_a_loss_renews_the_slice_of_its_own_partition_only():
+    stage, dirty = Stage(), Dirty()
+    for subject in ("t-0", "node 2", "deleted-0"):
+        dirty.note(ConfigChanged(resource=LOSS, name="", key=subject, value="lost"))
+    assert dirty.take([stage.key, ("other", 0)], stage.judge.image) == [stage.key]
