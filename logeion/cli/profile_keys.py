@@ -15,6 +15,7 @@ from logeion.client.kafka_names import JAAS, RENAMED
 from logeion.wire.errors import ConfigError
 
 _ADDRESS = re.compile(r"(?<!re)bootstrap\W*(server|controller|url|=)|\b(brokers?(.list)?|zookeeper.connect)\W*=")
+_HOST_KEY = re.compile(r"(host|host.?name|server|url|endpoint)s?|address(es)?|port")
 _HOST_AND_PORT = re.compile(r"\w:\d{2,5}\b")
 # Keys about other servers than the brokers.
 _ELSEWHERE = re.compile(r"registry|\blisteners?\b|^(basic|bearer)\.auth|^(rest|ksql|confluent|database)\.")
@@ -25,11 +26,12 @@ _DECIDING = (
     JAAS,
     *(name for name in RENAMED if name.startswith(("ssl.", "sasl."))),
 )
-# The passwords of stores, which PEM files do not have; the tuning of Java's libraries; and Kerberos, whose mechanism
-# is refused.
+# The passwords of stores, which PEM files do not have; the tuning of Java's libraries; Kerberos, whose mechanism is
+# refused; and what only brokers read.
 _HARMLESS = re.compile(
     r"ssl\.((key|trust)store\.password|(key|trust)manager\.algorithm|secure\.random\.implementation)"
     r"|sasl\.(kerberos|login\.(refresh|retry|connect|read))\..*"
+    r"|(security|sasl\.mechanism)\.inter\.broker\.protocol|sasl\.enabled\.mechanisms|ssl\.client\.auth"
 )
 # How another client gets its token. A profile's token file replaces that.
 _TOKEN_SOURCE = re.compile(r"sasl\.(oauthbearer|login|jaas\.config)\.(?!extension).*")
@@ -46,6 +48,7 @@ def meant_as_address(properties: Mapping[str, str]) -> str | None:
         name = dotted(key)
         if (
             _ADDRESS.search(dotted(f"{key}={value}"))
+            or _HOST_KEY.fullmatch(name)
             or difflib.get_close_matches(name, ["bootstrap.servers", "metadata.broker.list"], cutoff=0.85)
             or (
                 not (_ELSEWHERE.search(name) or re.match(r"(ssl|sasl|admin|client|group|transactional)\.", name))
@@ -55,6 +58,16 @@ def meant_as_address(properties: Mapping[str, str]) -> str | None:
         ):
             return key
     return None
+
+
+def check_spellings(properties: Mapping[str, str]) -> None:
+    """Raises ConfigError if two spellings of a security setting differ. Kafka's tools would read only one of them."""
+    first: dict[str, str] = {}
+    for key, value in properties.items():
+        name = dotted(key)
+        decides = name.startswith(("ssl.", "sasl.")) or name in _DECIDING
+        if decides and properties[other := first.setdefault(name, key)] != value:
+            raise ConfigError(f"{other} and {key} differ: leave one out")
 
 
 def check_unread(unread: Mapping[str, Any], written: Collection[str], settings: Mapping[str, Any]) -> None:

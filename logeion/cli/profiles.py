@@ -65,9 +65,10 @@ class Profile:
         from logeion.client.settings import ClientSettings, checked
         from logeion.errors import ConfigError
 
-        from .profile_keys import check_unread
+        from .profile_keys import check_spellings, check_unread
 
         try:
+            check_spellings(self.properties)
             config = translated({key: value for key, value in self.values.items() if key not in ADDRESS_KEYS})
             config.pop(ADMIN_TOKEN, None)
             if self.bootstrap:
