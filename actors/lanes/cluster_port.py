@@ -77,8 +77,14 @@ def load_secret(config: Config) -> bytes:
     secret = read_file("cluster.secret_file", name, secret=True).strip()
     with contextlib.suppress(FileNotFoundError):
         found = os.stat(name)
-        if found.st_uid not in (0, os.geteuid()) and found.st_gid not in (os.getegid(), *os.getgroups()):
-            raise ConfigError(f"cluster.secret_file {name} belongs to another user (uid {found.st_uid}); chown it")
+        if found.st_gid not in (os.getegid(), *os.getgroups()):
+            if found.st_uid not in (0, os.geteuid()):
+                raise ConfigError(f"cluster.secret_file {name} belongs to another user (uid {found.st_uid}); chown it")
+            if found.st_gid != 0 and found.st_mode & 0o070:
+                raise ConfigError(
+                    f"cluster.secret_file {name} is open to a group that is not the node's (gid {found.st_gid}); "
+                    f"chmod 600 {name}"
+                )
     if not SECRET_MIN <= len(secret) <= SECRET_MAX:
         raise ConfigError(
             f"cluster.secret_file {name} holds {len(secret)} bytes; {SECRET_MIN} to {SECRET_MAX} are wanted, "

@@ -115,3 +115,16 @@ def test_a_secret_of_root_is_read_by_its_group(volume: Path) -> None:
         assert load_secret(config) == b"s" * 32
     with as_user(group=GROUP + 1), pytest.raises(ConfigError, match=f"Permission denied.*gid {GROUP + 1}"):
         load_secret(config)
+
+
+def test_a_secret_that_a_foreign_group_can_read_is_refused(volume: Path) -> None:
+    secret = volume / "secret"
+    secret.write_text("s" * 32)
+    os.chown(secret, USER, GROUP + 1)
+    config = Config(cluster=ClusterSection(secret_file=str(secret)))
+    with as_user():
+        secret.chmod(0o600)
+        assert load_secret(config) == b"s" * 32
+        secret.chmod(0o640)
+        with pytest.raises(ConfigError, match=f"not the node's .gid {GROUP + 1}"):
+            load_secret(config)
