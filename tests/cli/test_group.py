@@ -118,7 +118,7 @@ def test_a_mistyped_group_is_refused_and_the_nearest_named(bootstrap: str, comma
 
 def test_a_reset_of_a_partition_that_is_not_there_is_refused(bootstrap: str) -> None:
     topic_with(bootstrap, "single", 1)
-    refused = logeion(bootstrap, "group", "reset", "stale", "-t", "single:7", "--to-earliest")
+    refused = logeion(bootstrap, "group", "reset", "stale", "-t", "single:7", "--to-earliest", "--timeout", "3600")
     assert refused.returncode == 3 and "has 1 partition, but no partition 7" in refused.stderr
 
 

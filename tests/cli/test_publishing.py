@@ -180,7 +180,7 @@ def test_files_of_windows_are_read_right_and_what_was_changed_is_said(bootstrap:
 
 @pytest.mark.parametrize("command", [["consume"], ["consume", "--follow"], ["topic", "describe"], ["topic", "config"]])
 def test_a_mistyped_topic_is_refused_and_the_nearest_named(bootstrap: str, command: list[str]) -> None:
-    code, _, err = run(bootstrap, *command, "ordres")
+    code, _, err = run(bootstrap, *command, "ordres", "--timeout", "3600")  # it must not wait for the topic
     assert code == 3
     assert err.splitlines() == [
         "error: there is no topic 'ordres'; did you mean 'orders'?",
