@@ -76,8 +76,12 @@ class Survey:
         self.epochs: EpochCache | None = store.decoded(names.EPOCHS, EpochCache.decode, 1 << 24)
         if bases and self.state is None:
             # A power cut can take the state file. The first leader epoch then tells where the log began.
-            known = self.epochs.entries if self.epochs and point else []
-            self.start = max(self.start, min(known[0][1], bases[0]) if known else bases[0])
+            began = bases[0]
+            if self.epochs and self.epochs.entries and (point or told):
+                began = min(self.epochs.entries[0][1], began)
+            elif self.recovery_point > began and config.flush == "ack":
+                began = 0  # the epochs were synced before the recovery point, so no power cut has taken them
+            self.start = max(self.start, began)
         self.bases: list[int] = bases[max(bisect_right(bases, self.start) - 1, 0) :]
         self.gaps_end: int = gaps.end(store, compact=config.compact)
         # Whether batches have shown that the file of the leader epochs is wrong.

@@ -177,10 +177,12 @@ def test_the_records_of_a_leader_in_between_do_not_win_by_their_newer_epoch(monk
 
 
 @pytest.mark.parametrize("bad", [1, 2])
-def test_a_lost_first_segment_is_not_taken_for_retention_after_a_power_cut(bad):
+@pytest.mark.parametrize("also", [None, names.EPOCHS])
+def test_a_lost_first_segment_is_not_taken_for_retention_after_a_power_cut(bad, also):
     stage = Rotting(scrub_ms=0, assigned=[1, 2, 3])
     cut_power(stage)
     del stage.files(bad)[stage.segments(bad)[0]]
+    stage.files(bad).pop(also, None)
     start(stage, 1, 2, 3)
     stage.restored()
 
