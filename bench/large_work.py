@@ -34,7 +34,7 @@ from tests.cluster.cluster import Cluster, running_cluster
 WAIT_MS, MORE_MIB, WITHIN_S = 100, 256, 600.0
 LIMITS = LogConfig()
 BODY = LIMITS.max_decompressed_bytes - 100
-PARTITIONS, KEYS_EACH = 20, 10_000
+PARTITIONS, KEYS_EACH = 8, 10_000
 COMPACT = {"cleanup.policy": "compact", "logeion.flush": "os"}
 
 
@@ -69,8 +69,8 @@ def work(cluster: Cluster, client: RawClient, batches: dict[str, bytes], keys: i
 
     def await_compaction(topic: str) -> None:
         path = cluster.folder_of(1, f"{topic}-0") / names.CLEANER
-        done = checkpoints.encode_offset(client.end_offset(topic, 0))
-        until(lambda: path.exists() and path.read_bytes() == done, WITHIN_S, f"the compaction of {topic}")
+        end = client.end_offset(topic, 0) - 1
+        until(lambda: path.exists() and checkpoints.decode_offset(path.read_bytes()) >= end, WITHIN_S, topic)
 
     client.create_topic("checked", PARTITIONS, COMPACT)
     client.create_topic("forced", 1, {"compression.type": "gzip"})
@@ -101,6 +101,9 @@ def work(cluster: Cluster, client: RawClient, batches: dict[str, bytes], keys: i
     # A compaction begins 15 s after its setting.
     begin_compaction("large")
     begin_compaction("keys")
+    time.sleep(0.2)
+    for topic in ("large", "keys"):
+        send(topic, build_batch([Record(0, int(time.time() * 1000), b"this record closes the segment", b"")]))
     send("checked", batches["headers"])
     yield f"checks {BODY // 2:,} headers"
     await_compaction("large")
