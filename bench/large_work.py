@@ -132,6 +132,7 @@ def main() -> None:
         client.create_topic("quiet", 1, {"logeion.flush": "os"})
         worker = cluster.leader("quiet-0").pid
         with Numbered(cluster.bootstrap, "quiet", 1, 100) as load:
+            until(lambda: load.waits, WITHIN_S, "the start of the quiet producer")
             began, used, idle_mib = time.monotonic(), 0.0, peak_mib(worker)
             for name in work(cluster, client, batches, options.keys):
                 cpu_s = -used + (used := cpu_seconds(worker))
