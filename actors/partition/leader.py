@@ -139,7 +139,7 @@ class LeaderService:
         self._fatal = fatal
         self._propose = propose
         self._mail: list[Mail] = []
-        self._inspections = Inspections(log, system, self._accept, self._refuse)
+        self._inspections = Inspections(log, system, self._accept, self._turn_away)
         self._pacer = system.pacer
         # None until the first search by time.
         self._searches: Line | None = None
@@ -292,6 +292,10 @@ class LeaderService:
 
     def _refuse(self, mail: Mail, error: KafkaError) -> None:
         self._run([Refuse(mail, refusal(error, self.machine.epoch))])
+
+    def _turn_away(self, mail: Mail, error: KafkaError) -> None:
+        self.writer.remember_early(mail)
+        self._refuse(mail, error)
 
     def _post(self, mail: Mail) -> None:
         """All that is posted in one turn of the loop is written together."""

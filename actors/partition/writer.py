@@ -81,6 +81,14 @@ class Writer:
             if header.producer_id >= 0 and self._log.producers.check(header) is None:
                 self._refusals.note((None, header.producer_id, header.producer_epoch), header.base_sequence)
 
+    def remember_early(self, mail: Mail) -> None:
+        """The same for a batch that is refused while earlier ones wait, so that the log cannot judge its sequence."""
+        assert isinstance(mail.batch, Batch)
+        with contextlib.suppress(CorruptMessageError):
+            header = read_header(mail.batch.frame.view)
+            if header.producer_id >= 0:
+                self._refusals.note((None, header.producer_id, header.producer_epoch), header.base_sequence)
+
     def _check_room(self, mail: Mail, header: BatchHeader) -> None:
         """Producers have no room. Raise ``KafkaStorageError``, except for a duplicate or a coordinator with room."""
         if mail.writer:
@@ -101,7 +109,7 @@ class Writer:
             self._refusals.note(producer, header.base_sequence)
             raise NotEnoughReplicasError(
                 f"a batch of producer {header.producer_id} before this one was refused when too few replicas were in "
-                "sync, or the disk was full: send that one first"
+                "sync, or the disk or a queue was full: send that one first"
             )
 
     def write(self, mail: Sequence[Mail], now_ms: int) -> tuple[list[Written | KafkaError], StorageError | None]:

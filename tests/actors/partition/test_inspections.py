@@ -51,3 +51,20 @@ async def test_batches_and_searches_past_the_limits_get_an_error_that_clients_re
             assert (taken.base_offset, refused.code, (await ask(lane, append(), SMALL)).base_offset) == (0, 19, 2)
             found, refused = await asyncio.gather(*(ask(lane, m.FindOffset(epoch=1, timestamp=2)) for _ in range(2)))
             assert (found.offset, refused.code) == (1, 7)
+
+
+@running
+async def test_no_batch_passes_one_of_its_producer_that_found_the_queue_full(tmp_path: Path) -> None:
+    """After OUT_OF_ORDER_SEQUENCE_NUMBER some clients send everything again under a new epoch."""
+    async with serving(tmp_path, cleanup_policy="compact") as (_service, lane, _ended):
+
+        def send(sequence: int, size: int = 1) -> asyncio.Future[Any]:
+            records = [Record(0, 1, b"k", bytes(size))]
+            batch = build_batch(records, codec=1, producer_id=7, producer_epoch=0, base_sequence=sequence)
+            return ask(lane, append(), batch)
+
+        await send(0)
+        with patch.object(inspections, "BYTES_MAX", 1):
+            taken, refused = await asyncio.gather(send(1, 2**21), send(2))
+        assert (taken.base_offset, refused.code, (await send(3)).code) == (1, 19, 19)
+        assert [(await send(sequence)).base_offset for sequence in (2, 3)] == [2, 3]
