@@ -31,7 +31,7 @@ DESCRIPTORS_MAX = 1 << 20
 _libc = ctypes.CDLL(None, use_errno=True)
 _libc.sync_file_range.argtypes = (ctypes.c_int, ctypes.c_int64, ctypes.c_int64, ctypes.c_uint)
 SYNC_FILE_RANGE_WAIT_BEFORE, SYNC_FILE_RANGE_WRITE = 1, 2
-EXT4_SUPER_MAGIC = 0xEF53
+EXT4_SUPER_MAGIC, OVERLAYFS_SUPER_MAGIC = 0xEF53, 0x794C7630
 # Kernels before 5.8 lose what syncfs should report of files, and some later ones what it should report of the journal.
 SYNCFS_SINCE = 6
 # What an old kernel, a container's filter or a file system answers to a call that it does not offer.
@@ -400,7 +400,7 @@ def sync_data(fd: int) -> None:
 
 
 def _check_journal(fd: int) -> None:
-    """Raise ``OSError`` if this file is on an ext4 whose journal has failed.
+    """Raise ``OSError`` if this file is on an ext4 whose journal has failed, also through a container's overlay.
 
     Only a sync that waits for a failing commit gets its error. A later sync succeeds, although its file's new size was
     in that commit. Removing an attribute that does not exist needs a working journal, and changes nothing.
@@ -408,7 +408,9 @@ def _check_journal(fd: int) -> None:
     try:
         os.removexattr(fd, "user.logeion.absent")
     except OSError as error:
-        if error.errno not in (errno.EROFS, errno.EIO) or not _is_ext4(f"/proc/self/fd/{fd}"):
+        if error.errno not in (errno.EROFS, errno.EIO):
+            return
+        if _file_system(f"/proc/self/fd/{fd}") not in (EXT4_SUPER_MAGIC, OVERLAYFS_SUPER_MAGIC):
             return
         if not os.fstatvfs(fd).f_flag & os.ST_RDONLY:
             raise
@@ -424,12 +426,12 @@ def begin_writing(fd: int) -> None:
 def can_sync_all(path: str) -> bool:
     """Whether ``sync_all`` makes this directory's file system durable and reports every error: ext4 on a recent
     kernel."""
-    return int(os.uname().release.partition(".")[0]) >= SYNCFS_SINCE and _is_ext4(path)
+    return int(os.uname().release.partition(".")[0]) >= SYNCFS_SINCE and _file_system(path) == EXT4_SUPER_MAGIC
 
 
-def _is_ext4(path: str) -> bool:
+def _file_system(path: str) -> int:
     found = (ctypes.c_long * 64)()  # a struct statfs, which begins with the type of the file system
-    return _libc.statfs(os.fsencode(path), found) == 0 and found[0] == EXT4_SUPER_MAGIC
+    return int(found[0]) if _libc.statfs(os.fsencode(path), found) == 0 else 0
 
 
 def sync_all(path: str) -> None:

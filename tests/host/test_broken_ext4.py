@@ -154,3 +154,17 @@ def test_a_directory_that_was_mounted_read_only_can_be_synced(disk: Ext4, option
     disk.remount(options)
     assert os.statvfs(disk.root).f_flag & os.ST_RDONLY
     disk.sync_dir(str(disk.root))
+
+
+@pytest.mark.parametrize(("disk", "fault"), FAULTS, indirect=["disk"])
+def test_a_sync_fails_in_a_container_without_a_volume(disk: Ext4, fault: str) -> None:
+    script = 'cd "$0" && mkdir -p l/old u w top && mount -t overlay -o lowerdir=l,upperdir=u,workdir=w overlay top'
+    run("nsenter", "-m", "-t", str(disk.holder), "sh", "-c", script, disk.image.with_name("disk"))
+    disk.sync_dir(str(disk.root / "top/old"))
+    with (disk.root / "top/segment").open("wb", buffering=0) as file:
+        file.write(b"first")
+        disk.fdatasync(file.fileno())
+        file.write(b"second")
+        disk.fault = fault
+        with pytest.raises(OSError, match=r"Input/output error|Read-only"):
+            disk.fdatasync(file.fileno())

@@ -19,7 +19,8 @@ from tests.matrix.pythons import CACHE, SetupError, call
 
 HOME = CACHE / "user-mode-linux"
 LIMIT_S = 1200
-MODULES = ("loop", "gcm", "ctr", "ghash-generic", "tls", "vfat", "nls_cp437", "nls_ascii", "nls_iso8859-1", "nls_utf8")
+FAT = ("vfat", "nls_cp437", "nls_ascii", "nls_iso8859-1", "nls_utf8")
+MODULES = ("loop", "overlay", "gcm", "ctr", "ghash-generic", "tls", *FAT)
 OPENSSL = """\
 openssl_conf = all
 [all]
