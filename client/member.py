@@ -11,6 +11,7 @@ import asyncio
 import contextlib
 import inspect
 import logging
+import weakref
 from collections.abc import Callable, Coroutine, Mapping
 from typing import Any, cast
 
@@ -49,6 +50,8 @@ CLOSE_S, LAST_COMMIT_S, LEAVE_S = 5.0, 3.0, 2.0
 GIVE_UP_S = 5.0
 log: logging.Logger = logging.getLogger("logeion.client")
 Callback = Callable[[list[TopicPartition]], object]
+# The members in this process. Unlike a WeakSet, this can be listed while another thread adds to it.
+_members: weakref.WeakValueDictionary[int, GroupMember] = weakref.WeakValueDictionary()
 
 
 class GroupMember(abc.ABC):
@@ -99,6 +102,7 @@ class GroupMember(abc.ABC):
 
     def start(self) -> None:
         """Joins the group, in the background."""
+        _members[id(self)] = self
         self._task = asyncio.create_task(self._live())
         self._task.add_done_callback(self._ended)
 
@@ -155,6 +159,16 @@ class GroupMember(abc.ABC):
             for one in self._consumer.positions
             if (offset := one.progress) >= 0 and offset != one.committed and known.is_still(one.tp.topic, one.topic_id)
         }
+
+    @staticmethod
+    def note_chosen(cluster: Cluster, group: str, offsets: Mapping[TopicPartition, CommittedOffset]) -> None:
+        """Tells the group's members in this process of committed offsets, so that ``standing`` repeats them."""
+        for reference in _members.valuerefs():
+            member = reference()
+            if member and (member.group, member._cluster.metadata.cluster_id) == (group, cluster.metadata.cluster_id):
+                for tp, one in offsets.items():
+                    if (position := member._consumer.at(tp)) is not None:
+                        position.stored = one.offset, one.metadata, one.leader_epoch
 
     def standing(self) -> dict[TopicPartition, CommittedOffset]:
         """The commit that changes nothing, for each partition with a valid position."""

@@ -52,15 +52,21 @@ class Source:
         """The consumer's current identity in its group."""
         return GroupIdentity(self._member.group, *self._member.identity[:3])
 
-    def choose(self, offsets: Offsets) -> None:
+    def choose(self, offsets: Mapping[TopicPartition, CommittedOffset]) -> None:
         """Notes offsets that the program sends for this group, so that no unchanged offset replaces them."""
-        for tp, one in offsets.items():
-            self._chosen[tp] = one if isinstance(one, CommittedOffset) else CommittedOffset(one)
+        self._chosen.update(offsets)
+
+    def _progress(self) -> dict[Position, int]:
+        """The uncommitted offsets. Progress over markers alone does not replace an offset that the program chose."""
+        return {one: at for one, at in self._member.uncommitted().items() if one.ahead or not self._is_chosen(one)}
+
+    def _is_chosen(self, position: Position) -> bool:
+        return position.tp in self._chosen or (position.stored is not None and position.stored[0] != position.settled)
 
     def has_moved(self) -> bool:
         """Whether the consumer has read anything that is not committed."""
         self._consumer.finish()
-        return bool(self._member.uncommitted()) or any(one.ahead for one in self._member.given_up.values())
+        return bool(self._progress()) or any(one.ahead for one in self._member.given_up.values())
 
     def offsets(self) -> Offsets:
         """The offsets after all records that were handed out, in all of the consumer's partitions.
@@ -72,7 +78,7 @@ class Source:
         member has joined again, or has no partition left.
         """
         self._consumer.finish()
-        self._sent = self._member.uncommitted()
+        self._sent = self._progress()
         lost = [one for one in self._member.given_up.values() if one.ahead]
         if self.identity.generation < 0:
             lost += self._consumer.reader.positions
@@ -89,9 +95,6 @@ class Source:
 
     def committed(self) -> None:
         """Notes that the last ``offsets`` are committed."""
-        for tp, chosen in self._chosen.items():
-            if (reading := self._consumer.reader.at(tp)) is not None:
-                reading.stored = chosen.offset, chosen.metadata, chosen.leader_epoch
         for position, offset in self._sent.items():
             before = position.settled
             for one in (position, self._consumer.reader.at(position.tp)):  # a pause replaces the Position

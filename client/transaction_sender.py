@@ -20,7 +20,10 @@ from .errors import (
     TransactionFatalError,
     TransactionPendingError,
 )
+from .groups import CommittedOffset
+from .member import GroupMember
 from .placement import Placement
+from .positions import TopicPartition
 from .sender import PRODUCE, Sender, log
 from .transaction_accumulator import TransactionAccumulator
 from .transaction_offsets import GroupIdentity, Offsets, Source
@@ -51,6 +54,7 @@ class TransactionSender(Sender):
         self._ask = requests
         self._turn = asyncio.Lock()  # one call at a time
         self._sources: Sequence[Source] = ()
+        self._chosen: dict[str, dict[TopicPartition, CommittedOffset]] = {}  # by group, in this transaction
         self._adding: asyncio.Task[None] | None = None
 
     async def init(self) -> None:
@@ -72,7 +76,7 @@ class TransactionSender(Sender):
                 if isinstance(error, TransactionPendingError):
                     raise TransactionFailedError(error.message, "begin the transaction again") from error.__cause__
                 raise
-            self._sources = sources
+            self._sources, self._chosen = sources, {}
             self.state.begin()
 
     async def send_offsets(self, offsets: Offsets, group: str | GroupIdentity) -> None:
@@ -81,9 +85,12 @@ class TransactionSender(Sender):
             self._expect("send offsets", Phase.OPEN)
             self.state.raise_failure()
             member = GroupIdentity(group) if isinstance(group, str) else group
+            chosen = self._chosen.setdefault(member.group, {})
+            for tp, one in offsets.items():
+                chosen[tp] = one if isinstance(one, CommittedOffset) else CommittedOffset(one)
             for source in self._sources:
                 if source.identity.group == member.group:
-                    source.choose(offsets)
+                    source.choose(chosen)
             try:
                 await self._ask.commit_offsets(offsets, member)
             except LogeionError as error:
@@ -107,6 +114,8 @@ class TransactionSender(Sender):
                 await self._ask.end(commit=True)
             except LogeionError as error:
                 raise self.state.refused("commit_transaction", error) from error
+            for group, chosen in self._chosen.items():
+                GroupMember.note_chosen(self._cluster, group, chosen)
             for source in self._sources:
                 source.committed()
             self._sources = ()

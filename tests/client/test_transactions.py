@@ -233,6 +233,45 @@ def test_an_unchanged_offset_does_not_replace_a_chosen_one(client: logeion.Clien
         assert consumer.committed() == {(name, 0): 0, (name, 1): 5}
 
 
+def test_an_offset_that_was_chosen_without_the_consumer_stays(client: logeion.Client, name: str) -> None:
+    with member(client, name, name) as consumer, client.producer(transactional_id=name) as producer:
+        until(lambda: consumer.poll(0.05) or consumer.assignment, 30)
+        for offset, end in ((5, producer.commit_transaction), (7, producer.abort_transaction)):
+            producer.begin_transaction()
+            producer.send_offsets_to_transaction({TopicPartition(name, 1): offset}, name)
+            end()
+        for _ in range(2):
+            with producer.transaction(consumer):
+                producer.send(name, b"timer", partition=0)
+            assert consumer.committed()[name, 1] == 5
+
+
+def test_only_records_replace_a_chosen_offset_and_markers_do_not(kafka_bootstrap: str, name: str) -> None:
+    async def work() -> None:
+        async with (
+            logeion.aio.connect(kafka_bootstrap) as client,
+            client.producer(transactional_id=name) as producer,
+            member(client, name, name) as consumer,
+        ):
+            await producer.begin_transaction()
+            await producer.send(name, b"aborted", partition=1)
+            await producer.abort_transaction()
+            reading = asyncio.create_task(consumer.batch(1))
+            while 2 not in consumer.member.uncommitted().values():
+                await asyncio.wait([reading], timeout=0.01)
+            reading.cancel()
+            async with producer.transaction(consumer):
+                await producer.send_offsets_to_transaction({TopicPartition(name, 1): 9}, name)
+            async with producer.transaction(consumer):
+                await producer.send(name, b"record", partition=1)
+            assert (await consumer.committed())[name, 1] == 9
+            async with producer.transaction(consumer):
+                await consumer.batch(1)
+            assert (await consumer.committed())[name, 1] in (3, 4)
+
+    asyncio.run(work())
+
+
 def test_the_error_for_a_forgotten_producer_names_the_expiry() -> None:
     failure = TransactionState("idle").fail(errors.InvalidProducerIdMappingError("EndTxn"))
     assert "transactional.id.expiration.ms" in failure.hint
