@@ -106,15 +106,24 @@ def test_a_signal_stops_cleanly_and_leaves_no_process_and_no_socket(broker: Brok
     assert not (broker.data / "run").exists() or not list((broker.data / "run").glob("*.sock"))
 
 
-def test_a_second_signal_ends_a_stop_that_hangs(broker: Broker) -> None:
-    os.kill(broker.pid_of("logeion[1] controller"), signal.SIGSTOP)
-    before = broker.processes()
-    os.kill(broker.pid, signal.SIGTERM)
-    until(lambda: not broker.pids("gateway"), STOP_S)
-    os.kill(broker.pid, signal.SIGTERM)
-    assert broker.process is not None
-    assert broker.process.wait(STOP_S) == 0
-    gone(before, 0.0)
+def test_a_second_signal_ends_a_stop_that_hangs(tmp_path: Path) -> None:
+    """The Supervisor does not run and does not count as hung, so nothing else ends this stop."""
+    (tmp_path / "patient.toml").write_text("[node]\nhung_ms = 3600000\n")
+    with running_broker(tmp_path, "--config", str(tmp_path / "patient.toml")) as broker:
+        before, supervisor = broker.processes(), broker.pid_of("supervisor")
+        os.kill(supervisor, signal.SIGSTOP)
+        until(lambda: psutil.Process(supervisor).status() == psutil.STATUS_STOPPED, STOP_S)
+        os.kill(broker.pid, signal.SIGTERM)
+        until(lambda: is_pending(supervisor, signal.SIGTERM), STOP_S, "the stop has begun")
+        os.kill(broker.pid, signal.SIGTERM)
+        assert broker.process is not None
+        assert broker.process.wait(STOP_S) == 0
+        gone(before, 0.0)
+
+
+def is_pending(pid: int, number: int) -> bool:
+    mask = Path(f"/proc/{pid}/status").read_text().partition("ShdPnd:")[2].split()[0]
+    return bool(int(mask, 16) & 1 << (number - 1))
 
 
 def test_all_listeners_are_on_loopback(broker: Broker) -> None:
