@@ -50,6 +50,8 @@ def of_host(where: str, host: HostFacts, *, has_data: bool = True) -> Iterator[F
     if has_data:
         yield from _of_disk(where, host)
     found = f"{host.load:.1f} on {count(host.cores, 'core')}"
+    if host.allowed_cores not in (None, host.cores):
+        found += f", of which Logeion may use {host.allowed_cores}"
     advice = "answers are late at this load: stop other work, or add cores"
     yield _judged(where, "load", found, advice, warning=host.load > LOAD_A_CORE * host.cores)
     for file, until in host.certificates.items():

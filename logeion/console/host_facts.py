@@ -14,6 +14,7 @@ from pathlib import Path
 
 import msgspec
 
+from logeion import host
 from logeion.log.names import SET_ASIDE
 
 
@@ -21,7 +22,8 @@ class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
     """``open_files`` is the hard limit, to which a node raises its own. Times are seconds since 1970.
 
     ``certificates`` has the end of each certificate file's validity; None if the file cannot be read. ``strays`` has
-    the bytes of each directory that the node has set aside.
+    the bytes of each directory that the node has set aside. ``cores`` and ``load`` are the whole host's, also in a
+    container. ``allowed_cores`` is what this process may use; older nodes do not tell it.
     """
 
     version: str
@@ -37,6 +39,7 @@ class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
     certificates: dict[str, float | None]
     now: float
     strays: dict[str, int] = {}
+    allowed_cores: int | None = None
 
 
 def host_facts(data_dir: str, cert_files: Iterable[str] = ()) -> HostFacts:
@@ -58,6 +61,7 @@ def host_facts(data_dir: str, cert_files: Iterable[str] = ()) -> HostFacts:
         certificates={file: valid_until(file) for file in cert_files if file},
         now=time.time(),
         strays=_strays(data),
+        allowed_cores=host.allowance()[0],
     )
 
 

@@ -38,6 +38,13 @@ def test_a_host_is_judged(change, expected):
     assert troubles(diagnosis.of_host("here", replace(host_facts("."), **GOOD | change))) == expected
 
 
+def test_the_cores_of_a_container_are_named_beside_the_load_of_its_host(monkeypatch):
+    monkeypatch.setattr("os.cpu_count", lambda: 64)
+    monkeypatch.setattr("logeion.host.allowance", lambda: (2, None))
+    findings = list(diagnosis.of_host("here", replace(host_facts("."), **GOOD | {"load": 30})))
+    assert "30.0 on 64 cores, of which Logeion may use 2" in str(findings) and not troubles(findings)
+
+
 def test_a_slow_answer_is_no_wrong_clock():
     assert diagnosis.of_clock("node 1", 101, asked=100, answered=110).verdict == "ok"
     assert diagnosis.of_clock("node 1", 95, asked=100, answered=110)[2:4] == ("warning", "5.0 s behind this host")
