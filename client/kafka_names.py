@@ -46,10 +46,12 @@ def translated(config: Mapping[str, Any]) -> dict[str, Any]:
                 found.pop(name, None)  # librdkafka's word for the system's authorities
             case "ssl.enabled.protocols" | "ssl.protocol":
                 versions = str(value).replace(",", " ").split()
-                if versions and not {"TLS", "TLSv1.2", "TLSv1.3"}.intersection(versions):
+                if versions and not {"SSL", "TLS", "TLSv1.2", "TLSv1.3"}.intersection(versions):
                     raise ConfigError(f"{name}={value}: only TLSv1.2 and TLSv1.3 are supported")
                 if name == "ssl.enabled.protocols" and "TLSv1.3" in versions and "TLSv1.2" not in versions:
                     found["ssl.min.version"] = "TLSv1.3"
+            case "ssl.ciphers" if written == "ssl.cipher.suites" and "TLS_" in str(value):
+                found |= _from_suites(str(value))
             case "sasl.jaas.config":
                 found |= _from_jaas(str(value))
             case "security.protocol" | "sasl.mechanism" if isinstance(value, str):
@@ -64,12 +66,24 @@ def translated(config: Mapping[str, Any]) -> dict[str, Any]:
                     advice = FROM_PKCS12 if str(value).upper() == "PKCS12" else FROM_JKS
                     raise ConfigError(f"{name}={value}: only PEM is read; {advice}")
             case "ssl.keystore.key" | "ssl.key.pem" | "ssl.keystore.certificate.chain" | "ssl.certificate.pem":
+                if not value:
+                    continue
                 raise ConfigError(
                     f"{name}: a key and its certificate are read only from a PEM file; name it by ssl.keystore.location"
                 )
             case _:
                 found[name] = value
     return found
+
+
+def _from_suites(text: str) -> dict[str, str]:
+    """Java's cipher suites under OpenSSL's names. Python cannot choose among the suites of TLS 1.3."""
+    names = []
+    for suite in re.findall(r"[^\s,:]+", text):
+        if not suite.startswith(("TLS_AES_", "TLS_CHACHA20_", "TLS_EMPTY_")):
+            short = re.sub(r"^TLS_(RSA_)?|WITH_|CBC_|(?<=AES)_|(?<=POLY1305)_SHA256", "", suite)
+            names.append(short.replace("_", "-"))
+    return {"ssl.ciphers": ":".join(names)} if names else {"ssl.min.version": "TLSv1.3"}
 
 
 def _from_jaas(text: str) -> dict[str, str]:

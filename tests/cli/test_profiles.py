@@ -161,6 +161,8 @@ def test_a_key_for_address_identity_or_security_that_is_not_read_is_refused(trie
         "schema.registry.url=localhost:8081\nschema.registry.ssl.truststore.location=a.jks\nbasic.auth.user.info=a:12",
         "security.protocol=SSL\nproducer.security.protocol=SSL\nssl.protocol=TLSv1.2\nssl.truststore.password=x",
         "security.protocol=SSL\nSECURITY_PROTOCOL=SSL\nsecurity.inter.broker.protocol=SSL\nssl.client.auth=required",
+        "security.protocol=SSL\nssl.protocol=SSL\nssl.keystore.certificate.chain=\nssl.keystore.key=",
+        "security.protocol=SSL\nssl.cipher.suites=TLS_AES_256_GCM_SHA384, TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384",
         JAVA + "ssl.provider=a\nsasl.kerberos.service.name=kafka\nsasl.oauthbearer.method=default",
         OAUTH + "sasl.oauthbearer.token.file=~/token",
     ],
@@ -182,3 +184,18 @@ def test_a_user_without_a_home_is_told_what_to_set(capsys, monkeypatch):
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setattr("pwd.getpwuid", {}.__getitem__)
     assert "set HOME" in run("profile", "ls", capsys=capsys)[2]
+
+
+@pytest.mark.parametrize(
+    ("suites", "ciphers"),
+    [
+        ("TLS_AES_128_GCM_SHA256, TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384", "ECDHE-RSA-AES256-GCM-SHA384"),
+        ("TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256", "ECDHE-ECDSA-CHACHA20-POLY1305"),
+        ("TLS_RSA_WITH_AES_128_CBC_SHA,TLS_DHE_RSA_WITH_AES_256_CBC_SHA256", "AES128-SHA:DHE-RSA-AES256-SHA256"),
+        ("HIGH:!aNULL", "HIGH:!aNULL"),
+        ("TLS_AES_256_GCM_SHA384,TLS_CHACHA20_POLY1305_SHA256", None),
+    ],
+)
+def test_the_cipher_suites_of_java_get_the_names_of_openssl(suites, ciphers):
+    expected = {"ssl.ciphers": ciphers} if ciphers else {"ssl.min.version": "TLSv1.3"}
+    assert translated({"ssl.cipher.suites": suites}) == expected
