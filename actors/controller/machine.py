@@ -509,19 +509,18 @@ class ControllerMachine:
 
     def _alter_security(self, request: AlterSecurity) -> Decision:
         records: list[MetadataRecord] = []
-        results = []
-        for change in request.changes:
+        results = [(0, "")] * len(request.changes)
+        for at, change in sorted(enumerate(request.changes), key=lambda one: security.rank(*one[1])):
             try:
                 records += self._apply(security.alter(self.image, change))
-                results.append((0, ""))
             except KafkaError as error:
-                results.append((error.code, str(error)))
+                results[at] = error.code, str(error)
         return Decision(records, SecurityAltered(results=results, committed=self.next_offset))
 
     def _delete_acls(self, request: DeleteAcls) -> Decision:
         deleted = security.selected(self.image, request.filters)
         once = dict.fromkeys(acl for acls in deleted for acl in acls)
-        records = self._apply(AclChanged(acl=acl, removed=True) for acl in once)
+        records = self._apply(sorted((AclChanged(acl=acl, removed=True) for acl in once), key=security.rank))
         return Decision(records, AclsDeleted(deleted=deleted, committed=self.next_offset))
 
     def _allocate(self, request: AllocateProducerIds) -> Decision:

@@ -7,12 +7,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from logeion.wire.acls import Permission
 from logeion.wire.errors import PolicyViolationError, ResourceNotFoundError
 
 from ..authorizer import AclFilter
 from ..features import SECURITY, check_security
 from ..metadata import FeatureLevelSet, MetadataImage, MetadataRecord
-from ..security_metadata import Acl, CredentialChanged, SecurityRecord, size_of
+from ..security_metadata import Acl, AclChanged, CredentialChanged, SecurityRecord, size_of
 
 # The most bytes of all these records, about 100,000 ACLs. A snapshot must fit into one message of 16 MiB.
 BYTES_MAX = 8 * 1024 * 1024
@@ -34,6 +35,15 @@ def alter(image: MetadataImage, change: Sequence[SecurityRecord]) -> list[Metada
     if news and not image.features.get(SECURITY):
         return [FeatureLevelSet(name=SECURITY, level=1), *news]
     return [*news]
+
+
+def rank(*change: SecurityRecord) -> int:
+    """The place of a change in its request's commit: first come new DENYs and removed ALLOWs.
+
+    Gateways apply a large commit in steps, and no step may allow what is denied both before and after the commit.
+    """
+    acls = (record for record in change if isinstance(record, AclChanged))
+    return 0 if any((one.acl.permission == Permission.ALLOW) == one.removed for one in acls) else 1
 
 
 def selected(image: MetadataImage, filters: Sequence[AclFilter]) -> list[list[Acl]]:

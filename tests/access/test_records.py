@@ -57,6 +57,16 @@ def test_a_repeated_change_writes_nothing_and_removals_leave_nothing() -> None:
     assert vars(world.image.security) | {"version": 0} == vars(SecurityImage())
 
 
+def test_no_part_of_a_commit_has_an_allow_without_its_deny() -> None:
+    world, image = World(1), SecurityImage()
+    codes(world, AclChanged(acl=ACL), AclChanged(acl=Acl(2, 3, "orders", "User:ada", "*", 3, 2)))
+    world.ask(m.DeleteAcls(filters=[EVERY_ACL]))
+    for record in world.log[-4:]:
+        image.apply(record)
+        assert not Authorizer(image, (), False).allows("User:ada", "127.0.0.1", 3, 2, "orders")
+    assert [record.removed for record in world.log[-4:]] == [False, False, True, True]
+
+
 def test_nothing_is_written_beside_an_older_node_and_no_older_node_joins_afterwards() -> None:
     world = World(1)
     world.register(2, features=OLDER)
