@@ -40,7 +40,7 @@ from .held_batches import Held
 from .lane_errors import PARTITION, as_kafka
 from .links import Link
 from .pace import paced
-from .requests import told
+from .requests import Deadline, told
 from .traffic import COUNT
 from .verification import Verification
 
@@ -210,13 +210,19 @@ def produce(gateway: GatewayState, exchange: Exchange, request: ProduceRequest) 
 
 
 async def produce_in_steps(gateway: GatewayState, exchange: Exchange, request: ProduceRequest) -> None:
-    """Handler of a large Produce. Few batches are under way at once: other clients' batches queue behind them."""
+    """Handler of a large Produce. Few batches are under way at once: other clients' batches queue behind them.
+
+    A request that is too slow for its time-out sends more batches at once.
+    """
     call = ProduceCall(gateway, exchange, request.acks)
     progress = call.progress = asyncio.Event()
-    window = WINDOW
+    window, due = WINDOW, gateway.loop.time()
     try:
+        steps = sum([1 + len(topic.partition_data) async for topic in paced(request.topic_data)])
+        step_s = Deadline.of_request(request.timeout_ms).share(steps)
         async for _ in paced(_submit(call, request)):
-            if call.remaining > window:
+            due += step_s
+            if call.remaining > window and gateway.loop.time() < due:
                 progress.clear()
                 timer = gateway.loop.call_later(STUCK_S, progress.set)
                 await progress.wait()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from itertools import islice
 from typing import TYPE_CHECKING
 
@@ -41,7 +42,8 @@ if TYPE_CHECKING:
 # OffsetForLeaderEpoch carries no timeout; its clients wait 30 s.
 TIMEOUT_S = 10.0
 # The partitions that one DeleteRecords trims at once. Each trim syncs files in its worker's loop.
-TRIMS = 4
+# A trim that takes longer than ``STUCK_S`` waits for its leader or its followers, and no longer counts.
+TRIMS, STUCK_S = 4, 0.1
 
 
 def _partition(gateway: GatewayState, name: str, index: int) -> tuple[Topic, PartitionChanged]:
@@ -88,7 +90,22 @@ async def delete_records(
         async for one in paced(request.topics)
         async for part in paced(one.partitions)
     ]
-    results = iter(await each(asked, trim, TRIMS))
+    places, patience_s = asyncio.Semaphore(TRIMS), min(STUCK_S, TRIMS * deadline.share(len(asked)))
+
+    async def trim_in_turn(which: tuple[str, int, int]) -> DeleteRecordsPartitionResult:
+        def make_way() -> None:
+            if not timer.cancelled():
+                timer.cancel()
+                places.release()
+
+        await places.acquire()
+        timer = gateway.loop.call_later(patience_s, make_way)
+        try:
+            return await trim(which)
+        finally:
+            make_way()
+
+    results = iter(await each(asked, trim_in_turn))
     return DeleteRecordsResponse(
         topics=[
             DeleteRecordsTopicResult(name=one.name, partitions=list(islice(results, len(one.partitions))))

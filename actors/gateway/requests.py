@@ -79,6 +79,10 @@ class Deadline:
         """The seconds left, never negative."""
         return max(0.0, self._at - self._clock())
 
+    def share(self, items: int) -> float:
+        """How long each item may hold back the next one, so that all begin in the first half of the time left."""
+        return self.left / 2 / max(items, 1)
+
 
 async def ask_controller(gateway: GatewayState, message: m.Message, expected: type[Reply], deadline: Deadline) -> Reply:
     """The Controller's answer; raises KafkaError with the reason it gave, or RequestTimedOutError."""
@@ -207,8 +211,8 @@ async def until_running(gateway: GatewayState, topic_ids: Iterable[str], deadlin
     return await gateway.wait_running(topic_ids, min(deadline.left, RUNNING_S))
 
 
-async def each(items: Sequence[Item], work: Callable[[Item], Awaitable[Result]], most: int = 0) -> list[Result]:
-    """Run ``work`` for every item, ``most`` or ``TOGETHER`` at once; the results are in the items' order."""
+async def each(items: Sequence[Item], work: Callable[[Item], Awaitable[Result]]) -> list[Result]:
+    """Run ``work`` for every item, at most ``TOGETHER`` at once; the results are in the items' order."""
     results: list[Any] = [None] * len(items)
     rest = paced(enumerate(items))
 
@@ -216,7 +220,7 @@ async def each(items: Sequence[Item], work: Callable[[Item], Awaitable[Result]],
         async for at, item in rest:
             results[at] = await work(item)
 
-    await asyncio.gather(*(worker() for _ in range(min(most or TOGETHER, len(items)))))
+    await asyncio.gather(*(worker() for _ in range(min(TOGETHER, len(items)))))
     return results
 
 
