@@ -18,6 +18,9 @@ log: logging.Logger = logging.getLogger(__name__)
 
 # Kafka's log.cleaner.backoff.ms, in seconds.
 CHECK_S = 15.0
+# Only an attempt shows the size of a copy, and a copy that does not fit takes the producers' room. So the next attempt
+# waits until the room has grown by this factor, or for this long.
+MORE_ROOM, NO_ROOM_S = 1.25, 3600.0
 
 
 class Compaction:
@@ -25,7 +28,7 @@ class Compaction:
 
     Only synced segments are compacted. Compaction itself may close a segment, so it calls ``sync``, which starts a sync
     in the background. ``fatal`` gets the error if a compaction fails after it has begun to replace files: then memory
-    and files disagree, and only the next start repairs that. A compaction is given up once ``has_room`` says no.
+    and files disagree, and only the next start repairs that. A compaction is given up once ``room`` is used up.
     """
 
     def __init__(
@@ -38,9 +41,11 @@ class Compaction:
         now_ms: Callable[[], int],
         sync: Callable[[], None],
         fatal: Callable[[StorageError], None],
-        has_room: Callable[[], bool],
+        room: Callable[[], int],
     ) -> None:
-        self._has_room = has_room
+        self._room = room
+        # Until that time, a compaction begins only with more room than this.
+        self._too_little, self._too_little_until = 0.0, float("-inf")
         self.pacer = pacer
         self._log = of
         self._loop = loop
@@ -73,7 +78,7 @@ class Compaction:
     def _work(self) -> Steps[None]:
         try:
             # A look that finds no work must not keep the log from resting.
-            if self._log.failed is not None or is_due(self._log, self._now_ms()):
+            if self._log.failed is not None or (self._may_fit() and is_due(self._log, self._now_ms())):
                 with Claim("a map of keys") as claim:
                     yield claim
                     yield from self._while_room(compaction(self._log, self._now_ms()))
@@ -86,12 +91,18 @@ class Compaction:
             self._sync()
         self.arm()
 
+    def _may_fit(self) -> bool:
+        return self._loop.time() >= self._too_little_until or self._room() > self._too_little
+
     def _while_room(self, steps: Steps[None]) -> Steps[None]:
         look_at = self._loop.time()
         for step in steps:
             if self._loop.time() >= look_at:
                 look_at = self._loop.time() + self.pacer.turn_s
-                if not self._has_room():
+                if self._room() <= 0:
+                    steps.close()
+                    self._too_little = max(self._room(), 0) * MORE_ROOM
+                    self._too_little_until = self._loop.time() + NO_ROOM_S
                     log.warning("compaction of %s waits for room on the disk", self._name)
                     return
             yield step

@@ -52,7 +52,7 @@ class Upkeep:
             now_ms=system.true_ms,
             sync=syncer.background,
             fatal=fatal,
-            has_room=lambda: self.room.measure().for_compaction > 0,
+            room=lambda: self.room.measure().for_compaction,
         )
         self._log = of
         self._loop = loop

@@ -62,7 +62,7 @@ async def test_writers_stop_in_their_order_and_leave_half_of_the_reserve_file(tm
 
 
 @running
-async def test_a_compaction_that_runs_out_of_room_removes_its_files(tmp_path: Path) -> None:
+async def test_a_compaction_that_runs_out_of_room_removes_its_files_and_waits_for_more(tmp_path: Path) -> None:
     log = Log.open(tmp_path, LogConfig.from_topic({"cleanup.policy": "compact"}), now_ms=1)
     log.become_leader(0)
     for number in range(20):
@@ -75,13 +75,19 @@ async def test_a_compaction_that_runs_out_of_room_removes_its_files(tmp_path: Pa
     def copies() -> list[Path]:
         return list(tmp_path.glob("*.cleaned"))
 
-    for has_room, left in ((lambda: not copies(), size), (lambda: True, size // 2)):
-        loop = asyncio.get_running_loop()
-        work = Compaction(log, loop, name="t", now_ms=lambda: 2, sync=log.sync, fatal=errors.append, has_room=has_room)
-        work.turn_s = 0
+    def room() -> int:
+        rooms.append(free - sum(copy.stat().st_size for copy in copies()))
+        return rooms[-1]
+
+    loop, rooms = asyncio.get_running_loop(), list[int]()
+    pacer = System(loop).pacer
+    pacer.turn_s = 0
+    work = Compaction(log, loop, pacer, name="t", now_ms=lambda: 2, sync=log.sync, fatal=errors.append, room=room)
+    for free, writes, left in ((MIB, True, size), (MIB + 1, False, size), (3 * MIB, True, size // 2)):
+        rooms.clear()
         work.begin()
         while work.busy:
             await asyncio.sleep(0.01)
-        work.close()
-        assert (log.size, copies(), errors) == (left, [], [])
+        assert (min(rooms) < free, log.size, copies(), errors) == (writes, left, [], [])
+    work.close()
     log.close()
