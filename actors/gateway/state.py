@@ -54,6 +54,10 @@ log: logging.Logger = logging.getLogger(__name__)
 # Requests that a healthy partition process answers at once.
 PROMPT = (FindOffset, FindEpochEnd, DescribeLog)
 
+# The news of a new leader can overtake the old leader's last answers. A batch without a producer id would then fail,
+# and its client would write it again. So a link with such a batch looks so often for the answers before it leaves.
+DEPOSED_LOOKS, DEPOSED_LOOK_S = 10, 0.002
+
 
 class GatewayState:
     """One gateway's state; it is used only in the gateway's asyncio loop."""
@@ -281,14 +285,18 @@ class GatewayState:
         self.link(topic, partition).give_up(error(cause))
         self.changed([(topic_id, partition)])
 
-    def _settle(self, link: Link) -> None:
+    def _settle(self, link: Link, looks: int = DEPOSED_LOOKS) -> None:
         """Adapt a link to the image, which has a new state of its partition."""
+        if self.links.get(link.key) is not link:
+            return
         partition = self.image.partition(*link.key)
         if partition is None:
             link.give_up(NotLeaderOrFollowerError("the partition is gone"))
             self.forget(link)
         elif partition.leader == self.node:
             link.come_back()
+        elif looks and any(part.sender is None for part in link.held_batches.unanswered()):
+            self.loop.call_later(DEPOSED_LOOK_S, self._settle, link, looks - 1)
         else:
             link.leave(partition)
 

@@ -291,6 +291,21 @@ def test_what_the_old_leader_did_not_answer_is_forwarded_if_its_copy_would_be_re
     in_world(body)
 
 
+def test_the_old_leaders_last_answer_counts_although_the_news_of_the_new_leader_is_faster(in_world: Any) -> None:
+    async def body(world: World) -> None:
+        local = await world.leader(world.here, 3, answers=False)
+        client = await world.client()
+        await client.produce(0, producer=-1)
+        await until(lambda: local.asked)
+        lane, request = local.asked[0]
+        lane.reply(request, Appended(base_offset=100, log_start=0))
+        world.lead(2, 4)
+        await until(lambda: client.answers and not world.gateway.links)
+        assert client.produced == [(0, 100)]
+
+    in_world(body)
+
+
 def test_a_change_of_the_isr_alone_sends_nothing_again(in_world: Any) -> None:
     async def body(world: World) -> None:
         client = await world.client()
