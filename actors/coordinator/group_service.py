@@ -127,7 +127,7 @@ class _Batch:
 class GroupService:
     """One group. ``writer`` and ``incarnation`` name the session that ``OpenWriter`` opened on ``partition``.
 
-    ``fatal(reason)`` ends the process: after a failed or doubtful append the content of the log is unknown.
+    ``fatal(reason, cause)`` ends the process: after a failed or doubtful append the content of the log is unknown.
     ``went_idle()`` is called once, when the group needs no process any more. By then requests are refused, so that
     gateways ask the next Coordinator.
     """
@@ -144,7 +144,7 @@ class GroupService:
         writer: str,
         incarnation: int,
         idle_s: float,
-        fatal: Callable[[str], None],
+        fatal: Callable[[str, object], None],
         went_idle: Callable[[], None],
         suspicion: Suspicion,
     ) -> None:
@@ -359,7 +359,7 @@ class GroupService:
                 self._refused.add(pending.token)
                 self._finish(batch.number)
             else:
-                self._fatal(f"an append to the offsets partition failed: {reply}")
+                self._fatal(f"an append to the offsets partition failed: {reply}", reply)
 
         self._partition.call(message, (data,), on_reply=on_reply, timeout_s=APPEND_S + 1.0)
 

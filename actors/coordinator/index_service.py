@@ -110,7 +110,7 @@ class IndexService:
             try:
                 await work
             except LaneError as error:
-                self._shell.lost(str(error))
+                self._shell.lost(str(error), error)
 
         task = self._loop.create_task(run())
         self._tasks.add(task)

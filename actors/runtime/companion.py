@@ -7,9 +7,11 @@ import logging
 from functools import partial
 from typing import Any, NoReturn
 
+from logeion.wire.errors import FencedLeaderEpochError, NotLeaderOrFollowerError
+
 from ..exit_codes import EXIT_LOST
 from ..lanes.kept_lane import reach
-from ..lanes.lane import Lane, LaneError, LaneListener, OnMessage, socket_path
+from ..lanes.lane import Lane, LaneClosed, LaneError, LaneListener, OnMessage, RefusedError, socket_path
 from ..lanes.suspicion import Suspicion
 from ..messages import Message
 from .shell import Shell
@@ -20,6 +22,7 @@ log: logging.Logger = logging.getLogger(__name__)
 RETRY_S = 0.01
 # How long a start may wait for its partition and its index.
 START_S = 15.0
+_RESIGNED = (NotLeaderOrFollowerError.code, FencedLeaderEpochError.code)
 
 
 class CompanionShell(Shell):
@@ -49,8 +52,8 @@ class CompanionShell(Shell):
         try:
             async with asyncio.timeout_at(deadline):
                 return await reach(dial, self._is_ours, longest_s=RETRY_S)
-        except TimeoutError:
-            self.lost(f"{name} of epoch {self.spec.epoch} does not answer")
+        except TimeoutError as error:
+            self.lost(f"{name} of epoch {self.spec.epoch} does not answer", error)
 
     def _is_ours(self, lane: Lane) -> bool:
         """Whether the actor at the other end has the epoch of this start. A later one ends this process."""
@@ -66,19 +69,24 @@ class CompanionShell(Shell):
     def _lost(self, lane: Lane, reason: str) -> None:
         self.lost(f"the lane to {lane.peer.actor if lane.peer is not None else 'nobody yet'} closed: {reason}")
 
-    def lost(self, reason: str) -> NoReturn:
-        """End the process, because its partition or index is in doubt. Node starts the next incarnation."""
-        log.info("%s ends: %s", self.spec.actor, reason)
+    def lost(self, reason: str, cause: object = None) -> NoReturn:
+        """End the process, because its partition or index is in doubt. Node starts the next incarnation.
+
+        ``cause`` is the error or the wrong answer, if any. A peer that ends or resigns logs its own failure.
+        """
+        resigned = isinstance(cause, RefusedError) and cause.code in _RESIGNED
+        usual = cause is None or resigned or isinstance(cause, LaneClosed)
+        log.log(logging.INFO if usual else logging.WARNING, "%s ends: %s", self.spec.actor, reason)
         self.system.exit(EXIT_LOST)
 
     def fail(self, error: BaseException, *, starting: bool = False) -> NoReturn:
         """A leader that resigns or ends during a request is no failure of its companion."""
         if isinstance(error, LaneError):
-            self.lost(str(error))
+            self.lost(str(error), error)
         super().fail(error, starting=starting)
 
     async def _ask(self, lane: Lane, message: Message, deadline: float) -> Any:
         try:
             return await lane.request(message, timeout_s=max(0.1, deadline - self.loop.time()))
         except LaneError as error:
-            self.lost(f"{type(message).__name__} was not answered: {error}")
+            self.lost(f"{type(message).__name__} was not answered: {error}", error)

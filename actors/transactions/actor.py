@@ -97,7 +97,7 @@ class TransactionShell(CompanionShell):
         try:
             await tail.reach(end, START_S)
         except (LaneError, RequestTimedOutError) as error:
-            self.lost(f"the log cannot be read: {error}")
+            self.lost(f"the log cannot be read: {error}", error)
         tail.close()
         return newest
 
@@ -125,7 +125,7 @@ class TransactionShell(CompanionShell):
     def _appended(self, end: int, suspected: int, reply: m.AnyMessage | LaneError) -> None:
         self.suspicion.end(suspected)
         if not isinstance(reply, m.Appended):
-            self.lost(f"an append to {self.spec.topic}-{self.spec.partition} failed: {reply}")
+            self.lost(f"an append to {self.spec.topic}-{self.spec.partition} failed: {reply}", reply)
         self._appends -= 1
         self.machine.committed(end)
         self._carry_out()
