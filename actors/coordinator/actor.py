@@ -195,7 +195,7 @@ class CoordinatorShell(CompanionShell):
             self.topics.start()
             self._early.append((lane, request, message))
         elif isinstance(message, ConsumerHeartbeat) and (message.subscribed_regex or self._matching.jobs):
-            self._matching.add(self._heartbeat(self.service, lane, request, message))
+            self._matching.keep_up(self._heartbeat(self.service, lane, request, message))
         else:
             self.service.on_message(lane, request, message)
 
@@ -215,10 +215,10 @@ class CoordinatorShell(CompanionShell):
         service = self.service
         if service is None:
             return
-        self._matching.add(self._take_topics(service))
+        self._matching.keep_up(self._take_topics(service))
         early, self._early = self._early, []
         for lane, request, message in early:
-            self._matching.add(self._heartbeat(service, lane, request, message))
+            self._matching.keep_up(self._heartbeat(service, lane, request, message))
 
     def _take_topics(self, service: GroupService) -> Steps[None]:
         topics = self.topics.partitions

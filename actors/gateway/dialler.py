@@ -90,7 +90,7 @@ class Dialler:
 
     def _take(self, message: Committed) -> None:
         self._heard = max(self._heard, message.next_offset)
-        self._line.add(self._apply(message))
+        self._line.keep_up(self._apply(message))
 
     def _apply(self, message: Committed) -> Steps[None]:
         """Many ACLs, users or quotas are applied in steps. Clients must never see a part of a topic."""

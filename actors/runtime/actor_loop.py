@@ -116,7 +116,12 @@ class ActorLoop(asyncio.AbstractEventLoop):
     def work(self) -> Work:
         """The actor's figures."""
         held = sum(1 for _, arguments in self._held or () if _frames(arguments))
-        return Work(self.worked_before_s + self.worked_s, held, self._held is not None)
+        return Work(self.worked_before_s + self.worked_s, held, self.paused)
+
+    @property
+    def paused(self) -> bool:
+        """Whether the actor waits for ``resume``."""
+        return self._held is not None
 
     def pause(self) -> None:
         """Let the actor do nothing until ``resume``, as SIGSTOP does with a process."""

@@ -22,6 +22,8 @@ TURN_S = 0.002
 IDLE_S, PAUSE_S = 0.0001, 0.003
 # One thread may be busy with a large batch for seconds.
 THREADS = 2
+# See ``Line.keep_up``.
+BEHIND_MAX = 1_000
 
 
 class Pacer:
@@ -65,9 +67,9 @@ class Pacer:
         return len(waiting) == 1
 
     def pass_on(self) -> None:
-        """Grant the next claim of each kind whose holder is done or has ended."""
+        """Grant the next claim of each kind whose holder is done, has ended, or is paused with its memory."""
         for waiting in self._claims.values():
-            while waiting and (waiting[0][0].over or waiting[0][1].closed):
+            while waiting and (waiting[0][0].over or waiting[0][1].halted):
                 waiting.popleft()
                 if waiting:
                     self.ready(waiting[0][1])
@@ -118,11 +120,22 @@ class Line:
         """How many jobs have not ended. The line's owner sets the limit."""
         return len(self._jobs)
 
+    @property
+    def halted(self) -> bool:
+        """Whether the line is closed, or an operator has paused its actor."""
+        return self.closed or getattr(self.loop, "paused", False)
+
     def add(self, job: Steps[None]) -> None:
         """Do this job after the others. It may end before this call returns."""
         self._jobs.append(job)
         if len(self._jobs) == 1:
             self._pacer.begin(self)
+
+    def keep_up(self, job: Steps[None]) -> None:
+        """``add`` for jobs that cannot be refused, and yield only None. A full line finishes its oldest job now."""
+        self.add(job)
+        while len(self._jobs) > BEHIND_MAX and not self.closed:
+            self._step()
 
     async def run(self, job: Steps[T]) -> T:
         """The result of this job, or its exception."""

@@ -95,7 +95,7 @@ class Topics:
 
     def _take(self, message: Committed) -> None:
         self._heard = max(self._heard, message.next_offset)
-        self._line.add(self._apply(message))
+        self._line.keep_up(self._apply(message))
 
     def _apply(self, message: Committed) -> Steps[None]:
         if message.known_end >= 0:

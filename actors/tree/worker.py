@@ -156,6 +156,7 @@ class WorkerShell(Shell):
                 resident.crash()
             case "pause":
                 resident.loop.pause()
+                self.system.pacer.pass_on()
                 self._paused.add(resident)
             case "resume":
                 resident.loop.resume()

@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import threading
 import time
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from logeion.actors.messages import Hello
 from logeion.actors.runtime.actor_loop import ActorLoop
-from logeion.actors.runtime.pacer import TURN_S, Line
+from logeion.actors.runtime.pacer import BEHIND_MAX, TURN_S, Line
 from logeion.actors.runtime.system import System
 from logeion.log.steps import Claim, Steps, aside
 from tests.actors.partition.test_leader import running
@@ -61,3 +62,39 @@ async def test_a_claim_passes_on_when_its_holder_is_done_or_its_actor_has_ended(
     assert "".join(events) in ("acCdD", "adDcC")
     with pytest.raises(ZeroDivisionError):
         await Line(pacer, loop).run(aside(lambda: 1 / 0))
+
+
+@running
+async def test_the_claims_of_a_paused_actor_hold_up_no_neighbour(tmp_path: Path) -> None:
+    loop = asyncio.get_running_loop()
+    hello = Hello(actor="a", kind="test", node=1, pid=1)
+    actor = ActorLoop(loop, hello, on_exit=print, on_error=print)  # type: ignore[abstract]
+    pacer, done = System(loop).pacer, list[str]()
+    pacer.turn_s = 60
+
+    def job(name: str) -> Steps[None]:
+        with Claim("memory") as claim:
+            yield claim
+            yield from aside(threading.get_ident)
+            done.append(name)
+
+    for name in ("holds", "waits"):
+        Line(pacer, actor).add(job(name))
+    actor.pause()
+    await Line(pacer, loop).run(job("neighbour"))
+    assert done == ["neighbour"]
+    actor.resume()
+    while len(done) < 3:
+        await asyncio.sleep(0.001)
+
+
+@running
+async def test_a_line_that_cannot_refuse_keeps_its_limit_and_its_order(tmp_path: Path) -> None:
+    loop = asyncio.get_running_loop()
+    pacer, done = System(loop).pacer, list[int]()
+    pacer.turn_s = 0
+    line = Line(pacer, loop)
+    for number in range(BEHIND_MAX + 5):
+        line.keep_up(aside(partial(done.append, number), long=False))
+    assert line.jobs == BEHIND_MAX
+    assert await line.run(aside(done.copy, long=False)) == [*range(BEHIND_MAX + 5)]
