@@ -30,8 +30,7 @@ EARLY_S = 0.001
 
 def keep_going(loop: asyncio.AbstractEventLoop) -> None:
     """Makes all timers of this loop follow ``now``. Only for the client's own loop."""
-    with contextlib.suppress(AttributeError):  # uvloop's loops have their own clock, which is never frozen
-        loop.time = now  # type: ignore[method-assign]
+    loop.time = now  # type: ignore[method-assign]
 
 
 def _stands_still(loop: asyncio.AbstractEventLoop) -> bool:
