@@ -52,12 +52,13 @@ class Claim:
     def __init__(self, directory: Path, lock: int, tree: int) -> None:
         self.lock, self.tree = lock, tree
         self._directory = directory
-        self._place = _identity(directory)
+        # A removal can leave the directory itself, if the node writes a new file meanwhile.
+        self._place = _identity(directory / LOCK)
 
     def lost(self) -> StartError | None:
         """Why the node must end: its directory was deleted or moved, so the next start would not find what the node
         writes now. None while the directory is in its place."""
-        if _identity(self._directory) in (None, self._place):
+        if _identity(self._directory / LOCK) in (None, self._place):
             return None
         return StartError(
             f"{self._directory} was removed or moved while the node ran",
@@ -122,10 +123,10 @@ def check_usable(directory: Path) -> bool:
     return False
 
 
-def _identity(directory: Path) -> tuple[int, int] | None:
-    """The device and inode of the directory that has this name now; (0, 0) for none, None if that cannot be told."""
+def _identity(path: Path) -> tuple[int, int] | None:
+    """The device and inode of the file that has this name now; (0, 0) for none, None if that cannot be told."""
     try:
-        found = directory.stat()
+        found = path.stat()
     except FileNotFoundError:
         return 0, 0
     except OSError:

@@ -115,3 +115,12 @@ def test_files_that_are_only_read_need_not_be_writable(place: Path) -> None:
         (place / name).touch(0o400)
         os.chown(place / name, NOBODY, NOBODY)
     assert refused_to_nobody(place) == ""
+
+
+def test_a_directory_that_is_emptied_counts_as_lost(tmp_path: Path) -> None:
+    held = claim(tmp_path, fresh=False)
+    assert held.lost() is None
+    for file in filter(Path.is_file, tmp_path.iterdir()):
+        file.unlink()
+    assert "was removed" in str(held.lost())
+    held.release()
