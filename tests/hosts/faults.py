@@ -10,6 +10,7 @@ import signal
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
+from itertools import pairwise
 from pathlib import Path
 
 from tests.cluster.broker import until
@@ -278,9 +279,11 @@ class HostFaults(Faults):
         return struck
 
     def _closed_segments(self, host: Host) -> Iterator[Path]:
-        for key in self.keys:
+        """Those that consumers have passed. A leader sends old bytes unchecked, and librdkafka can abort on them."""
+        for key, read in self.run.read_by_all().items():
             segments = sorted(self.cluster.folder_of(host.number, key).glob("*.log"))
-            yield from (path for path in segments[:-2] if path.stat().st_size)
+            passed = (path for path, following in pairwise(segments[:-1]) if int(following.stem) <= read)
+            yield from (path for path in passed if path.stat().st_size)
 
     # Clock, processor and open files
 

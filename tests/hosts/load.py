@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 import time
 from collections.abc import Mapping
 from pathlib import Path
@@ -104,6 +105,14 @@ class HostRun(Run):
             for load in self.loads:
                 waiting -= _acknowledging(load.history, since)
         return not waiting
+
+    def read_by_all(self) -> dict[str, int]:
+        """For each partition, the offset that the groups of all loads have committed."""
+        committed = [dict.fromkeys(self.keys, 0) for _ in self.loads]
+        for load, offsets in zip(self.loads, committed, strict=True):
+            for line in re.findall(rb'\{"f":"commit","type":"ok".*\n', load.history.read_bytes()):
+                offsets.update(msgspec.json.decode(line)["value"])
+        return {key: min(offsets[key] for offsets in committed) for key in self.keys}
 
 
 def _acknowledging(history: Path, since: float) -> set[str]:
