@@ -33,6 +33,7 @@ def run(folder: Path, files: dict[str, str], required: str, *flags: str) -> tupl
         (folder / name).write_text(f"import pytest\n{text}\n")
     command = [sys.executable, "-m", "pytest", "-q", "-p", "tests.skips", "--continue-on-collection-errors", *flags]
     settings = {"LOGEION_REQUIRE_ALL": required, "PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    settings["PYTEST_ADDOPTS"] = ""
     done = subprocess.run(command, cwd=folder, env=os.environ | settings, capture_output=True, text=True)
     return done.returncode, done.stdout.splitlines()[-1].partition(" in ")[0]
 

@@ -123,11 +123,11 @@ class Served:
     # What the cluster says
 
     def ask(self, *arguments: str, code: int = 0) -> str:
-        """The output of ``logeion``, or its error where it must fail."""
+        """The output of ``logeion``, with its error where it must fail."""
         command = [sys.executable, "-m", "logeion", *arguments, "-b", self.bootstrap]
         done = subprocess.run(command, capture_output=True, text=True, timeout=60, stdin=subprocess.DEVNULL)
         assert done.returncode == code, (arguments, done.returncode, done.stdout, done.stderr)
-        return done.stdout if code == 0 else done.stderr
+        return done.stdout if code == 0 else done.stdout + done.stderr
 
     def json(self, *arguments: str) -> Any:
         """The same, parsed."""

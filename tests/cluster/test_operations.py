@@ -101,7 +101,7 @@ def test_replicas_are_spread_over_racks(cluster: Served) -> None:
     cluster.ask("topic", "delete", "spread", "--yes")
 
 
-def test_who_left_the_isr_last_leads_again_first_and_the_preferred_one_follows_by_itself(cluster: Served) -> None:
+def test_the_last_two_of_the_isr_lead_again_together_and_the_preferred_one_takes_over(cluster: Served) -> None:
     create(cluster, "elr", [2, 3, 4], min_insync_replicas="2")
     sent = [b"%d" % number for number in range(200)]
     send(cluster, "elr", sent)
@@ -120,9 +120,11 @@ def test_who_left_the_isr_last_leads_again_first_and_the_preferred_one_follows_b
     assert 3 in eligible and 4 not in eligible, eligible
     assert cluster.partition("elr").leader == -1
     cluster.start(3)
+    assert "elr-0 has no leader: it waits for node 2," in cluster.ask("cluster", "health", code=10)
+    cluster.start(2)
+    in_sync(cluster, "elr", 2, 3, 4)
+    cluster.kill(2)
     leads(cluster, "elr", 3)
-    in_sync(cluster, "elr", 3, 4)
-    assert values(cluster, "elr") == [*sent, b"without 4"]
     cluster.start(2)
     # controller.rebalance_ms moves it back; nobody has asked.
     leads(cluster, "elr", 2)
@@ -148,6 +150,7 @@ def test_an_unclean_election_saves_what_is_left_when_the_only_copy_in_sync_is_lo
     # The lost one comes back empty, and gets all of it.
     cluster.start(3)
     in_sync(cluster, "unclean", 3, 4)
+    assert "unclean-0 may have lost" in cluster.ask("cluster", "losses", "--acknowledge")
     cluster.healthy()
     assert values(cluster, "unclean") == [b"both"] * 10 + [b"after"]
 

@@ -20,9 +20,9 @@ if TYPE_CHECKING:
 class _Coordinator(CoordinatorShell):
     process: CoordinatorProcess
 
-    def lost(self, reason: str) -> NoReturn:
+    def lost(self, reason: str, *more: object) -> NoReturn:
         self.process.world.note(f"{self.process.name} ends: {reason}")
-        super().lost(reason)
+        super().lost(reason, *more)
 
 
 class CoordinatorProcess(ShellProcess):

@@ -47,6 +47,7 @@ GATEWAYS = {"step": cluster_world.GATEWAYS, "first": cluster_world.GATEWAYS - 1}
 UNCLEAN = {"step": UNCLEAN_STEP, "first": CLASS}
 MOVING = {"step": cluster_world.MOVING, "first": 3}
 GROUPS = {"step": cluster_world.GROUPS, "first": 11}
+BAD_DISK = {"step": cluster_world.BAD_DISK, "first": 6}
 TXN = "transaction"
 
 PLANTS: dict[str, Plant] = {
@@ -61,7 +62,7 @@ PLANTS: dict[str, Plant] = {
     "ISR shrunk without the controller": Plant(plants.shrink_alone, 7),
     "lower partition epoch accepted": Plant(plants.lower_partition_epoch, 103),
     "leader elected outside ISR and ELR": Plant(plants.elect_anybody, 23, **UNCLEAN),
-    "restarted replica elected without a comparison": Plant(plants.logs_not_compared, 6, step=8, first=6),
+    "restarted replica elected without a comparison": Plant(plants.logs_not_compared, 6, **BAD_DISK),
     "controller acts on an uncommitted record": Plant(plants.act_uncommitted, 0),
     "watermark forgotten by a restart": Plant(plants.watermark_forgotten, 0),
     "log emptied by a restart": Plant(plants.empties_log, 2),
@@ -76,7 +77,7 @@ PLANTS: dict[str, Plant] = {
     "unclean election while an ELR member lives": Plant(plants.eligible_passed_over, 1159, **UNCLEAN),
     "suffix kept after an unclean election": Plant(plants.suffix_kept, 87, **UNCLEAN),
     "other history's suffix not seen by the leader": Plant(plants.suffix_unseen, 4),
-    "torn batch kept by recovery": Plant(plants.torn_kept, 503),
+    "torn batch kept by recovery": Plant(plants.torn_kept, 6, **BAD_DISK),
     "older metadata snapshot taken by a gateway": Plant(plants.older_snapshot, 1279, **GATEWAYS),
     "produce acked though its lane closed": Plant(plants.success_without_answer, 31, **GATEWAYS),
     "fetch answered above the watermark": Plant(plants.read_to_the_end, 63, **GATEWAYS),

@@ -45,13 +45,12 @@ def answer_first(patch: pytest.MonkeyPatch) -> None:
 
 def prepared_aborted(patch: pytest.MonkeyPatch) -> None:
     """A new coordinator takes a prepared transaction for an ongoing one, which then times out."""
-    honest = TransactionMachine.__init__
+    honest = TransactionMachine.load
 
-    def load(self: TransactionMachine, settings: Any, stored: Any, *rest: Any) -> None:
-        undone = {name: states.replace(one, state=states.ONGOING) for name, one in stored.items() if one.partitions}
-        honest(self, settings, {**stored, **undone}, *rest)
+    def load(self: TransactionMachine, name: str, stored: Any) -> None:
+        honest(self, name, states.replace(stored, state=states.ONGOING) if stored.partitions else stored)
 
-    patch.setattr(TransactionMachine, "__init__", load)
+    patch.setattr(TransactionMachine, "load", load)
 
 
 def zombie_returns(patch: pytest.MonkeyPatch) -> None:
