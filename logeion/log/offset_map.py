@@ -28,8 +28,9 @@ class OffsetMap:
     """Has ``room`` for more keys, at up to ``SPAN_MAX`` offsets from ``base`` on. The mapped batches reach ``end``."""
 
     def __init__(self, base: int, room: int) -> None:
-        self.base = self.end = base
-        self.room = room
+        self.base: int = base
+        self.end: int = base
+        self.room: int = room
         self._slots = room * 4 // 3 + 1
         # The kernel gives these pages when they are first written, and gets all of them back.
         self._table = mmap.mmap(-1, self._slots * ENTRY.size, flags=mmap.MAP_PRIVATE)
