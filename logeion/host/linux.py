@@ -406,7 +406,8 @@ def _check_journal(fd: int) -> None:
     in that commit. Removing an attribute that does not exist needs a working journal, and changes nothing.
     """
     try:
-        os.removexattr(fd, "user.logeion.absent")
+        # From the C library, because an older Python on musl has no ``os.removexattr``.
+        _raise_if(_libc.fremovexattr(fd, b"user.logeion.absent"))
     except OSError as error:
         if error.errno not in (errno.EROFS, errno.EIO):
             return

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ctypes
 import errno
 import fcntl
 import os
@@ -38,12 +39,17 @@ def linux() -> ModuleType:
 
 @pytest.fixture(params=[0, errno.ENOSYS, errno.EPERM], ids=["python", "kernel", "container"])
 def lacking(linux: ModuleType, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> ModuleType:
-    for module, name in (os, "pidfd_open"), (signal, "pidfd_send_signal"), (os, "copy_file_range"):
+    for module, name in (os, "pidfd_open"), (signal, "pidfd_send_signal"), (os, "copy_file_range"), (os, "removexattr"):
         if request.param:
             monkeypatch.setattr(module, name, failing(request.param), raising=False)
         else:
             monkeypatch.delattr(module, name, raising=False)
-    monkeypatch.setattr(os, "removexattr", failing(request.param or errno.EOPNOTSUPP))
+
+    def refuse(*_: object) -> int:
+        ctypes.set_errno(request.param or errno.EOPNOTSUPP)
+        return -1
+
+    monkeypatch.setattr(linux._libc, "fremovexattr", refuse)
     monkeypatch.setattr(linux, "_LISTS_CHILDREN", False)
     monkeypatch.setattr(linux, "_preadv2", None)
     return linux
