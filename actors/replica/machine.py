@@ -254,13 +254,13 @@ class ReplicaMachine:
             self._diverged(effects, answer)
             self._hold_loss(effects, now)
         else:
-            self._well = True
             self._last_cut = (-1, -1)
             self._leader_watermark, self._leader_start = answer.high_watermark, answer.log_start
             if size:
                 self._spend(size, now)
                 effects.append(Append(dial))
             else:
+                self._well = True
                 self._take_watermark(effects)
                 self._fetch(effects, now)
         return effects
@@ -287,7 +287,7 @@ class ReplicaMachine:
             # Not one whole batch: to ask for the same again at once would go on for ever.
             self._give_up(effects, now)
             return effects
-        self.end = end
+        self.end, self._well = end, True
         moved: list[Effect] = []
         self._take_watermark(moved)
         # The fetch goes first, so that the leader can send more while the watermark is recorded.

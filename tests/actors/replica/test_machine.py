@@ -517,3 +517,21 @@ def test_a_fetch_that_stands_needs_no_timer_and_is_still_answered() -> None:
     machine.stands(1, FetchStands(epoch=7))
     assert machine.deadline is None and machine.tick(3600.0) == []
     assert machine.answered(1, answer(), 100, 3600.0) == [Append(1)]
+
+
+def test_a_follower_with_a_full_disk_fetches_the_same_payload_ever_more_seldom() -> None:
+    machine = follower()
+    fetching(machine)
+    now, pause = 0.0, 0.0
+    while now < 3.0:
+        machine.answered(machine.dial, answer(), 500, now)
+        machine.append_failed(now)
+        assert machine.deadline is not None
+        now, pause = machine.deadline, machine.deadline - now
+        machine.tick(now)
+        machine.connected(machine.dial, now)
+    assert pause == pytest.approx(REDIAL_MAX_S)
+    machine.answered(machine.dial, answer(), 500, now)
+    machine.written(10, now)
+    machine.disconnected(machine.dial, now)
+    assert machine.deadline == pytest.approx(now + REDIAL_S)
