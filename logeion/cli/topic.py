@@ -212,6 +212,7 @@ def config(
 ) -> None:
     """Show or change the settings of topic NAME."""
     wanted = setting_values(changes, "--set")
+    keys = ",".join(unset).replace(",", " ").split()
 
     async def work(cluster: Cluster) -> list[ConfigValue]:
         from logeion.client.admin import Admin
@@ -220,8 +221,11 @@ def config(
 
         admin = Admin(cluster)
         await existing_topic(cluster, name)
-        if wanted or unset:
-            await admin.alter_topic(name, set_values=wanted, unset=unset)
+        # A broker accepts the reset of any name.
+        if keys and (unknown := set(keys) - {one.name for one in await admin.topic_configs(name)}):
+            raise click.UsageError(f"--unset {min(unknown)}: a topic has no such setting")
+        if wanted or keys:
+            await admin.alter_topic(name, set_values=wanted, unset=keys)
         return await admin.topic_configs(name)
 
     values = run_client(bootstrap, timeout_s, work)

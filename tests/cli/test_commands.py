@@ -68,6 +68,18 @@ def test_a_record_that_is_refused_makes_produce_fail(bootstrap: str) -> None:
     assert "not published: 1 of 1 records" in sent.stderr and "try: " in sent.stderr
 
 
+def test_settings_are_set_and_unset_in_lists_and_a_wrong_name_is_refused(bootstrap: str) -> None:
+    def own(*arguments: str) -> dict[str, str]:
+        values = json.loads(logeion(bootstrap, "topic", "config", "lists", "-o", "json", *arguments).stdout)
+        return {one["name"]: one["value"] for one in values if one["source"] == "topic"}
+
+    logeion(bootstrap, "topic", "create", "lists", "-c", "retention.ms=99,cleanup.policy=[compact,delete]")
+    wrong = logeion(bootstrap, "topic", "config", "lists", "--unset", "cleanup.policy", "--unset", "retention_ms")
+    assert wrong.returncode == 2 and "--unset retention_ms" in wrong.stderr
+    assert own() == {"retention.ms": "99", "cleanup.policy": "compact,delete"}
+    assert own("--unset", "retention.ms, cleanup.policy,segment.ms") == {}
+
+
 def test_a_topic_is_described_configured_grown_and_deleted(bootstrap: str) -> None:
     logeion(bootstrap, "topic", "create", "life", "-p", "2")
     assert logeion(bootstrap, "topic", "create", "life").returncode == 1
