@@ -15,8 +15,10 @@ from logeion.client.kafka_names import JAAS, RENAMED
 from logeion.wire.errors import ConfigError
 
 _ADDRESS = re.compile(r"(?<!re)bootstrap\W*(server|controller|url|=)|\b(brokers?(.list)?|zookeeper.connect)\W*=")
-_HOST_KEY = re.compile(r"(host|host.?name|server|url|endpoint)s?|address(es)?|port")
-_HOST_AND_PORT = re.compile(r"\w:\d{2,5}\b")
+_HOST_KEY = re.compile(r"((broker|cluster)s?\.)?((host|host.?name|server|url|endpoint)s?|address(es)?|port)")
+_HOST_AND_PORT = re.compile(r"[\w\]]:\d{2,5}\b")
+# In a line HOST:PORT, as a ready file has it, the host is read as the key, and the port as its value.
+_BARE_ADDRESS = re.compile(r"(localhost|[\d.]+)=\d+|.+=\d?909\d")
 # Keys about other servers than the brokers.
 _ELSEWHERE = re.compile(r"registry|\blisteners?\b|^(basic|bearer)\.auth|^(rest|ksql|confluent|database)\.")
 _DECIDING = (
@@ -49,6 +51,7 @@ def meant_as_address(properties: Mapping[str, str]) -> str | None:
         if (
             _ADDRESS.search(dotted(f"{key}={value}"))
             or _HOST_KEY.fullmatch(name)
+            or _BARE_ADDRESS.fullmatch(f"{name}={value}")
             or difflib.get_close_matches(name, ["bootstrap.servers", "metadata.broker.list"], cutoff=0.85)
             or (
                 not (_ELSEWHERE.search(name) or re.match(r"(ssl|sasl|admin|client|group|transactional)\.", name))

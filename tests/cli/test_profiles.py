@@ -97,6 +97,15 @@ def test_a_shell_keeps_a_profile_that_came_through_a_pipe(capsys, monkeypatch):
         assert "SASL needs sasl_mechanism" in run("shell", "--profile", f"/dev/fd/{reader}", capsys=capsys)[2]
 
 
+def test_the_address_of_a_shell_replaces_one_that_its_profile_leaves_empty(tmp_path, capsys, monkeypatch):
+    for name in ("LOGEION_PROFILE", "LOGEION_BOOTSTRAP"):
+        monkeypatch.setenv(name, "")
+    monkeypatch.setattr("sys.stdin", io.StringIO("topic ls\n"))
+    (tmp_path / "a").write_text("bootstrap.servers=")
+    code, _, said = run("shell", "--profile", str(tmp_path / "a"), "-b", "127.0.0.1:1", capsys=capsys)
+    assert code == 5 and "127.0.0.1:1" in said
+
+
 @pytest.fixture
 def tried(tmp_path, capsys, monkeypatch):
     """Runs a command with a profile of these lines. Returns its exit code and its error."""
@@ -136,6 +145,10 @@ OAUTH = "security.protocol=SASL_SSL\nsasl.mechanism=OAUTHBEARER\nsasl.oauthbeare
         ("bootstrap.servers=127.0.0.2:1\nmetadata.broker.list=127.0.0.3:1", "differ"),
         ('bootstrap.servers="127.0.0.2:1"', "without quotes"),
         ("host=127.0.0.2\nport=1", "host is not read"),
+        ("KAFKA_BROKER_URL=localhost", "KAFKA_BROKER_URL is not read"),
+        ("seed=[::1]:1234", "seed is not read"),
+        ("127.0.0.2:41234", "127.0.0.2 is not read"),
+        ("prod.invalid:9092", "prod.invalid is not read"),
         ("KAFKA_SERVERS=localhost", "KAFKA_SERVERS is not read"),
         ("security.protocol=SSL\nKAFKA_SECURITY_PROTOCOL=PLAINTEXT", "and KAFKA_SECURITY_PROTOCOL differ"),
         ("securty.protocol=SSL", "did you mean security.protocol"),
@@ -158,6 +171,7 @@ def test_a_key_for_address_identity_or_security_that_is_not_read_is_refused(trie
     "text",
     [
         "acks=all\ngroup.id=a:12\nclient.rack=a\nbroker.version.fallback=2\nmetadata.recovery.strategy=rebootstrap",
+        "batch.size:16384\nlinger.ms=9000",
         "schema.registry.url=localhost:8081\nschema.registry.ssl.truststore.location=a.jks\nbasic.auth.user.info=a:12",
         "security.protocol=SSL\nproducer.security.protocol=SSL\nssl.protocol=TLSv1.2\nssl.truststore.password=x",
         "security.protocol=SSL\nSECURITY_PROTOCOL=SSL\nsecurity.inter.broker.protocol=SSL\nssl.client.auth=required",

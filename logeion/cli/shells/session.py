@@ -141,7 +141,7 @@ class Session:
             options += ["--output", "json"]
         os.environ["LOGEION_BOOTSTRAP"] = self.bootstrap
         other_profile = any(word.startswith(("--profile", "--command-config")) for word in words)
-        if self.profile.bootstrap and "bootstrap" in known and not other_profile:
+        if self.profile.source and "bootstrap" in known and not other_profile:
             options += ["--bootstrap", self.bootstrap]
         return [*words[:depth], *options, *words[depth:]]
 
