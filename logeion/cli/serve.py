@@ -56,9 +56,10 @@ def serve(
     from logeion.actors.tree.options import Options
 
     options = Options(data=data, ready_file=ready_file, tied_to_fd=tied_to_fd, config_file=config_file, guarded=True)
+    then = _joining(rate) if join else None
     if check:
         sys.exit(command.check(options, DEFAULTS))
-    sys.exit(command.run(options, DEFAULTS, _joining(rate) if join else None))
+    sys.exit(command.run(options, DEFAULTS, then))
 
 
 def _joining(rate: str | None) -> Callable[[Path, dict[str, Any]], None]:

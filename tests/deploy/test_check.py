@@ -71,6 +71,11 @@ def test_places_that_a_start_cannot_use_are_refused(cluster: Served, check: Chec
     assert "meta.properties is missing" in check(2, "", "", "--data", tmp_path)
 
 
+def test_options_of_a_join_that_a_start_would_refuse_are_refused(check: Check, tmp_path: Path) -> None:
+    assert "fast" in check(2, "", "", "--join", "--throttle", "fast", code=2)
+    assert "cannot read the profile" in check(2, "", "", "--join", "--profile", tmp_path / "gone", code=2)
+
+
 def test_what_the_running_voter_would_refuse_is_refused(check: Check, tmp_path: Path) -> None:
     (tmp_path / "secret").touch(0o600)
     (tmp_path / "secret").write_text("another secret of enough bytes")
