@@ -11,6 +11,7 @@ import pytest
 
 from tests.cli.terminals import at_terminal
 from tests.cli.test_commands import logeion
+from tests.cli.test_usage import run
 from tests.cluster.broker import Broker, running_broker
 
 
@@ -65,6 +66,17 @@ def test_nodes_and_the_cluster_are_described(bootstrap: str) -> None:
     assert described["voters"] == [1] and described["features"]["metadata.version"] >= 1
     assert "controller" in logeion(bootstrap, "cluster", "nodes").stdout
     assert "metadata.version" in logeion(bootstrap, "cluster", "describe").stdout
+
+
+def test_a_node_that_does_not_say_whether_it_is_drained_is_not_called_running(
+    bootstrap: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    async def late(*_: object) -> str:
+        raise TimeoutError
+
+    monkeypatch.setattr("logeion.cli.lifecycle.survey.setting", late)
+    [node] = json.loads(run("cluster", "nodes", "-o", "json", "-b", bootstrap, capsys=capsys)[1])
+    assert node["state"] == "silent"
 
 
 def test_voters_and_features_are_shown(bootstrap: str) -> None:

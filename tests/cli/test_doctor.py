@@ -70,6 +70,12 @@ def test_a_low_limit_and_an_address_that_clients_cannot_reach_are_found(tmp_path
     assert done.returncode == 10 and "LimitNOFILE" in advice["open files"] and "advertise" in advice["address"]
 
 
+def test_a_new_cluster_gets_no_warning(tmp_path):
+    with running_broker(tmp_path) as broker:
+        found = [one for one in doctor.findings(None, broker.bootstrap, 60) if one.where == "cluster"]
+    assert "features" in [one.check for one in found] and not troubles(found)
+
+
 def test_the_default_data_directory_counts_only_where_a_node_would_use_it(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     assert "disk" in [one.check for one in doctor.findings(None, "", 1)]
