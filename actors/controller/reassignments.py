@@ -79,6 +79,13 @@ def _moved(
         )
     if state.compares and not may_lose and not set(state.elr) <= set(assignment.replicas):
         raise InvalidReplicaAssignmentError(f"{where}: the logs of {state.elr} are not compared yet, so all must stay")
+    whole = {*state.isr, *state.elr}
+    safe = min(rules.min_isr, len(assignment.replicas) - len(assignment.adding)) > 1
+    if safe and not may_lose and len(whole) > 1 and len(whole.intersection(assignment.replicas)) < 2:
+        raise InvalidReplicaAssignmentError(
+            f"{where}: only {sorted(whole)} have all records, and just one of them would stay: "
+            "wait until another replica is in sync, or set min.insync.replicas=1"
+        )
     return elections.change(image, state, rules, assignment=assignment)
 
 

@@ -247,3 +247,15 @@ def test_a_new_target_never_drops_the_last_replica_in_sync(world: World) -> None
     world.kill(1)
     assert reassign(world, [4, 3], topic="u") == 39
     assert world.state(topic="u").leader == 2
+
+
+@pytest.mark.parametrize("instead", [None, [5, 1, 2]])
+def test_the_second_copy_of_acknowledged_records_is_not_cancelled_away(world: World, instead: list[int] | None) -> None:
+    world.configure("t", "min.insync.replicas", "2")
+    reassign(world, [4, 5, 1])
+    world.propose([1, 2, 3, 4])
+    world.kill(2)
+    world.kill(3)
+    assert reassign(world, instead) == 39
+    world.configure("t", "min.insync.replicas", "1")
+    assert reassign(world, instead) == 0
