@@ -104,7 +104,9 @@ async def _find(
     code = gateway.leader_code(topic.topic_id, asked.partition_index)
     if code:
         raise for_code(code)(f"partition {topic.name}-{asked.partition_index}")
-    error = check_client_epoch(asked.current_leader_epoch, topic.partitions[asked.partition_index].leader_epoch)
+    # A snapshot may have replaced the image since ``topic`` was found.
+    present = gateway.image.topics[topic.topic_id].partitions[asked.partition_index]
+    error = check_client_epoch(asked.current_leader_epoch, present.leader_epoch)
     if error is not None:
         raise error
 

@@ -12,7 +12,7 @@ from logeion.actors.gateway.fetch import fetch
 from logeion.actors.gateway.offsets import list_offsets
 from logeion.actors.gateway.state import GatewayState
 from logeion.wire.apis import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
-from tests.actors.gateway.gateway_world import ORDERS, RECORDS, World
+from tests.actors.gateway.gateway_world import ORDERS, RECORDS, World, partition
 from tests.actors.gateway.test_fetch import OUT_OF_RANGE, Exchange, Leader, fetching, state
 
 NOT_AVAILABLE, NOT_LEADER = 78, 6
@@ -172,3 +172,20 @@ def test_the_newest_offsets_of_a_log_are_told_only_by_who_surely_leads() -> None
     assert offsets(world, 7, -1) == offsets(world, 7, -3) == offsets(world, 7, 5) == (NOT_AVAILABLE, -1)
     assert offsets(world, 3, -1) == (NOT_LEADER, -1)
     assert offsets(world, 7, -2) == (0, 42), "where it begins does not depend on who leads"
+
+
+def test_a_snapshot_in_the_middle_of_list_offsets_may_bring_a_partition_and_an_epoch() -> None:
+    world = World()
+
+    def answer(topic_id: str, index: int, message: m.Message) -> m.Message:
+        world.image = world.image.restored([*RECORDS, partition(ORDERS, 1, epoch=4), partition(ORDERS, 3, epoch=4)])
+        return m.OffsetFound(offset=42)
+
+    world.partition = answer
+    asked = [
+        ListOffsetsPartition(partition_index=index, current_leader_epoch=epoch, timestamp=-1)
+        for index, epoch in ((0, 3), (1, 4), (3, 4))
+    ]
+    request = ListOffsetsRequest(topics=[ListOffsetsTopic(name="orders", partitions=asked)], timeout_ms=1_000)
+    ours, _ = asyncio.run(world.ask(list_offsets, 2, 7, request))
+    assert [(row.error_code, row.offset) for row in ours.topics[0].partitions] == [(0, 42)] * 3
