@@ -97,6 +97,14 @@ def test_every_page_shows_the_cluster_and_fits_a_phone(page: Page) -> None:
         assert page.evaluate("document.documentElement.scrollWidth") == PHONE["width"], place
 
 
+def test_a_count_of_offsets_is_not_called_records(page: Page) -> None:
+    for place in ("topics?match=ord", "topic?name=orders"):
+        page.goto(f"/#/{place}")
+        expect(page.locator("main")).to_contain_text("Size of one copy" if "name" in place else "Trend")
+        expect(page.locator("main").get_by_text("Offsets", exact=True)).to_be_visible()
+        expect(page.locator("main").get_by_text("Records", exact=True)).to_have_count(0)
+
+
 def test_the_keyboard_finds_a_topic_and_switches_the_theme(page: Page) -> None:
     page.goto("/")
     page.keyboard.press("2")

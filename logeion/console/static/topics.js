@@ -27,7 +27,7 @@ export function topicsPage(visit) {
       ["Partitions", (topic) => count(topic.partitions), "number.wide"],
       ["Replicas", (topic) => topic.replicas, "number.wide"],
       ["Leaders", (topic) => topic.leaders.map((node) => h("span.chip", node)), "wide"],
-      ["Records", (topic) => count(topic.records), "number"],
+      ["Offsets", (topic) => count(topic.records), "number"],
       ["Size", (topic) => bytes(topic.size), "number.wide"],
       ["Records/s", (topic) => short(written(topic, list.at_ms).last), "number.wide"],
       ["Trend", (topic) => sparkline(written(topic, list.at_ms)), "trend.wide"],
@@ -47,7 +47,7 @@ export function topicPage(visit) {
       tiles(
         ["Partitions", count(topic.partitions)],
         ["Replicas", topic.replicas],
-        ["Records", count(topic.records)],
+        ["Offsets", count(topic.records)],
         ["Size of one copy", bytes(topic.size)],
       ),
       card("Partitions", [partitionTable(topic), pager(visit, topic)]),
