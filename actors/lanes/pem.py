@@ -29,12 +29,20 @@ def certificates_in(text: bytes) -> list[bytes]:
     return found
 
 
-def vouch_for_any(authorities: Collection[bytes], others: Collection[bytes]) -> bool:
-    """Whether one of the others is one of these authorities, also in a later edition, or is signed by one of them."""
+def vouch_for_any(authorities: Collection[bytes], others: Collection[bytes], links: Collection[bytes] = ()) -> bool:
+    """Whether one of the others is one of these authorities, also in a later edition, or is signed by one of them:
+    directly, or through any number of the ``links``."""
     if set(authorities) & set(others):
         return True
-    signers = _parsed(authorities)
-    return any(_vouches(signer, other) for other in _parsed(others) for signer in signers)
+    signers, ends, unreached = _parsed(authorities), _parsed(others), set(_parsed(links))
+    while signers:
+        signer = signers.pop()
+        if any(_vouches(signer, other) for other in ends):
+            return True
+        reached = {link for link in unreached if _vouches(signer, link)}
+        signers += reached
+        unreached -= reached
+    return False
 
 
 def bad_joint(text: bytes) -> str:

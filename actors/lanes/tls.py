@@ -38,6 +38,8 @@ class _Plan(NamedTuple):
     host: str = ""
     # ``cluster.ca_file`` and ``tls.ca_file``, which must not share an authority.
     apart: tuple[str, str] = ("", "")
+    # The files that may hold a chain from the one authority to the other.
+    chains: tuple[str, ...] = ()
 
 
 class _Ends(NamedTuple):
@@ -54,13 +56,15 @@ def _of_listener(config: Config, listener: Listener) -> _Plan:
     if listener.client_auth == "none":
         return plan
     of_nodes = config.cluster.ca_file if config.cluster.voters else ""
-    return plan._replace(ca_file=tls.ca_file, peer_auth=listener.client_auth, apart=(of_nodes, tls.ca_file))
+    plan = plan._replace(ca_file=tls.ca_file, peer_auth=listener.client_auth)
+    return plan._replace(apart=(of_nodes, tls.ca_file), chains=tuple(config.cert_files()))
 
 
 def _of_cluster(config: Config) -> _Plan:
     own, tls = config.cluster, config.tls
     plan = _Plan("cluster", own.cert_file, own.key_file, tls.key_password_file, "1.3", own.ca_file, "required")
-    return plan._replace(host=config.cluster_address()[0], apart=(own.ca_file, tls.ca_file))
+    plan = plan._replace(host=config.cluster_address()[0])
+    return plan._replace(apart=(own.ca_file, tls.ca_file), chains=tuple(config.cert_files()))
 
 
 def _of_http(config: Config) -> _Plan:
@@ -137,13 +141,18 @@ def _ends(plan: _Plan) -> _Ends:
         with contextlib.suppress(ssl.SSLError, ValueError):
             peer.load_verify_locations(cadata=b"".join(chain))
     if all(plan.apart):
-        _check_apart(*plan.apart)
+        _check_apart(*plan.apart, plan.chains)
     return _Ends(port, peer)
 
 
-def _check_apart(of_nodes: str, of_clients: str) -> None:
+def _check_apart(of_nodes: str, of_clients: str, chains: tuple[str, ...]) -> None:
     nodes, clients = read_file("cluster.ca_file", of_nodes), read_file("tls.ca_file", of_clients)
-    if pem.vouch_for_any(pem.certificates_in(nodes), pem.certificates_in(clients)):
+    links: list[bytes] = []
+    for name in chains:
+        # A file that cannot be read is reported by the port that shows it.
+        with contextlib.suppress(ConfigError):
+            links += pem.certificates_in(read_file("cert_file", name))
+    if pem.vouch_for_any(pem.certificates_in(nodes), pem.certificates_in(clients), links):
         raise ConfigError(
             "cluster.ca_file and tls.ca_file share an authority, or the cluster's has signed the clients', so every "
             "client could join as a node: give the cluster an authority of its own"

@@ -93,6 +93,17 @@ def test_a_listener_does_not_reload_the_authority_of_the_cluster(company: Compan
     assert not connects(client("clients", "node"), listener_context(config, config.listeners))
 
 
+@pytest.mark.parametrize("shown_in", ["server.pem", "node.pem", "http.pem"])
+def test_a_long_chain_from_the_cluster_to_the_clients_is_seen_in_any_file(company: Company, shown_in: str) -> None:
+    upper = Signed("upper", company["nodes"])
+    lower = Signed("lower", upper)
+    Signed("clients", lower)
+    Signed("http", company["root"], HOST)
+    Path(shown_in).write_bytes(Path(shown_in).read_bytes() + lower.pem + upper.pem)
+    with pytest.raises(ConfigError, match="every client could join"):
+        checked(SETTINGS + 'http = {cert_file = "http.pem", key_file = "http.key"}')
+
+
 def test_two_authorities_may_have_the_same_name(company: Company) -> None:
     assert not pem.vouch_for_any(*(pem.certificates_in(Signed("ca").pem) for _ in range(2)))
 
