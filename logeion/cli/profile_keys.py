@@ -16,6 +16,8 @@ from logeion.wire.errors import ConfigError
 
 _ADDRESS = re.compile(r"(?<!re)bootstrap\W*(server|controller|url|=)|\b(brokers?(.list)?|zookeeper.connect)\W*=")
 _HOST_KEY = re.compile(r"((broker|cluster)s?\.)?((host|host.?name|server|url|endpoint)s?|address(es)?|port)")
+# A broker's own addresses, as in a server.properties.
+_LISTENERS = re.compile(r"(cfg\.)?((advertised\.)?listeners?|advertised\.(host\.name|port))")
 _HOST_AND_PORT = re.compile(r"[\w\]]:\d{2,5}\b")
 # In a line HOST:PORT, as a ready file has it, the host is read as the key, and the port as its value.
 _BARE_ADDRESS = re.compile(r"(localhost|[\d.]+)=\d+|.+=\d?909\d")
@@ -37,6 +39,12 @@ _HARMLESS = re.compile(
 )
 # How another client gets its token. A profile's token file replaces that.
 _TOKEN_SOURCE = re.compile(r"sasl\.(oauthbearer|login|jaas\.config)\.(?!extension).*")
+# The words of other clients. With another prefix, such as ``server.``, they are about other connections.
+_OWN = r"((auth|broker|client|cluster|consumer|net|producer|security|(.*\.)?kafka(\.api)?)\.)*"
+_SWITCH = re.compile(_OWN + r"((use|enable|require)\.?)?(?P<what>ssl|tls|secure|sasl)(\.?(enabled?|required|mode))?")
+_OFF = ("false", "0", "no", "off", "none", "disable", "disabled")
+_LOGIN = re.compile(_OWN + r"((?P<user>user(\.?name)?|api\.?key)|pass(word)?|api\.?secret)")
+_TLS_KEY = re.compile(_OWN + r"(tls\..+|(ca(\.?cert)?|cert(ificate)?|(key|trust)store)\.?(file|location|path))")
 
 
 def dotted(key: str) -> str:
@@ -51,6 +59,7 @@ def meant_as_address(properties: Mapping[str, str]) -> str | None:
         if (
             _ADDRESS.search(dotted(f"{key}={value}"))
             or _HOST_KEY.fullmatch(name)
+            or (_LISTENERS.fullmatch(name) and not value.startswith("http"))
             or _BARE_ADDRESS.fullmatch(f"{name}={value}")
             or difflib.get_close_matches(name, ["bootstrap.servers", "metadata.broker.list"], cutoff=0.85)
             or (
@@ -79,7 +88,10 @@ def check_unread(unread: Mapping[str, Any], written: Collection[str], settings: 
     for name, value in unread.items():
         if not value or _HARMLESS.fullmatch(name) or _ELSEWHERE.search(name):
             continue
-        if (name.startswith("ssl.") and "SSL" not in protocol) or (name.startswith("sasl.") and "SASL" not in protocol):
+        if _repeats(name, str(value), settings):
+            continue
+        of_tls = _TLS_KEY.fullmatch(name) or name.startswith("ssl.")
+        if (of_tls and "SSL" not in protocol) or (name.startswith("sasl.") and "SASL" not in protocol):
             continue
         if mechanism == "OAUTHBEARER" and _TOKEN_SOURCE.fullmatch(name):
             if "sasl_oauth_token_provider" in settings:
@@ -93,6 +105,28 @@ def check_unread(unread: Mapping[str, Any], written: Collection[str], settings: 
         missing = [one for one in _DECIDING if one not in written]
         close = [one for one in missing if name.strip("\"'").endswith(one)]
         close = close or difflib.get_close_matches(name, missing, cutoff=0.9)
-        if close or name.startswith(("ssl.", "sasl.", "security.", "proxy.", "socks5.")):
+        if close or of_tls or name.startswith(("sasl.", "security.", "proxy.", "socks5.")):
             advice = f"did you mean {close[0]}?" if close else "remove it if the connection may do without it"
             raise ConfigError(f"{name} is not supported, and would change the connection; {advice}")
+
+
+def _repeats(name: str, value: str, settings: Mapping[str, Any]) -> bool:
+    """Whether another client's key for protocol or login says what was read. Raises ConfigError if it differs."""
+    protocol = settings.get("security_protocol", "PLAINTEXT")
+    if login := _LOGIN.fullmatch(name):
+        part = "username" if login["user"] else "password"
+        if value != settings.get(f"sasl_plain_{part}"):
+            raise ConfigError(f"{name} is not read: write sasl.{part}, with security.protocol and sasl.mechanism")
+        return True
+    if switch := _SWITCH.fullmatch(name):
+        agrees = (("SASL" if switch["what"] == "sasl" else "SSL") in protocol) != (value.lower() in _OFF)
+    elif name == "protocol" and re.fullmatch(r"(sasl.)?(ssl|tls|plaintext)", value.lower()):
+        agrees = value.upper() == protocol
+    else:
+        return False
+    if not agrees:
+        raise ConfigError(
+            f"{name} is not read; only security.protocol is, and that is {protocol} here: "
+            f"set it to SSL, SASL_SSL, SASL_PLAINTEXT or PLAINTEXT, and remove {name}"
+        )
+    return True
