@@ -123,14 +123,15 @@ def check(options: Options, defaults: Mapping[str, object]) -> int:
         config, directory = _checked_settings(options, defaults)
         if found := flaws(config):
             raise StartError(". Also, ".join(found), "replace the certificate; `logeion generate certs` makes one")
-        Ports(node_runs=check_usable(directory)).check(config)
+        node_runs = check_usable(directory)
+        Ports(node_runs=node_runs).check(config)
         if options.ready_file is not None:
             forget_ready(options.ready_file, only_check=True)
         if directory.exists():
             inspect(directory, config.node.id)
         if held_by(directory):
             generation.check(directory, config.cluster.generation)
-        warnings = [*doubts(config), *check_peers(config)]
+        warnings = [*doubts(config), *check_peers(config, directory, node_runs=node_runs)]
     except (ConfigError, StartError) as error:
         return complain(error, config_file=options.config_file)
     for warning in warnings:

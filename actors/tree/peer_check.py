@@ -1,29 +1,50 @@
-"""``serve --check`` asks the other voters whether they would let this node in."""
+"""``serve --check`` asks the other voters whether they would let this node in. It only reads."""
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import os
 import ssl
+from collections.abc import AsyncIterator, Iterable
+from pathlib import Path
 
-from ..config import Config
-from ..lanes.cluster_port import NOT_ACCEPTED
-from ..lanes.lane import LaneError
+from logeion.wire.errors import UnsupportedVersionError
+
+from ..config import Config, show_address
+from ..controller import history
+from ..controller.features import check_registration
+from ..controller.history import History
+from ..controller.history_file import HistoryFile
+from ..features import OFFERED
+from ..lanes.cluster_port import NOT_ACCEPTED, connect_host
+from ..lanes.lane import Lane, LaneError, lane_over
+from ..messages import AnyMessage, Committed, Hello, Subscribe
+from ..metadata import MetadataImage
 from ..runtime.system import System
+from ..storage import identity
 from .claim import StartError
 
+# The limit for one visit to a Controller.
+VISIT_S = 5.0
 
-def check_peers(config: Config) -> list[str]:
-    """A warning for each voter that does not let this node in. Raises ``StartError`` if all that answer refuse it.
+_Address = tuple[str, int]
+
+
+def check_peers(config: Config, directory: Path, *, node_runs: bool) -> list[str]:
+    """A warning for each voter that does not let this node in. Raises ``StartError`` if all that answer refuse it, or
+    if another node runs with its id. ``node_runs``: a node runs on this data directory.
 
     Nodes start in any order, so a silent voter is no error. If another voter agrees, the one that refuses is at fault.
     """
+    return asyncio.run(_check(config, directory, node_runs)) if config.cluster.voters else []
+
+
+async def _check(config: Config, directory: Path, node_runs: bool) -> list[str]:
+    system = System(asyncio.get_running_loop(), config)
     others = {node: address for node, address in config.voters().items() if node != config.node.id}
-
-    async def ask_all() -> list[Exception | None]:
-        system = System(asyncio.get_running_loop(), config)
-        return await asyncio.gather(*(_failure(system, *address) for address in others.values()))
-
-    failures = {node: error for node, error in zip(others, asyncio.run(ask_all()), strict=True) if error is not None}
+    errors = await asyncio.gather(*(_failure(system, *address) for address in others.values()))
+    failures = {node: error for node, error in zip(others, errors, strict=True) if error is not None}
     warnings = []
     for node, error in failures.items():
         if not _is_refusal(error):
@@ -32,7 +53,100 @@ def check_peers(config: Config) -> list[str]:
         warnings.append(f"voter {node} and this node would not connect: {error}")
         if len(failures) == len(others):
             raise StartError(warnings[-1], "give all nodes the same secret or authority, and the same generation")
-    return warnings
+
+    asked = [node for node in others if node not in failures]
+    answers = await asyncio.gather(*(_metadata(system, others[node]) for node in asked))
+    stored = identity.read(directory, config.node.id)
+    seen = HistoryFile(system, directory, config.cluster.generation).load().history
+    agreed: list[MetadataImage] = []
+    refusals: list[StartError] = []
+    for node, answer in zip(asked, answers, strict=True):
+        if isinstance(answer, str):
+            warnings.append(f"voter {node} could not be asked for its metadata: {answer}")
+        elif refusal := _refusal(node, *answer, stored, seen):
+            refusals.append(refusal)
+        elif answer[0].cluster_id:
+            agreed.append(answer[0])
+    if refusals and not agreed:
+        raise refusals[0]
+    places = _places_of_twin(config, agreed, stored if node_runs else None)
+    await asyncio.gather(*(_refuse_twin(system, address) for address in places))
+    return warnings + [str(refusal) for refusal in refusals]
+
+
+def _refusal(
+    voter: int, image: MetadataImage, end: int, stored: identity.Identity | None, seen: History
+) -> StartError | None:
+    """Why a voter with this metadata would not take the node's data or its release."""
+    if stored is not None and image.cluster_id and stored.cluster_id not in ("", image.cluster_id):
+        return StartError(
+            f"the data directory belongs to cluster {stored.cluster_id}, but voter {voter} to {image.cluster_id}",
+            "correct cluster.voters, or name another data directory",
+        )
+    if history.of(image, end).contradicts(seen):
+        return StartError(
+            f"voter {voter} has committed other metadata than this node: a voter's disk was rolled back",
+            "see docs/reliability.md, 'After a loss'",
+        )
+    try:
+        check_registration(image, image.node or 0, OFFERED)
+    except UnsupportedVersionError as error:
+        return StartError(f"voter {voter} would not register this node: {error}", "install the cluster's release")
+    return None
+
+
+def _places_of_twin(
+    config: Config, images: Iterable[MetadataImage], running: identity.Identity | None
+) -> set[_Address]:
+    """Where another node with this id may run. ``running`` is the node that runs on this data directory."""
+    node = config.node.id
+    known = [image.brokers[node] for image in images if node in image.brokers]
+    if running is not None:
+        elsewhere = {(one.cluster_host, one.cluster_port) for one in known if one.directory_id != running.directory_id}
+        return elsewhere - {config.cluster_address()}
+    places = {(one.cluster_host, one.cluster_port) for one in known}
+    return places | {address for voter, address in config.voters().items() if voter == node}
+
+
+async def _refuse_twin(system: System, address: _Address) -> None:
+    """Only an answer proves that a node runs: a dead one stays registered, and without a quorum also unfenced."""
+    node = system.config.node.id
+    with contextlib.suppress(OSError, LaneError):
+        async with _visit(system, address) as lane:
+            if lane.peer is not None and lane.peer.node == node:
+                raise StartError(
+                    f"node {node} runs already, at {show_address(*address)} and with another data directory",
+                    "give this node a node.id of its own, or stop the other node first",
+                )
+
+
+async def _metadata(system: System, address: _Address) -> tuple[MetadataImage, int] | str:
+    """What this voter knows to be committed, and the end of that; else why it does not tell."""
+    arrived: asyncio.Queue[AnyMessage | LaneError] = asyncio.Queue()
+    image, end = MetadataImage(node=system.config.node.id), 0
+    try:
+        async with _visit(system, address) as lane:
+            lane.on_message = lambda lane, request, message, frame: arrived.put_nowait(message)
+            # The request names no history: a voter that sees a fork in it would put this node out of the cluster.
+            lane.call(Subscribe(from_offset=0), on_reply=arrived.put_nowait, timeout_s=VISIT_S)
+            while isinstance(answer := await arrived.get(), Committed):
+                image.apply_all(answer.records)
+                end = max(end, answer.known_end)
+                if answer.next_offset >= end:
+                    return image, answer.next_offset
+            return str(answer)
+    except (OSError, LaneError) as error:
+        return str(error) or "no answer in time"
+
+
+@contextlib.asynccontextmanager
+async def _visit(system: System, address: _Address) -> AsyncIterator[Lane]:
+    """A lane to a Controller. It is a command's lane, so it counts as no sign of this node's life or end."""
+    hello = Hello(actor="check", kind="command", node=0, pid=os.getpid())
+    async with asyncio.timeout(VISIT_S):
+        sock = await connect_host(system.loop, *address, "controller", secret=system.secret(), tls=system.tls())
+        with contextlib.closing(await lane_over(system.loop, sock, hello=hello)) as lane:
+            yield lane
 
 
 async def _failure(system: System, host: str, port: int) -> Exception | None:
