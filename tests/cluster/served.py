@@ -23,7 +23,7 @@ from tests.ports import free_ports
 READY_S, STOP_S = 30.0, 20.0
 # This release as one that knows no level of metadata.version but the first.
 OLDER = (
-    "from logeion.actors.controller.features import SUPPORTED; SUPPORTED['metadata.version'] = [1, 1]; "
+    "from logeion.actors.controller.features import SUPPORTED; SUPPORTED['metadata.version'][1] = 1; "
     "from logeion.cli.main import main; main()"
 )
 
