@@ -17,7 +17,7 @@ from tests.sim.groups import Site
 from tests.sim.members import ClassicMember, ConsumerMember
 from tests.sim.stage import FAR, Stage
 
-GROUP_SEEDS = range(91, 91 + 16 * 10, 16)
+GROUP_SEEDS = range(91, 91 + 16 * 20, 16)
 
 
 def test_another_process_tells_the_same_history_of_groups() -> None:

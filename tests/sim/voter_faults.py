@@ -62,7 +62,7 @@ class VoterFaults:
             (2, self.lose_voter),
             (2, self.kill_quorum_leader),
             (2, self.kill_voter_in_change),
-            (1, self.cut_quorum_leader),
+            (2, self.cut_quorum_leader),
             (1, self.oust_quorum_leader),
             (1.5, self.strand_quorum_leader),
         ]
