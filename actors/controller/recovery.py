@@ -114,7 +114,7 @@ def _newest(held: dict[int, Copy]) -> set[int]:
 
 
 def _without_leader(state: PartitionChanged, held: dict[int, Copy], eligible: set[int]) -> PartitionChanged:
-    """The first eligible node that starts will lead. Every holder is a replica, or it would delete its copy."""
+    """The eligible nodes are the ELR. Every holder is a replica, or it would delete its copy."""
     replicas = list(dict.fromkeys([*state.replicas, *sorted(held)]))
     elr = [node for node in replicas if node in eligible]
     return PartitionChanged(

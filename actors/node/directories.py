@@ -15,12 +15,14 @@ from typing import NamedTuple
 
 from logeion.log.checkpoints import LIMIT, decode_topic_id
 from logeion.log.files import Files
-from logeion.log.names import DELETED, FAILED_LOG, METADATA, SET_ASIDE, STRAY
+from logeion.log.names import DELETED, FAILED_LOG, LOG, METADATA, SET_ASIDE, STRAY
 from logeion.wire.errors import MalformedError
 
 log: logging.Logger = logging.getLogger(__name__)
 
 FAILED = FAILED_LOG
+# In the name of a stray whose ``partition.metadata`` cannot be read.
+UNKNOWN_ID = "0" * 32
 _NAMED = re.compile(r"([0-9a-f]{32})-\d+\.(?:stray|failed)$")
 # So much of a topic's name fits into the name of a stray.
 _TOPIC_MAX = 180
@@ -46,8 +48,11 @@ def put_aside(
 ) -> Path | None:
     """Rename a partition's directory; None if there is none of that topic. Raises ``OSError``."""
     path = data_dir / f"{topic}-{partition}"
-    if not files.is_directory(str(path)) or _topic_id(path, files) not in (topic_id, None):
+    if not files.is_directory(str(path)) or (named := _topic_id(path, files)) not in (topic_id, None):
         return None
+    if suffix == DELETED and named is None and any(file.size for file in files.list(str(path)) if LOG in file.name):
+        # These records may belong to a newer topic of the same name.
+        topic_id, suffix = UNKNOWN_ID, STRAY
     aside = data_dir / f"{topic_id}-{partition}{suffix}"
     if suffix == STRAY:
         aside = data_dir / f"{topic[:_TOPIC_MAX]}.{aside.name}"

@@ -136,7 +136,7 @@ class Sweeper:
         name = f"{effect.topic}-{effect.partition}"
         if isinstance(result, OSError):
             log.error("%s: cannot be put aside: %s", name, result)
-        elif result is not None and effect.stray:
+        elif result is not None and result.suffix == STRAY:
             log.warning("%s: the metadata knows neither this partition nor its deletion; set aside as %s", name, result)
         elif result is not None and effect.keep:
             log.error("%s: its log failed, and is begun afresh; set aside as %s", name, result)

@@ -73,6 +73,14 @@ def test_the_directory_of_a_new_topic_of_that_name_is_left_alone(tmp_path: Path)
     assert path.is_dir()
 
 
+def test_records_of_an_unknown_topic_are_not_deleted_with_a_topic_of_that_name(tmp_path: Path) -> None:
+    partition(tmp_path, "orders-0", TWO).joinpath("partition.metadata").write_bytes(b"damaged")
+    aside = directories.put_aside(tmp_path, "orders", ONE, 0)
+    assert directories.kept(tmp_path) == {aside: directories.UNKNOWN_ID} and not directories.leftovers(tmp_path)
+    (tmp_path / "orders-0").mkdir()
+    assert [directories.put_aside(tmp_path, "orders", ONE, 0)] == directories.leftovers(tmp_path)
+
+
 def test_strays_are_found_by_their_topic_and_keep_their_bytes(tmp_path: Path) -> None:
     path = partition(tmp_path, "a-b-7", ONE)
     (tmp_path / "run").mkdir()
