@@ -29,7 +29,8 @@ class Authorizer:
         self._version = image.version
         self._super_users = frozenset(super_users)
         self._allow_if_no_acl = allow_if_no_acl
-        self._prefix_lengths = {len(name) for _, pattern_type, name in image.acls if pattern_type == PREFIXED}
+        # A copy, because a Coordinator may ask from a thread while the ACLs change.
+        self._prefix_lengths = {len(name) for _, pattern_type, name in list(image.acls) if pattern_type == PREFIXED}
 
     def fits(self, image: SecurityImage) -> bool:
         """Whether this authorizer was made for the image as it is now."""

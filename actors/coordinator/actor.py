@@ -7,7 +7,7 @@ import logging
 from collections.abc import Callable
 from functools import partial
 
-from logeion.log.steps import Steps, aside
+from logeion.log.steps import aside
 from logeion.wire.errors import RequestTimedOutError, UnknownServerError
 
 from ..config import Config
@@ -83,8 +83,6 @@ class CoordinatorShell(CompanionShell):
         self._early: list[tuple[Lane, int, ConsumerHeartbeat]] = []
         # The topics that were deleted while the group was loaded.
         self._gone: list[str] = []
-        # Heartbeats and changes of the topics, in their order, while patterns are matched.
-        self._matching = Line(self.system.pacer, loop)
         self._kafka_format = KAFKA_FORMAT in self.spec.configs
 
     async def start(self) -> None:
@@ -143,7 +141,7 @@ class CoordinatorShell(CompanionShell):
         if self._kafka_format or store.began_to_migrate:
             service.migrate()
         if gone := gone + self._gone:
-            service.follow(machine.topics_gone(gone))
+            service.topics_gone(gone)
         if self.topics.known.is_set():
             self._topics_changed()
 
@@ -175,13 +173,15 @@ class CoordinatorShell(CompanionShell):
             await asyncio.wait_for(self.topics.known.wait(), max(0.1, deadline - self.loop.time()))
         except TimeoutError as error:
             raise RequestTimedOutError("the metadata log cannot be followed") from error
-        machine.topics = self.topics.partitions
-        self._configure(machine)
+        machine.topics = self._configure(machine)
 
-    def _configure(self, machine: GroupMachine) -> None:
+    def _configure(self, machine: GroupMachine) -> dict[str, tuple[str, int]]:
+        """Give the machine the newest settings, and return the newest topics."""
         image = self.topics.image
         machine.configure(image.configs_of("group", machine.group))
         machine.migrates = all_support(image, GROUP_VERSION, MIGRATING)
+        machine.partitions = image.partition_count
+        return self.topics.partitions
 
     # The group
 
@@ -194,14 +194,12 @@ class CoordinatorShell(CompanionShell):
             # The first heartbeat of a consumer group: the server assigns, so it must know the topics first.
             self.topics.start()
             self._early.append((lane, request, message))
-        elif isinstance(message, ConsumerHeartbeat) and (message.subscribed_regex or self._matching.jobs):
-            self._matching.keep_up(self._heartbeat(self.service, lane, request, message))
         else:
             self.service.on_message(lane, request, message)
 
     def _on_index_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
         if isinstance(message, TopicsGone) and self.service is not None:
-            self.service.follow(self.service.machine.topics_gone(message.topic_ids))
+            self.service.topics_gone(message.topic_ids)
         elif isinstance(message, TopicsGone):
             self._gone += message.topic_ids
         elif isinstance(message, UseKafkaFormat):
@@ -215,21 +213,10 @@ class CoordinatorShell(CompanionShell):
         service = self.service
         if service is None:
             return
-        self._matching.keep_up(self._take_topics(service))
+        service.topics_changed(partial(self._configure, service.machine))
         early, self._early = self._early, []
         for lane, request, message in early:
-            self._matching.keep_up(self._heartbeat(service, lane, request, message))
-
-    def _take_topics(self, service: GroupService) -> Steps[None]:
-        topics = self.topics.partitions
-        yield from service.machine.match_ahead(topics)
-        self._configure(service.machine)
-        service.follow(service.machine.topics_changed(topics, service.now()))
-
-    def _heartbeat(self, service: GroupService, lane: Lane, request: int, message: ConsumerHeartbeat) -> Steps[None]:
-        if message.subscribed_regex:
-            yield from service.machine.match_ahead(service.machine.topics, message.subscribed_regex)
-        service.on_message(lane, request, message)
+            service.on_message(lane, request, message)
 
     # Idle
 

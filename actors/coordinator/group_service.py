@@ -12,11 +12,12 @@ import asyncio
 import itertools
 import math
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from functools import partial
 
 from msgspec.structs import replace
 
-from logeion.log.steps import Steps
+from logeion.log.steps import Steps, aside
 from logeion.wire.batch import HEADER_SIZE, pack_batch, read_header
 from logeion.wire.errors import (
     CoordinatorLoadInProgressError,
@@ -54,8 +55,8 @@ from ..messages import (
 )
 from ..runtime.pacer import Line
 from ..runtime.system import System
-from .machine import GroupMachine, Request
-from .records import GroupRecord, OffsetKey, OffsetValue
+from .machine import MANY, GroupMachine, Request
+from .records import ConsumerValue, GroupRecord, MemberValue, OffsetKey, OffsetValue
 from .step import Now, PendingRecords, Step, Token
 from .stored import GroupStore, Stored
 
@@ -83,6 +84,8 @@ BATCH_BYTES = 4 * 1024 * 1024
 NOT_WRITTEN: tuple[int, ...] = (InvalidProducerEpochError.code, InvalidTxnStateError.code, NotEnoughReplicasError.code)
 # The records that are encoded in one step.
 STEP_RECORDS = 100
+# The most requests that wait while a thread decides an earlier one.
+WAITING_MAX = 100_000
 INDEX_S = 10.0
 # How often the index is asked about positions in doubt, so that they can expire.
 SETTLE_S = 60.0
@@ -160,6 +163,8 @@ class GroupService:
         self._fatal, self._went_idle = fatal, went_idle
         self._suspicion = suspicion
         self._probe = Watch(epoch=epoch, offset=-1)
+        # Only the jobs of this line touch the machine, because a long decision runs in a thread.
+        self._deciding = Line(system.pacer, system.loop)
         # Decisions are carried out in their order, large ones in steps. The machine may be ahead meanwhile.
         self._line = Line(system.pacer, system.loop)
         self._tokens = itertools.count(1)
@@ -177,7 +182,7 @@ class GroupService:
         self._replies: deque[tuple[int, Token, Message]] = deque()
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = math.inf
-        self._settling = False
+        self._settling = self._topics_due = False
         self._idle_s = idle_s
         self._touched = self._loop.time()
 
@@ -192,38 +197,72 @@ class GroupService:
         self._settle_later()
         if upkeep:
             self._touched = -math.inf
-        self._loop.call_later(0.0 if upkeep else self._idle_s, self._look_idle)
+        self._loop.call_later(0.0 if upkeep else self._idle_s, self._in_turn, self._look_idle)
 
     # Requests
 
     def on_message(self, lane: Lane, request: int, message: AnyMessage) -> None:
         """Take a request from a gateway."""
+        if self._deciding.jobs >= WAITING_MAX:
+            reason = f"{WAITING_MAX} requests wait at this coordinator; ask again later"
+            lane.reply(request, Refused(code=CoordinatorLoadInProgressError.code, reason=reason))
+        else:
+            self._deciding.add(self._take(lane, request, message))
+
+    def _in_turn(self, call: Callable[[], None]) -> None:
+        self._deciding.add(aside(call, long=False))
+
+    def _take(self, lane: Lane, request: int, message: AnyMessage) -> Steps[None]:
         if self.leaving:
             reason = "this coordinator is idle and about to end; ask for the next one"
             lane.reply(request, Refused(code=NotCoordinatorError.code, reason=reason))
         elif isinstance(message, REQUESTS):
-            self.handle(lane, request, message)
+            yield from self._handle(lane, request, message)
         elif isinstance(message, ListGroups):
             lane.reply(request, GroupsListed(groups=[self.machine.entry()] if self.machine.exists else []))
         else:
             refusal = f"a coordinator does not answer {type(message).__name__}"
             lane.reply(request, Refused(code=InvalidRequestError.code, reason=refusal))
 
-    def handle(self, lane: Lane, request: int, message: Request) -> None:
+    def _handle(self, lane: Lane, request: int, message: Request) -> Steps[None]:
         """Let the machine decide a request, and carry out the decision."""
+        if isinstance(message, ConsumerHeartbeat) and message.subscribed_regex:
+            yield from self.machine.match_ahead(self.machine.topics, message.subscribed_regex)
         token = next(self._tokens)
         self._waiting[token] = (lane, request)
         now = self.now()
         self._touched = now.mono
         if isinstance(message, FetchOffsets) and self.machine.offsets.doubts(message.partitions):
             self._referred[token] = message
-        self.follow(self.machine.handle(token, message, now, self._fresh_id(message)))
+        decide = partial(self.machine.handle, token, message, now, self._fresh_id(message))
+        self.follow((yield from aside(decide, long=self.machine.takes_long(message))))
         if isinstance(message, (JoinGroup, LeaveGroup)):
             self._note_state()
         if isinstance(message, DeleteGroup) and not self.machine.exists:
             # Deleting many groups must not leave as many processes waiting to be idle.
             self._touched = -math.inf
             self._look_idle()
+
+    def topics_changed(self, newest: Callable[[], Mapping[str, tuple[str, int]]]) -> None:
+        """Take over the topics that ``newest`` returns when the earlier decisions are made."""
+        if not self._topics_due:
+            self._topics_due = True
+            self._deciding.add(self._take_topics(newest))
+
+    def _take_topics(self, newest: Callable[[], Mapping[str, tuple[str, int]]]) -> Steps[None]:
+        self._topics_due = False
+        topics = newest()
+        yield from self.machine.match_ahead(topics)
+        decide = partial(self.machine.topics_changed, topics, self.now())
+        self.follow((yield from aside(decide, long=self.machine.takes_long())))
+
+    def topics_gone(self, topic_ids: list[str]) -> None:
+        """Drop the positions in these deleted topics."""
+        self._deciding.add(self._drop_positions(topic_ids))
+
+    def _drop_positions(self, topic_ids: list[str]) -> Steps[None]:
+        decide = partial(self.machine.topics_gone, set(topic_ids))
+        self.follow((yield from aside(decide, long=len(self.machine.offsets.committed) > MANY)))
 
     def _note_state(self, *, written: bool = False) -> None:
         state = self.machine.entry().state
@@ -287,13 +326,14 @@ class GroupService:
     def _plan_settling(self, asked: dict[tuple[str, int], OffsetValue]) -> Steps[None]:
         """A job behind those that put these writes into batches."""
         yield None
-        self._loop.call_later(SETTLE_S, self._settle, asked, self._made)
+        self._loop.call_later(SETTLE_S, self._in_turn, partial(self._settle, asked, self._made))
 
     def _settle(self, asked: dict[tuple[str, int], OffsetValue], made: int) -> None:
         """Ask the index about these writes, which are in the batches up to ``made``."""
         if self._done >= made:
             fetch = FetchOffsets(group=self.machine.group, partitions=list(asked), require_stable=True)
-            self._ask_index(fetch, lambda found: self.machine.offsets.settle(asked, found.offsets))
+            settle = self.machine.offsets.settle
+            self._ask_index(fetch, lambda found: self._in_turn(partial(settle, asked, found.offsets)))
         self._settling = False
         self._settle_later()
 
@@ -311,7 +351,10 @@ class GroupService:
     def _stored(self, records: list[GroupRecord]) -> Steps[list[Stored]]:
         stored: list[Stored] = []
         for number, record in enumerate(records, 1):
-            stored += self._store.write(record)
+            if self.machine.partitions > MANY and isinstance(record.value, (ConsumerValue, MemberValue)):
+                stored += yield from aside(partial(self._store.write, record))
+            else:
+                stored += self._store.write(record)
             if not number % STEP_RECORDS:
                 yield None
         return stored
@@ -384,11 +427,15 @@ class GroupService:
             self._timer = None
         self._timer_at = deadline
         if deadline < math.inf:
-            self._timer = self._loop.call_at(deadline, self._elapsed)
+            self._timer = self._loop.call_at(deadline, self._ring)
 
-    def _elapsed(self) -> None:
+    def _ring(self) -> None:
         self._timer, self._timer_at = None, math.inf
-        self.follow(self.machine.elapsed(self.now()))
+        self._deciding.add(self._elapsed(self.now()))
+
+    def _elapsed(self, now: Now) -> Steps[None]:
+        """``now`` is when the timer went off: heartbeats that have come since then still wait in the line."""
+        self.follow((yield from aside(partial(self.machine.elapsed, now), long=self.machine.takes_long())))
 
     def _look_idle(self) -> None:
         """End this service when the group has been idle for a while, after dropping what is past its retention."""
@@ -396,7 +443,7 @@ class GroupService:
             return
         rest = self._touched + self._idle_s - self._loop.time()
         if rest > 0 or not self.machine.idle:
-            self._loop.call_later(max(rest, self._idle_s / 4), self._look_idle)
+            self._loop.call_later(max(rest, self._idle_s / 4), self._in_turn, self._look_idle)
             return
         self.leaving = True
         self.follow(self.machine.expire(self.now()))

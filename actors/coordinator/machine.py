@@ -58,6 +58,9 @@ Request = (
     | DeleteOffsets
 )
 
+# A decision about more partitions than these may take longer than 20 ms.
+MANY = 2_000
+
 OFFSETS_CHECK_MS = 600_000
 """How often retention is looked at, as Kafka's offsets.retention.check.interval.ms."""
 
@@ -73,6 +76,8 @@ class GroupMachine:
         self.offsets: Offsets = Offsets(group, settings)
         self.topics: Mapping[str, tuple[str, int]] = {}
         """Name to (id, partitions) of every topic, from the metadata image; ``topics_changed`` replaces it."""
+        self.partitions: int = 0
+        """How many partitions the cluster has."""
         self.migrates: bool = False
         """Whether a group with members may change its protocol: all nodes that may coordinate it must support that."""
         self._check_at = math.inf
@@ -100,6 +105,16 @@ class GroupMachine:
         """Not later than the next moment at which ``elapsed`` has something to do; infinite if never."""
         group = math.inf if self.membership is None else self.membership.deadline
         return min(group, self._check_at)
+
+    def takes_long(self, request: Request | None = None) -> bool:
+        """Whether this request, or a change of the time or the topics, may assign or describe many partitions."""
+        if max(self.partitions, len(self.topics)) <= MANY:
+            return False
+        if isinstance(request, ConsumerHeartbeat):
+            subscribes = request.subscribed_topics is not None or request.subscribed_regex is not None
+            return subscribes or request.member_epoch <= JOIN
+        often = isinstance(request, (CommitOffsets, FetchOffsets, HeartbeatGroup))
+        return isinstance(self.membership, ConsumerGroup) and not often
 
     def handle(self, token: Token, request: Request, now: Now, fresh_id: str) -> Step:
         """Handle one request. ``fresh_id`` is an unused member id, in case the request needs one."""

@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 from unittest.mock import Mock
 
 import pytest
 
 from logeion.actors.coordinator import group_service
-from logeion.actors.coordinator.machine import GroupMachine
+from logeion.actors.coordinator.machine import MANY, GroupMachine
 from logeion.actors.coordinator.step import Settings
 from logeion.actors.coordinator.stored import GroupStore
 from logeion.actors.lanes.lane import RefusedError
-from logeion.actors.messages import Appended, CommitOffsets, FetchOffsets, OffsetsFetched
+from logeion.actors.messages import Appended, CommitOffsets, ConsumerHeartbeat, FetchOffsets, OffsetsFetched
 from logeion.actors.runtime.pacer import Pacer
 from logeion.wire.batch import read_header
 from logeion.wire.errors import InvalidTxnStateError
@@ -26,9 +28,9 @@ PENDING = CommitOffsets(group="g", generation=-1, member_id="", offsets=at(2), t
 
 async def serving(*requests: Any) -> tuple[group_service.GroupService, Mock]:
     """A service that has taken these requests, and its lanes."""
-    lanes = Mock()
+    lanes, loop = Mock(), asyncio.get_running_loop()
     service = group_service.GroupService(
-        Mock(loop=asyncio.get_running_loop(), now_ms=lambda: 1, pacer=Pacer(asyncio.get_running_loop(), Mock())),
+        Mock(loop=loop, now_ms=lambda: 1, pacer=Pacer(loop, ThreadPoolExecutor)),
         lanes.partition,
         GroupMachine("g", Settings()),
         store=GroupStore(),
@@ -42,7 +44,7 @@ async def serving(*requests: Any) -> tuple[group_service.GroupService, Mock]:
         suspicion=Mock(),
     )
     for number, request in enumerate(requests):
-        service.handle(lanes.gateway, number, request)
+        service.on_message(lanes.gateway, number, request)
     while not lanes.partition.call.called or service._line.jobs or service._flushing:
         await asyncio.sleep(0)
     return service, lanes
@@ -77,3 +79,47 @@ async def test_a_doubt_ends_without_a_fetch(monkeypatch: pytest.MonkeyPatch) -> 
         await asyncio.sleep(0.001)
     lanes.index.call.call_args.kwargs["on_reply"](OffsetsFetched(offsets=at(2)))
     assert service.machine.offsets.fetch(None, stable=True) == at(2)
+
+
+def test_a_thread_assigns_many_partitions_while_later_requests_wait(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def run() -> None:
+        service, lanes = await serving(PLAIN)
+        service.machine.partitions = MANY + 1
+        service.machine.topics = {"t": ("1" * 32, MANY + 1)}
+        go_on, handle, decided = threading.Event(), service.machine.handle, []
+
+        def slowly(token: int, request: Any, *rest: Any) -> Any:
+            if isinstance(request, ConsumerHeartbeat):
+                assert threading.current_thread() is not threading.main_thread() and go_on.wait(60)
+            decided.append(request)
+            return handle(token, request, *rest)
+
+        monkeypatch.setattr(service.machine, "handle", slowly)
+        monkeypatch.setattr(group_service, "WAITING_MAX", 2)
+        join = ConsumerHeartbeat(
+            group="g",
+            member_id="m",
+            member_epoch=0,
+            client_id="c",
+            client_host="h",
+            rebalance_timeout_ms=1000,
+            subscribed_topics=["t"],
+            owned=[],
+        )
+        fetch = FetchOffsets(group="g", partitions=None)
+        for number, request in enumerate((join, fetch, fetch), 1):
+            service.on_message(lanes.gateway, number, request)
+        await asyncio.sleep(0.05)  # nothing may happen
+        assert decided == [] and lanes.gateway.reply.call_args.args[1].code == 14
+        go_on.set()
+        async with asyncio.timeout(60):
+            while lanes.gateway.reply.call_count < 4:
+                for call in lanes.partition.call.call_args_list:
+                    call.kwargs["on_reply"](APPENDED)
+                lanes.partition.call.reset_mock()
+                await asyncio.sleep(0.001)
+        answers = [call.args for call in lanes.gateway.reply.call_args_list]
+        assert decided == [join, fetch] and [number for number, _ in answers] == [3, 0, 1, 2]
+        assert len(answers[2][1].assignment[0].partitions) == MANY + 1
+
+    asyncio.run(run())
