@@ -22,6 +22,8 @@ log: logging.Logger = logging.getLogger(__name__)
 class GatewayShell(Shell):
     """Binds the Kafka port, follows the metadata log, and dials the partitions that Node names."""
 
+    serves_clients = True
+
     async def start(self) -> None:
         """Bind the port, and serve clients once the metadata log has been read."""
         spec, config = self.spec, self.config

@@ -37,7 +37,7 @@ from ..lanes.kept_lane import raise_errors
 from ..lanes.stream import Frame, FrameError
 from ..lanes.taps import taps
 from ..listeners import ANONYMOUS, Listener
-from ..runtime.collector import no_full_collection
+from ..runtime.collector import note_ended
 from .access.rules import guarded
 from .access.throttle import PRODUCE, Throttle
 from .client_trace import trace_client
@@ -240,6 +240,7 @@ class Connection:
         for task in filter(None, (self._task, self._encoding)):
             task.cancel()
         self._on_closed(self)
+        note_ended(self)
 
     # In -------------------------------------------------------------------------------------------------------------
 
@@ -359,18 +360,12 @@ class Connection:
 
     async def _run(self, exchange: Exchange, handler: Any) -> None:
         begin_pace()
-        if exchange.request is not None:
-            await self._handle(exchange, handler)
-            return
-        with no_full_collection():
+        if exchange.request is None:
             try:
                 exchange.request = await self.timing(finished(decode_request_in_steps(exchange.header, exchange.view)))
             except WireError as error:
                 self._refuse_request(exchange.header, error)
                 return
-            await self._handle(exchange, handler)
-
-    async def _handle(self, exchange: Exchange, handler: Any) -> None:
         header = exchange.header
         if type(handler) is Direct:
             if self._throttle is not None:
@@ -434,8 +429,7 @@ class Connection:
     async def _encode_rest(self, header: RequestHeader, steps: Generator[None, None, None]) -> None:
         begin_pace()
         try:
-            with no_full_collection():
-                await self.timing(finished(steps))
+            await self.timing(finished(steps))
         except EncodeError as error:
             self._cannot_answer(header, error)
             return

@@ -1,59 +1,131 @@
 """Frees ended actors and closed connections, which are cycles of references.
 
-Python looks at its oldest objects only after a hundred collections of young ones. In a node that can take days.
+Python looks at its oldest objects only after a hundred collections of young ones. In a node that can take days. Such a
+full collection also stops the process, for a second if it has 20,000 partitions. So a large process that serves clients
+makes its ended objects young again, and lets a collection of young objects free them.
 """
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import gc
 import sys
 import time
-from collections.abc import Iterator
+import weakref
+from collections.abc import Container, Sized
+from types import FunctionType, ModuleType
 
 from logeion import host
+from logeion.host.generations import make_young
 
 LOOK_S = 30.0
-# A collection is due after a growth by so many blocks, and by this share of what the process has allocated itself.
+# Python looks for cycles after 700 new objects by default. That is after every few starts of an actor.
+YOUNG = 10_000
+# After so many collections of the youngest objects their survivors are looked at again. Each adds about 4 ms to that.
+MIDDLE = 2
+# The same for a full collection.
+OLD, NEVER = 10, 2**30
+# A full collection is due after a growth by so many blocks, and by this share of what the process has allocated itself.
 BLOCKS_MIN, GROWTH = 2_000, 0.25
-# The share of the time that collections may take.
+# The share of the time that full collections may take.
 TIME_SHARE = 0.0005
+# A full collection of so many blocks takes about 50 ms.
+LARGE_BLOCKS = 250_000
+# A large process puts a full collection off for so long, or until it has grown by so many blocks (about 600 MB).
+PUT_OFF_S, PUT_OFF_BLOCKS = 3_600.0, 8_000_000
+# A walk ends after so many objects, and enters no container of more than ``WIDE`` items.
+WALK_MAX, WIDE = 10_000, 64
+TURN_S = 0.002
+
+_ended: weakref.WeakSet[object] = weakref.WeakSet()
 
 
-# So many looks in a row may be left out for ``no_full_collection``.
-SKIPS_MAX = 5
-
-# One entry for each block under way; the first has the usual thresholds.
-_postponed: list[tuple[int, int, int]] = []
+def note_ended(root: object) -> None:
+    """This object and its parts will soon be garbage."""
+    _ended.add(root)
 
 
-@contextlib.contextmanager
-def no_full_collection() -> Iterator[None]:
-    """For work that keeps a million objects for some seconds. A look at them all would hold up the process in vain."""
-    _postponed.append(gc.get_threshold())
-    gc.set_threshold(*_postponed[0][:2], 2**30)
-    try:
-        yield
-    finally:
-        gc.set_threshold(*_postponed.pop())
+def _parts(root: object, shared: Container[int]) -> dict[int, object]:
+    """The objects that this one leads to, by their ids. The walk stops at code and at the ``shared`` ids."""
+    found, queue = {id(root): root}, [root]
+    for whole in queue:
+        if len(found) > WALK_MAX:
+            break
+        if isinstance(whole, FunctionType):
+            leads_to = [whole.__closure__, whole.__defaults__]
+        elif type(whole).__module__ in ("builtins", "collections") and isinstance(whole, Sized) and len(whole) > WIDE:
+            continue
+        else:
+            leads_to = gc.get_referents(whole)
+        for part in leads_to:
+            is_new = id(part) not in found and id(part) not in shared
+            if is_new and gc.is_tracked(part) and not issubclass(type(part), (type, ModuleType)):
+                found[id(part)] = part
+                queue.append(part)
+    return found
 
 
 class Collector:
-    """Collects all garbage of a process that has grown. Returns free memory, so that a peak does not stay."""
+    """Collects all garbage of a process that has grown. Returns free memory, so that a peak does not stay.
 
-    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+    ``serving`` is the shell of a process that clients wait for, and None for any other process.
+    """
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, serving: object = None) -> None:
         self._loop = loop
+        self._serving = serving
         self._inherited = self._alive = sys.getallocatedblocks()
+        # When a full collection was last found needless, and when the next one may come.
+        self._needless_at = self._not_before = loop.time()
+        # What had ended at the last look gets a second try, because a timer or a thread may have held it.
+        self._again: list[weakref.ref[object]] = []
+        gc.set_threshold(YOUNG, MIDDLE, OLD)
+        if serving is not None:
+            gc.callbacks.append(self._collected)
         loop.call_later(LOOK_S, self._look)
 
-    def _look(self, skipped: int = 0) -> None:
-        if _postponed and skipped < SKIPS_MAX:
-            self._loop.call_later(LOOK_S, self._look, skipped + 1)
-            return
-        began = time.thread_time()
-        if sys.getallocatedblocks() - self._alive > max(BLOCKS_MIN, GROWTH * (self._alive - self._inherited)):
-            gc.collect()
-            self._alive = sys.getallocatedblocks()
-        host.give_back_memory()
-        self._loop.call_later(max(LOOK_S, (time.thread_time() - began) / TIME_SHARE), self._look)
+    def _is_large(self) -> bool:
+        return self._serving is not None and sys.getallocatedblocks() - self._inherited > LARGE_BLOCKS
+
+    def _collected(self, phase: str, info: dict[str, int]) -> None:
+        """Keep Python from a full collection of its own while the process is large."""
+        if phase == "stop" and info["generation"]:
+            gc.set_threshold(YOUNG, MIDDLE, NEVER if self._is_large() else OLD)
+
+    def _look(self) -> None:
+        fresh = list(map(weakref.ref, _ended))
+        _ended.clear()
+        due, self._again = self._again + fresh, fresh
+        if due and self._is_large():
+            self._free(due, _parts(self._serving, ()))
+        else:
+            self._collect_all()
+
+    def _free(self, due: list[weakref.ref[object]], shared: Container[int]) -> None:
+        until = time.monotonic() + TURN_S
+        while due and time.monotonic() < until:
+            if (root := due.pop()()) is not None:
+                make_young(_parts(root, shared).values())
+                del root
+                gc.collect(0)
+        if due:
+            self._loop.call_later(TURN_S, self._free, due, shared)
+        else:
+            self._collect_all()
+
+    def _collect_all(self) -> None:
+        now, began = self._loop.time(), time.thread_time()
+        if now >= self._not_before:
+            if self._needs_full(now):
+                gc.collect()
+                self._alive, self._needless_at = sys.getallocatedblocks(), now
+            host.give_back_memory()
+            self._not_before = now + (time.thread_time() - began) / TIME_SHARE
+        self._loop.call_later(LOOK_S, self._look)
+
+    def _needs_full(self, now: float) -> bool:
+        grown = sys.getallocatedblocks() - self._alive
+        if grown <= max(BLOCKS_MIN, GROWTH * (self._alive - self._inherited)):
+            self._needless_at = now
+            return False
+        return not self._is_large() or grown > PUT_OFF_BLOCKS or now > self._needless_at + PUT_OFF_S

@@ -12,7 +12,6 @@ import asyncio
 import contextlib
 import errno
 import fcntl
-import gc
 import logging
 import os
 import resource
@@ -72,8 +71,6 @@ RESTORE = (
     "from the others"
 )
 SWITCH_INTERVAL_S = 0.0005
-# Python looks for cycles after 700 new objects by default. That is after every few starts of an actor.
-COLLECT_AFTER = 10_000
 DESCRIPTORS = 4_096
 
 
@@ -157,6 +154,9 @@ class Shell:
 
     tells_node = True
     """Whether this actor keeps a lane to Node (Node itself does not)."""
+
+    serves_clients = False
+    """Whether records wait while this actor's process pauses."""
 
     attendant: Attendant | None = None
     """Only an actor that is a process has one."""
@@ -316,7 +316,6 @@ class ActorBase(Actor):
         self._loop.time = time.monotonic  # type: ignore[method-assign]
         restore_fault_signals()
         sys.setswitchinterval(SWITCH_INTERVAL_S)
-        gc.set_threshold(COLLECT_AFTER)
         # The kernel may hand a signal to the other thread, or just before this one falls asleep; only the byte in the
         # pipe makes sure that the handler runs now.
         signal.set_wakeup_fd(self._waker, warn_on_full_buffer=False)
@@ -365,7 +364,7 @@ class ActorBase(Actor):
             self._shell = self.shell(self._spec, loop, supervisor.tell, system)
             self._shell.attendant = Attendant(self._shell)
             self._main = loop.create_task(self._shell.live())
-            Collector(loop)
+            Collector(loop, self._shell if self._shell.serves_clients else None)
             loop.run_forever()
         except BaseException as error:
             log.critical("actor ends actor=%s error=%s", self._spec.actor, error, exc_info=error)

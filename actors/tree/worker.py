@@ -34,6 +34,7 @@ from ..partition.actor import PartitionShell
 from ..replica.actor import ReplicaShell
 from ..replica.finder import Finder
 from ..runtime.attendant import crash
+from ..runtime.collector import note_ended
 from ..runtime.resident import KILLED, Resident
 from ..runtime.shell import ActorBase, ActorSpec, Shell
 from ..storage.open_logs import OpenLogs
@@ -74,6 +75,8 @@ _PLAIN_ENDS = {0: "cleanly", KILLED: "by order", EXIT_MOVED: "to move", EXIT_LOS
 
 class WorkerShell(Shell):
     """Starts residents, and ends them, as Node says."""
+
+    serves_clients = True
 
     def __init__(self, *surroundings: Any) -> None:
         super().__init__(*surroundings)
@@ -231,6 +234,7 @@ class WorkerShell(Shell):
         """Nothing of this actor is left: Node may start the next one."""
         spec = resident.spec
         del self.residents[spec.actor]
+        note_ended(resident)
         self._paused.discard(resident)
         restarts = self._restarts.pop(spec.actor, 0) + 1
         log.log(

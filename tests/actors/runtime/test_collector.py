@@ -1,14 +1,22 @@
 """The memory of ended actors is freed."""
 
+import asyncio
 import gc
 import re
 import weakref
 from unittest.mock import Mock
 
 import msgspec
+import pytest
 
-from logeion.actors.runtime.collector import BLOCKS_MIN, Collector
+from logeion.actors.lanes.lane import dial, socket_path
+from logeion.actors.messages import leader_socket
+from logeion.actors.partition.actor import PartitionShell
+from logeion.actors.runtime import collector
+from logeion.actors.runtime.collector import BLOCKS_MIN, Collector, note_ended
 from logeion.actors.tree.supervisor import actor_class
+from tests.actors.partition.test_leader import TOPIC, append, batch
+from tests.actors.runtime.test_resident import House
 
 
 class Cycle:
@@ -16,11 +24,28 @@ class Cycle:
         self.parts = [[self] for _ in range(2 * BLOCKS_MIN)]
 
 
-def test_an_old_cycle_is_freed_and_a_process_that_has_not_grown_is_left_alone():
-    loop = Mock()
+@pytest.fixture(autouse=True)
+def settings_of_the_collector_stay():
+    thresholds, callbacks = gc.get_threshold(), list(gc.callbacks)
+    yield
+    gc.callbacks[:] = callbacks
+    gc.set_threshold(*thresholds)
+
+
+def started(serving=None):
+    """A collector's loop, whose clock stands, and its look."""
+    loop = Mock(time=Mock(return_value=0.0))
     gc.collect()
-    Collector(loop)
-    look = loop.call_later.call_args.args[1]
+    Collector(loop, serving)
+    return loop, loop.call_later.call_args.args[1]
+
+
+def full_collections():
+    return gc.get_stats()[2]["collections"]
+
+
+def test_an_old_cycle_is_freed_and_a_process_that_has_not_grown_is_left_alone():
+    loop, look = started()
     cycle = Cycle()
     gc.collect(1)
     ended = weakref.ref(cycle)
@@ -28,9 +53,56 @@ def test_an_old_cycle_is_freed_and_a_process_that_has_not_grown_is_left_alone():
     assert ended() is not None
     look()
     assert ended() is None
-    before = gc.get_stats()[2]
+    before, loop.time.return_value = full_collections(), 1e6
     look()
-    assert gc.get_stats()[2] == before and loop.call_later.call_count == 3
+    assert full_collections() == before and loop.call_later.call_count == 3
+
+
+@pytest.mark.parametrize("cause", ["PUT_OFF_S", "PUT_OFF_BLOCKS"])
+def test_a_large_process_that_serves_puts_a_full_collection_off(monkeypatch, cause):
+    monkeypatch.setattr(collector, "TIME_SHARE", float("inf"))
+    _, look = started(serving=object())
+    kept = [[] for _ in range(2 * collector.LARGE_BLOCKS)]
+    before = full_collections()
+    kept += [[] for _ in range(2_000_000)]
+    look()
+    assert full_collections() == before
+    monkeypatch.setattr(collector, cause, -1)
+    look()
+    assert full_collections() == before + 1
+
+
+def test_a_large_worker_frees_an_ended_leader_and_keeps_a_running_one(tmp_path, monkeypatch):
+    monkeypatch.setattr(collector, "LARGE_BLOCKS", float("-inf"))
+    monkeypatch.setattr(collector, "TURN_S", 60.0)
+    monkeypatch.setattr(PartitionShell, "tells_node", False)
+    (tmp_path / "run").mkdir()
+
+    async def run():
+        house = House(tmp_path)
+        _, look = started(serving=house)
+        leaders = [house.start(str(at), PartitionShell, topic_id=TOPIC, partition=at, epoch=1) for at in (0, 1)]
+        await house.until(lambda: all(leader.serves for leader in leaders))
+        lanes = [await dial(house.loop, socket_path(tmp_path / "run", leader_socket(TOPIC, at))) for at in (0, 1)]
+        for lane in lanes:
+            await lane.request(append(), [batch(b"first")], timeout_s=20)
+        gc.collect()
+        parts = [weakref.ref(part) for part in (leaders[0], leaders[0].shell.serving, leaders[0].shell.serving.log)]
+        note_ended(leaders[0])
+        note_ended(leaders[1])
+        leaders.pop(0).crash()
+        await house.until(lambda: house.ended and lanes[0].closed)
+        before = full_collections()
+        assert all(part() is not None for part in parts)
+        look()
+        assert [part() for part in parts] == [None] * 3 and full_collections() == before
+        assert (await lanes[1].request(append(), [batch(b"second")], timeout_s=20)).base_offset == 1
+        leaders[0].crash()
+        await house.until(lambda: len(house.ended) == 2)
+        house.exchange.close()
+        house.pool.shutdown()
+
+    asyncio.run(run())
 
 
 def subclasses(base):

@@ -54,7 +54,7 @@ class House:
         self.hung: list[str] = []
         self.changed = asyncio.Event()
 
-    def start(self, name: str, shell: type[Shell]) -> Resident:
+    def start(self, name: str, shell: type[Shell], partition: int = 0, **more: Any) -> Resident:
         spec = ActorSpec(
             actor=f"partition/{name}",
             kind="partition",
@@ -63,7 +63,8 @@ class House:
             data_dir=str(self.folder),
             config=Config().encode(),
             topic="orders",
-            partition=0,
+            partition=partition,
+            **more,
         )
         return Resident(
             spec,
