@@ -205,9 +205,14 @@ class Link:
 
     def close_files(self) -> None:
         """Close the log's files: this link serves no more fetches for now."""
+        self.close_state()
+        self.view.close()
+
+    def close_state(self) -> None:
+        """Close the leader's state file until the next ``look``."""
+        self.gateway.open_states.pop(self, None)
         self._told.close()
         self._opened = self._sure = False
-        self.view.close()
 
     def _end_forward(self) -> None:
         forward, self._forward = self._forward, None
@@ -369,6 +374,7 @@ class Link:
         if not self._opened:
             if self.key not in self.gateway.leaders and self.lane is None:
                 return False
+            self.gateway.make_room_for_state(self)
             self._told.open(self.gateway.descriptors.files, self.view.directory)
             self._opened, self._sure = True, False
         try:

@@ -5,11 +5,14 @@ from __future__ import annotations
 import asyncio
 import heapq
 import logging
-from collections import defaultdict
+import resource
+from collections import OrderedDict, defaultdict
 from collections.abc import Callable, Collection, Hashable, Iterable
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from logeion.log.steps import aside
 from logeion.log.view import Descriptors, LogView
 from logeion.wire.errors import (
     KafkaStorageError,
@@ -26,6 +29,7 @@ from ..lanes.suspicion import Suspicion
 from ..messages import AnyMessage, DescribeLog, FindEpochEnd, FindOffset, Message, Traffic
 from ..metadata import Key, MetadataImage, MetadataRecord, PartitionChanged, Topic, TopicDeleted
 from ..refusals import AGE_S, Refusals
+from ..runtime.pacer import Line
 from ..runtime.system import System
 from ..storage.cold import ColdReads
 from .access.quotas import Buckets
@@ -92,6 +96,12 @@ class GatewayState:
         # Has this partition's leader dialled as soon as one runs here; the dialler's.
         self.want: Callable[[Key], None] = lambda key: None
         self.links: dict[Key, Link] = {}
+        # The links that may have their leader's state file open, the oldest first. Clients need descriptors too.
+        self.open_states: OrderedDict[Link, None] = OrderedDict()
+        self.open_states_max: int = resource.getrlimit(resource.RLIMIT_NOFILE)[0] // 2
+        # The links of deleted partitions that wait for their end, by their directories.
+        self._deleted: dict[str, Link] = {}
+        self._ending = Line(self.system.pacer, loop)
         self.parked_fetches: ParkedFetches[FetchCall] = ParkedFetches()
         self.sessions: Sessions = Sessions(self.system.chance.randrange, largest=most_named(config))
         self.timers: Timers = Timers(self, loop)
@@ -272,9 +282,18 @@ class GatewayState:
         key = (topic.topic_id, partition)
         found = self.links.get(key)
         if found is None:
-            view = LogView(f"{self.data_dir}/{topic.name}-{partition}", descriptors=self.descriptors)
+            directory = f"{self.data_dir}/{topic.name}-{partition}"
+            # The open files of an earlier topic of this name must not be taken for the new topic's.
+            self._end_deleted(directory)
+            view = LogView(directory, descriptors=self.descriptors)
             found = self.links[key] = Link(self, topic.topic_id, partition, view)
         return found
+
+    def make_room_for_state(self, link: Link) -> None:
+        """This link opens its leader's state file."""
+        self.open_states[link] = None
+        if len(self.open_states) > self.open_states_max:
+            next(iter(self.open_states)).close_state()
 
     def partition_offline(self, topic_id: str, partition: int, cause: str, code: int) -> None:
         """Node has given this partition up; ``cause`` says why."""
@@ -291,14 +310,20 @@ class GatewayState:
             return
         partition = self.image.partition(*link.key)
         if partition is None:
-            link.give_up(NotLeaderOrFollowerError("the partition is gone"))
-            self.forget(link)
+            self._deleted[link.view.directory] = link
+            self._ending.add(aside(partial(self._end_deleted, link.view.directory), long=False))
         elif partition.leader == self.node:
             link.come_back()
         elif looks and any(part.sender is None for part in link.held_batches.unanswered()):
             self.loop.call_later(DEPOSED_LOOK_S, self._settle, link, looks - 1)
         else:
             link.leave(partition)
+
+    def _end_deleted(self, directory: str) -> None:
+        link = self._deleted.pop(directory, None)
+        if link is not None:
+            link.give_up(NotLeaderOrFollowerError("the partition is gone"))
+            self.forget(link)
 
     def forget(self, link: Link) -> None:
         """Remove this link and close its files."""
@@ -358,6 +383,7 @@ class GatewayState:
     def close(self) -> None:
         """End timers and threads, and close all files and lanes."""
         self.timers.close()
+        self._ending.close()
         if self._aging is not None:
             self._aging.cancel()
         self.suspicion.close()

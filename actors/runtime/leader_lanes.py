@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import cached_property, partial
 from pathlib import Path
+
+from logeion.log.steps import aside
 
 from ..lanes.calls import QUEUED_MAX
 from ..lanes.kept_lane import raise_errors
@@ -12,6 +15,7 @@ from ..lanes.lane import Lane, LaneBusy, LaneClosed, LaneError, OnReply, socket_
 from ..lanes.suspicion import Suspicion
 from ..messages import AnyMessage, Message, Ping
 from ..metadata import Key, MetadataImage, PartitionChanged
+from .pacer import Line
 from .system import System
 
 DIAL_S = 2.0
@@ -42,6 +46,11 @@ class LeaderLanes:
         self._socket_of = socket_of
         self._suspicion = suspicion
         self._routes: dict[Key, _Route] = {}
+
+    @cached_property
+    def _retiring(self) -> Line:
+        """The deletion of topics may end thousands of lanes."""
+        return Line(self._system.pacer, self._system.loop)
 
     def call(
         self, image: MetadataImage, state: PartitionChanged, message: Message, on_reply: OnReply, timeout_s: float
@@ -117,7 +126,7 @@ class LeaderLanes:
         if route.dialling is not None:
             route.dialling.cancel()
         if route.lane is not None:
-            route.lane.retire(reason)
+            self._retiring.add(aside(partial(route.lane.retire, reason), long=False))
         for _, on_reply, _ in route.waiting:
             self._system.loop.call_soon(on_reply, LaneClosed(reason))
         route.waiting.clear()

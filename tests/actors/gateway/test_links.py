@@ -1,0 +1,68 @@
+"""A gateway with many links: they hold few files, and those of deleted topics end in turns."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+from logeion.actors.config import Config
+from logeion.actors.gateway.links import Link
+from logeion.actors.gateway.state import GatewayState
+from logeion.actors.metadata import TopicCreated, TopicDeleted
+from logeion.actors.storage.leader_state import StateFile
+from logeion.log.files import Files
+from tests.actors.gateway.gateway_world import ORDERS, RECORDS, partition
+from tests.actors.gateway.test_fetch import state
+
+
+def linked(tmp_path: Path) -> tuple[GatewayState, list[Link]]:
+    """Three links, each with a leader whose state file names the partition's number as the end."""
+    gateway = GatewayState(node=1, config=Config(), data_dir=tmp_path, loop=asyncio.get_running_loop())
+    gateway.apply(0, len(RECORDS), RECORDS, False)
+    gateway.leaders.update({(ORDERS, number): 3 for number in range(3)})
+    links = [gateway.link(gateway.image.topics[ORDERS], number) for number in range(3)]
+    for number, link in enumerate(links):
+        Path(link.view.directory).mkdir()
+        tell(link, number)
+    return gateway, links
+
+
+def tell(link: Link, end: int) -> None:
+    file = StateFile(Files(), link.view.directory)
+    file.write(state(end))
+    file.close()
+
+
+def open_below(folder: Path) -> int:
+    return sum(link.resolve().is_relative_to(folder) for link in Path("/proc/self/fd").iterdir())
+
+
+def test_few_state_files_are_open_and_a_closed_one_is_read_anew(tmp_path: Path) -> None:
+    async def run() -> None:
+        gateway, links = linked(tmp_path)
+        gateway.open_states_max = 2
+        assert all(link.look() for link in links) and open_below(tmp_path) == 2
+        tell(links[0], 7)
+        assert links[0].look() and links[0].state == state(7) and open_below(tmp_path) == 2
+        gateway.close()
+
+    asyncio.run(run())
+
+
+def test_links_of_a_deleted_topic_end_in_turns_but_before_its_name_is_used_again(tmp_path: Path) -> None:
+    async def run() -> None:
+        gateway, links = linked(tmp_path)
+        assert all(link.look() for link in links)
+        gateway.system.pacer.turn_s, again = 0.0, "c" * 32
+        records = [TopicDeleted(topic_id=ORDERS), TopicCreated(topic_id=again, name="orders"), partition(again, 2)]
+        gateway.apply(gateway.applied, gateway.applied + len(records), records, False)
+        assert open_below(tmp_path) == 3
+        new = gateway.link(gateway.image.topics[again], 2)
+        assert links[2].offline is not None and open_below(tmp_path) == 2
+        async with asyncio.timeout(60):
+            while list(gateway.links.values()) != [new]:
+                await asyncio.sleep(0)
+        assert all(link.offline is not None for link in links) and open_below(tmp_path) == 0
+        gateway.close()
+
+    asyncio.run(run())
