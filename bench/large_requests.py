@@ -124,6 +124,11 @@ def work(bootstrap: str, half: int) -> Iterator[tuple[str, str, int, dict[str, A
     )
     yield "DescribeClientQuotas", "", 0, {}
     yield "DeleteTopics", "topics", half, {}
+    # One topic with all partitions: a gateway shows such a topic whole or not at all.
+    yield "CreateTopics", "topics", 1, {"num_partitions": 2 * half - 1}
+    yield "Produce", "topic_data.partition_data", 2 * half - 1, {"records": batch(1, bytes(100))}
+    yield "Fetch", "topics.partitions", 2 * half - 1, {"fetch_offset": 1, "max_wait_ms": 500, "session_epoch": 0}
+    yield "DeleteTopics", "topics", 1, {}
 
 
 def requests(bootstrap: str, options: argparse.Namespace) -> Iterator[tuple[apis.Api, str, apis.Struct]]:
@@ -206,7 +211,7 @@ def main() -> None:
     parser.add_argument("apis", nargs="*", metavar="API", help="such as DescribeConfigs; all APIs by default")
     shapes = ["work", "elements", "bytes"]
     parser.add_argument("--shapes", nargs="+", choices=shapes, default=shapes)
-    parser.add_argument("--partitions", type=int, default=4_000, help="how many partitions exist")
+    parser.add_argument("--partitions", type=int, default=19_990, help="how many partitions exist")
     parser.add_argument("--every-array", action="store_true")
     options = parser.parse_args()
     if unknown := set(options.apis) - BY_NAME.keys():

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import heapq
+import math
 from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Protocol
@@ -18,6 +19,9 @@ from .frames import HEADER_MAX, LANE_SHIFT, REQUEST_MAX, pack, too_large
 REQUESTS_MAX = 1024
 BYTES_MAX = 32 * 1024 * 1024
 QUEUED_MAX = 100_000
+# A new timer goes off after this time at the latest, and mostly finds its request answered. Otherwise the timers of
+# thousands of lanes would go off in one turn, at the deadline of the Kafka request that has used them.
+FIRST_LOOK_S = 1.0
 
 OnReply = Callable[[AnyMessage | LaneError], None]
 OnSent = Callable[[], None]
@@ -164,16 +168,16 @@ class Calls:
             heapq.heapify(deadlines)
         heapq.heappush(deadlines, (deadline, number))
         if self._timer is None or deadlines[0][1] == number:
-            self._arm()
+            self._arm(self._lane.loop.time() + FIRST_LOOK_S)
 
-    def _arm(self) -> None:
+    def _arm(self, latest: float = math.inf) -> None:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
         while self._deadlines and self._deadlines[0][1] not in self._calls:
             heapq.heappop(self._deadlines)
         if self._deadlines:
-            self._timer = self._lane.loop.call_at(self._deadlines[0][0], self._overdue)
+            self._timer = self._lane.loop.call_at(min(self._deadlines[0][0], latest), self._overdue)
 
     def _overdue(self) -> None:
         self._timer = None

@@ -43,6 +43,8 @@ CALL_BYTES = 8 * 1024
 # than its bytes. The leaders' answers wait behind the requests of all clients. So do the pings of Node, which kills a
 # process that answers too late.
 TURN_SMALL = 4096
+# A trusted peer gets no further read in a turn after so many frames.
+TURN_FRAMES = 1_000
 
 _scratch_view = memoryview(bytearray(SCRATCH))
 
@@ -190,7 +192,7 @@ class FrameStream:
             except FrameError as error:
                 self.close(str(error))
                 return
-            if count < len(room) or (self.frames > frames and not self.trusted):
+            if count < len(room) or self.frames - frames > (TURN_FRAMES if self.trusted else 0):
                 break
         self.last_read = self.loop.time()
 

@@ -141,8 +141,8 @@ class LeaderService:
         self._mail: list[Mail] = []
         self._inspections = Inspections(log, system, self._accept, self._turn_away)
         self._pacer = system.pacer
-        # None until the first search by time.
-        self._searches: Line | None = None
+        # None until the first search by time or DeleteRecords.
+        self._slow: Line | None = None
         # None until the first transaction.
         self._verification: Verification | None = None
         self._alarm: Alarm = Alarm(loop, self._tick)
@@ -200,8 +200,8 @@ class LeaderService:
         """Finish what is under way, and mark the log as cleanly closed. Raises ``StorageError``."""
         self._closed = True
         self._inspections.close()
-        if self._searches is not None:
-            self._searches.close()
+        if self._slow is not None:
+            self._slow.close()
         if self._verification is not None:
             self._verification.close()
         if self._listener is not None:
@@ -258,7 +258,10 @@ class LeaderService:
             self._drain()
             try:
                 if type(message) is FindOffset and (message.timestamp >= 0 or message.timestamp == NEWEST):
-                    self._begin_search(ticket, message)
+                    self._slow_line(message.epoch).add(self._search(ticket, message))
+                elif type(message) is TrimLog:
+                    line = self._slow_line(message.epoch)
+                    line.add(self._trim(ticket, message.epoch, self.machine.trim_target(message.offset)))
                 else:
                     lane.reply(request, self._rare(message))
             except (KafkaError, StorageError) as error:
@@ -314,7 +317,6 @@ class LeaderService:
 
     def _rare(self, message: Message) -> Message:
         """Answer any request but appends and watches; raises KafkaError."""
-        machine = self.machine
         match message:
             case FindOffset():
                 self._check(message.epoch)
@@ -327,12 +329,6 @@ class LeaderService:
                 self._check(message.epoch)
                 epoch, end = self.log.epoch_end(message.asked_epoch)
                 return EpochEndFound(leader_epoch=epoch, end_offset=end)
-            case TrimLog():
-                self._check(message.epoch)
-                start = self.log.delete_before(machine.trim_target(message.offset))
-                self.upkeep.deleted()
-                self._trimmed(start)
-                return LogTrimmed(low_watermark=machine.log_start)
             case ListProducers():
                 self._check(message.epoch)
                 return ProducersListed(producers=self.writer.transactions.listed())
@@ -387,13 +383,26 @@ class LeaderService:
             return OffsetFound(offset=machine.log_start, leader_epoch=self._epoch_at(machine.log_start))
         return OffsetFound(offset=-1)  # the other values ask for tiered storage
 
-    def _begin_search(self, ticket: Ticket, message: FindOffset) -> None:
-        self._check(message.epoch)
-        if self._searches is None:
-            self._searches = Line(self._pacer, self.loop)
-        if self._searches.jobs >= SEARCHES_MAX:
-            raise RequestTimedOutError(f"{SEARCHES_MAX} searches by time wait at this partition; ask again later")
-        self._searches.add(self._search(ticket, message))
+    def _slow_line(self, epoch: int) -> Line:
+        """The line for searches and trims, if it has room. One request may ask every leader of the process for one."""
+        self._check(epoch)
+        if self._slow is None:
+            self._slow = Line(self._pacer, self.loop)
+        if self._slow.jobs >= SEARCHES_MAX:
+            raise RequestTimedOutError(f"{SEARCHES_MAX} searches and trims wait at this partition; ask again later")
+        return self._slow
+
+    def _trim(self, ticket: Ticket, epoch: int, offset: int) -> Steps[None]:
+        yield None
+        try:
+            self._check(epoch)
+            start = self.log.delete_before(offset)
+            self.upkeep.deleted()
+            self._trimmed(start)
+        except (KafkaError, StorageError) as error:
+            self._fail(ticket, error)
+        else:
+            _reply(ticket, LogTrimmed(low_watermark=self.machine.log_start))
 
     def _search(self, ticket: Ticket, message: FindOffset) -> Steps[None]:
         try:

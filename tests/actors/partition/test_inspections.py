@@ -68,3 +68,15 @@ async def test_no_batch_passes_one_of_its_producer_that_found_the_queue_full(tmp
             taken, refused = await asyncio.gather(send(1, 2**21), send(2))
         assert (taken.base_offset, refused.code, (await send(3)).code) == (1, 19, 19)
         assert [(await send(sequence)).base_offset for sequence in (2, 3)] == [2, 3]
+
+
+@running
+async def test_a_trim_waits_for_its_turn_and_spares_the_records_that_came_after_it(tmp_path: Path) -> None:
+    async with serving(tmp_path, logeion_flush="os") as (service, lane, _ended):
+        pacer = service.upkeep.compaction.pacer
+        await ask(lane, append(), SMALL)
+        with patch.object(pacer, "begin") as begin:
+            trimmed = ask(lane, m.TrimLog(epoch=1, offset=-1))
+            assert (await ask(lane, append(), SMALL)).base_offset == 1 and not trimmed.done()
+        pacer.begin(*begin.call_args.args)
+        assert (await trimmed).low_watermark == 1
