@@ -12,8 +12,10 @@ import gc
 import sys
 import time
 import weakref
+from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Container, Sized
 from types import FunctionType, ModuleType
+from typing import cast
 
 from logeion import host
 from logeion.host.generations import make_young
@@ -37,6 +39,11 @@ PUT_OFF_S, PUT_OFF_BLOCKS = 3_600.0, 8_000_000
 WALK_MAX, WIDE = 10_000, 64
 TURN_S = 0.002
 
+# Any other object may raise when it is asked for its length: a released view does.
+_CONTAINERS = (dict, list, tuple, set, frozenset, deque, defaultdict, OrderedDict, Counter)
+# A dead proxy raises when ``isinstance`` or ctypes looks at it.
+_NO_PARTS = (type, ModuleType, *weakref.ProxyTypes)
+
 _ended: weakref.WeakSet[object] = weakref.WeakSet()
 
 
@@ -51,15 +58,15 @@ def _parts(root: object, shared: Container[int]) -> dict[int, object]:
     for whole in queue:
         if len(found) > WALK_MAX:
             break
-        if isinstance(whole, FunctionType):
+        if type(whole) is FunctionType:
             leads_to = [whole.__closure__, whole.__defaults__]
-        elif type(whole).__module__ in ("builtins", "collections") and isinstance(whole, Sized) and len(whole) > WIDE:
+        elif type(whole) in _CONTAINERS and len(cast(Sized, whole)) > WIDE:
             continue
         else:
             leads_to = gc.get_referents(whole)
         for part in leads_to:
             is_new = id(part) not in found and id(part) not in shared
-            if is_new and gc.is_tracked(part) and not issubclass(type(part), (type, ModuleType)):
+            if is_new and gc.is_tracked(part) and not issubclass(type(part), _NO_PARTS):
                 found[id(part)] = part
                 queue.append(part)
     return found

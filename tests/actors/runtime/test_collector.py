@@ -9,8 +9,8 @@ from unittest.mock import Mock
 import msgspec
 import pytest
 
-from logeion.actors.lanes.lane import dial, socket_path
-from logeion.actors.messages import leader_socket
+from logeion.actors.lanes.lane import dial, introduce, socket_path
+from logeion.actors.messages import Hello, leader_socket
 from logeion.actors.partition.actor import PartitionShell
 from logeion.actors.runtime import collector
 from logeion.actors.runtime.collector import BLOCKS_MIN, Collector, note_ended
@@ -76,6 +76,7 @@ def test_a_large_worker_frees_an_ended_leader_and_keeps_a_running_one(tmp_path, 
     monkeypatch.setattr(collector, "LARGE_BLOCKS", float("-inf"))
     monkeypatch.setattr(collector, "TURN_S", 60.0)
     monkeypatch.setattr(PartitionShell, "tells_node", False)
+    introduce(Hello(actor="test", kind="gateway", node=1, pid=1))
     (tmp_path / "run").mkdir()
 
     async def run():
@@ -121,3 +122,17 @@ def test_no_struct_hides_a_way_back_to_its_actor_from_the_collector():
         if leads_back.search(str(annotation))
     ]
     assert hidden == []
+
+
+def test_an_ended_object_may_hold_a_released_view_or_a_dead_proxy(monkeypatch):
+    monkeypatch.setattr(collector, "LARGE_BLOCKS", float("-inf"))
+    _, look = started(serving=object())
+    cycle = Cycle()
+    cycle.parts = [cycle, memoryview(b"gone"), weakref.proxy(set())]
+    cycle.parts[1].release()
+    gc.collect()
+    note_ended(cycle)
+    ended, before = weakref.ref(cycle), full_collections()
+    del cycle
+    look()
+    assert ended() is None and full_collections() == before
