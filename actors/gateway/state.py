@@ -285,6 +285,8 @@ class GatewayState:
             directory = f"{self.data_dir}/{topic.name}-{partition}"
             # The open files of an earlier topic of this name must not be taken for the new topic's.
             self._end_deleted(directory)
+            if key in self.links:
+                return self.links[key]
             view = LogView(directory, descriptors=self.descriptors)
             found = self.links[key] = Link(self, topic.topic_id, partition, view)
         return found
@@ -322,6 +324,8 @@ class GatewayState:
     def _end_deleted(self, directory: str) -> None:
         link = self._deleted.pop(directory, None)
         if link is not None:
+            # The answers start further requests, which may make the link of a new topic of this name.
+            link.close_files()
             link.give_up(NotLeaderOrFollowerError("the partition is gone"))
             self.forget(link)
 

@@ -66,3 +66,20 @@ def test_links_of_a_deleted_topic_end_in_turns_but_before_its_name_is_used_again
         gateway.close()
 
     asyncio.run(run())
+
+
+def test_a_request_behind_one_for_a_deleted_topic_gets_the_only_new_link_and_no_old_file(tmp_path: Path) -> None:
+    async def run() -> None:
+        gateway, links = linked(tmp_path)
+        assert links[2].look()
+        gateway.system.pacer.turn_s, again = 0.0, "c" * 32
+        records = [TopicDeleted(topic_id=ORDERS), TopicCreated(topic_id=again, name="orders"), partition(again, 2)]
+        gateway.apply(gateway.applied, gateway.applied + len(records), records, False)
+        topic, seen = gateway.image.topics[again], []
+        # An answer starts the next request of its connection at once.
+        links[2]._asking.append(lambda _: seen.append((open_below(tmp_path), gateway.link(topic, 2))))
+        new = gateway.link(topic, 2)
+        assert seen == [(0, new)]
+        gateway.close()
+
+    asyncio.run(run())
