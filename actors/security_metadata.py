@@ -96,7 +96,6 @@ class SecurityImage:
 
     def apply(self, record: SecurityRecord) -> None:
         """Apply the next committed record."""
-        self.version += 1
         self.size += self.growth(record)
         match record:
             case CredentialChanged():
@@ -109,6 +108,8 @@ class SecurityImage:
                 (rules.discard if record.removed else rules.add)(acl)
                 self.acl_count += len(rules)
                 _put(self.acls, acl.pattern, acl.principal, rules or None)
+        # Last, so that what a Coordinator's thread derives meanwhile does not pass for the new version.
+        self.version += 1
 
     def credential(self, user: str, mechanism: str) -> ScramCredential | None:
         """The user's credential for ``SCRAM-SHA-256`` or ``SCRAM-SHA-512``."""

@@ -135,3 +135,10 @@ def test_a_client_that_obeys_its_pauses_gets_its_rate_and_one_burst() -> None:
 def test_refused_connections_do_not_count() -> None:
     table, buckets = {(("ip", None),): {"connection_creation_rate": 2.0}}, quotas.Buckets()
     assert [sum(buckets.admits(table, "::1", now) for _ in range(99)) for now in (0, 1, 2)] == [20, 2, 2]
+
+
+def test_an_authorizer_that_a_thread_makes_during_a_change_does_not_fit_afterwards(monkeypatch) -> None:
+    image, made = SecurityImage(), []
+    monkeypatch.setattr(image, "growth", lambda record: made.append(Authorizer(image, (), False)) or 0)
+    image.apply(AclChanged(acl=ACL))
+    assert not made[0].fits(image)
