@@ -122,7 +122,7 @@ class Collector:
 
     def _collect_all(self) -> None:
         now, began = self._loop.time(), time.thread_time()
-        if now >= self._not_before:
+        if now >= self._not_before or sys.getallocatedblocks() - self._alive > PUT_OFF_BLOCKS:
             if self._needs_full(now):
                 gc.collect()
                 self._alive, self._needless_at = sys.getallocatedblocks(), now

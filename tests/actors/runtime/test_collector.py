@@ -60,7 +60,8 @@ def test_an_old_cycle_is_freed_and_a_process_that_has_not_grown_is_left_alone():
 
 @pytest.mark.parametrize("cause", ["PUT_OFF_S", "PUT_OFF_BLOCKS"])
 def test_a_large_process_that_serves_puts_a_full_collection_off(monkeypatch, cause):
-    monkeypatch.setattr(collector, "TIME_SHARE", float("inf"))
+    # Only growth may take more than the share of the time.
+    monkeypatch.setattr(collector, "TIME_SHARE", float("inf") if cause == "PUT_OFF_S" else 1e-9)
     _, look = started(serving=object())
     kept = [[] for _ in range(2 * collector.LARGE_BLOCKS)]
     before = full_collections()
