@@ -36,6 +36,9 @@ API_VERSIONS = 18
 UNSUPPORTED_VERSION = 35
 FRAME_MAX = 256 * 1024 * 1024
 SCRATCH = 256 * 1024
+# A host that has lost its power has closed no connection, and a JoinGroup may wait for five minutes. So the system asks
+# after 3 s of silence, then every 2 s, and gives up after 15 questions. TCP_KEEPALIVE is macOS's name for TCP_KEEPIDLE.
+KEEPALIVE = {"TCP_KEEPIDLE": 3, "TCP_KEEPALIVE": 3, "TCP_KEEPINTVL": 2, "TCP_KEEPCNT": 15}
 
 # The newest versions used of these APIs. Later versions identify topics by id only; this client uses names, which every
 # broker accepts.
@@ -255,6 +258,11 @@ class Connection(asyncio.BufferedProtocol):
             with contextlib.suppress(OSError):
                 for option in (socket.SO_RCVBUF, socket.SO_SNDBUF):
                     sock.setsockopt(socket.SOL_SOCKET, option, 1 << 20)
+            with contextlib.suppress(OSError):
+                sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+                for name, value in KEEPALIVE.items():
+                    if hasattr(socket, name):
+                        sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
 
     def get_buffer(self, sizehint: int) -> memoryview:
         if self._frame is not None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import socket
 import struct
 from collections.abc import Awaitable, Callable
 
@@ -74,6 +75,19 @@ def test_versions_are_the_newest_that_both_speak() -> None:
         connection.close()
 
     with_peer([version_answer, metadata_answer], work)
+
+
+def test_the_system_soon_asks_a_silent_host_whether_it_still_knows_the_connection() -> None:
+    """`make chaos` has the hosts that lose their power during a JoinGroup."""
+
+    async def work(address: Address) -> None:
+        connection = await opened(address)
+        sock = connection._socket.get_extra_info("socket")
+        assert sock.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
+        assert sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE) == 3
+        connection.close()
+
+    with_peer([version_answer], work)
 
 
 def test_a_broker_that_refuses_our_version_of_apiversions_is_asked_in_its_own() -> None:
