@@ -42,7 +42,7 @@ TURN_S = 0.002
 # Any other object may raise when it is asked for its length: a released view does.
 _CONTAINERS = (dict, list, tuple, set, frozenset, deque, defaultdict, OrderedDict, Counter)
 # A dead proxy raises when ``isinstance`` or ctypes looks at it.
-_NO_PARTS = (type, ModuleType, *weakref.ProxyTypes)
+_NO_PARTS: tuple[type, ...] = (type, ModuleType, *weakref.ProxyTypes)
 
 _ended: weakref.WeakSet[object] = weakref.WeakSet()
 
