@@ -10,11 +10,13 @@ import sys
 import pytest
 
 from tests.sim import planted, raft_world
-from tests.sim.cluster_world import ClusterWorld, Report, chunks, run_chunk, run_seed
+from tests.sim.cluster_world import MOVING, ClusterWorld, Report, chunks, run_chunk, run_seed
 from tests.sim.engine import Stuck
 
 # Sixteen of each class.
 SEEDS = 256
+# One class has all faults of voters, and sixteen of its seeds may draw one of these only once.
+MORE_OF_VOTERS = 32
 # What it takes more than a fault to come to.
 RARE = ("cut_accepted", "stranded_leader", "betrayed_leader")
 
@@ -24,7 +26,7 @@ RARE = ("cut_accepted", "stranded_leader", "betrayed_leader")
 def test_no_seed_breaks_an_invariant() -> None:
     total = Report(0, 0)
     with multiprocessing.get_context("fork").Pool(2) as pool:
-        for part in pool.imap(run_chunk, chunks(0, SEEDS)):
+        for part in pool.imap(run_chunk, [*chunks(0, SEEDS), *chunks(SEEDS + 3, MORE_OF_VOTERS, MOVING)]):
             assert part.failed == []
             total.acks += part.acks
             total.group_acks += part.group_acks
