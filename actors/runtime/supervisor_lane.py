@@ -97,7 +97,8 @@ class NodeEnd:
     def _accept(self) -> bool:
         try:
             lane, _ = self._listener.accept()
-        except (BlockingIOError, InterruptedError, ConnectionAbortedError):
+        except OSError:
+            # Without a free descriptor ``accept`` fails even if nobody waits. The next call tries again.
             return False
         if not same_user(lane):
             log.warning("lane refused: the peer is another user")
@@ -180,7 +181,7 @@ class Life:
 
     def answer(self) -> None:
         """Echo the bytes that have come. There is one command, so only the newest connections are kept."""
-        with contextlib.suppress(BlockingIOError, InterruptedError, ConnectionAbortedError):
+        with contextlib.suppress(OSError):
             asking, _ = self._listener.accept()
             if same_user(asking):
                 asking.setblocking(False)

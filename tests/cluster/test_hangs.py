@@ -77,8 +77,9 @@ def test_an_actor_that_cannot_be_forked_is_started_once_there_are_open_files_aga
     limits = resource.prlimit(supervisor, resource.RLIMIT_NOFILE)
     # The gateway's end frees a few descriptors.
     fewer = len(list(Path(f"/proc/{supervisor}/fd").iterdir())) - 4
+    gateway = cluster.actor("gateway", node=cluster.nodes[0])
     resource.prlimit(supervisor, resource.RLIMIT_NOFILE, (fewer, limits[1]))
-    cluster.kill(cluster.actor("gateway", node=cluster.nodes[0]))
+    cluster.kill(gateway)
     until(lambda: "cannot start actor=gateway" in cluster.tail(), SLACK_S, "the Supervisor reports the failed fork")
     resource.prlimit(supervisor, resource.RLIMIT_NOFILE, limits)
     cluster.wait_healthy()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import resource
 import select
 import socket
 import time
@@ -193,3 +194,15 @@ def test_what_is_no_frame_ends_the_lane(tmp_path: Path, data: bytes) -> None:
     with connected(tmp_path) as node:
         node.sendall(said(Ping()))
         assert end.receive() == [Ping()]
+
+
+def test_a_supervisor_without_a_free_descriptor_goes_on(tmp_path: Path) -> None:
+    ends = node_end(tmp_path), supervisor_lane.Life(tmp_path)
+    limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (0, limits[1]))
+    try:
+        heard = ends[0].receive()
+        ends[1].answer()
+    finally:
+        resource.setrlimit(resource.RLIMIT_NOFILE, limits)
+    assert heard == []
