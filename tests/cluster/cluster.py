@@ -13,6 +13,7 @@ import sys
 import time
 import urllib.request
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -101,6 +102,12 @@ def view_at(address: str) -> View:
     return View(brokers, answer.controller_id, partitions)
 
 
+def _refuses(address: str) -> bool:
+    host, _, port = address.rpartition(":")
+    with socket.socket(socket.AF_INET6 if "[" in host else socket.AF_INET) as sock:
+        return bool(sock.connect_ex((host.strip("[]"), int(port))))
+
+
 class Cluster:
     """``logeion up -n nodes``. ``flags`` are appended to the command, ``environment`` to what it gets of this one."""
 
@@ -163,9 +170,8 @@ class Cluster:
         until(lambda: not self.remains(), seconds, f"nothing left, but there is {self.remains()}")
         for node, details in self.details.items():
             for address in (*details["listeners"], *details["admin"]):
-                host, _, port = address.rpartition(":")
-                with socket.socket(socket.AF_INET6 if "[" in host else socket.AF_INET) as sock:
-                    assert sock.connect_ex((host.strip("[]"), int(port))), f"node {node} still listens at {address}"
+                # A process is a zombie once its first thread has ended. Its sockets close with its last thread.
+                until(partial(_refuses, address), seconds, f"node {node} no longer listens at {address}")
 
     def remains(self) -> list[int]:
         """The processes of this cluster that still live."""
