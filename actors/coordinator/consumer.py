@@ -111,18 +111,16 @@ class ConsumerGroup:
         self.wake_at(member.expires)
         if joined or self.image(member) != before:
             self.save(member, step)
-        full = joined or request.owned is not None or request.subscribed_topics is not None
-        assignment = None
-        if full or member.told != member.owned:
-            member.told = set(member.owned)
-            assignment = as_lists(member.owned)
+        if request.owned is not None:
+            member.confirmed = as_set(request.owned) == member.owned
+        full = request.owned is not None or request.subscribed_topics is not None
         step.reply(
             token,
             ConsumerHeartbeatAnswered(
                 member_id=member.member_id,
                 member_epoch=member.epoch,
                 heartbeat_interval_ms=self.settings.consumer_heartbeat_interval_ms,
-                assignment=assignment,
+                assignment=as_lists(member.owned) if full or not member.confirmed else None,
             ),
         )
 
@@ -157,7 +155,6 @@ class ConsumerGroup:
             # A known member that joins again has lost its assignment: the answer must have all of it.
             member.revoking, member.due = set(), math.inf
         member.left = False
-        member.told = None
         member.protocols, member.session_timeout_ms = [], 0
         return member
 
@@ -168,7 +165,7 @@ class ConsumerGroup:
         step.records.append(GroupRecord(MemberKey(self.group, old.member_id), None))
         self.targets[member_id] = self.targets.pop(old.member_id, set())
         member = msgspec.structs.replace(
-            old, member_id=member_id, left=False, told=None, revoking=set(), since={}, due=math.inf
+            old, member_id=member_id, left=False, confirmed=False, revoking=set(), since={}, due=math.inf
         )
         member.epoch = member.previous_epoch = 0
         member.protocols, member.session_timeout_ms = [], 0
@@ -193,7 +190,7 @@ class ConsumerGroup:
         if request.member_epoch == member.previous_epoch and (
             request.owned is None or as_set(request.owned) <= member.owned | member.revoking
         ):
-            member.told = None
+            member.confirmed = False
             return member
         return ConsumerHeartbeatAnswered(
             code=errors.FencedMemberEpochError.code,

@@ -34,8 +34,9 @@ class Member(msgspec.Struct, kw_only=True):
     """The member epoch in which the member got each partition that it holds."""
     principal: str = ""
     """The member's user under an authorizer. It is not in the log, so it is empty until the next heartbeat."""
-    told: Partitions | None = None
-    """The assignment in the last answer; None if the next answer must contain the assignment in any case."""
+    confirmed: bool = False
+    """Whether the member has reported ``owned`` as its own. Until then every answer contains the assignment: after a
+    time-out, librdkafka does not ask for the lost answer again."""
     expires: float = math.inf
     due: float = math.inf
     """By when the member must do what it was told: give up partitions, join again, or ask for its assignment."""
@@ -52,6 +53,7 @@ class Member(msgspec.Struct, kw_only=True):
 
     def own(self, partitions: Partitions) -> None:
         """Set what the member may consume from now on, besides the partitions that it still has to give up."""
+        self.confirmed &= partitions == self.owned
         self.owned = set(partitions)
         held = self.owned | self.revoking
         self.since = {one: self.since.get(one, self.epoch) for one in held}

@@ -418,6 +418,24 @@ def test_a_partition_changes_hands_only_after_its_owner_gave_it_up() -> None:
     assert group.ask(DescribeGroup(group="g")).state == "Stable"
 
 
+@pytest.mark.parametrize("restarted", [False, True])
+def test_an_assignment_is_repeated_until_the_member_reports_it(restarted: bool) -> None:
+    """librdkafka gives a heartbeat up after one interval, and its next heartbeat does not show the loss."""
+    group = Driver()
+    group.ask(beat("a", 0))
+    group.ask(beat("a", 1, [0, 1, 2, 3]))
+    assert given(group.ask(beat("a", 1))) is None
+    group.ask(beat("b", 0))
+    if restarted:
+        group = group.reborn()
+    for member, epoch in ("a", 1), ("b", 2):
+        lost = given(group.ask(beat(member, epoch)))
+        assert len(lost or []) == 2
+        assert given(group.ask(beat(member, epoch))) == lost
+        group.ask(beat(member, epoch, lost))
+        assert given(group.ask(beat(member, 2))) is None
+
+
 def test_a_member_that_does_not_give_up_in_time_is_fenced() -> None:
     group = Driver(consumer_session_timeout_ms=100_000)
     group.ask(beat("a", 0))
