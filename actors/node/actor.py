@@ -520,11 +520,10 @@ class NodeShell(Shell):
         self._step(parted)
 
     def _answer_ready(self) -> None:
-        image = self.machine.image
-        nodes = [node for node in image.brokers if node not in image.fenced]
-        answered = [waiting for waiting in self._awaiting if waiting[2] <= len(nodes)]
-        if not answered or not self.machine.ready:
+        answered = [waiting for waiting in self._awaiting if self.machine.may_announce(waiting[2], self.loop.time())]
+        if not answered:
             return
+        image = self.machine.image
         entries = list(self.machine.fixed.values())
         entries += (
             m.ActorEntry(
@@ -538,7 +537,7 @@ class NodeShell(Shell):
             listeners=[address for bound in self.machine.gateways.values() for address in bound],
             admin=self.admin.addresses,
             actors=entries,
-            nodes=sorted(nodes),
+            nodes=sorted(image.brokers.keys() - image.fenced),
             leads=sum(1 for local in self.machine.locals.values() if local.role == LEADER),
         )
         for lane, request, _ in answered:

@@ -260,6 +260,10 @@ class NodeMachine:
         """Whether clients can be served."""
         return self._readiness.ready
 
+    def may_announce(self, nodes: int, now: float) -> bool:
+        """Whether the command may tell its user that a cluster of so many nodes is ready."""
+        return self._readiness.may_announce(nodes, now)
+
     def unready(self) -> list[str]:
         """Why clients cannot be served yet; empty when they can. Offline partitions do not count."""
         return self._readiness.reasons()

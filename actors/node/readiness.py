@@ -5,13 +5,17 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Protocol
 
-from ..metadata import Key
+from ..metadata import Key, MetadataImage, PartitionChanged
 from .local import Local
+
+# How long the announcement of a start waits for comparisons of logs. A damaged replica may never report its log.
+COMPARISONS_S = 10.0
 
 
 class ReadinessMachine(Protocol):
     """What this module needs of the node's machine."""
 
+    image: MetadataImage
     broker_epoch: int | None
     caught_up: bool
     locals: dict[Key, Local]
@@ -45,11 +49,36 @@ class Readiness:
     def __init__(self, machine: ReadinessMachine) -> None:
         self.machine = machine
         self._lagging: list[Key] = []
+        self._compared: list[Key] = []
+        self._compared_until: float | None = None
 
     @property
     def ready(self) -> bool:
         """Whether clients can be served. Offline partitions do not count."""
         return next(self._of_the_node(), None) is None and self._nobody_lags()
+
+    def may_announce(self, nodes: int, now: float) -> bool:
+        """Whether the command may tell its user that a cluster of so many nodes is ready.
+
+        Some clients fail at a partition without a leader. So the command waits for the leaders that are about to be
+        elected, but not for a node that is away.
+        """
+        image = self.machine.image
+        if len(image.brokers) - len(image.fenced) < nodes or not self.ready:
+            return False
+        if self._compared_until is None:
+            self._compared_until = now + COMPARISONS_S
+        while self._compared and not self._is_compared(image.partition(*self._compared[-1])):
+            self._compared.pop()
+        if not self._compared:
+            self._compared = [(one.topic_id, one.partition) for one in image.partitions() if self._is_compared(one)]
+        return not self._compared or now >= self._compared_until
+
+    def _is_compared(self, state: PartitionChanged | None) -> bool:
+        """Whether this partition waits for a comparison of logs (C8) whose nodes are there."""
+        if state is None or not state.compares:
+            return False
+        return sum(map(self.machine.image.eligible, state.elr)) >= min(2, len(state.elr))
 
     def reasons(self) -> list[str]:
         """Why clients cannot be served yet; empty when they can."""
