@@ -8,7 +8,6 @@ waits to write. A Node that does not read loses the lane, dials again, and asks 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
 import socket
 from collections import deque
@@ -40,14 +39,49 @@ FRAME_MAX = 1024 * 1024
 UNSAID_MAX = 10_000
 
 
+class Listener:
+    """A listening socket of the Supervisor.
+
+    Without a free descriptor a waiting connection keeps the socket readable. So the socket is ``stuck`` then, and is
+    not watched until a later ``accept`` has worked.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self.stuck = False
+        self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+        self._socket.setblocking(False)
+        bind_path(self._socket, path, backlog=8)
+
+    @property
+    def descriptors(self) -> list[int]:
+        return [] if self.stuck else [self._socket.fileno()]
+
+    def accept(self) -> socket.socket | None:
+        """The next connection of our own user."""
+        was_stuck, self.stuck = self.stuck, False
+        while True:
+            try:
+                connection, _ = self._socket.accept()
+            except BlockingIOError:
+                return None
+            except OSError as error:
+                if not was_stuck:
+                    log.warning("the supervisor cannot accept a connection, and tries again: %s", error)
+                self.stuck = True
+                return None
+            if same_user(connection):
+                connection.setblocking(False)
+                return connection
+            log.warning("lane refused: the peer is another user")
+            connection.close()
+
+
 class NodeEnd:
     """The Supervisor's end. ``descriptors`` are to be watched; ``receive`` whenever one is readable, or might be."""
 
     def __init__(self, run_dir: Path, hello: Hello) -> None:
         self._hello = hello
-        self._listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-        self._listener.setblocking(False)
-        bind_path(self._listener, socket_path(run_dir, NAME), backlog=8)
+        self._listener = Listener(socket_path(run_dir, NAME))
         self._lane: socket.socket | None = None
         self._greeted = False
         self._in = b""
@@ -56,7 +90,12 @@ class NodeEnd:
     @property
     def descriptors(self) -> list[int]:
         """The descriptors of the listener and of the lane, if a lane is open."""
-        return [one.fileno() for one in (self._listener, self._lane) if one is not None]
+        return self._listener.descriptors + ([] if self._lane is None else [self._lane.fileno()])
+
+    @property
+    def stuck(self) -> bool:
+        """Whether ``receive`` is to be tried again in a moment."""
+        return self._listener.stuck
 
     @property
     def unsent(self) -> bool:
@@ -95,18 +134,11 @@ class NodeEnd:
             self._out += part
 
     def _accept(self) -> bool:
-        try:
-            lane, _ = self._listener.accept()
-        except OSError:
-            # Without a free descriptor ``accept`` fails even if nobody waits. The next call tries again.
+        lane = self._listener.accept()
+        if lane is None:
             return False
-        if not same_user(lane):
-            log.warning("lane refused: the peer is another user")
-            lane.close()
-            return True
         # There is only one Node, so an earlier lane belongs to a Node that is gone.
         self._close("")
-        lane.setblocking(False)
         self._lane = lane
         self._put(self._hello)
         self.flush()
@@ -169,25 +201,23 @@ class Life:
     """
 
     def __init__(self, run_dir: Path) -> None:
-        self._listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-        self._listener.setblocking(False)
-        bind_path(self._listener, socket_path(run_dir, LIFE), backlog=8)
+        self._listener = Listener(socket_path(run_dir, LIFE))
         self._asking: list[socket.socket] = []
 
     @property
     def descriptors(self) -> list[int]:
         """The descriptors of the listener and of the connections."""
-        return [one.fileno() for one in (self._listener, *self._asking)]
+        return self._listener.descriptors + [one.fileno() for one in self._asking]
+
+    @property
+    def stuck(self) -> bool:
+        """Whether ``answer`` is to be tried again in a moment."""
+        return self._listener.stuck
 
     def answer(self) -> None:
         """Echo the bytes that have come. There is one command, so only the newest connections are kept."""
-        with contextlib.suppress(OSError):
-            asking, _ = self._listener.accept()
-            if same_user(asking):
-                asking.setblocking(False)
-                self._asking.append(asking)
-            else:
-                asking.close()
+        if (new := self._listener.accept()) is not None:
+            self._asking.append(new)
         for asking in list(self._asking):
             try:
                 data = asking.recv(64)

@@ -52,7 +52,7 @@ log: logging.Logger = logging.getLogger("logeion.actors.supervisor")  # the name
 FIXED = Policy(intensity=10, period_s=30.0)
 # For how many actors the restarts are counted. Beyond that the oldest count is forgotten, and begins at 0 again.
 COUNTED_MAX = 10_000
-# How soon to try again to send what Node did not take.
+# How soon to try again to send what Node did not take, or to accept a connection.
 FLUSH_S = 0.02
 # The order of stopping; how long a process may do nothing before SIGKILL, and how often that is checked.
 STOP_ORDER = (("gateway",), ("worker", SPARE), ("node",), ("controller",))
@@ -167,12 +167,11 @@ class Supervisor(Actor):
                     self._reap()
                 if host.take_flag(self._wake):
                     self._stop()
-                for asked in self._node_end.receive():
-                    self._hear(asked)
-                self._life.answer()
+                self._read_sockets()
             elif isinstance(message, WakeupMessage):
                 self._flushing = False
                 self._node_end.flush()
+                self._read_sockets()
                 self._start_due()
                 self._fork_spares()
                 if message.payload is not None and message.payload == self._stopping:
@@ -182,7 +181,7 @@ class Supervisor(Actor):
                     self._start_fixed(actor)
                 self._want_spares()
                 self.send(sender, os.getpid())
-            if self._node_end.unsent and not self._flushing:
+            if (self._node_end.unsent or self._node_end.stuck or self._life.stuck) and not self._flushing:
                 self._flushing = True
                 self.wakeupAfter(timedelta(seconds=FLUSH_S))
         except BaseException as error:
@@ -190,6 +189,11 @@ class Supervisor(Actor):
             os._exit(EXIT_CRASH)
         watched = [*self._node_end.descriptors, *self._life.descriptors]
         return ThespianWatch([self._wake, self._exits, self._awake, *watched])
+
+    def _read_sockets(self) -> None:
+        for asked in self._node_end.receive():
+            self._hear(asked)
+        self._life.answer()
 
     def _on_sigterm(self, *_: Any) -> None:
         host.raise_flag(self._wake)

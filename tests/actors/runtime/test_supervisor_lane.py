@@ -206,3 +206,7 @@ def test_a_supervisor_without_a_free_descriptor_goes_on(tmp_path: Path) -> None:
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, limits)
     assert heard == []
+    assert all(end.stuck and not end.descriptors for end in ends), "a waiting connection would make the loop spin"
+    ends[0].receive()
+    ends[1].answer()
+    assert all(end.descriptors and not end.stuck for end in ends)
