@@ -22,8 +22,8 @@ from logeion.host.generations import make_young
 
 LOOK_S = 30.0
 # Python looks for cycles after 700 new objects by default. That is after every few starts of an actor.
-YOUNG = 10_000
-# After so many collections of the youngest objects their survivors are looked at again. Each adds about 4 ms to that.
+YOUNG = 5_000
+# After so many collections of the youngest objects their survivors are looked at again. Each adds about 5 ms to that.
 MIDDLE = 2
 # The same for a full collection.
 OLD, NEVER = 10, 2**30
@@ -38,18 +38,21 @@ PUT_OFF_S, PUT_OFF_BLOCKS = 3_600.0, 8_000_000
 # A walk ends after so many objects, and enters no container of more than ``WIDE`` items.
 WALK_MAX, WIDE = 10_000, 64
 TURN_S = 0.002
+# How often a large process counts its youngest objects.
+COUNT_S = 0.02
 
 # Any other object may raise when it is asked for its length: a released view does.
 _CONTAINERS = (dict, list, tuple, set, frozenset, deque, defaultdict, OrderedDict, Counter)
 # A dead proxy raises when ``isinstance`` or ctypes looks at it.
 _NO_PARTS: tuple[type, ...] = (type, ModuleType, *weakref.ProxyTypes)
 
-_ended: weakref.WeakSet[object] = weakref.WeakSet()
+# What has ended since the last look. Beyond the limit the oldest wait for a full collection.
+_ended: deque[weakref.ref[object]] = deque(maxlen=100_000)
 
 
 def note_ended(root: object) -> None:
     """This object and its parts will soon be garbage."""
-    _ended.add(root)
+    _ended.append(weakref.ref(root))
 
 
 def _parts(root: object, shared: Container[int]) -> dict[int, object]:
@@ -86,6 +89,7 @@ class Collector:
         self._needless_at = self._not_before = loop.time()
         # What had ended at the last look gets a second try, because a timer or a thread may have held it.
         self._again: list[weakref.ref[object]] = []
+        self._counting = False
         gc.set_threshold(YOUNG, MIDDLE, OLD)
         if serving is not None:
             gc.callbacks.append(self._collected)
@@ -97,10 +101,27 @@ class Collector:
     def _collected(self, phase: str, info: dict[str, int]) -> None:
         """Keep Python from a full collection of its own while the process is large."""
         if phase == "stop" and info["generation"]:
-            gc.set_threshold(YOUNG, MIDDLE, NEVER if self._is_large() else OLD)
+            large = self._is_large()
+            gc.set_threshold(YOUNG, MIDDLE, NEVER if large else OLD)
+            if large and not self._counting and not self._loop.is_closed():
+                self._counting = True
+                self._loop.call_soon_threadsafe(self._count_young, 0.0)
+
+    def _count_young(self, worked_s: float) -> None:
+        """Python subtracts every freed object from its count of young ones.
+
+        So work that frees old objects while it makes new ones starts no collection, and the next one takes long.
+        """
+        if time.process_time() - worked_s > COUNT_S / 2:
+            worked_s = time.process_time()
+            if len(gc.get_objects(0)) > 2 * YOUNG:
+                gc.collect(1)
+        self._counting = gc.get_threshold()[2] == NEVER
+        if self._counting:
+            self._loop.call_later(COUNT_S, self._count_young, worked_s)
 
     def _look(self) -> None:
-        fresh = list(map(weakref.ref, _ended))
+        fresh = list(_ended)
         _ended.clear()
         due, self._again = self._again + fresh, fresh
         if due and self._is_large():
@@ -115,6 +136,8 @@ class Collector:
                 make_young(_parts(root, shared).values())
                 del root
                 gc.collect(0)
+        # These collections keep Python from its own, so their survivors would pile up.
+        gc.collect(1)
         if due:
             self._loop.call_later(TURN_S, self._free, due, shared)
         else:

@@ -137,3 +137,16 @@ def test_an_ended_object_may_hold_a_released_view_or_a_dead_proxy(monkeypatch):
     del cycle
     look()
     assert ended() is None and full_collections() == before
+
+
+def test_young_objects_do_not_pile_up_while_old_ones_are_freed(monkeypatch):
+    monkeypatch.setattr(collector, "LARGE_BLOCKS", float("-inf"))
+    old = [[] for _ in range(20 * collector.YOUNG)]
+    loop, _ = started(serving=object())
+    loop.is_closed.return_value = False
+    gc.collect(1)
+    count, worked_s = loop.call_soon_threadsafe.call_args.args
+    new = [old.pop() or [] for _ in range(len(old))]
+    assert len(gc.get_objects(0)) > len(new) / 2, "Python itself starts no collection here"
+    count(worked_s)
+    assert len(gc.get_objects(0)) < collector.YOUNG
