@@ -210,10 +210,14 @@ class MetadataImage:
     ``version`` grows with each record, so anything derived from the whole image can be cached by it. ``defaults`` apply
     where a topic's configuration has no value, before Kafka's defaults. They are ``own_defaults``, from the node's
     configuration, and over them the settings made at run time for all brokers, and then those for this ``node``.
+    Only an ``indexed`` image answers ``partitions_of``.
     """
 
-    def __init__(self, defaults: Mapping[str, str] = _NOTHING, node: int | None = None) -> None:
+    def __init__(
+        self, defaults: Mapping[str, str] = _NOTHING, node: int | None = None, *, indexed: bool = True
+    ) -> None:
         self.node = node
+        self._indexed = indexed
         self.cluster_id: str = ""
         self.metadata_version: int = 0
         self.version: int = 0
@@ -249,6 +253,10 @@ class MetadataImage:
 
     def apply(self, record: MetadataRecord) -> None:
         """Apply the next committed record. A record about a deleted topic changes nothing."""
+        if type(record) is PartitionChanged:
+            self.share_lists(record)
+            self.put(record)
+            return
         self.version += 1
         match record:
             case ClusterCreated():
@@ -290,23 +298,13 @@ class MetadataImage:
                 gone = self.topics.pop(record.topic_id, None)
                 if gone is not None:
                     self.partition_count -= len(gone.partitions)
-                    for state in gone.partitions.values():
+                    for state in gone.partitions.values() if self._indexed else ():
                         self._index(state, state.replicas, [])
                 if gone is not None and self._ids.get(gone.name) == gone.topic_id:
                     del self._ids[gone.name]
                     self._metric_names.pop(_metric_name(gone.name), None)
                     self._configs.pop(("topic", gone.name), None)
                     self.throttled.discard(gone.name)
-            case PartitionChanged():
-                topic = self.topics.get(record.topic_id)
-                if topic is not None:
-                    before = topic.partitions.get(record.partition)
-                    self.partition_count += before is None
-                    self._share_lists(record)
-                    if before is None or before.replicas != record.replicas:
-                        self._index(record, before.replicas if before is not None else [], record.replicas)
-                    topic.partitions[record.partition] = record
-                    topic.changed = self.version
             case ConfigChanged():
                 self._apply_config(record)
             case ProducerIdsReserved():
@@ -314,7 +312,21 @@ class MetadataImage:
             case AclChanged() | CredentialChanged() | QuotaChanged():
                 self.security.apply(record)
 
-    def _share_lists(self, state: PartitionChanged) -> None:
+    def put(self, state: PartitionChanged) -> PartitionChanged | None:
+        """``apply`` without ``share_lists``, which takes most of the time. Returns the partition's state before."""
+        self.version += 1
+        topic = self.topics.get(state.topic_id)
+        if topic is None:
+            return None
+        before = topic.partitions.get(state.partition)
+        self.partition_count += before is None
+        if self._indexed and (before is None or before.replicas != state.replicas):
+            self._index(state, before.replicas if before is not None else [], state.replicas)
+        topic.partitions[state.partition] = state
+        topic.changed = self.version
+        return before
+
+    def share_lists(self, state: PartitionChanged) -> None:
         """Let partitions with equal replicas share the lists: else these are most of what a partition takes."""
         for field in _LISTS:
             nodes = getattr(state, field)
@@ -369,7 +381,7 @@ class MetadataImage:
     def restored(self, records: Iterable[MetadataRecord]) -> MetadataImage:
         """A new image from a snapshot, to replace this one. Its ``version`` counts on from this image's, so nothing
         that was cached from this image matches the new one."""
-        image = MetadataImage(self.own_defaults, self.node)
+        image = MetadataImage(self.own_defaults, self.node, indexed=self._indexed)
         image.version = self.version
         image.apply_all(records)
         return image
@@ -418,6 +430,7 @@ class MetadataImage:
 
     def partitions_of(self, node: int) -> list[PartitionChanged]:
         """The partitions that have a replica on this node."""
+        assert self._indexed
         topics = self.topics
         return [topics[topic_id].partitions[partition] for topic_id, partition in self._by_node.get(node, ())]
 

@@ -466,7 +466,7 @@ class ControllerShell(Shell):
             self._is_forked(lane.peer.node, message)
             if voter and (refusal := self._belonging.refusal(self.member, message)):
                 lane.reply(request, Refused(code=NotControllerError.code, reason=refusal))
-            elif not self.subscribers.subscribe(lane, request, message.from_offset):
+            elif not self.subscribers.subscribe(lane, request, message.from_offset, message.packed):
                 self.loop.call_later(BEHIND_S, self.subscribers.explain, lane)
         elif isinstance(message, _QUESTIONS):
             self._ask(cast(Question, message), lane, request, relayed=voter)

@@ -9,6 +9,7 @@ from collections.abc import Callable
 import msgspec
 
 from ..lanes.lane import Lane
+from ..lanes.metadata_lane import pack_records
 from ..messages import Committed
 from ..metadata import MetadataRecord
 from .entries import Commit
@@ -40,6 +41,8 @@ class Subscribers:
         self._applied = applied
         self._complete = complete
         self._lanes: dict[Lane, None] = {}
+        # The subscribers that want large commits packed.
+        self._packing: set[Lane] = set()
         # Subscribers that know more than this controller: their request, and the offset from which they want to follow.
         self._early: dict[Lane, tuple[int, int]] = {}
         self._recent: deque[Commit] = deque()
@@ -89,7 +92,10 @@ class Subscribers:
                 # A subscriber that does not read its lane dials again once it does, and asks for what it lacks.
                 lane.close("the follower of the metadata log does not keep up")
             else:
-                lane.tell(message)
+                lane.tell(self._fitted(lane, message))
+
+    def _fitted(self, lane: Lane, message: Committed) -> Committed:
+        return pack_records(message) if lane in self._packing else message
 
     def _remember(self, commit: Commit) -> None:
         self._recent.append(commit)
@@ -98,7 +104,7 @@ class Subscribers:
         while self._kept > RECENT_RECORDS:
             self._kept -= len(self._recent.popleft().records) + 1
 
-    def subscribe(self, lane: Lane, request: int, from_offset: int) -> bool:
+    def subscribe(self, lane: Lane, request: int, from_offset: int, packed: bool = False) -> bool:
         """Answer with everything from ``from_offset`` on, or with a snapshot if that offset is too old. Later commits
         follow.
 
@@ -107,6 +113,8 @@ class Subscribers:
         if len(self._lanes) + len(self._early) >= SUBSCRIBERS_MAX:
             lane.close(f"{SUBSCRIBERS_MAX} actors follow the metadata log already")
             return True
+        if packed:
+            self._packing.add(lane)
         # For a moment the image may be ahead of the commits that were sent: then it does not belong to this offset.
         if self._applied() != self._end or from_offset > self._end:
             self._early[lane] = (request, from_offset)
@@ -146,13 +154,11 @@ class Subscribers:
     def _answer(self, lane: Lane, request: int, from_offset: int) -> None:
         oldest = self._recent[0].offset if self._recent else self._end
         self._lanes[lane] = None
-        if not oldest <= from_offset <= self._end:
-            lane.reply(request, self._answer_to(Commit(0, self._image(), self._end, snapshot=True)))
-            return
-        first, *more = self._since(from_offset)
-        lane.reply(request, self._answer_to(first))
+        recent = oldest <= from_offset <= self._end
+        first, *more = self._since(from_offset) if recent else [Commit(0, self._image(), self._end, snapshot=True)]
+        lane.reply(request, self._fitted(lane, self._answer_to(first)))
         for commit in more:
-            lane.tell(self._message(commit))
+            lane.tell(self._fitted(lane, self._message(commit)))
 
     def _since(self, from_offset: int) -> list[Commit]:
         """The recent commits from this offset on, at least one; merged where each record's offset stays clear."""
@@ -172,3 +178,4 @@ class Subscribers:
         """Forget a subscriber whose lane has closed."""
         self._lanes.pop(lane, None)
         self._early.pop(lane, None)
+        self._packing.discard(lane)

@@ -42,7 +42,7 @@ from .access.rules import guarded
 from .access.throttle import PRODUCE, Throttle
 from .client_trace import trace_client
 from .dispatch import HANDLERS, Direct
-from .pace import SMALL, begin_pace, finished
+from .pace import SMALL, begin_pace, finished, freed
 from .strangers import recognise
 
 if TYPE_CHECKING:
@@ -58,6 +58,10 @@ PREFIX = 4
 SHORTEST = 8
 # The most bytes of a request other than Produce. Its strings and bytes are copied, but records are not.
 COPIED_MAX = 16_777_216
+# Such a request of more bytes than these is freed in steps, and so is its response.
+FREED_AT_ONCE = 250_000
+# The most messages that wait to be freed. Further ones are freed at once.
+FREEING_MAX = 4
 
 _GUARDED = guarded(HANDLERS)
 
@@ -119,7 +123,15 @@ class Exchange:
     def encode(self) -> Generator[None, None, None]:
         """Encode the response in steps, so that ``take`` finds a frame. Raises EncodeError."""
         if self._body is not None and not isinstance(self._body, list):
-            self._body = yield from encode_response_in_steps(self.header, self._body)
+            body = self._body
+            self._body = yield from encode_response_in_steps(self.header, body)
+            self.free(body)
+
+    def free(self, message: Any) -> None:
+        """This exchange needs its request or its response no longer."""
+        line = self.connection.gateway.freeing
+        if self.size > FREED_AT_ONCE and line.jobs < FREEING_MAX and type(HANDLERS[self.header.api_key]) is not Direct:
+            line.add(freed(message))
 
     def take(self) -> tuple[list[Buffer], Callable[[], None] | None]:
         """The response's frame (empty if there is none), and the function to call when it was sent.
@@ -383,6 +395,7 @@ class Connection:
             self.close(f"API {header.api_key} failed: {error}")
             return
         self._task = None
+        exchange.free(exchange.request)
         if body is None:
             self.close(f"API {header.api_key} has no answer")
         else:

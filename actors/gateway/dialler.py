@@ -14,7 +14,7 @@ from logeion.log.steps import Steps
 
 from ..lanes.kept_lane import raise_errors, reach
 from ..lanes.lane import Lane, socket_path
-from ..lanes.metadata_lane import MetadataLane
+from ..lanes.metadata_lane import MetadataLane, records_of
 from ..lanes.stream import Frame
 from ..messages import (
     Advanced,
@@ -29,7 +29,7 @@ from ..messages import (
     VerifyTransaction,
     leader_socket,
 )
-from ..metadata import Key
+from ..metadata import Key, MetadataRecord, PartitionChanged
 from ..runtime.pacer import Line
 from ..security_metadata import SecurityRecord
 from .requests import PIECE
@@ -77,6 +77,7 @@ class Dialler:
             on_open=gateway.controller_connected,
             on_closed=lambda: gateway.controller_connected(None),
             longest_s=CONTROLLER_S,
+            packed=True,
         )
 
     def close(self) -> None:
@@ -93,10 +94,20 @@ class Dialler:
         self._line.keep_up(self._apply(message))
 
     def _apply(self, message: Committed) -> Steps[None]:
-        """Many ACLs, users or quotas are applied in steps. Clients must never see a part of a topic."""
+        """Clients must never see a part of a topic. So topics are prepared in steps, but applied at once.
+
+        Many ACLs, users or quotas are applied in steps.
+        """
         gateway = self._gateway
+        records: list[MetadataRecord] = []
+        for record in records_of(message):
+            if type(record) is PartitionChanged:
+                gateway.image.share_lists(record)
+            records.append(record)
+            if not len(records) % PIECE:
+                yield None
         gateway.quorum_leader = message.leader
-        offset, records, done = message.offset, message.records, 0
+        offset, done = message.offset, 0
         for cut in () if message.snapshot else range(PIECE, len(records), PIECE):
             if isinstance(records[cut], SecurityRecord):
                 gateway.apply(offset + done, offset + cut, records[done:cut], False)

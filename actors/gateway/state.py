@@ -8,11 +8,10 @@ import logging
 import resource
 from collections import OrderedDict, defaultdict
 from collections.abc import Callable, Collection, Hashable, Iterable
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from logeion.log.steps import aside
+from logeion.log.steps import Steps
 from logeion.log.view import Descriptors, LogView
 from logeion.wire.errors import (
     KafkaStorageError,
@@ -80,7 +79,7 @@ class GatewayState:
         self.config = config
         self.data_dir = data_dir
         self.loop = loop
-        self.image: MetadataImage = MetadataImage(self.config.topic_defaults(), node)
+        self.image: MetadataImage = MetadataImage(self.config.topic_defaults(), node, indexed=False)
         # The offset in the metadata log up to which ``image`` is applied (exclusive).
         self.applied: int = 0
         # The node that leads the metadata quorum, as far as this node's Controller knows; -1 if there is none.
@@ -99,9 +98,11 @@ class GatewayState:
         # The links that may have their leader's state file open, the oldest first. Clients need descriptors too.
         self.open_states: OrderedDict[Link, None] = OrderedDict()
         self.open_states_max: int = resource.getrlimit(resource.RLIMIT_NOFILE)[0] // 2
-        # The links of deleted partitions that wait for their end, by their directories.
-        self._deleted: dict[str, Link] = {}
+        # The ids of deleted topics whose links wait for their end, by the topics' names.
+        self._deleted: dict[str, list[str]] = {}
         self._ending = Line(self.system.pacer, loop)
+        # Frees large requests and their responses.
+        self.freeing: Line = Line(self.system.pacer, loop)
         self.parked_fetches: ParkedFetches[FetchCall] = ParkedFetches()
         self.sessions: Sessions = Sessions(self.system.chance.randrange, largest=most_named(config))
         self.timers: Timers = Timers(self, loop)
@@ -282,12 +283,12 @@ class GatewayState:
         key = (topic.topic_id, partition)
         found = self.links.get(key)
         if found is None:
-            directory = f"{self.data_dir}/{topic.name}-{partition}"
             # The open files of an earlier topic of this name must not be taken for the new topic's.
-            self._end_deleted(directory)
+            for deleted in self._deleted.get(topic.name, ()):
+                self._end_link((deleted, partition))
             if key in self.links:
                 return self.links[key]
-            view = LogView(directory, descriptors=self.descriptors)
+            view = LogView(f"{self.data_dir}/{topic.name}-{partition}", descriptors=self.descriptors)
             found = self.links[key] = Link(self, topic.topic_id, partition, view)
         return found
 
@@ -308,26 +309,32 @@ class GatewayState:
 
     def _settle(self, link: Link, looks: int = DEPOSED_LOOKS) -> None:
         """Adapt a link to the image, which has a new state of its partition."""
-        if self.links.get(link.key) is not link:
-            return
         partition = self.image.partition(*link.key)
-        if partition is None:
-            self._deleted[link.view.directory] = link
-            self._ending.add(aside(partial(self._end_deleted, link.view.directory), long=False))
-        elif partition.leader == self.node:
+        if partition is None or self.links.get(link.key) is not link:
+            return
+        if partition.leader == self.node:
             link.come_back()
         elif looks and any(part.sender is None for part in link.held_batches.unanswered()):
             self.loop.call_later(DEPOSED_LOOK_S, self._settle, link, looks - 1)
         else:
             link.leave(partition)
 
-    def _end_deleted(self, directory: str) -> None:
-        link = self._deleted.pop(directory, None)
+    def _end_links(self, deleted: Topic) -> Steps[None]:
+        for partition in deleted.partitions:
+            self._end_link((deleted.topic_id, partition))
+            self.changed([(deleted.topic_id, partition)])
+            yield None
+        self._deleted[deleted.name].remove(deleted.topic_id)
+        if not self._deleted[deleted.name]:
+            del self._deleted[deleted.name]
+
+    def _end_link(self, key: Key) -> None:
+        link = self.links.pop(key, None)
         if link is not None:
             # The answers start further requests, which may make the link of a new topic of this name.
             link.close_files()
             link.give_up(NotLeaderOrFollowerError("the partition is gone"))
-            self.forget(link)
+            link.close_files()
 
     def forget(self, link: Link) -> None:
         """Remove this link and close its files."""
@@ -355,25 +362,31 @@ class GatewayState:
     def apply(self, offset: int, next_offset: int, records: list[MetadataRecord], snapshot: bool) -> None:
         """Apply committed metadata: records that are applied already are skipped, and a snapshot replaces the image."""
         touched: dict[Key, None] = {}
+        before: list[Topic] = []
         if snapshot:
             if self.image.goes_back(self.applied, next_offset, records):
                 raise ValueError(f"a snapshot of the metadata up to {next_offset}, but {self.applied} is applied")
             # The new image continues the versions of the old one, so that nothing made from the old one seems current.
             touched.update(((state.topic_id, state.partition), None) for state in self.image.partitions())
-            touched.update(dict.fromkeys(self.links))
+            before += self.image.topics.values()
             self.image = self.image.restored(())
         elif offset > self.applied:
             raise ValueError(f"metadata from offset {offset} on, but only {self.applied} is applied")
         else:
             records = records[self.applied - offset :]
         for record in records:
-            if isinstance(record, TopicDeleted):
-                self.traffic.pop(record.topic_id, None)
-                gone = self.image.topic_by_id(record.topic_id)
-                touched.update(((record.topic_id, partition), None) for partition in (gone.partitions if gone else ()))
-            elif isinstance(record, PartitionChanged):
-                touched[record.topic_id, record.partition] = None
+            if type(record) is PartitionChanged:
+                # Nothing waits for a new partition.
+                if self.image.put(record) is not None:
+                    touched[record.topic_id, record.partition] = None
+                continue
+            if type(record) is TopicDeleted and record.topic_id in self.image.topics:
+                before.append(self.image.topics[record.topic_id])
             self.image.apply(record)
+        deleted = [topic for topic in before if topic.topic_id not in self.image.topics]
+        for topic in deleted:
+            self.traffic.pop(topic.topic_id, None)
+            self._deleted.setdefault(topic.name, []).append(topic.topic_id)
         self.applied = max(self.applied, next_offset)
         if self.access is not None:
             self.access.follow(self.image.security)
@@ -381,6 +394,8 @@ class GatewayState:
             link = self.links.get(key)
             if link is not None:
                 self._settle(link)
+        for topic in deleted:
+            self._ending.add(self._end_links(topic))
         self.transactions.lanes.follow(self.image)
         self.changed(touched)
 
@@ -388,6 +403,7 @@ class GatewayState:
         """End timers and threads, and close all files and lanes."""
         self.timers.close()
         self._ending.close()
+        self.freeing.close()
         if self._aging is not None:
             self._aging.cancel()
         self.suspicion.close()

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+
+import msgspec
 
 from ..messages import AnyMessage, Committed, Subscribe
-from ..metadata import MetadataImage
+from ..metadata import MetadataImage, MetadataRecord
 from .kept_lane import FIRST_S, Dial, KeptLane
 from .lane import Lane, LaneError
 from .stream import Frame
@@ -16,6 +18,25 @@ from .suspicion import Suspicion
 log: logging.Logger = logging.getLogger(__name__)
 
 SUBSCRIBE_S = 30.0
+# The records of a large commit that are decoded at once.
+PACKED_RECORDS = 500
+
+_piece: msgspec.msgpack.Decoder[list[MetadataRecord]] = msgspec.msgpack.Decoder(list[MetadataRecord])
+
+
+def pack_records(message: Committed) -> Committed:
+    """The same commit with all but its first records packed, so that its receiver can decode them in steps."""
+    first, *more = (
+        message.records[at : at + PACKED_RECORDS] for at in range(0, len(message.records) or 1, PACKED_RECORDS)
+    )
+    return msgspec.structs.replace(message, records=first, packed=list(map(msgspec.msgpack.encode, more)))
+
+
+def records_of(message: Committed) -> Iterator[MetadataRecord]:
+    """All records of a commit that may be packed."""
+    yield from message.records
+    for piece in message.packed:
+        yield from _piece.decode(piece)
 
 
 class MetadataLane:
@@ -24,7 +45,7 @@ class MetadataLane:
     ``applied`` gives the offset below which the follower has everything, ``image`` the resulting image. Where records
     are missing, or a snapshot would lead back, the lane is closed and dialled again: the next answer to ``Subscribe``
     fits. With ``suspicion`` a Controller that does not answer is reported to Node. ``origin`` gives the cluster id and
-    the history for ``Subscribe``.
+    the history for ``Subscribe``. With ``packed``, ``take`` must read the records by ``records_of``.
     """
 
     def __init__(
@@ -42,6 +63,7 @@ class MetadataLane:
         longest_s: float,
         subscribe_s: float = SUBSCRIBE_S,
         suspicion: Suspicion | None = None,
+        packed: bool = False,
     ) -> None:
         self._image = image
         self._applied = applied
@@ -51,6 +73,7 @@ class MetadataLane:
         self._gone = on_closed
         self._subscribe_s = subscribe_s
         self._suspicion = suspicion
+        self._packed = packed
         self._kept = KeptLane(
             loop,
             dial,
@@ -73,7 +96,7 @@ class MetadataLane:
     def _on_open(self, lane: Lane) -> None:
         # By callback: the records after the answer may come in the same read, and must be taken after it.
         cluster, history = self._origin()
-        message = Subscribe(from_offset=self._applied(), cluster=cluster, history=history)
+        message = Subscribe(from_offset=self._applied(), cluster=cluster, history=history, packed=self._packed)
         if self._suspicion is None:
             lane.call(message, on_reply=self._on_subscribed, timeout_s=self._subscribe_s)
         else:

@@ -12,11 +12,13 @@ class Subscribe(Message, frozen=True, kw_only=True):
     """Node or Gateway to Controller: send the metadata log from this offset, then everything that commits.
 
     Another node's Controller names its ``cluster``, if it knows the id, and the ``history`` of its metadata.
+    A subscriber that serves clients asks for large commits to be ``packed``.
     """
 
     from_offset: int
     cluster: str = ""
     history: bytes = b""
+    packed: bool = False
 
 
 class Committed(Message, frozen=True, kw_only=True):
@@ -24,7 +26,8 @@ class Committed(Message, frozen=True, kw_only=True):
 
     ``leader`` is the node that leads the quorum as far as the sender knows, -1 if it knows none. When only the leader
     changes, ``records`` is empty. The answer to ``Subscribe`` may be the first message of several; its ``known_end`` is
-    the end of the committed records that the sender knew then.
+    the end of the committed records that the sender knew then. ``packed`` holds further records, in pieces that are
+    decoded one by one (``lanes/metadata_lane.py``).
     """
 
     offset: int
@@ -33,6 +36,7 @@ class Committed(Message, frozen=True, kw_only=True):
     snapshot: bool = False
     leader: int = -1
     known_end: int = -1
+    packed: list[bytes] = []
 
 
 class RegisterNode(Message, frozen=True, kw_only=True):

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from functools import partial
+from itertools import islice
 from pathlib import Path
 
 from logeion.log.steps import Steps
@@ -18,7 +19,7 @@ from logeion.wire.acls import Operation, ResourceType
 from ..authorizer import Authorizer
 from ..config import AclsSection
 from ..lanes.lane import Lane, LaneError, socket_path
-from ..lanes.metadata_lane import MetadataLane
+from ..lanes.metadata_lane import MetadataLane, records_of
 from ..messages import AnyMessage, Committed, DescribeQuorum, QuorumDescribed
 from ..metadata import MetadataImage
 from .pacer import Line
@@ -34,7 +35,7 @@ class Topics:
     """Follows the Controller from ``start`` on, and calls ``on_change`` after every change."""
 
     def __init__(self, system: System, run_dir: Path, on_change: Callable[[], None]) -> None:
-        self.image: MetadataImage = MetadataImage()
+        self.image: MetadataImage = MetadataImage(indexed=False)
         self.known: asyncio.Event = asyncio.Event()
         """Set once the image has everything that the quorum's leader reported as committed."""
         # The records between these two offsets wait in the line.
@@ -60,6 +61,7 @@ class Topics:
                 take=self._take,
                 on_open=self._ask_committed,
                 longest_s=LONGEST_S,
+                packed=True,
             )
 
     @property
@@ -101,7 +103,7 @@ class Topics:
         if message.known_end >= 0:
             self._known_end = message.known_end
         image = self.image.restored(()) if message.snapshot else self.image
-        for record in message.records[0 if message.snapshot else self._applied - message.offset :]:
+        for record in islice(records_of(message), 0 if message.snapshot else self._applied - message.offset, None):
             image.apply(record)
             yield None
         self.image = image

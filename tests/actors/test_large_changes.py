@@ -15,11 +15,14 @@ from logeion.actors.coordinator.machine import GroupMachine
 from logeion.actors.coordinator.step import Now, Settings
 from logeion.actors.gateway.dialler import Dialler
 from logeion.actors.gateway.state import GatewayState
+from logeion.actors.lanes.metadata_lane import pack_records
+from logeion.actors.metadata import TopicCreated
 from logeion.actors.runtime.topics import Topics
 from logeion.actors.security_metadata import Acl, AclChanged
 from logeion.wire.batch import read_header
 from logeion.wire.records import batch_records
 from tests.actors.coordinator.test_service import APPENDED, serving
+from tests.actors.gateway.gateway_world import ORDERS, partition
 
 
 @pytest.mark.asyncio
@@ -39,10 +42,35 @@ async def test_many_acls_are_applied_in_steps_and_before_the_next_commit(tmp_pat
 
 
 @pytest.mark.asyncio
+@pytest.mark.parametrize("snapshot", [False, True])
+async def test_a_large_topic_is_decoded_in_steps_and_shown_whole(tmp_path: Path, snapshot: bool) -> None:
+    gateway = GatewayState(node=1, config=Config(), data_dir=tmp_path, loop=asyncio.get_running_loop())
+    gateway.system.pacer.turn_s = 0
+    records = [TopicCreated(topic_id=ORDERS, name="orders"), *(partition(ORDERS, number) for number in range(1_700))]
+    message = pack_records(m.Committed(offset=0, next_offset=len(records), records=records, snapshot=snapshot))
+    message = m.decode(m.encode(message))
+    assert len(message.records) == 500 and len(message.packed) == 3
+    topics = Topics(gateway.system, tmp_path, lambda: None)
+    topics._take(message)
+    Dialler(gateway, tmp_path)._take(message)
+    seen = []
+    while not gateway.applied:
+        seen.append(gateway.image.partition_count)
+        await asyncio.sleep(0)
+    while not topics.applied:
+        await asyncio.sleep(0)
+    assert len(seen) > 5 and set(seen) == {0}
+    assert list(gateway.image.partitions()) == list(topics.image.partitions()) == records[1:]
+
+
+@pytest.mark.asyncio
 async def test_a_large_commit_is_one_batch_and_no_answer_overtakes_it() -> None:
     offsets = [m.OffsetToCommit(topic="t", partition=number, offset=1) for number in range(5_050)]
     commit = m.CommitOffsets(group="g", generation=-1, member_id="", offsets=offsets)
     _, lanes = await serving(commit, m.FetchOffsets(group="g", partitions=[("t", 0)]))
+    async with asyncio.timeout(60):
+        while not lanes.partition.call.called:
+            await asyncio.sleep(0.001)
     [call] = lanes.partition.call.call_args_list
     batch = memoryview(call.args[1][0])
     assert [one.offset for one in batch_records(batch, read_header(batch), max_bytes=1 << 20)] == [*range(5_050)]

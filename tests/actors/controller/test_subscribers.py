@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from typing import cast
+from unittest.mock import Mock
 
 import pytest
 
@@ -11,6 +12,7 @@ from logeion.actors.controller import subscribers as module
 from logeion.actors.controller.entries import Commit
 from logeion.actors.controller.subscribers import Subscribers
 from logeion.actors.lanes.lane import Lane
+from logeion.actors.lanes.metadata_lane import records_of
 from logeion.actors.metadata import MetadataImage, ProducerIdsReserved
 
 
@@ -77,6 +79,16 @@ def test_a_follower_hears_everything_from_its_offset_on() -> None:
     assert fresh.applied == behind.applied == 6
     assert fresh.snapshots == behind.snapshots == 0
     assert fresh.image.next_producer_id == 6
+
+
+def test_only_a_subscriber_that_asks_for_it_gets_large_commits_packed() -> None:
+    log, plain, packing = Log(), Follower(), Mock(congested=False)
+    log.follow(plain)
+    log.subscribers.subscribe(packing, 1, 0, packed=True)
+    log.commit(1_200)
+    [message] = packing.tell.call_args.args
+    assert message.packed and [record.next_id for record in records_of(message)] == [*range(1, 1_201)]
+    assert plain.image.next_producer_id == 1_200
 
 
 def test_whoever_is_too_far_behind_gets_a_snapshot_and_goes_on(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections.abc import Awaitable
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock
@@ -18,7 +19,7 @@ from logeion.actors.gateway.access.rules import DIRECT, guarded
 from logeion.actors.gateway.dispatch import HANDLERS
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.lanes.lane import RefusedError
-from logeion.wire.apis import APIS, Api
+from logeion.wire.apis import APIS, Api, OffsetFetchRequest, OffsetFetchRequestTopic
 from logeion.wire.codec import RequestHeader
 from logeion.wire.errors import NotCoordinatorError
 from tests.actors.gateway.gateway_world import RECORDS, Client, World
@@ -98,3 +99,19 @@ async def test_the_controller_gets_many_topics_in_pieces_and_the_results_keep_th
 async def test_what_a_request_names_many_times_is_read_once() -> None:
     read = AsyncMock(side_effect=str.upper)
     assert await requests.each_once("abab", read) == [*"ABAB"] and read.call_count == 2
+
+
+def test_a_large_message_is_freed_in_steps_and_its_shared_lists_stay_whole() -> None:
+    class Name(str):
+        alive = 0
+
+        def __del__(self) -> None:
+            Name.alive -= 1
+
+    Name.alive, shared = 2_000, [*range(1_000)]
+    topics = [OffsetFetchRequestTopic(name=Name(number), partition_indexes=shared) for number in range(Name.alive)]
+    steps = pace.freed(OffsetFetchRequest(topics=topics))
+    del topics
+    alive = [2_000, *(Name.alive for _ in steps)]
+    assert alive[-1] == 0 and max(before - after for before, after in pairwise(alive)) <= pace.SMALL
+    assert shared == [*range(1_000)]
