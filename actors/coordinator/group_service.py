@@ -197,7 +197,7 @@ class GroupService:
         self._settle_later()
         if upkeep:
             self._touched = -math.inf
-        self._loop.call_later(0.0 if upkeep else self._idle_s, self._in_turn, self._look_idle)
+        self._loop.call_later(0.0 if upkeep else self._idle_s, self._deciding.call, self._look_idle)
 
     # Requests
 
@@ -208,9 +208,6 @@ class GroupService:
             lane.reply(request, Refused(code=CoordinatorLoadInProgressError.code, reason=reason))
         else:
             self._deciding.add(self._take(lane, request, message))
-
-    def _in_turn(self, call: Callable[[], None]) -> None:
-        self._deciding.add(aside(call, long=False))
 
     def _take(self, lane: Lane, request: int, message: AnyMessage) -> Steps[None]:
         if self.leaving:
@@ -326,14 +323,14 @@ class GroupService:
     def _plan_settling(self, asked: dict[tuple[str, int], OffsetValue]) -> Steps[None]:
         """A job behind those that put these writes into batches."""
         yield None
-        self._loop.call_later(SETTLE_S, self._in_turn, partial(self._settle, asked, self._made))
+        self._loop.call_later(SETTLE_S, self._deciding.call, partial(self._settle, asked, self._made))
 
     def _settle(self, asked: dict[tuple[str, int], OffsetValue], made: int) -> None:
         """Ask the index about these writes, which are in the batches up to ``made``."""
         if self._done >= made:
             fetch = FetchOffsets(group=self.machine.group, partitions=list(asked), require_stable=True)
             settle = self.machine.offsets.settle
-            self._ask_index(fetch, lambda found: self._in_turn(partial(settle, asked, found.offsets)))
+            self._ask_index(fetch, lambda found: self._deciding.call(partial(settle, asked, found.offsets)))
         self._settling = False
         self._settle_later()
 
@@ -443,7 +440,7 @@ class GroupService:
             return
         rest = self._touched + self._idle_s - self._loop.time()
         if rest > 0 or not self.machine.idle:
-            self._loop.call_later(max(rest, self._idle_s / 4), self._in_turn, self._look_idle)
+            self._loop.call_later(max(rest, self._idle_s / 4), self._deciding.call, self._look_idle)
             return
         self.leaving = True
         self.follow(self.machine.expire(self.now()))

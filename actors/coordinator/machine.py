@@ -107,13 +107,15 @@ class GroupMachine:
         return min(group, self._check_at)
 
     def takes_long(self, request: Request | None = None) -> bool:
-        """Whether this request, or a change of the time or the topics, may assign or describe many partitions."""
+        """Whether this request, or a change of the time or the topics, may concern many partitions."""
+        if isinstance(request, CommitOffsets):
+            return len(request.offsets) > MANY
         if max(self.partitions, len(self.topics)) <= MANY:
             return False
         if isinstance(request, ConsumerHeartbeat):
             subscribes = request.subscribed_topics is not None or request.subscribed_regex is not None
             return subscribes or request.member_epoch <= JOIN
-        often = isinstance(request, (CommitOffsets, FetchOffsets, HeartbeatGroup))
+        often = isinstance(request, (FetchOffsets, HeartbeatGroup))
         return isinstance(self.membership, ConsumerGroup) and not often
 
     def handle(self, token: Token, request: Request, now: Now, fresh_id: str) -> Step:

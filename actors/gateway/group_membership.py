@@ -51,6 +51,8 @@ MOST_PROTOCOLS = 1_000
 # The most bytes that can be stored of one member's metadata, or of the group leader's assignments for all. The error
 # code beyond it is the one that Kafka has for a group's record that is too large.
 MOST_BYTES = 2 * 1024 * 1024
+# The characters of the members' ids in one LeaveGroup to the Coordinator.
+LEAVING_CHARACTERS = 1024 * 1024
 
 # The first versions in which a new member must ask for its id before it joins (KIP-394), and in which the group leader
 # may be told to skip the assignment (KIP-814).
@@ -199,22 +201,37 @@ async def leave_group(
         ]
     else:
         leaving = [m.LeavingMember(member_id=request.member_id)]
-    message = m.LeaveGroup(group=request.group_id, members=leaving)
+    members: list[MemberResponse] = []
     try:
         _check_group(request.group_id)
         _check_count(gateway, len(leaving), "members")
-        left = await gateway.groups.ask(request.group_id, message, m.GroupLeft, ANSWER_S)
+        for piece in await _pieces(leaving):
+            message = m.LeaveGroup(group=request.group_id, members=piece)
+            left = await gateway.groups.ask(request.group_id, message, m.GroupLeft, ANSWER_S)
+            members += [
+                MemberResponse(member_id=one.member_id, group_instance_id=one.instance_id, error_code=one.code)
+                async for one in paced(left.members)
+            ]
+            if left.code:
+                break
     except KafkaError as error:
         return LeaveGroupResponse(error_code=error.code)
     if not several:
         return LeaveGroupResponse(error_code=left.code or left.members[0].code)
-    return LeaveGroupResponse(
-        error_code=left.code,
-        members=[
-            MemberResponse(member_id=one.member_id, group_instance_id=one.instance_id, error_code=one.code)
-            async for one in paced(left.members)
-        ],
-    )
+    return LeaveGroupResponse(error_code=left.code, members=members)
+
+
+async def _pieces(leaving: list[m.LeavingMember]) -> list[list[m.LeavingMember]]:
+    """At least one piece. A message of many megabytes would hold up the Coordinator's whole worker."""
+    pieces: list[list[m.LeavingMember]] = [[]]
+    size = 0
+    async for member in paced(leaving):
+        if size > LEAVING_CHARACTERS:
+            pieces.append([])
+            size = 0
+        pieces[-1].append(member)
+        size += len(member.member_id) + len(member.instance_id or "")
+    return pieces
 
 
 async def consumer_group_heartbeat(

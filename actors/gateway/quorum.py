@@ -56,6 +56,8 @@ TIMEOUT_S = 10.0
 
 # The most partitions in one DescribeQuorum request: only one exists, so a request for many is a mistake.
 ASKED_MAX = 100
+# The most features in one UpdateFeatures request. Only a few exist.
+FEATURES_MAX = 1_000
 
 # Kafka's numbers for the kinds of a feature's change.
 UPGRADE, SAFE_DOWNGRADE, UNSAFE_DOWNGRADE = 1, 2, 3
@@ -133,6 +135,9 @@ async def update_features(
 ) -> UpdateFeaturesResponse:
     """Handler of UpdateFeatures (KIP-584): all of the changes or none."""
     deadline = Deadline.of_request(request.timeout_ms)
+    if len(request.feature_updates) > FEATURES_MAX:
+        reason = f"{len(request.feature_updates)} features in one request, {FEATURES_MAX} are allowed"
+        return UpdateFeaturesResponse(error_code=InvalidRequestError.code, error_message=reason)
     changes = [
         m.FeatureChange(
             name=one.feature,

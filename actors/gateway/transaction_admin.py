@@ -158,13 +158,13 @@ async def list_transactions(
 
 
 def _filter(request: ListTransactionsRequest, now_ms: int) -> Callable[[m.TransactionEntry], bool]:
-    states, producers = set(request.state_filters), set(request.producer_id_filters)
+    states, producers = set(STATE_NAMES).intersection(request.state_filters), set(request.producer_id_filters)
     try:
         pattern = compiled(request.transactional_id_pattern) if request.transactional_id_pattern else None
     except ValueError as error:
         raise InvalidRegularExpressionError(str(error)) from error
     return lambda entry: (
-        (not states or entry.state in states)
+        (not request.state_filters or entry.state in states)
         and (not producers or entry.producer_id in producers)
         and (request.duration_filter < 0 or now_ms - entry.started_ms > request.duration_filter)
         and (pattern is None or pattern.fullmatch(entry.transactional_id) is not None)

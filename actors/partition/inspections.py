@@ -1,15 +1,19 @@
-"""The batches whose records a leader must read before it appends them, and the messages that wait behind these."""
+"""The batches that a leader cannot append at once, and the messages that wait behind these.
+
+A batch waits while its records are read, or until the files of a resting log are open again.
+"""
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable
 from typing import cast
 
 from logeion.log.admission import inspect, needs_inspection
 from logeion.log.log import Log
-from logeion.log.steps import Steps, aside
+from logeion.log.steps import Steps
 from logeion.wire.batch import read_header
-from logeion.wire.errors import CorruptMessageError, KafkaError, NotEnoughReplicasError
+from logeion.wire.errors import CorruptMessageError, KafkaError, NotEnoughReplicasError, StorageError
 
 from ..runtime.pacer import Line
 from ..runtime.system import System
@@ -29,18 +33,19 @@ class Inspections:
         self._log = log
         self._system = system
         self._accept, self._refuse = accept, refuse
-        # None until the first inspection.
+        # None until the first batch has to wait.
         self._line: Line | None = None
         self._bytes = 0
 
     def take(self, mail: Mail, view: memoryview) -> None:
         """Take a batch that has just come."""
+        if self._log.resting:
+            self._wake()
         line = self._line
         if (line is None or not line.jobs) and not self._is_needed(view):
             self._accept(mail)
             return
-        if line is None:
-            line = self._line = Line(self._system.pacer, self._system.loop)
+        line = self._made_line()
         if not mail.writer and (line.jobs >= WAITING_MAX or self._bytes >= BYTES_MAX):
             # With this code producers send the batch again.
             self._refuse(mail, NotEnoughReplicasError("too many batches wait for the check of their records"))
@@ -50,8 +55,10 @@ class Inspections:
 
     def then(self, call: Callable[[], None]) -> None:
         """Make this call once all earlier batches are accepted."""
+        if self._log.resting:
+            self._wake()
         if self._line is not None and self._line.jobs:
-            self._line.add(aside(call, long=False))
+            self._line.call(call)
         else:
             call()
 
@@ -59,6 +66,22 @@ class Inspections:
         """Give up the waiting batches. Their buffers do not return to the pool, because a thread may read one."""
         if self._line is not None:
             self._line.close()
+
+    def _made_line(self) -> Line:
+        if self._line is None:
+            self._line = Line(self._system.pacer, self._system.loop)
+        return self._line
+
+    def _wake(self) -> None:
+        """One request may wake thousands of logs. They take turns, so the batches of open logs pass them."""
+        line = self._made_line()
+        if not line.jobs:
+            line.call(self._open_files)
+
+    def _open_files(self) -> None:
+        # The write meets the error again, and answers it.
+        with contextlib.suppress(StorageError):
+            self._log.check_usable()
 
     def _is_needed(self, view: memoryview) -> bool:
         try:

@@ -94,8 +94,8 @@ log: logging.Logger = logging.getLogger(__name__)
 LATEST, EARLIEST, NEWEST, EARLIEST_LOCAL = -1, -2, -3, -4
 # The least time between two warnings of a full disk.
 WARN_AGAIN_S = 60.0
-# The most searches by time that wait.
-SEARCHES_MAX = 10_000
+# The most searches by time and trims that wait.
+SLOW_JOBS_MAX = 10_000
 
 OnAltered = Callable[[PartitionAltered | int], None]
 """What the controller said to a proposal, or the code of its refusal (0: no answer)."""
@@ -388,8 +388,8 @@ class LeaderService:
         self._check(epoch)
         if self._slow is None:
             self._slow = Line(self._pacer, self.loop)
-        if self._slow.jobs >= SEARCHES_MAX:
-            raise RequestTimedOutError(f"{SEARCHES_MAX} searches and trims wait at this partition; ask again later")
+        if self._slow.jobs >= SLOW_JOBS_MAX:
+            raise RequestTimedOutError(f"{SLOW_JOBS_MAX} searches and trims wait at this partition; ask again later")
         return self._slow
 
     def _trim(self, ticket: Ticket, epoch: int, offset: int) -> Steps[None]:

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from functools import cached_property, partial
 from pathlib import Path
 
-from logeion.log.steps import aside
+from logeion.log.steps import Steps
 
 from ..lanes.calls import QUEUED_MAX
 from ..lanes.kept_lane import raise_errors
@@ -46,6 +46,11 @@ class LeaderLanes:
         self._socket_of = socket_of
         self._suspicion = suspicion
         self._routes: dict[Key, _Route] = {}
+        self._image: MetadataImage
+
+    @cached_property
+    def _following(self) -> Line:
+        return Line(self._system.pacer, self._system.loop)
 
     @cached_property
     def _retiring(self) -> Line:
@@ -71,10 +76,17 @@ class LeaderLanes:
 
     def follow(self, image: MetadataImage) -> None:
         """The image has changed: fail the requests to leaders whose epoch is over."""
-        for key, route in list(self._routes.items()):
-            state = image.partition(*key)
-            if state is None or (state.leader, state.leader_epoch) != (route.leader, route.epoch):
+        self._image = image
+        # A job that has not begun yet will see this image.
+        if self._following.jobs < 2:
+            self._following.add(self._drop_outdated())
+
+    def _drop_outdated(self) -> Steps[None]:
+        for key in list(self._routes):
+            route, state = self._routes.get(key), self._image.partition(*key)
+            if route and (state is None or (state.leader, state.leader_epoch) != (route.leader, route.epoch)):
                 self._drop(key, "the partition has a new leader epoch")
+            yield None
 
     def close(self) -> None:
         """Close all lanes."""
@@ -126,7 +138,7 @@ class LeaderLanes:
         if route.dialling is not None:
             route.dialling.cancel()
         if route.lane is not None:
-            self._retiring.add(aside(partial(route.lane.retire, reason), long=False))
+            self._retiring.call(partial(route.lane.retire, reason))
         for _, on_reply, _ in route.waiting:
             self._system.loop.call_soon(on_reply, LaneClosed(reason))
         route.waiting.clear()

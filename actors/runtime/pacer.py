@@ -12,7 +12,7 @@ from concurrent.futures import Executor
 from functools import cache, partial
 from typing import Any
 
-from logeion.log.steps import Aside, Claim, Steps, T
+from logeion.log.steps import Aside, Claim, Steps, T, aside
 
 from ..lanes.lane import run_as
 
@@ -130,6 +130,10 @@ class Line:
         self._jobs.append(job)
         if len(self._jobs) == 1:
             self._pacer.begin(self)
+
+    def call(self, call: Callable[[], None]) -> None:
+        """``add`` for a job of one step."""
+        self.add(aside(call, long=False))
 
     def keep_up(self, job: Steps[None]) -> None:
         """``add`` for jobs that cannot be refused, and yield only None. A full line finishes its oldest job now."""

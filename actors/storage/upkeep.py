@@ -8,7 +8,6 @@ from collections.abc import Callable
 
 from logeion.log import retention
 from logeion.log.log import Log
-from logeion.log.steps import aside
 from logeion.wire.errors import StorageError
 
 from ..runtime.pacer import Line
@@ -136,7 +135,7 @@ class Upkeep:
         """A new setting comes for all partitions of a topic at once, so they take turns."""
         if self._retaining is None:
             self._retaining = Line(self._pacer, self._loop)
-            self._retaining.add(aside(self._retain_some, long=False))
+            self._retaining.call(self._retain_some)
 
     def _retain_some(self) -> None:
         self._retaining = None

@@ -7,6 +7,8 @@ import heapq
 import time
 from collections.abc import Callable, Mapping
 
+from logeion.log.steps import Steps
+
 from ..messages import WorkerBusy
 from ..runtime.resident import Resident
 from ..topic_names import INTERNAL_TOPICS
@@ -19,14 +21,21 @@ BUSIEST = 8
 
 
 class LoadMeter:
-    """Reports from the second busy period in a row on: a short burst moves no leader."""
+    """Reports from the second busy period in a row on: a short burst moves no leader.
+
+    ``run`` takes the steps of a measurement, which visits every actor.
+    """
 
     def __init__(
-        self, loop: asyncio.AbstractEventLoop, residents: Mapping[str, Resident], tell: Callable[[WorkerBusy], None]
+        self,
+        loop: asyncio.AbstractEventLoop,
+        residents: Mapping[str, Resident],
+        tell: Callable[[WorkerBusy], None],
+        run: Callable[[Steps[None]], None],
     ) -> None:
         self._loop = loop
         self._residents = residents
-        self._tell = tell
+        self._tell, self._run = tell, run
         self._begin(was_busy=False)
 
     def _begin(self, *, was_busy: bool) -> None:
@@ -35,15 +44,20 @@ class LoadMeter:
     def _measure(self, began: float, cpu_s: float, was_busy: bool) -> None:
         load = (time.process_time() - cpu_s) / (self._loop.time() - began)
         self._begin(was_busy=load >= IDLE)
-        if load < IDLE:
-            return
-        worked = {one: one.loop.worked_s for one in self._residents.values() if one.loop.worked_s}
-        for one in worked:
-            one.loop.worked_before_s += one.loop.worked_s
-            one.loop.worked_s = 0.0
-        if was_busy:
+        if load >= IDLE:
+            self._run(self._visit(load, was_busy))
+
+    def _visit(self, load: float, was_busy: bool) -> Steps[None]:
+        total = 0.0
+        busiest: list[tuple[float, str]] = []
+        for one in list(self._residents.values()):
+            worked, one.loop.worked_s = one.loop.worked_s, 0.0
+            one.loop.worked_before_s += worked
+            total += worked
             # The move of an internal topic's partition would start its coordinators again.
-            leaders = (one for one in worked if one.spec.kind == "partition" and one.spec.topic not in INTERNAL_TOPICS)
-            busiest = heapq.nlargest(BUSIEST, leaders, key=worked.__getitem__)
-            total = sum(worked.values())
-            self._tell(WorkerBusy(load=load, leaders={one.spec.actor: load * worked[one] / total for one in busiest}))
+            if worked and one.spec.kind == "partition" and one.spec.topic not in INTERNAL_TOPICS:
+                (heapq.heappush if len(busiest) < BUSIEST else heapq.heappushpop)(busiest, (worked, one.spec.actor))
+            yield None
+        if was_busy:
+            leaders = {actor: load * worked / total for worked, actor in sorted(busiest, reverse=True)}
+            self._tell(WorkerBusy(load=load, leaders=leaders))

@@ -35,6 +35,7 @@ from ..replica.actor import ReplicaShell
 from ..replica.finder import Finder
 from ..runtime.attendant import crash
 from ..runtime.collector import note_ended
+from ..runtime.pacer import Line
 from ..runtime.resident import KILLED, Resident
 from ..runtime.shell import ActorBase, ActorSpec, Shell
 from ..storage.open_logs import OpenLogs
@@ -195,7 +196,7 @@ class WorkerShell(Shell):
         if self._pool is None:
             self._pool = ThreadPoolExecutor(THREADS, thread_name_prefix="disk")
             self._syncs = SharedSyncs(self.system, others_busy=self._is_busy)
-            LoadMeter(self.loop, self.residents, self._tell)
+            LoadMeter(self.loop, self.residents, self._tell, Line(self.system.pacer, self.loop).keep_up)
         return Resident(
             spec,
             self._make,

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 from typing import Any, cast
+from unittest.mock import patch
 
 import pytest
 
@@ -226,6 +227,16 @@ def test_leaving_is_one_member_in_old_versions_and_several_in_new_ones(version: 
         assert [(one.member_id, one.error_code) for one in answer.members] == [(member, 0), ("nobody", 25)]
     else:
         assert world.call(leave_group, 13, version, request).error_code == 25
+
+
+def test_members_with_very_long_ids_leave_in_several_messages() -> None:
+    world = GroupWorld()
+    ids = [*(str(number).ljust(30_000) for number in range(100)), world.member()]
+    request = LeaveGroupRequest(group_id="g", members=[MemberIdentity(member_id=one) for one in ids])
+    with patch.object(GroupMachine, "handle", autospec=True, side_effect=GroupMachine.handle) as handle:
+        answer = world.call(leave_group, 13, 5, request)
+    assert [(one.member_id, one.error_code) for one in answer.members] == [*zip(ids, [25] * 100 + [0], strict=True)]
+    assert handle.call_count == 3
 
 
 @pytest.mark.parametrize("version", range(2, 11))

@@ -162,6 +162,8 @@ def test_a_features_change_that_is_refused() -> None:
     assert (ours.error_code, ours.error_message) == (95, "node 2 does not support level 2")
     assert ask(world, update_features, 57, 1, UpdateFeaturesRequest(feature_updates=[UPDATE, UPDATE])).error_code == 42
     assert ask(world, update_features, 57, 1, UpdateFeaturesRequest()).error_code == 42
+    too_many = ask(world, update_features, 57, 1, UpdateFeaturesRequest(feature_updates=[UPDATE] * 1_001))
+    assert (too_many.error_code, too_many.error_message) == (42, "1001 features in one request, 1000 are allowed")
 
 
 def add(**more: Any) -> AddRaftVoterRequest:

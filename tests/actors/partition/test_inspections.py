@@ -46,7 +46,7 @@ async def test_questions_pass_a_large_batch_but_batches_and_a_new_writer_do_not(
 @running
 async def test_batches_and_searches_past_the_limits_get_an_error_that_clients_retry(tmp_path: Path) -> None:
     async with serving(tmp_path, cleanup_policy="compact") as (_service, lane, _ended):
-        with patch.object(inspections, "BYTES_MAX", 1), patch.object(leader, "SEARCHES_MAX", 1):
+        with patch.object(inspections, "BYTES_MAX", 1), patch.object(leader, "SLOW_JOBS_MAX", 1):
             taken, refused = await asyncio.gather(ask(lane, append(), LARGE), ask(lane, append(), SMALL))
             assert (taken.base_offset, refused.code, (await ask(lane, append(), SMALL)).base_offset) == (0, 19, 2)
             found, refused = await asyncio.gather(*(ask(lane, m.FindOffset(epoch=1, timestamp=2)) for _ in range(2)))
@@ -80,3 +80,17 @@ async def test_a_trim_waits_for_its_turn_and_spares_the_records_that_came_after_
             assert (await ask(lane, append(), SMALL)).base_offset == 1 and not trimmed.done()
         pacer.begin(*begin.call_args.args)
         assert (await trimmed).low_watermark == 1
+
+
+@running
+async def test_a_resting_log_wakes_in_its_turn_and_keeps_the_order_of_its_batches(tmp_path: Path) -> None:
+    async with serving(tmp_path, logeion_flush="os") as (service, lane, _ended):
+        pacer = service.upkeep.compaction.pacer
+        pacer.turn_s = 0.0
+        assert service.rest() or service.rest()
+        with patch.object(pacer, "_plan"):
+            asked = [ask(lane, append(), SMALL) for _ in range(3)]
+            await lane.request(m.Watch(epoch=1, offset=-1), timeout_s=20)
+            assert service.log.resting
+        pacer._plan()
+        assert [(await one).base_offset for one in asked] == [0, 1, 2]

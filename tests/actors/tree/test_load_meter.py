@@ -5,6 +5,7 @@ from types import SimpleNamespace
 from logeion.actors.messages import WorkerBusy
 from logeion.actors.offsets_topic import OFFSETS_TOPIC
 from logeion.actors.tree import load_meter
+from logeion.log.steps import finish
 
 
 class Resident:
@@ -18,7 +19,7 @@ def test_a_worker_that_stays_busy_names_the_shares_of_the_leaders_that_may_move(
     monkeypatch.setattr(load_meter, "time", SimpleNamespace(process_time=lambda: clock.cpu))
     loop = SimpleNamespace(time=lambda: clock.now, call_later=lambda *timer: timers.append(timer))
     residents = [Resident("partition", "a"), Resident("replica", "b"), Resident("partition", OFFSETS_TOPIC)]
-    load_meter.LoadMeter(loop, {one.spec.actor: one for one in residents}, told.append)
+    load_meter.LoadMeter(loop, {one.spec.actor: one for one in residents}, told.append, finish)
 
     def period(load, *worked):
         delay, measure, *arguments = timers.pop()
