@@ -9,7 +9,7 @@ import sys
 from typing import Any
 
 import pytest
-from hypothesis import settings
+from hypothesis import HealthCheck, settings
 
 from tests.tools import AS_ON_A_MAC, ROOT
 
@@ -24,8 +24,10 @@ if os.environ.get("LOGEION_PORTABLE") == "1":
     os.environ.update(AS_ON_A_MAC)
 
 # The same examples each time. `pytest --hypothesis-profile explore` looks for others.
-settings.register_profile("seeded", derandomize=True)
-settings.register_profile("explore", derandomize=False)
+# How long an example takes says more of the machine than of the code, so that is not judged.
+UNTIMED = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])
+settings.register_profile("seeded", UNTIMED, derandomize=True)
+settings.register_profile("explore", UNTIMED, derandomize=False)
 settings.load_profile("seeded")
 
 # `import actors` or `import client` would load a second copy of every class, and nothing would compare equal.
