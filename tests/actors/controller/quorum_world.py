@@ -163,6 +163,8 @@ class Host:
         assert shell is not None
         self.shell = None
         shell._turn = lambda: None  # type: ignore[method-assign]
+        # A turn that the loop has been given already finds nothing to do.
+        shell._next = lambda: None  # type: ignore[method-assign]
         assert shell.listener is not None
         # The sockets' names stay, as nobody removes them.
         with mock.patch.object(door, "unbind_path"), mock.patch.object(handover, "unbind_path"):
@@ -170,9 +172,17 @@ class Host:
         shell.peers.close()
         shell.stopping = True
         shell.observer.want(False)
+        shell.observer.want = lambda _: None  # type: ignore[method-assign]
         shell.probe.close()
         if shell._timer is not None:
             shell._timer.cancel()
+        history = shell._history
+        assert history is not None
+        for task in (history._task, getattr(shell, "_joining", None), getattr(shell, "_rejoining", None)):
+            if task is not None:
+                task.cancel()
+        # A thread cannot be killed. The files are the test's, or the next Controller's, once it has returned.
+        history._thread.shutdown(wait=True, cancel_futures=True)
         if shell.storage is not None:
             shell.storage.close(clean=False)
 
