@@ -26,6 +26,10 @@ class _Selector(selectors.DefaultSelector):
         self.now = time.monotonic()
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
+        # If something is ready, a pause of the process in this call is no wait.
+        if ready := super().select(0):
+            self.now += TURN_S
+            return ready
         began = time.monotonic()
         ready = super().select(timeout)
         waited = time.monotonic() - began

@@ -29,8 +29,10 @@ PENDING = CommitOffsets(group="g", generation=-1, member_id="", offsets=at(2), t
 async def serving(*requests: Any) -> tuple[group_service.GroupService, Mock]:
     """A service that has taken these requests, and its lanes."""
     lanes, loop = Mock(), asyncio.get_running_loop()
+    pacer = Pacer(loop, ThreadPoolExecutor)
+    pacer.turn_s = 60  # or a pause puts off to the next turn what the tests expect at once
     service = group_service.GroupService(
-        Mock(loop=loop, now_ms=lambda: 1, pacer=Pacer(loop, ThreadPoolExecutor)),
+        Mock(loop=loop, now_ms=lambda: 1, pacer=pacer),
         lanes.partition,
         GroupMachine("g", Settings()),
         store=GroupStore(),

@@ -12,6 +12,7 @@ from logeion.actors.gateway.fetch import fetch
 from logeion.actors.gateway.offsets import list_offsets
 from logeion.actors.gateway.state import GatewayState
 from logeion.wire.apis import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from tests import waiting_clock
 from tests.actors.gateway.gateway_world import ORDERS, RECORDS, World, partition
 from tests.actors.gateway.test_fetch import OUT_OF_RANGE, Exchange, Leader, fetching, state
 
@@ -56,7 +57,7 @@ def in_cluster(tmp_path: Path, body: Body, *, voters: bool = True) -> None:
         await asyncio.wait_for(body(gateway, controller), 10)
         gateway.close()
 
-    asyncio.run(run())
+    waiting_clock.run(run())
 
 
 def test_a_node_that_is_alone_is_certain(tmp_path: Path) -> None:

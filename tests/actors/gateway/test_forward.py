@@ -36,6 +36,7 @@ from logeion.wire.apis import (
 from logeion.wire.batch import read_header
 from logeion.wire.codec import decode_response, encode_request
 from logeion.wire.records import Record, build_batch
+from tests import waiting_clock
 from tests.actors.gateway.gateway_world import ORDERS, RECORDS, partition
 
 PRODUCE, PRODUCE_VERSION = 0, 10
@@ -245,7 +246,7 @@ def in_world(tmp_path: Path) -> Callable[[Callable[[World], Awaitable[None]]], N
             # What was cancelled ends before the loop does.
             await asyncio.sleep(0)
 
-        asyncio.run(main())
+        waiting_clock.run(main())
 
     return run
 

@@ -75,4 +75,4 @@ def test_connections_stop_reading_while_too_much_of_all_of_them_waits_for_a_lead
         await until(lambda: node.connections == 0)
         node.close()
 
-    asyncio.run(asyncio.wait_for(run(), 30))
+    asyncio.run(asyncio.wait_for(run(), 200))

@@ -18,6 +18,7 @@ from logeion.actors.lanes.lane import (
 )
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.messages import AnyMessage, Done, Hello, Ping, Pong, StateChanged
+from tests import waiting_clock
 
 
 def hello(name: str) -> Hello:
@@ -101,7 +102,7 @@ def run(folder: Path, body: Body, limit_s: float = 20) -> None:
     before = lanes._myself
     introduce(hello("plain/1"))
     try:
-        asyncio.run(bounded())
+        waiting_clock.run(bounded(), limit_s + 20)
     finally:
         lanes._myself = before
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import array
 import asyncio
+import gc
 import os
 import socket
 import struct
@@ -23,6 +24,7 @@ from logeion.actors.lanes.stream import Frame
 from logeion.actors.messages import AnyMessage, Hello, Message, Ping, Pong, StateChanged
 from logeion.wire.buffers import Buffer
 from logeion.wire.errors import ConfigError
+from tests import waiting_clock
 
 SECRET = b"correct horse battery staple"
 
@@ -98,7 +100,7 @@ def run(folder: Path, body: Body, address: str = "127.0.0.1") -> None:
         await until(lambda: len(os.listdir("/proc/self/fd")) <= before, "no descriptor is left")
         assert [path.name for path in folder.iterdir()] == []
 
-    asyncio.run(bounded())
+    waiting_clock.run(bounded())
 
 
 async def until(condition: Callable[[], object], what: str = "") -> None:
@@ -478,6 +480,7 @@ def test_what_an_inbox_is_sent_by_mistake_is_dropped(tmp_path: Path) -> None:
             return [(socket.SOL_SOCKET, socket.SCM_RIGHTS, array.array("i", descriptors).tobytes())]
 
         with connect_inbox(tmp_path / "target.in") as inbox, open(os.devnull) as file, socket.socket() as sock:
+            gc.collect()  # or the sockets of earlier tests may be closed between the two counts
             before = len(os.listdir("/proc/self/fd"))
             inbox.send(b"no descriptor")
             inbox.sendmsg([b"no socket"], rights(file.fileno()))

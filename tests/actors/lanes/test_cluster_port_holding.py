@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import os
 import socket
-import time
 from collections.abc import Awaitable, Callable, Iterator
 from pathlib import Path
 
@@ -16,6 +15,7 @@ from logeion.actors.lanes import lane as lanes
 from logeion.actors.lanes.cluster_port import HostPort, dial_host
 from logeion.actors.lanes.lane import Lane, LaneError, LaneListener, introduce
 from logeion.actors.messages import Hello, Ping, Pong
+from tests import waiting_clock
 
 SECRET = b"correct horse battery staple"
 LEADER = "partition-abc-0"
@@ -41,7 +41,7 @@ def run(folder: Path, body: Body) -> None:
         finally:
             port.close()
 
-    asyncio.run(bounded())
+    waiting_clock.run(bounded())
 
 
 def listening(folder: Path) -> LaneListener:
@@ -95,10 +95,10 @@ def test_a_leader_that_does_not_come_is_given_up(tmp_path: Path, monkeypatch: py
     monkeypatch.setattr(cluster_port, "HOLD_S", 0.2)
 
     async def body(port: HostPort, dial: Callable[[], Awaitable[Lane]]) -> None:
-        begun = time.monotonic()
+        begun = waiting_clock.now()
         with pytest.raises(LaneError, match="it does not run"):
             await dial()
-        assert time.monotonic() - begun >= 0.2
+        assert waiting_clock.now() - begun >= 0.2
         assert not port._waiting and not port._passing
 
     run(tmp_path, body)

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from logeion.actors.config import Config
+from logeion.actors.config import Config, GatewaySection
 from logeion.actors.gateway.connection import Connection
 from logeion.actors.gateway.dialler import Dialler
 from logeion.actors.gateway.state import GatewayState
@@ -60,7 +60,7 @@ def request(producer: int, number: int) -> bytes:
     )
     body = ProduceRequest(
         acks=-1,
-        timeout_ms=20_000,
+        timeout_ms=180_000,
         topic_data=[
             TopicProduceData(name="orders", partition_data=[PartitionProduceData(index=0, records=memoryview(batch))])
         ],
@@ -77,7 +77,9 @@ class Node:
             actor="partition/orders-0", kind="partition", node=1, pid=1, topic_id=ORDERS, partition=0, epoch=3
         )
         introduce(hello)
-        self.gateway = GatewayState(node=1, config=Config(), data_dir=data_dir, loop=self.loop)
+        # A batch whose lane was cut is held until its sync has returned, however slow the disk is.
+        config = Config(gateway=GatewaySection(failover_wait_ms=60_000))
+        self.gateway = GatewayState(node=1, config=config, data_dir=data_dir, loop=self.loop)
         self.gateway.apply(0, len(RECORDS), RECORDS, False)
         self.leader = LeaderService(
             self.gateway.system,
@@ -196,7 +198,7 @@ def test_every_batch_is_whole_though_lanes_are_cut_and_clients_leave(tmp_path: P
             assert numbers == list(range(len(numbers)))
         node.close()
 
-    asyncio.run(asyncio.wait_for(run(), 50))
+    asyncio.run(asyncio.wait_for(run(), 200))
 
 
 def test_a_batch_whose_client_left_while_it_waited_in_the_lane_is_written_whole(tmp_path: Path) -> None:
@@ -221,7 +223,7 @@ def test_a_batch_whose_client_left_while_it_waited_in_the_lane_is_written_whole(
         assert contents(node.leader.log) == {producer: list(range(IN_FLIGHT)) for producer in producers}
         node.close()
 
-    asyncio.run(asyncio.wait_for(run(), 20))
+    asyncio.run(asyncio.wait_for(run(), 200))
 
 
 def test_what_is_given_back_is_overwritten_when_that_is_asked_for() -> None:

@@ -19,6 +19,7 @@ from logeion.actors.lanes.buffers import Pool, pool
 from logeion.actors.lanes.intake import FIRST_BYTES, Intake
 from logeion.actors.lanes.stream import Frame, FrameError, FrameStream
 from logeion.wire.buffers import FileRange
+from tests import waiting_clock
 
 LIMIT = 100 * 1024 * 1024
 
@@ -88,10 +89,7 @@ def fresh_intake(monkeypatch: pytest.MonkeyPatch) -> Intake:
 
 
 def run(body: Callable[[], Awaitable[None]]) -> None:
-    async def bounded() -> None:
-        await asyncio.wait_for(body(), 20)
-
-    asyncio.run(bounded())
+    waiting_clock.run(body(), 20)
 
 
 async def until(condition: Callable[[], object], seconds: float = 5.0) -> None:
@@ -345,7 +343,11 @@ def test_memory_and_file_ranges_leave_in_order(pair: Pair, tmp_path: Path) -> No
     run(body)
 
 
-def test_a_retained_frame_lasts_and_goes_back_to_the_pool_once(pair: Pair) -> None:
+def test_a_retained_frame_lasts_and_goes_back_to_the_pool_once(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
+    # A pool that earlier tests have filled takes nothing back.
+    monkeypatch.setattr(pool, "_free", {})
+    monkeypatch.setattr(pool, "kept", 0)
+
     async def body() -> None:
         a, b = pair()
         sender, receiver = End(a), End(b)

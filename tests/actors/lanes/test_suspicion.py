@@ -13,6 +13,7 @@ from logeion.actors.lanes import suspicion as module
 from logeion.actors.lanes.lane import Lane, LaneError, LaneListener, dial, introduce
 from logeion.actors.lanes.suspicion import Suspicion
 from logeion.actors.messages import AnyMessage, DescribeLog, Done, Hello, Message, Suspect, Watch
+from tests import waiting_clock
 
 Body = Callable[[Suspicion, Lane, list[Message], list[AnyMessage]], Awaitable[None]]
 
@@ -48,7 +49,7 @@ def with_peer(tmp_path: Path, answers: tuple[type[Message], ...], body: Body) ->
         lane.close()
         listener.close()
 
-    asyncio.run(run())
+    waiting_clock.run(run())
 
 
 async def until(condition: Callable[[], object]) -> None:

@@ -15,6 +15,7 @@ from logeion.actors.metadata import MetadataImage
 from logeion.actors.node.controller_lane import ControllerLane
 from logeion.actors.node.events import AnyEvent, Beat, Suspected
 from logeion.actors.runtime.system import System
+from tests import waiting_clock
 
 REGISTRATION = m.RegisterNode(node=1, incarnation="a", directory_id="d", host="localhost", port=9092, admin="")
 
@@ -64,5 +65,5 @@ def test_a_controller_that_leaves_heartbeats_unanswered_is_suspected(
         listener.close()
         return events
 
-    found = [event for event in asyncio.run(run()) if isinstance(event, Suspected)]
+    found = [event for event in waiting_clock.run(run()) if isinstance(event, Suspected)]
     assert found == ([] if answers else [Suspected(actor="controller/1", incarnation=7)])

@@ -20,6 +20,7 @@ from logeion.actors.node.offset_samples import Offsets
 from logeion.actors.node.offsets import OffsetsGathering
 from logeion.actors.offsets_topic import index_socket
 from logeion.actors.runtime.system import System
+from tests import waiting_clock
 from tests.actors.gateway.gateway_world import INTERNAL, ORDERS, World
 
 
@@ -69,7 +70,7 @@ def gathered(run_dir: Path, pages: dict[str | None, m.PositionsListed], *, parti
             leader.close()
             listener.close()
 
-    return asyncio.run(run())
+    return waiting_clock.run(run())
 
 
 def test_all_pages_of_an_index_and_the_ends_of_logs_are_gathered(tmp_path: Path) -> None:

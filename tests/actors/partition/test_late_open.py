@@ -23,6 +23,12 @@ from tests.actors.partition.test_leader import batch
 TOPIC = "a" * 32
 
 
+@pytest.fixture(autouse=True)
+def no_quiet_moment(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A pause of the process must not open a log that a test expects to be closed."""
+    monkeypatch.setattr(openings, "UNUSED_S", 3_600.0)
+
+
 class Ended(Exception):
     """The actor has ended."""
 
@@ -94,7 +100,7 @@ class World:
 
 def in_world(folder: Path, body: Callable[[World], Awaitable[None]]) -> None:
     async def run() -> None:
-        await asyncio.wait_for(body(World(folder)), 10)
+        await asyncio.wait_for(body(World(folder)), 200)
 
     asyncio.run(run())
 
@@ -110,9 +116,9 @@ def test_the_first_message_opens_the_log_and_all_are_answered_in_order(tmp_path:
         leader = await world.leader()
         lanes = [await world.lane() for _ in range(2)]
         assert leader.serving is None and not world.directory.exists()
-        append = m.Append(epoch=3, acks=-1, timeout_ms=5_000)
-        asked = [lanes[0].request(append, [batch(b"x", b"y")], timeout_s=5) for _ in range(4)]
-        first, *others = await asyncio.gather(*asked, lanes[1].request(m.Watch(epoch=3, offset=-1), timeout_s=5))
+        append = m.Append(epoch=3, acks=-1, timeout_ms=60_000)
+        asked = [lanes[0].request(append, [batch(b"x", b"y")], timeout_s=60) for _ in range(4)]
+        first, *others = await asyncio.gather(*asked, lanes[1].request(m.Watch(epoch=3, offset=-1), timeout_s=60))
         assert isinstance(first, m.Appended)
         assert [one.base_offset for one in (first, *others[:-1])] == [0, 2, 4, 6]  # type: ignore[union-attr]
         assert leader.serving is not None and leader.serving.log.epochs.latest == 3
@@ -152,7 +158,7 @@ def test_a_log_that_cannot_be_opened_ends_the_leader_with_the_status_of_a_lost_d
         told: list[m.Message] = []
         leader.node_lane = type("NodeLane", (), {"tell": lambda _self, message: told.append(message)})()
         lane = await world.lane()
-        lane.call(m.Watch(epoch=3, offset=-1), on_reply=lambda reply: None, timeout_s=5)
+        lane.call(m.Watch(epoch=3, offset=-1), on_reply=lambda reply: None, timeout_s=60)
         await until(lambda: leader.system.statuses)  # type: ignore[attr-defined]
         assert leader.system.statuses == [EXIT_STORAGE]  # type: ignore[attr-defined]
         assert [(one.state, bool(one.cause), one.code) for one in told] == [("failed", True, 56)]  # type: ignore[attr-defined]

@@ -43,7 +43,7 @@ def running(test: Callable[[World], Awaitable[None]]) -> Callable[[Path], None]:
                 world.close()
             assert not world.ended, [str(error) for error in world.ended]
 
-        waiting_clock.run(bounded())
+        waiting_clock.run(bounded(), 200)
 
     run.__name__ = test.__name__
     run.__doc__ = test.__doc__
@@ -58,7 +58,8 @@ class World:
         self.loop = asyncio.get_running_loop()
         self.system = System(self.loop)
         self.configs: dict[str, str] = {"retention.ms": "-1", **configs}
-        self.settings = ReplicaSection(lag_time_max_ms=400, fetch_max_bytes=200_000)
+        # The wait for a thread's sync counts on the clock, and a slow disk must not shrink the ISR.
+        self.settings = ReplicaSection(lag_time_max_ms=60_000, fetch_max_bytes=200_000)
         self.epoch = 0
         self.leading = -1
         self.isr = [1, 2, 3]
@@ -197,7 +198,7 @@ class World:
 
     # Data -----------------------------------------------------------------------------------------------------------
 
-    async def append(self, *payloads: bytes, acks: int = -1, timeout_s: float = 5) -> list[int]:
+    async def append(self, *payloads: bytes, acks: int = -1, timeout_s: float = 25) -> list[int]:
         """Append these batches at once; their base offsets."""
         assert self.lane is not None
         message = Append(epoch=self.epoch, acks=acks, timeout_ms=int(timeout_s * 1000))

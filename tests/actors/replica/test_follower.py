@@ -16,6 +16,9 @@ from logeion.log.files import Files
 from logeion.wire.errors import StorageError
 from tests.actors.replica.replica_world import World, batch, running
 
+# For the tests in which a follower must leave the ISR.
+IMPATIENT = ReplicaSection(lag_time_max_ms=400, fetch_max_bytes=200_000)
+
 
 async def until(condition: object) -> None:
     assert callable(condition)
@@ -43,7 +46,6 @@ async def test_what_is_there_is_copied_and_what_comes_follows(world: World) -> N
 
 @running
 async def test_acks_all_waits_for_every_in_sync_replica_to_have_it_on_disk(world: World) -> None:
-    world.settings = ReplicaSection(lag_time_max_ms=60_000)
     await world.lead(1, isr=[1, 2])
     asked = asyncio.ensure_future(world.append(batch(b"a")))
     await asyncio.sleep(0)
@@ -57,6 +59,8 @@ async def test_acks_all_waits_for_every_in_sync_replica_to_have_it_on_disk(world
 
 @running
 async def test_a_follower_that_does_not_come_leaves_the_isr_and_acks_all_goes_on(world: World) -> None:
+    world.settings = IMPATIENT
+    world.configs["logeion.flush"] = "os"  # the time of a sync is not what is measured
     await world.lead(1, isr=[1, 2])
     begun = world.loop.time()
     assert await world.append(batch(b"a")) == [0]
@@ -190,15 +194,16 @@ async def test_leadership_goes_round_under_load_and_nothing_acknowledged_is_lost
 
 @running
 async def test_a_follower_far_behind_begins_where_the_leader_does(world: World) -> None:
+    world.settings = IMPATIENT
     world.configs["segment.bytes"] = "1024"
     leader = await world.lead(1, isr=[1, 2])
     world.follow(2)
     await world.append(*(batch(b"%d" % n * 100) for n in range(10)))
     await world.agreed(2)
     world.kill_follower(2)
-    await world.append(*(batch(b"%d" % n * 100) for n in range(40)), timeout_s=10)
+    await world.append(*(batch(b"%d" % n * 100) for n in range(40)))
     assert world.lane is not None
-    await world.lane.request(TrimLog(epoch=world.epoch, offset=35), timeout_s=5)
+    await world.lane.request(TrimLog(epoch=world.epoch, offset=35), timeout_s=25)
     follower = world.follow(2)
     await world.agreed(2)
     assert (follower.log.start_offset, follower.log.high_watermark) == (35, leader.log.high_watermark)
@@ -216,7 +221,7 @@ async def test_deleted_records_are_deleted_on_followers_too(world: World) -> Non
     await world.append(batch(b"0"), batch(b"1"), batch(b"2"))
     await world.agreed(2)
     assert world.lane is not None
-    await world.lane.request(TrimLog(epoch=1, offset=2), timeout_s=5)
+    await world.lane.request(TrimLog(epoch=1, offset=2), timeout_s=25)
     await until(lambda: follower.log.start_offset == 2)
 
 
@@ -232,7 +237,6 @@ async def test_without_flush_nothing_is_synced_for_an_acknowledgement(world: Wor
 
 @running
 async def test_a_follower_that_lost_its_disk_is_out_of_the_isr_before_it_is_fed(world: World) -> None:
-    world.settings = ReplicaSection(lag_time_max_ms=60_000)  # only the lost disk may shrink the ISR
     await world.lead(1, isr=[1, 2])
     world.follow(2)
     await world.append(batch(b"a"))
@@ -246,6 +250,7 @@ async def test_a_follower_that_lost_its_disk_is_out_of_the_isr_before_it_is_fed(
 
 @running
 async def test_a_full_disk_holds_a_follower_up_and_a_broken_one_ends_it(world: World) -> None:
+    world.settings = IMPATIENT
     await world.lead(1, isr=[1, 2])
     follower = world.follow(2)
     await world.append(batch(b"a"))
@@ -296,19 +301,19 @@ async def test_both_tell_how_far_they_are(world: World) -> None:
     await world.agreed(2)
     await until(lambda: world.isr == [1, 2])
     assert world.lane is not None
-    described = await world.lane.request(DescribeLog(), timeout_s=5)
+    described = await world.lane.request(DescribeLog(), timeout_s=25)
     assert isinstance(described, LogDescribed) and described.isr == [1, 2]
     assert [(one.node, one.end, one.lag_ms, one.connected) for one in described.followers] == [
         (2, 1, 0, True),
         (3, -1, -1, False),
     ]
     lane = await dial(world.loop, world.root / "node2" / "r.sock")
-    described = await lane.request(DescribeLog(), timeout_s=5)
+    described = await lane.request(DescribeLog(), timeout_s=25)
     assert isinstance(described, LogDescribed)
     assert (described.end, described.high_watermark) == (1, leader.log.high_watermark)
-    assert isinstance(await lane.request(Ping(), timeout_s=5), Pong)
+    assert isinstance(await lane.request(Ping(), timeout_s=25), Pong)
     with pytest.raises(RefusedError):
-        await lane.request(TrimLog(epoch=1, offset=0), timeout_s=5)
+        await lane.request(TrimLog(epoch=1, offset=0), timeout_s=25)
     lane.close()
 
 

@@ -102,8 +102,9 @@ def test_a_full_disk_is_no_error() -> None:
 
 
 @pytest.mark.usefixtures("twin")
-def test_a_slow_reader_gets_everything_in_order() -> None:
+def test_a_slow_reader_gets_everything_in_order(monkeypatch: pytest.MonkeyPatch) -> None:
     """Slow, but always there within the time that is given to it."""
+    monkeypatch.setattr(outlets, "PATIENCE_S", 60.0)
     reading, writing = os.pipe()
     wanted = b"".join(b"%d %s\n" % (number, b"y" * random.Random(number).randrange(3000)) for number in range(300))
     child = os.fork()

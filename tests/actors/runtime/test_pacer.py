@@ -44,6 +44,7 @@ async def test_a_claim_passes_on_when_its_holder_is_done_or_its_actor_has_ended(
     hello = Hello(actor="a", kind="test", node=1, pid=1)
     actor = ActorLoop(loop, hello, on_exit=print, on_error=print)  # type: ignore[abstract]
     pacer, events = System(loop).pacer, list[str]()
+    pacer.turn_s = 60
 
     def job(name: str) -> Steps[None]:
         with Claim("memory") as claim:

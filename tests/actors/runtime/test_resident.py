@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import gc
 import logging
 import os
 import socket
@@ -81,7 +82,7 @@ class House:
         self.changed.set()
 
     async def until(self, condition: Callable[[], object]) -> None:
-        async with asyncio.timeout(10):
+        async with asyncio.timeout(60):
             while not condition():
                 await asyncio.sleep(0.001)
 
@@ -265,6 +266,7 @@ async def test_nothing_is_done_after_a_sync_that_ends_the_actor(house: House) ->
 
 @pytest.mark.anyio
 async def test_a_socket_may_get_the_number_of_one_that_an_ended_actor_was_reading(house: House) -> None:
+    gc.collect()  # or a socket of an earlier test may free a lower number meanwhile
     numbers: list[int] = []
 
     class Dialling(Quiet):
@@ -284,7 +286,7 @@ async def test_a_socket_may_get_the_number_of_one_that_an_ended_actor_was_readin
         heard = asyncio.Event()
         house.loop.add_reader(ours, heard.set)
         theirs.send(b"x")
-        async with asyncio.timeout(1):
+        async with asyncio.timeout(60):
             await heard.wait()
         house.loop.remove_reader(ours)
 

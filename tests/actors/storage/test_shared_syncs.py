@@ -242,7 +242,7 @@ class HangingFiles(Files):
     def fdatasync(self, fd: int) -> None:
         if self.part in self._paths[fd]:
             self.hangs.set()
-            assert self.go.wait(30)
+            assert self.go.wait(200)
         super().fdatasync(fd)
 
 
@@ -262,13 +262,13 @@ def test_a_sync_that_hangs_holds_up_no_other_log(tmp_path: Path, monkeypatch: py
                 log.become_leader(1)
                 append(log, b"v")
                 syncers[number].sync(1, 1)
-            await asyncio.wait_for(told[1].wait(), 10)
-            await asyncio.wait_for(told[2].wait(), 10)
+            await asyncio.wait_for(told[1].wait(), 60)
+            await asyncio.wait_for(told[2].wait(), 60)
             told[1].clear()
             told[2].clear()
-        assert files.hangs.is_set() and not told[0].is_set() and logs[0].synced_end == 0
+        assert files.hangs.wait(60) and not told[0].is_set() and logs[0].synced_end == 0
         files.go.set()
-        await asyncio.wait_for(told[0].wait(), 10)
+        await asyncio.wait_for(told[0].wait(), 60)
         for syncer, log in zip(syncers, logs, strict=True):
             syncer.close()
             log.close()

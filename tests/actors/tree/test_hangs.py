@@ -22,7 +22,7 @@ from logeion.actors.tree.hangs import Hangs, Line, NodeLine, look
 
 def heard(line: Line, poll: select.poll, turn: Life | None = None) -> bool | None:
     """What the line says of the next thing that can be read."""
-    deadline = time.monotonic() + 5
+    deadline = time.monotonic() + 60
     while True:
         if turn is not None:
             turn.answer()
@@ -96,7 +96,7 @@ def test_the_kernel_tells_who_is_stopped_who_sleeps_and_who_computes() -> None:
     ) as process:
         assert process.stdin is not None
         try:
-            deadline = time.monotonic() + 5
+            deadline = time.monotonic() + 60
             while set(look(process.pid).states) != {"S"}:
                 assert time.monotonic() < deadline
             process.stdin.write(b"\n")

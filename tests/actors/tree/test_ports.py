@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import random
 import socket
 import subprocess
@@ -14,6 +15,18 @@ from logeion.actors.tree.ports import Ports
 from logeion.wire.errors import ConfigError
 
 ADDRESS = "127.0.0.1"
+
+
+def give_back(ports: Ports, numbers: list[int]) -> None:
+    for number in numbers:
+        os.close(ports._marks.pop(number))
+
+
+def between_free_ports(ports: Ports, count: int) -> list[int]:
+    """A row with one free port below it and two above. Those beside any row may be another test's."""
+    row = ports.row([ADDRESS], 0, count + 3, set(), "--port")
+    give_back(ports, [row[0], *row[-2:]])
+    return row[1:-2]
 
 
 def test_a_row_is_free_and_has_none_of_the_others() -> None:
@@ -29,7 +42,7 @@ def test_a_row_is_free_and_has_none_of_the_others() -> None:
 
 def test_what_one_command_has_chosen_another_does_not(monkeypatch: pytest.MonkeyPatch) -> None:
     first, second = Ports(), Ports()
-    taken = first.row([ADDRESS], 0, 3, set(), "--port")
+    taken = between_free_ports(first, 3)
     # The second looks exactly there, and a port is listened on by nobody yet.
     spots = iter([*taken, taken[0] - 1, taken[2] + 1])
     monkeypatch.setattr(random, "randrange", lambda *_: next(spots))
@@ -38,7 +51,7 @@ def test_what_one_command_has_chosen_another_does_not(monkeypatch: pytest.Monkey
 
 def test_a_row_that_meets_anothers_port_gives_back_what_it_took(monkeypatch: pytest.MonkeyPatch) -> None:
     first, second, third = Ports(), Ports(), Ports()
-    (taken,) = first.row([ADDRESS], 0, 1, set(), "--port")
+    (taken,) = between_free_ports(first, 1)
     spots = iter([taken - 1, taken + 1, taken - 1])
     monkeypatch.setattr(random, "randrange", lambda *_: next(spots))
     assert second.row([ADDRESS], 0, 2, set(), "--port") == [taken + 1, taken + 2]
@@ -52,6 +65,8 @@ def test_no_port_of_root_is_chosen_however_many_outgoing_connections_may_have(
     monkeypatch.setattr(module, "first_outgoing_port", lambda: first_ephemeral)
     ports = Ports()
     assert min(ports.one(ADDRESS, "--port") for _ in range(50)) >= 1_024
+    # Later tests of this process use ``select``, which takes no descriptor above 1023.
+    give_back(ports, list(ports._marks))
 
 
 def test_a_port_asked_for_by_number_is_taken_whoever_marked_it() -> None:
