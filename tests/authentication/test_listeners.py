@@ -149,10 +149,10 @@ def test_the_users_file_is_read_again(files: Secrets, connect: Connect) -> None:
 def test_a_session_ends_with_its_token_unless_it_is_renewed(files: Secrets, connect: Connect) -> None:
     lazy, renewing = connect("SASL_PLAINTEXT"), connect("SASL_PLAINTEXT")
     for client in (lazy, renewing):
-        answer = client.log_in("OAUTHBEARER", files.conversation("OAUTHBEARER", password=files.signer.token(seconds=3)))
-        assert 0 < answer.session_lifetime_ms <= 3000
+        answer = client.log_in("OAUTHBEARER", files.conversation("OAUTHBEARER", password=files.signer.token(seconds=8)))
+        assert 0 < answer.session_lifetime_ms <= 8000
     end = time.monotonic() + answer.session_lifetime_ms / 1000 + 0.1
-    until(lambda: time.monotonic() > end, 10)
+    until(lambda: time.monotonic() > end, 30)
     lazy.send(3, 12, NO_TOPICS)
     assert lazy.is_closed()
     assert not renewing.log_in("OAUTHBEARER", files.conversation("OAUTHBEARER")).error_code and told_address(renewing)

@@ -137,8 +137,8 @@ def test_a_topic_shows_who_is_in_sync(bootstrap: str) -> None:
 
 def test_the_console_tells_the_same(broker: Broker) -> None:
     admin = broker.admin
-    body = httpx.get(f"http://{admin}/api/cluster").json()
+    body = httpx.get(f"http://{admin}/api/cluster", timeout=60).json()
     assert body["healthy"] and body["controller"] == 1 and body["nodes"][0]["leads"] == 2
-    page = httpx.get(f"http://{admin}/metrics").text
+    page = httpx.get(f"http://{admin}/metrics", timeout=60).text
     assert "kafka_controller_kafkacontroller_activecontrollercount 1\n" in page
-    assert 'kafka_topic_partitions{topic="orders"} 2\n' in httpx.get(f"http://{admin}/metrics/cluster").text
+    assert 'kafka_topic_partitions{topic="orders"} 2\n' in httpx.get(f"http://{admin}/metrics/cluster", timeout=60).text

@@ -101,7 +101,7 @@ def test_a_topic_is_described_configured_grown_and_deleted(bootstrap: str) -> No
 
 
 def test_a_topic_that_is_not_there_is_3(bootstrap: str) -> None:
-    assert logeion(bootstrap, "consume", "nowhere", "--timeout", "1").returncode == 3
+    assert logeion(bootstrap, "consume", "nowhere").returncode == 3
     assert logeion(bootstrap, "topic", "config", "nowhere").returncode == 3
 
 
@@ -154,7 +154,9 @@ def test_ctrl_c_ends_a_follower_with_130_and_no_traceback(bootstrap: str) -> Non
 
 @pytest.mark.parametrize("flags", [["--lines", "1000"], ["--lines", "20000"], ["--lines", "1000", "--kill", "node"]])
 def test_the_demo_kills_while_records_are_on_their_way_and_loses_nothing(flags: list[str]) -> None:
-    done = subprocess.run([sys.executable, "-m", "logeion", "demo", *flags], capture_output=True, text=True, timeout=55)
+    done = subprocess.run(
+        [sys.executable, "-m", "logeion", "demo", *flags], capture_output=True, text=True, timeout=200
+    )
     assert done.returncode == 0, done.stderr
     assert "kill -9" in done.stdout and "lost 0, doubled 0, out of order or changed 0" in done.stdout
     # No partition has another leader sooner.

@@ -14,7 +14,7 @@ import pytest
 import logeion as logeion_client
 from tests.cli.terminals import at_terminal
 from tests.cluster.broker import running_broker, until
-from tests.interop.members.driver import MemberProcess
+from tests.interop.members.driver import PATIENCE_S, MemberProcess
 
 
 @pytest.fixture(scope="module")
@@ -44,7 +44,7 @@ def test_a_group_is_listed_described_watched_reset_and_deleted(bootstrap: str, t
     options = {"bootstrap": bootstrap, "group": "billing", "topics": ["orders"]}
     member = MemberProcess.python("confluent", tmp_path / "member.err", **options)
     try:
-        until(lambda: len(member.records) == 10, 20, member.story())
+        until(lambda: len(member.records) == 10, PATIENCE_S, member.story())
         member.commit()
         assert shown(bootstrap, "group", "ls") == [
             {"group": "billing", "kind": "classic", "state": "Stable", "protocol_type": "consumer"}
@@ -99,7 +99,7 @@ def test_the_lag_is_what_a_group_has_before_it(bootstrap: str) -> None:
     with logeion_client.connect(bootstrap) as client:
         client.admin.delete_records("shortened", 0, 90)
         with client.consume("shortened", group="no-position", enable_auto_commit=False) as records:
-            records.poll(3)
+            assert records.poll(30) is not None
             (row,) = shown(bootstrap, "group", "describe", "no-position")["partitions"]
             assert (row["committed"], row["start"], row["end"], row["lag"]) == (None, 90, 100, 10)
             assert shown(bootstrap, "group", "lag", "no-position")[0]["lag"] == 10

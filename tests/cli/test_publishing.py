@@ -5,6 +5,7 @@ from __future__ import annotations
 import fcntl
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -103,7 +104,7 @@ def test_at_a_terminal_each_line_is_shown_and_ctrl_c_ends_it(bootstrap: str) -> 
         session.type("two\n")
         session.sees("-> typed[0] @ 1")
         session.process.send_signal(signal.SIGINT)
-        assert session.ends(5) == 130
+        assert session.ends() == 130
         assert "interrupted: 2 records published, 0 not" in session.shown
 
 
@@ -114,9 +115,9 @@ def test_ctrl_c_in_a_file_says_how_far_it_came(bootstrap: str, tmp_path: Path) -
     lines = 8_000_000
     path.write_bytes(b"0123456789\n" * lines)
     with at_terminal("produce", "long", str(path), "-b", bootstrap) as session:
-        session.sees("records published")
+        until(lambda: re.search(r"[1-9][\d,]* records published", session.shown), 60, "the first acknowledgement")
         session.process.send_signal(signal.SIGINT)
-        assert session.ends(10) == 130
+        assert session.ends() == 130
         told = session.shown[session.shown.index("interrupted: ") :].splitlines()[0]
     published, rest = told.removeprefix("interrupted: ").split(" records published, ")
     lost = int(rest.removeprefix("at least ").split()[0])

@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from tests.client.brokers import some_broker
+from tests.cluster.broker import until
 
 
 @pytest.fixture(scope="module")
@@ -57,9 +58,10 @@ def errors_of(kafka: ModuleType) -> Any:
 def polled(consumer: Any, count: int) -> list[Any]:
     """So many records, by polling."""
     found: list[Any] = []
-    until = time.monotonic() + 30
-    while len(found) < count and time.monotonic() < until:
-        for rows in consumer.poll(timeout_ms=1000).values():
+    deadline = time.monotonic() + 30
+    while len(found) < count and time.monotonic() < deadline:
+        # A poll that ends during a join can leave kafka-python 3.0.12 half joined for ever.
+        for rows in consumer.poll(timeout_ms=30_000).values():
             found += rows
     assert len(found) == count
     return found
@@ -248,7 +250,8 @@ def test_iterating_ends_after_consumer_timeout_ms(kafka: ModuleType, bootstrap: 
     consumer = kafka.KafkaConsumer(
         topic, bootstrap_servers=bootstrap, auto_offset_reset="earliest", consumer_timeout_ms=1500
     )
-    assert [record.value for record in consumer] == [b"0", b"1", b"2"]
+    # The time to connect counts too, so the first loops may end before any record.
+    assert until(lambda: [record.value for record in consumer], 30) == [b"0", b"1", b"2"]
     consumer.close()
 
 

@@ -16,6 +16,7 @@ from logeion import aio
 from logeion.client.errors import ClosedError
 from logeion.errors import LogeionError
 from logeion.testing import Broker, Faults, TopicFactory
+from tests.cluster.broker import until
 
 
 @pytest.mark.parametrize("kind", [SystemExit, KeyboardInterrupt, ValueError])
@@ -144,7 +145,7 @@ def test_a_flush_that_takes_too_long_says_how_much_is_left(
         producer.send(topic, b"1")
         with pytest.raises(TimeoutError, match=r"not flushed within 0\.2 s: 2 records are not acknowledged"):
             producer.flush(0.2)
-        assert slow.hits
+        until(lambda: slow.hits, 20, "the request at the proxy")
         faults.clear()
 
 

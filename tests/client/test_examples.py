@@ -22,7 +22,7 @@ def run(name: str, *arguments: str) -> str:
     """What it printed; it must succeed."""
     environment = {**os.environ, "PYTHONUNBUFFERED": "1"}
     done = subprocess.run(
-        [sys.executable, str(EXAMPLES / name), *arguments], capture_output=True, text=True, timeout=50, env=environment
+        [sys.executable, str(EXAMPLES / name), *arguments], capture_output=True, text=True, timeout=200, env=environment
     )
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout

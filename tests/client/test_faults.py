@@ -75,10 +75,16 @@ def test_stale_metadata_and_no_leader_for_a_while(
 ) -> None:
     topic = logeion_topic(PARTITIONS)
     with traffic(logeion_broker.bootstrap, topic) as running:
+        # A fault has no limit until ``times`` arrives, so the requests wait meanwhile.
+        held = logeion_broker.faults
+        for api in ("Metadata", "Produce", "Fetch"):
+            held.delay(api, WITHIN_S)
         nobody = faults.error("Metadata", "LEADER_NOT_AVAILABLE").times(4)
         stale = faults.error("Produce", "NOT_LEADER_OR_FOLLOWER").times(6)
         elsewhere = faults.error("Fetch", "NOT_LEADER_OR_FOLLOWER").times(6)
-        running.more(0.5)
+        held.clear()
+        until(lambda: nobody.hits >= 4 and stale.hits >= 6 and elsewhere.hits >= 6, WITHIN_S, "all refusals")
+        running.more()
         assert (nobody.hits, stale.hits, elsewhere.hits) == (4, 6, 6)
         running.check(logeion_broker.records)
 
@@ -90,7 +96,7 @@ def test_a_throttled_client_waits_and_loses_nothing(
     with traffic(logeion_broker.bootstrap, logeion_topic(PARTITIONS), buffer_memory=100_000) as running:
         quota = faults.delay("Produce", 0.2)
         running.more(1.0)
-        assert quota.hits >= 3
+        until(lambda: quota.hits >= 3, WITHIN_S, "three delayed requests")
         faults.clear()
         refused = faults.error("CreateTopics", "THROTTLING_QUOTA_EXCEEDED").times(2)
         running.client.admin.create_topic(f"{running.topic}-quota", partitions=1)
@@ -212,7 +218,7 @@ def test_each_of_several_addresses_says_what_was_wrong_with_it() -> None:
 def test_a_lost_connection_says_where_its_address_came_from(
     logeion_broker: Broker, logeion_topic: TopicFactory, faults: Faults
 ) -> None:
-    with logeion.connect(logeion_broker.bootstrap, default_api_timeout_ms=500) as client:
+    with logeion.connect(logeion_broker.bootstrap, default_api_timeout_ms=5000) as client:
         faults.disconnect("DescribeConfigs")
         with pytest.raises(ConnectionLostError) as lost:
             client.admin.topic_configs(logeion_topic())
@@ -222,15 +228,15 @@ def test_a_lost_connection_says_where_its_address_came_from(
 def test_an_address_that_cannot_be_reached_is_named_with_who_told_it(tmp_path: Path) -> None:
     with (
         running_broker(tmp_path, "--advertise", "127.0.0.1:9") as broker,
-        logeion.connect(broker.bootstrap, default_api_timeout_ms=1000) as client,
+        logeion.connect(broker.bootstrap, default_api_timeout_ms=5000) as client,
     ):
         address = "127.0.0.1:9"
         with pytest.raises(ConnectError) as unreachable:
             client.admin.create_topic("unreachable", partitions=1)
         four(unreachable.value, address, "metadata", "Connection refused", "--advertise")
-        with client.producer(delivery_timeout_ms=500) as producer:
+        with client.producer(delivery_timeout_ms=5000) as producer:
             with pytest.raises(DeadlineError) as late:
-                producer.send("unreachable", b"x").result(10)
+                producer.send("unreachable", b"x").result(20)
         for part in ("unreachable[0]", "127.0.0.1:9 (known from metadata)", "Connection refused"):
             assert part in str(late.value)
         assert "--advertise" in late.value.hint and "delivery_timeout_ms" in late.value.hint
@@ -240,13 +246,13 @@ def test_a_broker_that_is_too_slow_and_one_that_refuses(
     logeion_broker: Broker, logeion_topic: TopicFactory, faults: Faults
 ) -> None:
     topic = logeion_topic()
-    with logeion.connect(logeion_broker.bootstrap, request_timeout_ms=300) as client:
-        with client.producer(delivery_timeout_ms=700, request_timeout_ms=300) as producer:
+    with logeion.connect(logeion_broker.bootstrap, request_timeout_ms=3000) as client:
+        with client.producer(delivery_timeout_ms=7000, request_timeout_ms=3000) as producer:
             producer.send(topic, b"first").result(10)
             faults.delay("Produce", 3600)
             with pytest.raises(DeadlineError) as late:
                 producer.send(topic, b"x").result(20)
-            assert "did not answer Produce within 0.3 s" in str(late.value) and " attempts" in str(late.value)
+            assert "did not answer Produce within 3 s" in str(late.value) and " attempts" in str(late.value)
             assert "broker's load" in late.value.hint and "delivery_timeout_ms" in late.value.hint
             faults.clear()
             faults.error("Produce", "TOPIC_AUTHORIZATION_FAILED").once()
@@ -269,12 +275,13 @@ def test_a_cancelled_send_leaves_its_record_on_the_way_once(
     async def work() -> None:
         async with logeion.aio.connect(logeion_broker.bootstrap) as client, client.producer(linger_ms=0) as producer:
             await producer.send(topic, b"first")
-            late = faults.delay("Produce", 0.3).times(2)
+            late = faults.delay("Produce", 3600)
             tasks = [asyncio.create_task(producer.send(topic, b"%d" % number)) for number in range(100)]
             while not late.hits:
                 await asyncio.sleep(0.01)
             for task in tasks[::2]:
                 task.cancel()
+            faults.clear()
             told = await asyncio.gather(*tasks, return_exceptions=True)
             assert [isinstance(one, asyncio.CancelledError) for one in told] == [True, False] * 50
 

@@ -21,7 +21,8 @@ from tests.cluster.broker import Broker
 
 from .brokers import some_broker
 
-QUICK_S = 2.0
+# Below the shortest limit that a call could wait for: the ten seconds of a consumer's close.
+QUICK_S = 9.0
 
 
 @pytest.fixture(scope="module")
@@ -69,8 +70,9 @@ def in_child(work: Callable[[], object]) -> str:
 
 
 def test_every_call_of_ordinary_code_says_so(bootstrap: str, topic: str) -> None:
-    with logeion.connect(bootstrap) as client, client.producer(linger_ms=300) as producer:
-        producer.send(topic, b"0").result(10)
+    with logeion.connect(bootstrap) as client, client.producer(linger_ms=100_000) as producer:
+        producer.send(topic, b"0")
+        producer.flush(20)
         under_way = producer.send(topic, b"1")
         admin = logeion.Admin(bootstrap_servers=bootstrap)
         calls: dict[str, Callable[[], object]] = {
@@ -90,8 +92,10 @@ def test_every_call_of_ordinary_code_says_so(bootstrap: str, topic: str) -> None
             assert str(os.getpid()) in told and "connect after the fork" in told
         for close in (producer.close, client.close, admin.close):
             assert in_child(close) == "returned"
+        last = producer.send(topic, b"2")
+        producer.flush(20)
         assert under_way.result(10).offset == 1
-        assert producer.send(topic, b"2").result(10).offset == 2, "nothing of the children came between"
+        assert last.result(10).offset == 2, "nothing of the children came between"
         admin.close()
 
 
@@ -118,7 +122,7 @@ def test_a_consumer_is_the_parents_and_reads_on_there(bootstrap: str, topic: str
             for call in (
                 lambda: next(records),
                 lambda: next(iter(consumer)),
-                lambda: consumer.poll(5),
+                lambda: consumer.poll(60),
                 consumer.commit,
             ):
                 assert in_child(call).startswith("ClosedError: this client belongs to process")
@@ -127,7 +131,7 @@ def test_a_consumer_is_the_parents_and_reads_on_there(bootstrap: str, topic: str
     settings = {"auto_offset_reset": "earliest", "group_id": group and f"{group}-compat"}
     theirs = KafkaConsumer(topic, bootstrap_servers=bootstrap, **settings)
     assert next(theirs).value == b"0"
-    for call in (lambda: next(theirs), lambda: theirs.poll(5000)):
+    for call in (lambda: next(theirs), lambda: theirs.poll(60_000)):
         assert in_child(call).startswith("IllegalStateError: this client belongs to process")
     assert in_child(theirs.close) == "returned"
     assert next(theirs).value == b"1"

@@ -93,7 +93,9 @@ def test_kafka_pythons_names(logeion_broker: Broker, logeion_topic: TopicFactory
         consumer = KafkaConsumer(
             topic, bootstrap_servers=logeion_broker.bootstrap, auto_offset_reset="earliest", consumer_timeout_ms=500
         )
-        assert [record.value for record in consumer] == [b"0"], "and it ends after half a second"
+        # The time to connect counts too, so the first loops may end before any record.
+        loops = ([record.value for record in consumer] for _ in range(60))
+        assert next(filter(None, loops), []) == [b"0"], "and it ends after half a second"
         assert consumer.poll(timeout_ms=10) == {}
         producer.close()
         consumer.close()

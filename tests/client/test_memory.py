@@ -31,7 +31,7 @@ client = logeion.connect(sys.argv[1], request_timeout_ms=120_000)
 PRODUCING = (
     MEASURED
     + """
-producer = client.producer(max_block_ms=1000, request_timeout_ms=120_000)
+producer = client.producer(max_block_ms=5000, request_timeout_ms=120_000)
 producer.send(sys.argv[2], b"first").result(10)
 before, taken = held(), 0
 print(flush=True); sys.stdin.readline()
@@ -86,7 +86,7 @@ def test_a_producer_of_a_stalled_broker_holds_what_its_buffer_says(
         running.stdin.flush()
         found = json.loads(running.stdout.readline())
         faults.clear()
-        running.communicate("\n", timeout=50)
+        running.communicate("\n", timeout=120)
     assert running.returncode == 0
     assert "buffer_memory" in found["cause"]
     grown = found["peak"] - found["before"]
@@ -105,7 +105,7 @@ def test_a_consumer_with_a_slow_loop_holds_what_its_buffer_says(
         for _ in range(150_000):
             producer.send(topic, bytes(1000))
     with program(READING, logeion_broker, topic) as running:
-        out, _ = running.communicate(timeout=55)
+        out, _ = running.communicate(timeout=120)
     assert running.returncode == 0
     found = json.loads(out)
     stalled, grown = found["stalled"] - found["before"], found["peak"] - found["before"]

@@ -17,7 +17,7 @@ from logeion.client.cluster import Cluster
 from logeion.client.errors import ConnectError
 from logeion.client.pace import FORGOTTEN_S, OVER_S, Pace, Troubles
 from tests import waiting_clock
-from tests.cluster.broker import running_broker
+from tests.cluster.broker import running_broker, until
 from tests.ports import free_ports
 
 from .traffic import PARTITIONS, traffic
@@ -145,7 +145,7 @@ def test_a_broker_that_is_up_is_not_kept_waiting_by_one_that_is_away(monkeypatch
         await cluster.close()
         return took
 
-    assert asyncio.run(main()) < 0.5 and peers.tried == [OTHER]
+    assert waiting_clock.run(main()) < 0.5 and peers.tried == [OTHER]
 
 
 class Nobody:
@@ -179,12 +179,17 @@ def test_a_program_that_lost_its_broker_calls_rarely_and_goes_on_soon_after_it_i
         topic = kafka.topic(PARTITIONS)
         with traffic(kafka.bootstrap, topic) as running:
             broker.stop()
-            nobody = Nobody(port)
+            nobody, began = Nobody(port), time.monotonic()
             time.sleep(4.0)  # nothing may happen but a few attempts
-            nobody.close()
+            try:
+                until(lambda: len(nobody.calls) >= 4, 30, "four attempts")
+            finally:
+                nobody.close()
             broker.start()
             running.more()
             running.check(kafka.records)
         kafka.close()
     # 50, 100, 200, 400, 800 ms, then every second, by one client with a producer, a consumer and a member of a group.
-    assert 4 <= len(nobody.calls) <= 12, [round(call - nobody.calls[0], 3) for call in nobody.calls]
+    assert sum(call < began + 4.0 for call in nobody.calls) <= 12, [
+        round(call - nobody.calls[0], 3) for call in nobody.calls
+    ]

@@ -4,6 +4,7 @@ import asyncio
 import ssl
 import subprocess
 import sys
+import time
 import zipfile
 from pathlib import Path
 
@@ -23,7 +24,7 @@ from tests.cluster.broker import until
 
 @pytest.fixture(scope="module")
 def broker():
-    with secured_broker({"sasl.max_reauth_ms": "1500"}) as running:
+    with secured_broker() as running:
         yield running
 
 
@@ -47,24 +48,27 @@ def test_records_with_acks_0_leave_before_the_producer_closes(broker):
     until(lambda: len(broker.records(topic)) == 20, 30)
 
 
-def test_one_connection_outlasts_its_sessions_with_requests_under_way(broker, monkeypatch):
+def test_one_connection_outlasts_its_sessions_with_requests_under_way(monkeypatch):
     logins = []
     authenticate = connection.authenticate
     monkeypatch.setattr(connection, "authenticate", lambda *given: logins.append(given) or authenticate(*given))
-    monkeypatch.setattr(connection, "RENEW_AFTER", 0.7)
+    # The rest of the session is the time that a request may take to reach the broker.
+    monkeypatch.setattr(connection, "RENEW_AFTER", 0.2)
 
     async def main():
         async with aio.connect(**broker.admin) as client:
             one = await client.cluster.any_connection()
+            first_ends = time.monotonic() + 5.0
 
             async def keep_asking():
-                while len(logins) < 3:
+                while len(logins) < 3 or time.monotonic() < first_ends + 0.5:
                     assert (await one.request(3, MetadataRequest(topics=[]), timeout_s=20)).brokers
                     await asyncio.sleep(0.001)
 
             await asyncio.gather(*(keep_asking() for _ in range(10)))
 
-    asyncio.run(main())
+    with secured_broker({"sasl.max_reauth_ms": "5000"}) as broker:
+        asyncio.run(main())
 
 
 def test_a_broker_of_another_authority_is_not_trusted(broker, tmp_path):

@@ -17,6 +17,7 @@ from logeion import Record, Topic, TopicPartition
 from logeion.client import Client
 from logeion.client.topics import DecodeError
 from tests.client.brokers import some_broker
+from tests.cluster.broker import until
 
 
 class Order(msgspec.Struct):
@@ -225,6 +226,7 @@ def test_a_partition_is_not_taken_from_under_a_record_in_hand(bootstrap: str, or
 
             thread = threading.Thread(target=second)
             thread.start()
+            until(lambda: consumer.subscriber.member.wanted_back, 30, "the rebalance")
             assert not joined.wait(0.5)
             mine = [held, next(records)]
             thread.join(20)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import gc
-import os
 import signal
 import subprocess
 import sys
@@ -17,6 +16,7 @@ import pytest
 
 import logeion
 from logeion import TopicPartition
+from logeion.actors.runtime import signals
 from logeion.client.errors import BufferFullError, ClosedError
 from logeion.errors import ConfigError, UnknownTopicOrPartitionError
 from tests.client.brokers import some_broker
@@ -98,11 +98,11 @@ def test_a_full_buffer_blocks_as_long_as_it_may_and_then_raises(broker: tuple[st
     address, process = broker
     if process is None:
         pytest.skip("stops a process of Logeion; KAFKA_BOOTSTRAP names another broker")
-    gateway = process.pid_of("gateway")
     with logeion.connect(address) as client:
-        with client.producer(buffer_memory=40_000, max_block_ms=100) as producer:
+        with client.producer(buffer_memory=40_000, max_block_ms=3000) as producer:
             producer.send(topic, b"first", partition=0).result(10)
-            os.kill(gateway, signal.SIGSTOP)
+            # All of the broker: a node would replace a gateway that alone stands still.
+            signals.freeze(process.pid)
             try:
                 sent = 1
                 with pytest.raises(BufferFullError):
@@ -110,7 +110,7 @@ def test_a_full_buffer_blocks_as_long_as_it_may_and_then_raises(broker: tuple[st
                         producer.send(topic, b"x" * 1000, partition=0)
                         sent += 1
             finally:
-                os.kill(gateway, signal.SIGCONT)
+                signals.send(list(process.processes()), signal.SIGCONT)
             assert 30 <= sent <= 41
             producer.flush(20)
 
@@ -143,20 +143,20 @@ def test_what_cannot_be_sent_before_the_interpreter_exits_is_said(
     address, process = broker
     if process is None:
         pytest.skip("stops a process of Logeion; KAFKA_BOOTSTRAP names another broker")
-    gateway = process.pid_of("gateway")
     code = (
-        "import logeion, logeion.client.background, os, signal, sys\n"
+        "import logeion, logeion.client.background, sys\n"
+        "from logeion.actors.runtime import signals\n"
         "logeion.client.background.EXIT_S = 0.2\n"
         "producer = logeion.connect(sys.argv[1]).producer()\n"
         "producer.send(sys.argv[2], b'sent').result(10)\n"
-        "os.kill(int(sys.argv[3]), signal.SIGSTOP)\n"
+        "signals.freeze(int(sys.argv[3]))\n"
         "for n in range(7): producer.send(sys.argv[2], b'%d' % n)\n"
     )
-    command = [sys.executable, "-c", code, address, topic, str(gateway)]
+    command = [sys.executable, "-c", code, address, topic, str(process.pid)]
     try:
         done = subprocess.run(command, capture_output=True, text=True, timeout=20)
     finally:
-        os.kill(gateway, signal.SIGCONT)
+        signals.send(list(process.processes()), signal.SIGCONT)
     assert done.returncode == 0
     assert "7 unacknowledged records" in done.stderr
 

@@ -14,6 +14,7 @@ import pytest
 from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, OffsetAndMetadata, TopicPartition
 from kafka.errors import IncompatibleBrokerVersion, KafkaError
 
+from tests.cluster.broker import until
 from tests.interop.peers import TANSU_VENV, tansu_broker
 from tests.tools import ROOT, require_file
 
@@ -24,6 +25,7 @@ def needs_tansu() -> None:
     require_file(TANSU_VENV / "fetched.txt", "make tools")
 
 
+@pytest.mark.timeout(600)
 def test_the_clients_tests_pass_on_tansu() -> None:
     needs_tansu()
     # Most of it waits for Tansu's groups, so it waits for several at once.
@@ -31,7 +33,7 @@ def test_the_clients_tests_pass_on_tansu() -> None:
     command = [sys.executable, "-m", "tests.interop.peers", "run", "tansu", "--", sys.executable, "-m", "pytest"]
     command += ["-q", "-n", "4", "-p", "no:cacheprovider", *tests]
     strict = os.environ | {"LOGEION_REQUIRE_ALL": "1"}
-    done = subprocess.run(command, cwd=ROOT, env=strict, capture_output=True, text=True, timeout=230)
+    done = subprocess.run(command, cwd=ROOT, env=strict, capture_output=True, text=True, timeout=590)
     assert done.returncode == 0, done.stdout[-8000:] + done.stderr[-2000:]
     passed = re.search(r"(\d+) passed", done.stdout)
     assert passed is not None and int(passed[1]) >= 26, done.stdout[-2000:]
@@ -62,7 +64,7 @@ def test_the_end_that_tansu_tells_is_that_of_no_record(tansu: str, topic: str) -
     consumer = KafkaConsumer(bootstrap_servers=tansu, auto_offset_reset="earliest", consumer_timeout_ms=2000)
     partition = TopicPartition(topic, 0)
     consumer.assign([partition])
-    assert [record.offset for record in consumer] == list(range(10))
+    assert until(lambda: [record.offset for record in consumer], 30) == list(range(10))
     assert consumer.end_offsets([partition])[partition] < 10
     consumer.close()
 

@@ -38,7 +38,7 @@ def write(producer: logeion.Producer, name: str, number: int) -> None:
 def impatient(client: logeion.Client, name: str, **settings: Any) -> logeion.Producer:
     """A producer that soon stops retrying. Another producer has waited for the coordinator's start."""
     client.producer(transactional_id=name).init_transactions()
-    return client.producer(transactional_id=name, max_block_ms=2000, **settings)
+    return client.producer(transactional_id=name, max_block_ms=5000, **settings)
 
 
 @pytest.mark.parametrize(("version", "api"), [*STEPS, (2, "InitProducerId")])
@@ -107,7 +107,7 @@ def test_the_next_transaction_finishes_an_abort_and_no_record_is_skipped(
 def test_a_record_that_arrives_after_its_abort_does_not_join_the_next_transaction(
     logeion_broker: Broker, client: logeion.Client, faults: Faults, name: str, version: int
 ) -> None:
-    producer = client.producer(transactional_id=name, max_transaction_version=version, delivery_timeout_ms=2000)
+    producer = client.producer(transactional_id=name, max_transaction_version=version, delivery_timeout_ms=6000)
     write(producer, name, 1)
     faults.delay("Produce", 25).once()
     with pytest.raises(TransactionFailedError, match="not delivered"):

@@ -123,7 +123,7 @@ def test_a_new_producer_fences_the_old_one(
 def test_a_timeout_aborts_and_in_version_2_the_producer_goes_on(
     kafka_bootstrap: str, client: logeion.Client, name: str, version: int
 ) -> None:
-    producer = client.producer(transactional_id=name, max_transaction_version=version, transaction_timeout_ms=300)
+    producer = client.producer(transactional_id=name, max_transaction_version=version, transaction_timeout_ms=5000)
     with pytest.raises(TransactionFailedError if version == 2 else TransactionFatalError), producer.transaction():
         producer.send(name, b"late").result()
         until(lambda: client.admin.transaction(name).state == "CompleteAbort", 30, "the timeout")

@@ -7,6 +7,7 @@ import re
 import subprocess
 import time
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import httpx
@@ -17,6 +18,7 @@ from prometheus_client.parser import text_string_to_metric_families
 import logeion
 from logeion.cli import grafana, prometheus
 from logeion.testing.clusters import Cluster
+from tests.cluster.broker import until
 from tests.console import dashboards
 from tests.console.browser import PHONE, address, chromium, running, token
 from tests.console.traffic import commit
@@ -184,8 +186,8 @@ def test_transactions_are_shown_with_what_they_hold_back(page: Page, nodes: Clus
             page.goto("/#/transactions")
             expect(row(page, MARKUP)).to_contain_text("Ongoing")
             expect(row(page, f"{topic}-0")).to_contain_text("open")
-            assert total(nodes, "kafka_cluster_partition_laststableoffsetlag", topic) == 1
-            assert total(nodes, "logeion_transaction_idle_seconds", topic) > 0
+            until(lambda: total(nodes, "kafka_cluster_partition_laststableoffsetlag", topic) == 1, 30, "the lag")
+            until(lambda: total(nodes, "logeion_transaction_idle_seconds", topic) > 0, 30, "the idle time")
             raise ZeroDivisionError
     expect(row(page, MARKUP)).to_contain_text("CompleteAbort")
     page.goto(f"/#/records?topic={topic}")
@@ -244,13 +246,13 @@ def test_pages_of_records_miss_and_repeat_nothing(nodes: Cluster, order: str) ->
     seen, answer = [], {"more": True, "cursor": ""}
     while answer["more"]:
         query = {"topic": "orders", "order": order, "limit": 70, "cursor": answer["cursor"]}
-        answer = httpx.get(f"{address(nodes, 2)}/api/records", params=query).json()
+        answer = httpx.get(f"{address(nodes, 2)}/api/records", params=query, timeout=60).json()
         seen += [record["timestamp"] for record in answer["records"]]
     assert seen == sorted(map(minute, range(300)), reverse=order == "newest")
 
 
 def test_a_bad_request_is_told_what_is_wrong(nodes: Cluster) -> None:
-    with httpx.Client(base_url=f"{address(nodes)}/api") as client:
+    with httpx.Client(base_url=f"{address(nodes)}/api", timeout=60) as client:
         for path, (status, word) in {
             "records": (400, "topic"),
             "records?topic=orders&limit=501": (400, "limit"),
@@ -270,7 +272,8 @@ def test_a_bad_request_is_told_what_is_wrong(nodes: Cluster) -> None:
 
 
 def total(nodes: Cluster, name: str, topic: str) -> float:
-    pages = (httpx.get(f"{address(nodes, node)}/metrics").text for node in nodes.nodes)
+    """A scrape leaves out the figures of a process that answers late."""
+    pages = (httpx.get(f"{address(nodes, node)}/metrics", timeout=60).text for node in nodes.nodes)
     samples = (one for page in pages for family in text_string_to_metric_families(page) for one in family.samples)
     return sum(one.value for one in samples if one.name == name and one.labels["topic"] == topic)
 
@@ -284,8 +287,8 @@ def test_the_counters_of_a_topic_agree_with_its_log(nodes: Cluster) -> None:
         nodes.produce(topic, "x" * 2000)
     nodes.records(topic)
     names = ("messagesin", "bytesin", "bytesout", "failedproducerequests")
-    *counted, failed = (total(nodes, f"kafka_server_brokertopicmetrics_{name}_total", topic) for name in names)
-    size = total(nodes, "kafka_log_log_size", topic)
+    metrics = [*(f"kafka_server_brokertopicmetrics_{name}_total" for name in names), "kafka_log_log_size"]
+    *counted, failed, size = (until(partial(total, nodes, metric, topic), 30, metric) for metric in metrics)
     assert counted == [7, size, size] and size > 0 and failed >= 1
 
 
@@ -314,8 +317,12 @@ def test_one_click_finds_the_partition_that_lacks_a_copy(page: Page, nodes: Clus
     click(page, "orders-0")
     expect(row(page, "Partition 0").get_by_title("node 3 is not in sync")).to_be_visible()
     # A follower that makes way for a leader has not failed.
-    events = httpx.get(f"{address(nodes)}/api/events?since_ms={since_ms}&level=debug&match=replica/").json()["events"]
-    assert {event["kind"] for event in events} & {"actor.ended", "actor.failed"} == {"actor.ended"}
+    url, ends = (
+        f"{address(nodes)}/api/events?since_ms={since_ms}&level=debug&match=replica/",
+        {"actor.ended", "actor.failed"},
+    )
+    kinds = until(lambda: {event["kind"] for event in httpx.get(url, timeout=60).json()["events"]} & ends, 30, "an end")
+    assert kinds == {"actor.ended"}
     nodes.kill(1)
     expect(page.locator("#trouble")).to_contain_text("does not answer")
     nodes.heal()

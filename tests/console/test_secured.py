@@ -34,7 +34,7 @@ def test_each_token_opens_only_its_part(tmp_path: Path) -> None:
         ):
             producer.send("salaries", b"a secret")
         node = broker.details["nodes"][0]
-        with httpx.Client(base_url=node["console"], verify=files.context()) as http:
+        with httpx.Client(base_url=node["console"], verify=files.context(), timeout=60) as http:
             paths = set(http.get("/nothing").json()["try"])
 
             def refused() -> set[str]:

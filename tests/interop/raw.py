@@ -42,7 +42,7 @@ def exchange(bootstrap: str, key: int, version: int, body: bytes) -> bytes:
     """One request with header v1, one response; the body after its correlation id."""
     host, _, port = bootstrap.rpartition(":")
     request = struct.pack(">hhih", key, version, 7, -1) + body
-    with socket.create_connection((host, int(port)), timeout=10) as connection:
+    with socket.create_connection((host, int(port)), timeout=30) as connection:
         connection.sendall(struct.pack(">i", len(request)) + request)
         (size,) = struct.unpack(">i", receive(connection, 4))
         answer = receive(connection, size)

@@ -39,7 +39,7 @@ def samples() -> list[Record]:
     return records
 
 
-def same(client: Client, sent: list[Record], got: list[Record]) -> None:
+def same(client: Client, sent: list[Record], got: list[Record], began: float) -> None:
     assert [each.offset for each in got] == list(range(len(sent)))
     assert [(each.key, each.value, each.headers) for each in got] == [
         (each.key, each.value, each.headers) for each in sent
@@ -48,7 +48,7 @@ def same(client: Client, sent: list[Record], got: list[Record]) -> None:
         assert [each.timestamp for each in got] == [each.timestamp for each in sent]
     else:
         now = time.time() * 1000
-        assert all(each.timestamp is not None and abs(now - each.timestamp) < 60_000 for each in got)
+        assert all(each.timestamp is not None and int(began * 1000) <= each.timestamp <= now for each in got)
 
 
 def wait_for_partitions(client: Client, topic: str, count: int) -> None:
@@ -80,14 +80,14 @@ def test_every_codec_keeps_keys_values_headers_and_timestamps(
     client: Client, codec: str, make_topic: MakeTopic, bootstrap: str
 ) -> None:
     topic = make_topic()
-    sent = samples()
+    sent, began = samples(), time.time()
     client.produce(topic, 0, sent, codec=codec)
     stored = {batch.codec for batch in raw.batches(bootstrap, topic, 0)}
     assert codec in stored
     assert stored <= {codec, "none"}  # a client leaves a batch that would only grow as it is
     reader = client.read(topic, 0, "start")
     try:
-        same(client, sent, reader.take(len(sent)))
+        same(client, sent, reader.take(len(sent)), began)
     finally:
         reader.close()
 
@@ -95,7 +95,7 @@ def test_every_codec_keeps_keys_values_headers_and_timestamps(
 def test_what_one_client_wrote_every_other_reads(make_topic: MakeTopic, client_named: ClientNamed) -> None:
     """Each writes its own partition with a codec of its own; all others read it."""
     topic = make_topic(partitions=len(EVERY))
-    sent = samples()
+    sent, began = samples(), time.time()
     for partition, name in enumerate(EVERY):
         client_named(name).produce(topic, partition, sent, codec=CODECS[partition % len(CODECS)])
     for partition, writer in enumerate(EVERY):
@@ -103,7 +103,7 @@ def test_what_one_client_wrote_every_other_reads(make_topic: MakeTopic, client_n
             if name != writer:
                 reader = client_named(name).read(topic, partition, "start")
                 try:
-                    same(client_named(writer), sent, reader.take(len(sent)))
+                    same(client_named(writer), sent, reader.take(len(sent)), began)
                 finally:
                     reader.close()
 

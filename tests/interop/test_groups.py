@@ -45,7 +45,8 @@ class KcatMember(MemberProcess):
 
     @property
     def owned(self) -> set[tuple[str, int]]:
-        lines = [line for line in self.errors.read_text().splitlines() if "rebalanced" in line]
+        # kcat writes a line in pieces, so what follows the last line break does not count yet.
+        lines = [line for line in self.errors.read_text().split("\n")[:-1] if "rebalanced" in line]
         if not lines or "assigned: " not in lines[-1]:
             return set()
         found = set()
@@ -54,7 +55,7 @@ class KcatMember(MemberProcess):
             found.add((topic, int(number.rstrip("]"))))
         return found
 
-    def close(self, seconds: float = 15.0) -> None:
+    def close(self, seconds: float = PATIENCE_S) -> None:
         self.process.terminate()
         until(lambda: self.process.poll() is not None, seconds, self.story())
         self.end()
@@ -63,6 +64,7 @@ class KcatMember(MemberProcess):
 def in_environment(name: str, errors: Path, **options: Any) -> MemberProcess:
     """A member whose client has an environment of its own."""
     python = require_file(TOOLS / name / "bin/python", "make tools")
+    options["folder"] = str(errors.with_suffix(".state"))
     command = [str(python), "-m", f"tests.interop.members.{name}_", json.dumps(options)]
     return MemberProcess(command, errors, {"PYTHONPATH": str(ROOT)})
 
@@ -214,7 +216,7 @@ def test_a_member_keeps_what_it_need_not_give_up(kind: str, start: Start, make_t
 @pytest.mark.parametrize("kind", ("kafka-python", "confluent", "java", "confluent 848"))
 def test_a_static_member_that_comes_back_in_time_moves_nobody(kind: str, start: Start, make_topic: MakeTopic) -> None:
     topic = make_topic(partitions=PARTITIONS)
-    options = {"group": f"static-{topic}", "topics": [topic], "session_ms": 20_000}
+    options = {"group": f"static-{topic}", "topics": [topic], "session_ms": int(PATIENCE_S * 1000)}
     stays = start(kind, **options, instance="stays")
     goes = start(kind, **options, instance="goes")
     until_owned([stays, goes], everything(topic))

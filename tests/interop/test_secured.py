@@ -97,7 +97,7 @@ def refused_logins(place: Place) -> dict[str, Login]:
         "client expired": place.login("SSL", user="expired"),
     }
     for login in logins.values():
-        login.patience_s = 2
+        login.patience_s = 5
     return logins | {"right": place.login("SSL", user="bob")}
 
 
@@ -157,7 +157,8 @@ def test_clients_renew_their_sessions_in_time(tmp_path: Path) -> None:
         need(name)
     with secured_broker(files, "max_reauth_ms = 6000\n") as broker, ThreadPoolExecutor(len(names)) as threads:
         place = Place(files, addresses_of(broker))
-        login = place.login("SASL_SSL", "SCRAM-SHA-256", pauses_ms=(0, *[2000] * 4))
+        # No request leaves shortly before the end of a session: a slow broker would read it after the end.
+        login = place.login("SASL_SSL", "SCRAM-SHA-256", pauses_ms=(0, 6000, 0))
         assert list(threads.map(lambda name: ATTEMPTS[name]([login]), names)) == [[login.value]] * len(names)
     # A client may give up a connection that it no longer needs, in the middle of the handshake.
     assert not re.findall(r"was refused: (?!TLS failed: unexpected eof).*", broker.log.read_text())

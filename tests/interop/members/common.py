@@ -25,6 +25,7 @@ class Options(NamedTuple):
     session_ms: int = 0
     commits: bool = False
     quiet: bool = False
+    folder: str = ""  # for a client that writes files
 
 
 def options() -> Options:

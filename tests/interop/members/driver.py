@@ -83,14 +83,14 @@ class MemberProcess:
         self.process.stdin.write(command.encode() + b"\n")
         self.process.stdin.flush()
 
-    def commit(self, seconds: float = 10.0) -> None:
+    def commit(self, seconds: float = PATIENCE_S) -> None:
         """Have it commit what it has taken, and wait until it has."""
         before = len(self.of("commit"))
         self.tell("commit")
         until(lambda: len(self.of("commit")) > before, seconds, f"a commit\n{self.story()}")
         assert self.of("commit")[-1]["ok"], self.of("commit")[-1]
 
-    def close(self, seconds: float = 15.0) -> None:
+    def close(self, seconds: float = PATIENCE_S) -> None:
         """Leave the group properly and end."""
         self.tell("close")
         until(lambda: self.process.poll() is not None, seconds, f"the end of a member\n{self.story()}")

@@ -53,8 +53,10 @@ class Member:
                     self.consumer.close()
                     say("closed")
                     return
-            # Polls shorter than a join or a metadata refresh takes can leave this client (3.0.12) half joined for ever.
             got = self.consumer.poll(timeout_ms=1000)
+            # If a poll ends during a join that new metadata has caused, this client (3.0.12) never finishes that join.
+            if self.consumer._coordinator.rejoining:
+                self.consumer._coordinator.request_rejoin()
             self.owned.now((p.topic, p.partition) for p in self.consumer.assignment())
             for where, records in got.items():
                 for each in records:

@@ -19,6 +19,7 @@ def main() -> None:
         auto_offset_reset="earliest",
         commit_interval=0.2,
         loglevel="WARNING",
+        state_dir=wanted.folder,
         consumer_extra_config={"heartbeat.interval.ms": wanted.heartbeat_ms},
     )
     owned = Owned()
