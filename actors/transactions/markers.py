@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections import Counter
 from collections.abc import Callable
 from functools import partial
 
@@ -21,6 +22,9 @@ log: logging.Logger = logging.getLogger(__name__)
 WRITE_MS = 5_000
 # The markers of one transaction that are sent in one turn of the loop, and the pause in which their leaders write them.
 TOGETHER, BETWEEN_S = 32, 0.002
+# The most first attempts of one transaction that are unanswered. With more, slow leaders would get to each marker only
+# after its time-out, and the repeats would keep them slow.
+WINDOW = 256
 # The pause before the next attempt grows by ``PAUSE_S`` with each failure.
 PAUSE_S, PAUSE_MAX_S = 0.01, 0.5
 # The failed attempts between two warnings about one marker.
@@ -47,6 +51,7 @@ class Markers:
         self._coordinator_epoch = coordinator_epoch
         self._done = done
         self._missing: dict[str, int] = {}
+        self._unanswered: Counter[str] = Counter()
 
     def write(self, mark: Mark) -> None:
         """Begin to write this transaction's markers."""
@@ -56,7 +61,7 @@ class Markers:
         self._count(mark)
 
     def _send_some(self, mark: Mark, unsent: list[NamedPartition]) -> None:
-        for _ in range(min(TOGETHER, len(unsent))):
+        for _ in range(min(TOGETHER, len(unsent), WINDOW - self._unanswered[mark.transactional_id])):
             self._send(mark, unsent.pop(), 0)
         if unsent:
             self._loop.call_later(BETWEEN_S, self._send_some, mark, unsent)
@@ -81,10 +86,12 @@ class Markers:
             transaction_version=transaction.version,
             serial=mark.serial,
         )
+        self._unanswered[mark.transactional_id] += not failures
         on_reply = partial(self._replied, mark, partition, failures)
         self._lanes.call(topics.image, state, message, on_reply, WRITE_MS / 1000 + 1.0)
 
     def _replied(self, mark: Mark, partition: NamedPartition, failures: int, reply: AnyMessage | LaneError) -> None:
+        self._unanswered[mark.transactional_id] -= not failures
         if isinstance(reply, Appended):
             self._count(mark)
         elif isinstance(reply, RefusedError) and reply.code == InvalidProducerEpochError.code:
@@ -104,5 +111,5 @@ class Markers:
         name = mark.transactional_id
         self._missing[name] -= 1
         if not self._missing[name]:
-            del self._missing[name]
+            del self._missing[name], self._unanswered[name]
             self._loop.call_soon(self._done, name)
