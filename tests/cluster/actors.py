@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 TITLE = re.compile(r"logeion\[(\d+)\] (\S+)(?: (.*?))?(?: epoch (\d+))?$")
 # In /proc/PID/stat after the command's name.
-STATE, PARENT, STARTED = 0, 1, 19
+STATE, PARENT, THREADS, STARTED = 0, 1, 17, 19
 
 
 def _stat(pid: int) -> list[str]:
@@ -84,8 +84,8 @@ class Processes:
 
 
 def lives(pid: int, started: int) -> bool:
-    """Whether this very process still runs."""
+    """Whether this very process still runs. A zombie keeps its locks and files while one of its threads is left."""
     with contextlib.suppress(OSError):
         fields = _stat(pid)
-        return fields[STATE] != "Z" and int(fields[STARTED]) == started
+        return (fields[STATE] != "Z" or int(fields[THREADS]) > 1) and int(fields[STARTED]) == started
     return False

@@ -33,7 +33,8 @@ def until(condition: Callable[[], Any], seconds: float, what: str = "") -> Any:
         if value:
             return value
         now = time.monotonic()
-        assert now < deadline, f"not within {seconds} s: {what or condition}"
+        # One slow attempt does not end the wait: its answer is older than the deadline.
+        assert asked < deadline, f"not within {seconds} s: {what or condition}"
         # A costly condition and a long wait are polled less often, which leaves the CPU to the awaited processes.
         time.sleep(min(max(0.002, 4 * (now - asked), (now - began) / 50), 0.1))
 

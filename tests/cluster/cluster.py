@@ -30,6 +30,9 @@ ASK_S = 2.0
 METADATA, METADATA_VERSION = 3, 12
 # What every node runs, whatever it holds.
 FIXED = ("admin", "logger", "supervisor", "controller", "node", "gateway")
+# For tests that are not about these time-outs: a node or a follower that a busy machine holds up stays where it is.
+LONG_SESSION = {"LOGEION_CONTROLLER__SESSION_MS": "4000"}
+PATIENT = LONG_SESSION | {"LOGEION_REPLICA__LAG_TIME_MAX_MS": "600000"}
 
 
 class Partition(NamedTuple):
@@ -81,9 +84,9 @@ def exchange(address: str, key: int, version: int, request: Struct, timeout_s: f
     return decode_response(key, version, bytes(data[4:]))[1]
 
 
-def view_at(address: str) -> View:
+def view_at(address: str, timeout_s: float = ASK_S) -> View:
     """The cluster as the gateway at this address shows it now. Raises OSError if it does not answer."""
-    answer = exchange(address, METADATA, METADATA_VERSION, MetadataRequest(topics=None))
+    answer = exchange(address, METADATA, METADATA_VERSION, MetadataRequest(topics=None), timeout_s)
     partitions = {}
     for topic in answer.topics:
         for each in topic.partitions:
@@ -211,9 +214,13 @@ class Cluster:
         """``host:port`` of the node's admin HTTP."""
         return str(self.details[node]["admin"][0])
 
+    def ask_s(self) -> float:
+        """How long an answer may take. Unless a process was stopped on purpose, a silent node is only slow."""
+        return ASK_S if self._stopped else ANSWER_S
+
     def rows(self, node: int) -> list[dict[str, Any]]:
         """The actors of a node as its admin HTTP lists them."""
-        with urllib.request.urlopen(f"http://{self.admin(node)}/api/actors", timeout=ASK_S) as answer:
+        with urllib.request.urlopen(f"http://{self.admin(node)}/api/actors", timeout=self.ask_s()) as answer:
             found: list[dict[str, Any]] = json.load(answer)
             return found
 
@@ -298,7 +305,7 @@ class Cluster:
 
     def view(self, node: int) -> View:
         """The cluster as this node's gateway shows it now. Raises OSError if it does not answer."""
-        return view_at(self.listener(node))
+        return view_at(self.listener(node), self.ask_s())
 
     def partition(self, key: str, node: int = 0) -> Partition | None:
         """One partition as this node sees it, or the first that answers."""

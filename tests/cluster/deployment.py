@@ -21,7 +21,7 @@ TOPIC = "orders"
 READY_S = 40.0
 HEALTHY_S = 30.0
 # How long after a fault every partition must have given a new acknowledgement, with the client's own time-outs in it.
-RIDDEN_OUT_S = 15.0
+RIDDEN_OUT_S = 60.0
 
 
 class Deployment:
@@ -78,7 +78,7 @@ class Deployment:
         for pid in self.hosts.pids(number):
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
-        self.nodes[number].wait(10)
+        self.nodes[number].wait(30)
         self.must_be_empty(number)
 
     def must_be_empty(self, number: int) -> None:

@@ -204,7 +204,7 @@ class Faults:
         return found
 
     def _kill(self, victim: Actor, keys: list[str] | None) -> Struck:
-        return self._end(victim, keys, signal.SIGKILL, 5.0)
+        return self._end(victim, keys, signal.SIGKILL, FOUND_S)
 
     def _end(self, victim: Actor, keys: list[str] | None, number: int, seconds: float) -> Struck:
         began = time.monotonic()

@@ -69,7 +69,7 @@ SETTINGS = "[limits]\npartitions = 24\n"
 
 def actors(broker: Broker) -> dict[str, dict[str, Any]]:
     """All actors of the node by id, as its admin HTTP shows them."""
-    with urllib.request.urlopen(f"http://{broker.admin}/api/actors", timeout=5) as answer:
+    with urllib.request.urlopen(f"http://{broker.admin}/api/actors", timeout=30) as answer:
         return {row["id"]: row for row in json.load(answer)}
 
 
@@ -252,7 +252,7 @@ class Sender:
     def _open(self) -> None:
         if self._left <= 0:
             return
-        sock = socket.create_connection(self._address, 5)
+        sock = socket.create_connection(self._address, 30)
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         one = Talk(self, sock)
         self._selector.register(sock, selectors.EVENT_READ, one)

@@ -21,7 +21,7 @@ import kafka
 from kafka.admin import KafkaAdminClient, NewTopic
 
 from tests.checker.groups import Assignment, Commit, Delivery, Verdict, judge
-from tests.cluster.broker import Broker, running_broker
+from tests.cluster.broker import Broker, running_broker, until
 from tests.interop.members.driver import MemberProcess, until_owned, until_told
 
 # The new protocol's members beat and lapse as the broker says: as often as the others do here.
@@ -29,6 +29,8 @@ SETTINGS = "[groups]\nconsumer_heartbeat_interval_ms = 300\nconsumer_session_tim
 PARTITIONS = 12
 MEMBERS = 4
 PER_SECOND = 300.0
+# A run has more records than this, however slowly the machine makes them.
+RECORDS_MIN = 100
 
 
 @contextlib.contextmanager
@@ -169,6 +171,7 @@ def run(
                 )
                 longest = max(longest, time.monotonic() - killed)
         until_owned(population.there, everything, 60)
+        until(lambda: sum(map(len, list(producing.acked.values()))) > RECORDS_MIN, 60, "enough records")
         producing.stop()
         assert not producing.failed, producing.failed[:3]
         wanted = sum(len(offsets) for offsets in producing.acked.values())

@@ -14,13 +14,13 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
+from logeion.actors.runtime import signals
 from logeion.wire.apis import MetadataRequest
 from tests.cluster.actors import Processes, lives
-from tests.cluster.broker import until
+from tests.cluster.broker import READY_S, STOP_S, until
 from tests.cluster.cluster import METADATA, METADATA_VERSION, Partition, exchange
 from tests.ports import free_ports
 
-READY_S, STOP_S = 30.0, 20.0
 # This release as one that knows no level of metadata.version but the first.
 OLDER = (
     "from logeion.actors.controller.features import SUPPORTED; SUPPORTED['metadata.version'][1] = 1; "
@@ -88,8 +88,10 @@ class Served:
 
     def kill(self, node: int, *, lose: bool = False) -> None:
         """kill -9 of the whole tree; ``lose`` its disk, too."""
-        processes = Processes()
         command = self._running.pop(node)
+        # Else the Supervisor could fork a process that is not in the list, and that writes on.
+        signals.freeze(command.pid)
+        processes = Processes()
         tree = {pid: processes.started(pid) for pid in processes.below(command.pid)}
         for pid in tree:
             with contextlib.suppress(ProcessLookupError):
@@ -135,7 +137,7 @@ class Served:
 
     def request(self, key: int, version: int, request: Any, node: int = 1) -> Any:
         """One request at a node's Kafka port."""
-        return exchange(f"127.0.0.1:{self.ports[node]}", key, version, request, 10.0)
+        return exchange(f"127.0.0.1:{self.ports[node]}", key, version, request, READY_S)
 
     def partition(self, topic: str, number: int = 0, node: int = 1) -> Partition:
         """One partition as this node sees it."""

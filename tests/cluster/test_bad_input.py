@@ -60,7 +60,7 @@ def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Broker]:
     with running_broker(tmp_path_factory.mktemp("bad")) as broker:
         for topic, config in TOPICS.items():
             settle_topic(broker.bootstrap, topic, 1, **config)
-            until(lambda topic=topic: produced(broker, topic, good()) == NONE, 10, topic)
+            until(lambda topic=topic: produced(broker, topic, good()) == NONE, 30, topic)
         yield broker
 
 
@@ -73,7 +73,7 @@ def there(broker: Broker) -> dict[str, Any] | None:
 @pytest.fixture
 def undisturbed(broker: Broker) -> Iterator[None]:
     """The same processes serve before and after."""
-    before = until(lambda: there(broker), 10, "all actors run")
+    before = until(lambda: there(broker), 30, "all actors run")
     yield
     assert not same_processes(before, broker)
     assert produced(broker, "plain", good()) == NONE
@@ -81,10 +81,10 @@ def undisturbed(broker: Broker) -> Iterator[None]:
 
 def connect(broker: Broker, *, source: str = "127.0.0.1") -> socket.socket:
     host, _, port = broker.bootstrap.rpartition(":")
-    return socket.create_connection((host, int(port)), 10, (source, 0))
+    return socket.create_connection((host, int(port)), 60, (source, 0))
 
 
-def closed(sock: socket.socket, seconds: float = 5.0) -> bool:
+def closed(sock: socket.socket, seconds: float = 30.0) -> bool:
     """Whether the peer closes the connection without a word."""
     sock.settimeout(seconds)
     try:
@@ -116,7 +116,7 @@ def ask(broker: Broker, key: int, version: int, request: Struct) -> Any:
 def produced(broker: Broker, topic: str, records: bytes, *, acks: int = -1) -> int:
     """The error code of the one partition."""
     data = TopicProduceData(name=topic, partition_data=[PartitionProduceData(index=0, records=records)])
-    answer = ask(broker, 0, 9, ProduceRequest(acks=acks, timeout_ms=5000, topic_data=[data]))
+    answer = ask(broker, 0, 9, ProduceRequest(acks=acks, timeout_ms=50_000, topic_data=[data]))
     return int(answer.responses[0].partition_responses[0].error_code)
 
 
@@ -223,7 +223,7 @@ def test_a_client_that_leaves_in_the_middle_of_a_frame_is_forgotten(broker: Brok
         for _ in range(20):
             with connect(broker) as sock:
                 sock.sendall((struct.pack(">ihhih", 200_000, 0, 9, 7, -1) + bytes(size))[: size + 4 if size else 2])
-    until(lambda: gateway.num_fds() <= before, 10, "descriptors of connections that are gone")
+    until(lambda: gateway.num_fds() <= before, 30, "descriptors of connections that are gone")
 
 
 # Batches --------------------------------------------------------------------------------------------------------------
@@ -305,7 +305,7 @@ def test_acks_and_topics_that_there_are_not(broker: Broker) -> None:
 
 def test_a_batch_that_nobody_can_read_does_not_end_the_partition_that_stored_it(broker: Broker) -> None:
     settle_topic(broker.bootstrap, "opaque", 1)
-    until(lambda: produced(broker, "opaque", good()) == NONE, 10, "opaque")
+    until(lambda: produced(broker, "opaque", good()) == NONE, 30, "opaque")
     before = actors(broker)
     late = now_ms() + 60_000
     for count, body in ((3, b"no gzip at all"), (9_000_000, zipped(b"\x0c\0\0\0\1\1\0" * 9_000_000, 1))):
@@ -386,7 +386,7 @@ def test_a_bomb_for_a_topic_that_stores_batches_as_they_come_is_not_opened(broke
 @pytest.mark.usefixtures("undisturbed")
 def test_a_bad_topic_name_is_refused_everywhere(broker: Broker, name: str) -> None:
     topic = CreatableTopic(name=name, num_partitions=1, replication_factor=1)
-    made = ask(broker, 19, 5, CreateTopicsRequest(topics=[topic], timeout_ms=5000))
+    made = ask(broker, 19, 5, CreateTopicsRequest(topics=[topic], timeout_ms=50_000))
     assert made.topics[0].error_code == INVALID_TOPIC
     asked = MetadataRequest(topics=[MetadataRequestTopic(name=name)], allow_auto_topic_creation=True)
     assert ask(broker, 3, 9, asked).topics[0].error_code == INVALID_TOPIC
@@ -396,8 +396,8 @@ def test_a_bad_topic_name_is_refused_everywhere(broker: Broker, name: str) -> No
 @pytest.mark.usefixtures("undisturbed")
 def test_an_internal_topic_takes_nothing_from_clients(broker: Broker) -> None:
     request = FindCoordinatorRequest(key="any group", key_type=0)
-    until(lambda: ask(broker, 10, 3, request).error_code == NONE, 10, "the first coordinator")
-    until(lambda: produced(broker, "__consumer_offsets", good()) != UNKNOWN_TOPIC, 10, "the offsets topic")
+    until(lambda: ask(broker, 10, 3, request).error_code == NONE, 30, "the first coordinator")
+    until(lambda: produced(broker, "__consumer_offsets", good()) != UNKNOWN_TOPIC, 30, "the offsets topic")
     assert produced(broker, "__consumer_offsets", good()) == INVALID_TOPIC
 
 
@@ -447,17 +447,20 @@ def test_a_client_that_takes_no_responses_is_not_read_from_any_more(broker: Brok
         assert gateway_bytes(broker) - before < 48 * MIB
 
 
+def limited(folder: Path, limits: str) -> contextlib.AbstractContextManager[Broker]:
+    settings = folder / "logeion.toml"
+    settings.write_text(f"[limits]\n{limits}\n")
+    return running_broker(folder, "--config", str(settings))
+
+
 @pytest.fixture(scope="module")
 def strict(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Broker]:
-    folder = tmp_path_factory.mktemp("strict")
-    settings = folder / "logeion.toml"
-    settings.write_text("[limits]\nidle_ms = 1000\nconnections = 30\nconnections_per_address = 20\n")
-    with running_broker(folder, "--config", str(settings)) as broker:
+    with limited(tmp_path_factory.mktemp("strict"), "idle_ms = 1000") as broker:
         yield broker
 
 
 def served(sock: socket.socket) -> bool:
-    sock.settimeout(5)
+    sock.settimeout(30)
     try:
         sock.sendall(struct.pack(">ihhih", 10, 18, 0, 7, -1))
         return len(sock.recv(8)) == 8
@@ -465,11 +468,11 @@ def served(sock: socket.socket) -> bool:
         return False
 
 
-def test_one_address_cannot_take_all_connections(strict: Broker) -> None:
-    with contextlib.ExitStack() as stack:
-        mine = [stack.enter_context(connect(strict)) for _ in range(25)]
+def test_one_address_cannot_take_all_connections(tmp_path: Path) -> None:
+    with limited(tmp_path, "connections = 30\nconnections_per_address = 20") as broker, contextlib.ExitStack() as stack:
+        mine = [stack.enter_context(connect(broker)) for _ in range(25)]
         assert sum(served(sock) for sock in mine) == 20
-        others = [stack.enter_context(connect(strict, source="127.0.0.2")) for _ in range(15)]
+        others = [stack.enter_context(connect(broker, source="127.0.0.2")) for _ in range(15)]
         assert sum(served(sock) for sock in others) == 10
 
 
@@ -485,9 +488,9 @@ def test_a_connection_that_sends_no_whole_frame_is_closed_in_time(strict: Broker
                 sock.sendall(drip)
 
 
-def test_a_connection_that_asks_for_something_now_and_then_stays(strict: Broker) -> None:
-    with connect(strict) as sock:
-        for _ in range(6):
+def test_a_connection_that_asks_for_something_now_and_then_stays(tmp_path: Path) -> None:
+    with limited(tmp_path, "idle_ms = 4000") as broker, connect(broker) as sock:
+        for _ in range(22):
             assert served(sock)
             time.sleep(0.4)
             sock.setblocking(False)

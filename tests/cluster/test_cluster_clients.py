@@ -16,7 +16,7 @@ from confluent_kafka import Consumer, Message, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
 from tests.cluster.broker import until
-from tests.cluster.cluster import Cluster, running_cluster
+from tests.cluster.cluster import PATIENT, Cluster, running_cluster
 from tests.cluster.histories import create_topic
 from tests.interop.conftest import need_java
 from tests.interop.peers import java
@@ -29,7 +29,7 @@ UNHEALTHY = 10
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with running_cluster(tmp_path_factory.mktemp("clients")) as one:
+    with running_cluster(tmp_path_factory.mktemp("clients"), environment=PATIENT) as one:
         yield one
 
 
@@ -126,11 +126,11 @@ def test_a_leader_that_moves_to_another_host_costs_a_producer_neither_an_error_n
     create_topic(cluster.bootstrap, "moving", 1, 3, IN_SYNC)
     cluster.wait_healthy()
     sender = Sender(cluster, "moving")
-    until(lambda: len(sender.acked) > 50, 10, "records acknowledged")
+    until(lambda: len(sender.acked) > 50, 30, "records acknowledged")
     for _ in range(4):
         moved(cluster, "moving")
         since = len(sender.acked)
-        until(lambda since=since: len(sender.acked) > since + 50, 10, "records acknowledged by the next leader")
+        until(lambda since=since: len(sender.acked) > since + 50, 30, "records acknowledged by the next leader")
     sender.finish()
     assert read(cluster, "moving", len(sender.acked)) == list(range(len(sender.acked)))
 
@@ -141,10 +141,10 @@ def test_a_leader_that_dies_costs_a_producer_neither_an_error_nor_order(cluster:
     sender = Sender(cluster, "dying")
     for _ in range(3):
         since = len(sender.acked)
-        until(lambda since=since: len(sender.acked) > since + 50, 10, "records acknowledged")
+        until(lambda since=since: len(sender.acked) > since + 50, 30, "records acknowledged")
         cluster.kill(cluster.leader("dying-0"))
     since = len(sender.acked)
-    until(lambda: len(sender.acked) > since + 50, 10, "records acknowledged")
+    until(lambda: len(sender.acked) > since + 50, 30, "records acknowledged")
     sender.finish()
     assert read(cluster, "dying", len(sender.acked)) == list(range(len(sender.acked)))
     cluster.wait_healthy()
@@ -186,7 +186,7 @@ def test_members_follow_their_coordinator_to_another_node_without_losing_commits
 
     for number in range(20):
         producer.produce(topic, str(number).encode())
-    producer.flush(10)
+    assert producer.flush(30) == 0
     until(some(20), 30, "the first records")
     consumer.commit(asynchronous=False)
     before = cluster.partition("__consumer_offsets-0")
@@ -227,7 +227,7 @@ def _commit(consumer: Consumer) -> Any:
 
 def metrics(cluster: Cluster, node: int) -> dict[str, float]:
     """What the node's page says that has no labels."""
-    with urllib.request.urlopen(f"http://{cluster.admin(node)}/metrics", timeout=5) as answer:
+    with urllib.request.urlopen(f"http://{cluster.admin(node)}/metrics", timeout=30) as answer:
         lines = answer.read().decode().splitlines()
     pairs = [line.split() for line in lines if not line.startswith("#") and "{" not in line]
     return {name: float(value) for name, value in pairs}
@@ -237,8 +237,14 @@ def test_health_tells_of_a_node_that_is_away_and_of_what_it_costs(cluster: Clust
     create_topic(cluster.bootstrap, "watched", 3, 3, IN_SYNC)
     cluster.wait_healthy()
     assert logeion(cluster, "cluster", "health", "--wait", "20").returncode == 0
-    told = [metrics(cluster, node) for node in cluster.nodes]
-    assert sum(one["kafka_controller_kafkacontroller_activecontrollercount"] for one in told) == 1
+
+    def one_controller() -> list[dict[str, float]] | None:
+        """The nodes are asked in turn, and an election may come in between."""
+        told = [metrics(cluster, node) for node in cluster.nodes]
+        active = sum(one["kafka_controller_kafkacontroller_activecontrollercount"] for one in told)
+        return told if active == 1 else None
+
+    told = until(one_controller, 30, "one active controller")
     assert sum(one["kafka_server_replicamanager_underreplicatedpartitions"] for one in told) == 0
     led = sum(one["kafka_server_replicamanager_leadercount"] for one in told)
     assert led == sum(one["kafka_server_replicamanager_partitioncount"] for one in told) / 3
@@ -247,7 +253,7 @@ def test_health_tells_of_a_node_that_is_away_and_of_what_it_costs(cluster: Clust
     try:
         found = until(
             lambda: (found := as_json(cluster, "cluster", "health", "--timeout", "5"))["fenced"] == [victim] and found,
-            20,
+            60,
             "the node is fenced",
         )
         assert not found["healthy"] and found["offline"] == []
@@ -259,10 +265,10 @@ def test_health_tells_of_a_node_that_is_away_and_of_what_it_costs(cluster: Clust
         assert all(one["offline"] == [victim] for one in described["partitions"])
         states = {one["node"]: one["state"] for one in as_json(cluster, "cluster", "nodes", "--timeout", "5")}
         assert states == {1: "running", 2: "running", 3: "fenced"}
-        with urllib.request.urlopen(f"http://{cluster.admin(1)}/api/cluster", timeout=5) as answer:
+        with urllib.request.urlopen(f"http://{cluster.admin(1)}/api/cluster", timeout=30) as answer:
             told = json.load(answer)
         assert not told["healthy"] and [one["state"] for one in told["nodes"]] == ["running", "running", "fenced"]
-        with urllib.request.urlopen(f"http://{cluster.admin(1)}/metrics/cluster", timeout=5) as answer:
+        with urllib.request.urlopen(f"http://{cluster.admin(1)}/metrics/cluster", timeout=30) as answer:
             assert "kafka_brokers 2\n" in answer.read().decode()
     finally:
         cluster.resume_all()
@@ -339,7 +345,7 @@ def test_kafkas_own_tools_move_replicas_and_leaders_and_see_the_quorum(cluster: 
     shown = tool("configs", "--describe", "--entity-type", "brokers", "--entity-name", "1")
     assert "throttled.rate" not in shown
     tool("elect", "--election-type", "preferred", "--topic", "tooled", "--partition", "0")
-    until(lambda: cluster.partition("tooled-0").leader == wanted[0], 10, "the preferred replica leads")
+    until(lambda: cluster.partition("tooled-0").leader == wanted[0], 30, "the preferred replica leads")
     assert "No partition" not in tool("elect", "--election-type", "preferred", "--all-topic-partitions")
     assert f"Leader: {wanted[0]}" in tool("topics", "--describe", "--topic", "tooled")
     assert tool("topics", "--describe", "--under-replicated-partitions") == ""

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import re
-import shutil
 import subprocess
 import sys
 import urllib.request
+from collections.abc import Iterator
 from pathlib import Path
 
 from confluent_kafka import Consumer, Producer, TopicPartition
@@ -16,11 +17,11 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from logeion.log.verify import verify
 
 from .broker import until
-from .cluster import Cluster, running_cluster
+from .cluster import LONG_SESSION, Cluster, running_cluster
 
 KEY = "orders-0"
 VALUES = [b"%04d" % number * 5_000 for number in range(200)]
-QUICK = {"LOGEION_SCRUB__INTERVAL_MS": "200", "LOGEION_SCRUB__BYTES_PER_S": "100000000"}
+QUICK = LONG_SESSION | {"LOGEION_SCRUB__INTERVAL_MS": "200", "LOGEION_SCRUB__BYTES_PER_S": "100000000"}
 
 
 def fill(cluster: Cluster) -> bytes:
@@ -41,7 +42,21 @@ def segments(cluster: Cluster, node: int) -> list[Path]:
 
 
 def content(cluster: Cluster, node: int) -> bytes:
-    return b"".join(path.read_bytes() for path in segments(cluster, node))
+    while True:
+        # A repair may remove a segment between the listing and the read.
+        with contextlib.suppress(FileNotFoundError):
+            return b"".join(path.read_bytes() for path in segments(cluster, node))
+
+
+@contextlib.contextmanager
+def at_once(cluster: Cluster) -> Iterator[None]:
+    """No node runs meanwhile, so no repair begins before all the damage is done."""
+    for node in cluster.nodes:
+        cluster.pause_node(node)
+    try:
+        yield
+    finally:
+        cluster.resume_all()
 
 
 def flip(path: Path, at: int) -> None:
@@ -56,7 +71,7 @@ def metric(cluster: Cluster, node: int, name: str) -> float:
 
 
 def restored(cluster: Cluster, sound: bytes) -> None:
-    until(lambda: all(content(cluster, node) == sound for node in cluster.nodes), seconds=30, what="equal replicas")
+    until(lambda: all(content(cluster, node) == sound for node in cluster.nodes), seconds=60, what="equal replicas")
     cluster.wait_healthy()
 
 
@@ -72,11 +87,12 @@ def read(cluster: Cluster, count: int = len(VALUES)) -> list[bytes | None]:
 def test_three_replicas_that_are_damaged_in_different_places_mend_each_other(tmp_path: Path) -> None:
     with running_cluster(tmp_path, environment=QUICK) as cluster:
         sound = fill(cluster)
-        flip(segments(cluster, 1)[0], 6)
-        flip(segments(cluster, 2)[0], 500_000)
-        flip(segments(cluster, 2)[2].with_suffix(".index"), 6)
-        segments(cluster, 3)[1].write_bytes(segments(cluster, 3)[1].read_bytes()[:100_000])
-        segments(cluster, 3)[2].unlink()
+        with at_once(cluster):
+            flip(segments(cluster, 1)[0], 6)
+            flip(segments(cluster, 2)[0], 500_000)
+            flip(segments(cluster, 2)[2].with_suffix(".index"), 6)
+            segments(cluster, 3)[1].write_bytes(segments(cluster, 3)[1].read_bytes()[:100_000])
+            segments(cluster, 3)[2].unlink()
         restored(cluster, sound)
         assert read(cluster) == VALUES
         for node in cluster.nodes:
@@ -87,7 +103,7 @@ def test_three_replicas_that_are_damaged_in_different_places_mend_each_other(tmp
 
 
 def test_a_consumer_does_not_skip_a_missing_segment_but_waits_for_another_leader(tmp_path: Path) -> None:
-    with running_cluster(tmp_path) as cluster:
+    with running_cluster(tmp_path, environment=LONG_SESSION) as cluster:
         sound = fill(cluster)
         segments(cluster, cluster.leader(KEY).node)[1].unlink()
         assert read(cluster) == VALUES
@@ -95,9 +111,10 @@ def test_a_consumer_does_not_skip_a_missing_segment_but_waits_for_another_leader
 
 
 def test_a_leader_whose_directory_is_deleted_is_copied_anew(tmp_path: Path) -> None:
-    with running_cluster(tmp_path) as cluster:
+    with running_cluster(tmp_path, environment=LONG_SESSION) as cluster:
         sound, leader = fill(cluster), cluster.leader(KEY)
-        shutil.rmtree(cluster.folder_of(leader.node, KEY))
+        # In one step, for the leader still writes there.
+        cluster.folder_of(leader.node, KEY).rename(tmp_path / "deleted")
         cluster.kill(leader)
         restored(cluster, sound)
         assert read(cluster) == VALUES
@@ -106,7 +123,7 @@ def test_a_leader_whose_directory_is_deleted_is_copied_anew(tmp_path: Path) -> N
         admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
         admin.delete_topics(["orders"])["orders"].result(20)
         until(
-            lambda: not any(list(cluster.folder_of(node).glob("*.held")) for node in cluster.nodes), 10, what="no notes"
+            lambda: not any(list(cluster.folder_of(node).glob("*.held")) for node in cluster.nodes), 30, what="no notes"
         )
         fill(cluster)
         assert sum(metric(cluster, node, "damage_found_total") for node in cluster.nodes) == 1
@@ -121,14 +138,15 @@ def test_accept_loss_gives_up_only_the_batch_that_no_replica_has(tmp_path: Path)
     with running_cluster(tmp_path, environment=QUICK) as cluster:
         fill(cluster)
         assert "no broker has found damage" in accept_loss(cluster.folder_of(1, KEY), "--yes").stderr
-        for node in cluster.nodes:
-            flip(segments(cluster, node)[0], 510_000)
-        until(lambda: cluster.tail(5_000).count("cannot be restored yet") >= 3, seconds=20, what="three failed repairs")
-        [last] = cluster.isr(KEY)
+        with at_once(cluster):
+            for node in cluster.nodes:
+                flip(segments(cluster, node)[0], 510_000)
+        until(lambda: cluster.tail(5_000).count("cannot be restored yet") >= 3, seconds=60, what="three failed repairs")
+        [last] = until(lambda: len(isr := cluster.isr(KEY)) == 1 and isr, 30, "one replica in the ISR")
         directory, damaged = cluster.folder_of(last, KEY), content(cluster, last)
         assert accept_loss(directory).returncode and content(cluster, last) == damaged
         # The command is refused while the node makes another attempt.
-        said = until(lambda: accept_loss(directory, "--yes", "-o", "json").stdout, seconds=20, what="accept-loss")
+        said = until(lambda: accept_loss(directory, "--yes", "-o", "json").stdout, seconds=60, what="accept-loss")
         [lost] = json.loads(said)["lost"]
         assert lost["start"] <= 25 < lost["end"] <= lost["start"] + 2
         restored(cluster, content(cluster, last))

@@ -91,7 +91,7 @@ def test_a_parked_fetch_survives_the_kill_of_its_partition_and_of_nobody_else(no
     consumer.poll(timeout_ms=300)  # leaves a fetch parked at the gateway
     node.kill("partition/parked-0")
     producer.send("parked", b"1").get(timeout=20)
-    (records,) = consumer.poll(timeout_ms=10_000).values()
+    (records,) = consumer.poll(timeout_ms=30_000).values()
     assert [record.value for record in records] == [b"1"]
     assert node.pids("gateway") == gateways
     consumer.close()
@@ -120,7 +120,7 @@ def test_a_restarted_gateway_comes_back_on_its_port_with_everything_there(node: 
 def test_bad_frames_close_the_connection_and_disturb_nobody(node: Broker, name: str, frame: bytes) -> None:
     gateways = node.pids("gateway")
     host, _, port = node.bootstrap.rpartition(":")
-    with socket.create_connection((host, int(port)), timeout=5) as sock:
+    with socket.create_connection((host, int(port)), timeout=30) as sock:
         sock.sendall(frame)
         assert sock.recv(100) == b"", name
     assert node.pids("gateway") == gateways
@@ -128,7 +128,7 @@ def test_bad_frames_close_the_connection_and_disturb_nobody(node: Broker, name: 
 
 def test_an_unknown_version_of_api_versions_is_answered_in_the_form_of_version_0(node: Broker) -> None:
     host, _, port = node.bootstrap.rpartition(":")
-    with socket.create_connection((host, int(port)), timeout=5) as sock:
+    with socket.create_connection((host, int(port)), timeout=30) as sock:
         sock.sendall(struct.pack(">ihhih", 10, 18, 77, 4711, -1))
         size, correlation, code, count, key = struct.unpack(">iihih", sock.recv(100)[:16])
     assert (size, correlation, code, count, key) == (16, 4711, 35, 1, 18)

@@ -24,7 +24,7 @@ from .broker import Broker, running_broker, until
 from .fuzz_live import actors, same_processes, settle_topic
 
 SICK, WELL = "sick", "well"
-ATTACH_S = 10.0
+ATTACH_S = 30.0
 
 
 @pytest.fixture
@@ -138,7 +138,7 @@ def injected(broker: Broker, call: str, path: Path, report: Path) -> Iterator[No
     command += ["-e", f"inject={call}:error=EIO", "-p", str(pid), "-p", str(parent)]
     tracer = subprocess.Popen(command, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE)
     try:
-        until(lambda: tracer.poll() is not None or traced(pid), ATTACH_S, "strace attaches")
+        until(lambda: tracer.poll() is not None or (traced(pid) and traced(parent)), ATTACH_S, "strace attaches")
         if tracer.poll() is not None:
             assert tracer.stderr is not None
             pytest.fail(f"strace ended: {tracer.stderr.read().decode()}")
@@ -154,6 +154,11 @@ def traced(pid: int) -> bool:
         tasks = list(Path(f"/proc/{pid}/task").iterdir())
         return all(not re.search(r"TracerPid:\s+0\b", (task / "status").read_text()) for task in tasks)
     return False
+
+
+def offline(broker: Broker) -> str:
+    """The cause, once the sick partition has failed. One answer has both, as the partition is tried again and again."""
+    return str(until(lambda: (found := row(broker))["state"] == "failed" and found, 30, "offline")["cause"])
 
 
 def shown(broker: Broker) -> str:
@@ -189,9 +194,9 @@ def small_disk(tmp_path: Path) -> Iterator[Broker]:
 def test_a_full_disk_refuses_loses_nothing_and_is_used_again_once_there_is_room(small_disk: Broker) -> None:
     broker = small_disk
     assert os.path.ismount(directory(broker)), "the node works on the small file system"
-    until(lambda: fine(broker, SICK), 10, SICK)
-    before = actors(broker)
+    until(lambda: fine(broker, SICK), 30, SICK)
     with Steady(broker):
+        before = actors(broker)
         values = [b"%06d" % number + os.urandom(20_000) for number in range(300)]
         outcome = produce(broker, SICK, values, seconds=3.0)
         refused = [error for error in outcome if error is not None]
@@ -202,7 +207,7 @@ def test_a_full_disk_refuses_loses_nothing_and_is_used_again_once_there_is_room(
         stored = [value for value in consume(broker, SICK) if value != b"fine"]
         assert [value for value in stored if value in set(acked)] == acked, "all that was acknowledged, in order"
         subprocess.run(["mount", "-o", "remount,size=16m", str(directory(broker))], check=True)
-        until(lambda: fine(broker, SICK), 10, "appends after the disk has room")
+        until(lambda: fine(broker, SICK), 30, "appends after the disk has room")
     assert not same_processes(before, broker), "a full disk ends no process"
     stored = [value for value in consume(broker, SICK) if value != b"fine"]
     assert [value for value in stored if value in set(acked)] == acked
@@ -210,7 +215,7 @@ def test_a_full_disk_refuses_loses_nothing_and_is_used_again_once_there_is_room(
 
 def test_a_waiting_producer_goes_on_by_itself_when_there_is_room_again(small_disk: Broker) -> None:
     broker = small_disk
-    until(lambda: fine(broker, SICK), 10, SICK)
+    until(lambda: fine(broker, SICK), 30, SICK)
     grow = threading.Timer(
         2.0, subprocess.run, (["mount", "-o", "remount,size=16m", str(directory(broker))],), {"check": True}
     )
@@ -237,8 +242,7 @@ def test_an_io_error_takes_the_partition_offline_and_says_where(broker: Broker, 
             assert all(error is not None for error in lost), (
                 "nothing is acknowledged that could not be written or synced"
             )
-            until(lambda: row(broker)["state"] == "failed", 10, "offline")
-            assert str(path) in row(broker)["cause"]
+            assert str(path) in offline(broker)
             assert str(path) in shown(broker)
         if "sync" in call:
             # What the device holds is unknown for good: it stays offline until an operator accepts what is left.
@@ -248,8 +252,7 @@ def test_an_io_error_takes_the_partition_offline_and_says_where(broker: Broker, 
     broker.stop()
     if "sync" in call:
         broker.start()
-        until(lambda: row(broker)["state"] == "failed", 10, "offline after a restart")
-        assert str(path) in row(broker)["cause"]
+        assert str(path) in offline(broker)
         broker.stop()
         command = [sys.executable, "-m", "logeion", "log", "accept-cut", "--yes", str(directory(broker))]
         subprocess.run(command, check=True, capture_output=True, timeout=20, stdin=subprocess.DEVNULL)
@@ -295,7 +298,7 @@ def test_an_index_that_cannot_be_used_is_made_again(stopped: tuple[Broker, list[
         for segment in segments(broker):
             damage(segment.with_suffix(suffix))
         broker.start()
-        until(lambda: fine(broker, SICK), 10, SICK)
+        until(lambda: fine(broker, SICK), 30, SICK)
         assert consume(broker, SICK)[:50] == values
         broker.stop()
 
@@ -305,8 +308,7 @@ def expect_offline(broker: Broker, path: Path) -> None:
     broker.start()
     assert [value for value in consume(broker, WELL) if value != b"fine"] == [b"well"]
     assert fine(broker, WELL)
-    until(lambda: row(broker)["state"] == "failed", 20, "offline")
-    assert str(path) in row(broker)["cause"], row(broker)
+    assert str(path) in offline(broker)
     assert str(path) in shown(broker)
     errors = produce(broker, SICK, [b"x"], seconds=2.0)
     assert errors[0] is not None
@@ -330,7 +332,7 @@ def test_a_foreign_file_that_looks_like_a_segment_is_named(stopped: tuple[Broker
         broker.stop()
         path.unlink()
         broker.start()
-        until(lambda: fine(broker, SICK), 10, SICK)
+        until(lambda: fine(broker, SICK), 30, SICK)
         assert consume(broker, SICK)[:50] == values
         broker.stop()
 
@@ -341,7 +343,7 @@ def test_any_other_foreign_file_is_left_alone(stopped: tuple[Broker, list[bytes]
     (broker.data / "lost+found").mkdir()
     (broker.data / "readme").write_text("mine too")
     broker.start()
-    until(lambda: fine(broker, SICK), 10, SICK)
+    until(lambda: fine(broker, SICK), 30, SICK)
     assert consume(broker, SICK)[:50] == values
     assert (directory(broker) / "notes.txt").read_text() == "mine"
     assert (broker.data / "readme").read_text() == "mine too" and (broker.data / "lost+found").is_dir()
@@ -353,7 +355,7 @@ def test_a_damaged_log_file_is_named_and_never_cut(stopped: tuple[Broker, list[b
     whole = path.read_bytes()
     path.write_bytes(whole[:3000] + bytes(b ^ 0xFF for b in whole[3000:3050]) + whole[3050:])
     broker.start()
-    until(lambda: fine(broker, WELL), 10, WELL)
+    until(lambda: fine(broker, WELL), 30, WELL)
     command = [sys.executable, "-m", "logeion", "log", "verify", str(directory(broker))]
     done = subprocess.run(command, capture_output=True, text=True, timeout=20)
     assert done.returncode and str(path) in done.stdout + done.stderr
@@ -367,4 +369,4 @@ def test_a_directory_of_another_partition_is_named(stopped: tuple[Broker, list[b
 
 
 def test_the_node_is_made_of_processes_that_are_gone_at_the_end(broker: Broker) -> None:
-    assert all(psutil.pid_exists(one["pid"]) for one in actors(broker).values())
+    until(lambda: all(one["pid"] and psutil.pid_exists(one["pid"]) for one in actors(broker).values()), 30, "all run")

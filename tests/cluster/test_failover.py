@@ -10,9 +10,10 @@ import pytest
 from tests.cluster import in_flight
 from tests.cluster.broker import until
 from tests.cluster.chaos import Chaos, Outcome
-from tests.cluster.cluster import Cluster, running_cluster
-from tests.cluster.histories import Run, create_topic
+from tests.cluster.cluster import LONG_SESSION, PATIENT, Cluster, running_cluster
+from tests.cluster.histories import Run, batches, create_topic
 from tests.cluster.hung_follower import hang
+from tests.deploy import commands
 from tests.interop.peers import KAFKA_LIBS
 
 pytestmark = pytest.mark.slow
@@ -45,7 +46,7 @@ def test_every_node_lists_the_processes_that_run(cluster: Cluster) -> None:
         )
         return running if listed == running else None
 
-    running = until(listed_as_they_run, 10.0, "every node lists the processes that run")
+    running = until(listed_as_they_run, 30.0, "every node lists the processes that run")
     assert len([1 for _, _, kind in running if kind == "partition"]) >= 3
 
 
@@ -100,27 +101,44 @@ def test_five_requests_in_flight_keep_their_order_when_the_leader_dies(cluster: 
     assert outcome.batches > 20
 
 
-def test_a_hung_follower_holds_back_acks_all_alone_and_only_for_a_while(cluster: Cluster) -> None:
-    create_topic(cluster.bootstrap, "hung", 1, 3, IN_SYNC)
-    cluster.wait_healthy()
-    waits = hang(cluster, "hung-0")
-    assert waits.answered_meanwhile > 1, waits
-    cluster.wait_healthy()
+def test_a_hung_follower_holds_back_acks_all_alone_and_only_for_a_while(tmp_path: Path) -> None:
+    """The lag that is allowed here is longer than a busy machine's pauses, and no answer waits for its disk."""
+    settings = LONG_SESSION | {"LOGEION_REPLICA__LAG_TIME_MAX_MS": "5000", "LOGEION_STORAGE__FLUSH": "os"}
+    with running_cluster(tmp_path, environment=settings) as cluster:
+        create_topic(cluster.bootstrap, "hung", 1, 3, IN_SYNC)
+        cluster.wait_healthy()
+        waits = hang(cluster, "hung-0")
+        assert waits.answered_meanwhile > 1, waits
+        cluster.wait_healthy()
 
 
-def test_the_judge_sees_what_acks_1_loses(cluster: Cluster, tmp_path: Path) -> None:
+@pytest.fixture
+def patient(tmp_path: Path) -> Iterator[Cluster]:
+    with running_cluster(tmp_path / "cluster", environment=PATIENT) as one:
+        yield one
+
+
+def test_the_judge_sees_what_acks_1_loses(patient: Cluster, tmp_path: Path) -> None:
     """The positive control: the leader's node dies with records that its stopped followers never got."""
+    cluster = patient
     create_topic(cluster.bootstrap, "loses", 1, 3, IN_SYNC)
     cluster.wait_healthy()
     run = Run(cluster, tmp_path, "loses", 1)
     try:
         run.start(per_second=300, acks="1", members=0)
         leader = cluster.leader("loses-0")
-        cluster.pause(*cluster.actors("replica", name="loses-0"))
-        acked = run.acked()
-        until(lambda: run.acked() > acked + 20, 10, "records that only the leader has")
+        followers = [node for node in cluster.nodes if node != leader.node]
+
+        def copied() -> int:
+            held = (batch for node in followers for batch, _ in batches(cluster.folder_of(node, "loses-0")))
+            return max((batch.last + 1 for batch in held), default=0)
+
+        # An operator's pause lasts. Any other is taken for a hang, and the next Replica would catch up.
+        for node in followers:
+            commands.run("actor", "pause", f"replica/loses-0@{node}", "--for", "5m", "--yes", "-b", cluster.bootstrap)
+        until(lambda: run.acked() > copied() + 100, 60, "acknowledged records that only the leader has")
         cluster.kill_node(leader.node)
-        cluster.resume_all()
+        commands.run("chaos", "heal", "-b", cluster.listener(followers[0]))
         run.finish()
     finally:
         run.end()

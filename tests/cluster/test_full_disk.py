@@ -46,14 +46,18 @@ def small_disk(place: Path, kind: str) -> Iterator[Path]:
 
 
 def take_the_rest(disk: Path) -> None:
-    """As another program would."""
-    with (disk / "other").open("ab", buffering=0) as file:
-        for size in (MIB, 4096):
-            with contextlib.suppress(OSError):
-                while file.write(bytes(size)):
-                    pass
-            os.fsync(file.fileno())
-    assert shutil.disk_usage(disk).free < reserve.PIECE
+    """As another program would. The node may free space meanwhile, and that is taken too."""
+
+    def full() -> bool:
+        with (disk / "other").open("ab", buffering=0) as file:
+            for size in (MIB, 4096):
+                with contextlib.suppress(OSError):
+                    while file.write(bytes(size)):
+                        pass
+                os.fsync(file.fileno())
+        return shutil.disk_usage(disk).free < reserve.PIECE
+
+    until(full, WAIT_S, "the disk is full")
 
 
 def wait_for_room(disk: Path, mib: int) -> None:

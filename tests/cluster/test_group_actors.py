@@ -27,7 +27,6 @@ Where = kafka.TopicPartition
 QUICK = """
 [groups]
 idle_exit_ms = 300
-min_session_timeout_ms = 500
 """
 
 
@@ -103,7 +102,7 @@ def test_a_group_outlives_the_leader_of_its_offsets_and_everything_else(
         before = len(members[0].of("assigning")) + len(members[1].of("assigning"))
         broker.kill(victim)
         for partition in range(4):
-            producer.send("t", f"{victim} {partition}".encode(), partition=partition).get(10)
+            producer.send("t", f"{victim} {partition}".encode(), partition=partition).get(30)
             sent += 1
         until_told(lambda: sum(len(one.records) for one in members) == sent, 20, members)  # noqa: B023
         until_told(lambda: sum(committed(admin, "g").values()) == sent, 20, members)  # noqa: B023
@@ -122,7 +121,7 @@ def test_a_group_outlives_the_gateway(broker: Broker, admin: Any, start: Callabl
     until(broker.serves, 30)
     assert broker.bootstrap == port
     producer = kafka.KafkaProducer(bootstrap_servers=broker.bootstrap)
-    producer.send("t", b"after", partition=1).get(10)
+    producer.send("t", b"after", partition=1).get(30)
     producer.close()
     until_told(lambda: len(member.records) == 1, 20, [member])
     until_told(lambda: member.of("commit"), 20, [member])
@@ -134,18 +133,19 @@ def test_a_restart_of_the_whole_node_keeps_generation_and_positions(
     """Nobody rebalances if all are back within their sessions; whoever is not is out, though nobody asks."""
     admin = KafkaAdminClient(bootstrap_servers=broker.bootstrap)
     admin.create_topics([NewTopic("t", 1, 1)])
-    member = start(group="g", topics=["t"], session_ms=1_000)
+    member = start(group="g", topics=["t"], session_ms=8_000)
     until_owned([member], {("t", 0)}, 20)
-    member.kill()
     commit(broker, "simple", "t", 5)
     admin.close()
     broker.stop(signal.SIGTERM)
+    # Only now, or its session could end before the stop.
+    member.kill()
     broker.start()
     admin = KafkaAdminClient(bootstrap_servers=broker.bootstrap)
-    assert committed(admin, "simple") == {("t", 0): 5}
     assert admin.describe_groups(["g"])["g"]["group_state"] == "Stable"
-    until(lambda: admin.describe_groups(["g"])["g"]["group_state"] != "Stable", 15, "the dead member is missed")
-    until(lambda: not coordinators(broker), 15, "and its coordinator goes again")
+    assert committed(admin, "simple") == {("t", 0): 5}
+    until(lambda: admin.describe_groups(["g"])["g"]["group_state"] != "Stable", 30, "the dead member is missed")
+    until(lambda: not coordinators(broker), 30, "and its coordinator goes again")
     admin.close()
 
 
@@ -155,8 +155,8 @@ def test_positions_in_a_deleted_topic_go_with_it(broker: Broker, admin: Any) -> 
     commit(broker, "idle", "t", 4)
     commit(broker, "idle", "kept", 5)
     admin.delete_topics(["t"])
-    until(lambda: committed(admin, "running") == {}, 10, "a running group forgets")
-    until(lambda: committed(admin, "idle") == {("kept", 0): 5}, 15, "so does an idle one")
+    until(lambda: committed(admin, "running") == {}, 30, "a running group forgets")
+    until(lambda: committed(admin, "idle") == {("kept", 0): 5}, 30, "so does an idle one")
     admin.create_topics([NewTopic("t", 1, 1)])
     assert committed(admin, "running") == {}
 

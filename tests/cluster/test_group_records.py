@@ -13,11 +13,11 @@ from typing import Any
 import pytest
 
 from logeion.actors.coordinator.stored import is_msgpack
-from logeion.testing.disturb import disturb
 from logeion.wire import apis, errors
 from logeion.wire.records import Record, read_records
 from tests.actors.coordinator.test_machine import subscription
 from tests.cluster.broker import Broker, running_broker, until
+from tests.deploy.commands import run
 from tests.interop.conftest import need_java
 from tests.interop.peers import java
 from tests.interop.pending_offsets import UNSTABLE, Committer, Position, answered
@@ -136,12 +136,13 @@ def test_offsets_that_reach_the_log_after_the_abort_are_refused(broker: Broker, 
     coordinator = f"coordinator/{position.group}"
     with ThreadPoolExecutor() as pool, WireClient(broker.bootstrap) as wire:
         end = wire.latest("__consumer_offsets", 0)
-        assert not disturb(broker.data, coordinator, "pause", 20)
+        # An operator's pause lasts. Any other is taken for a hang after a second or so.
+        run("actor", "pause", coordinator, "--for", "5m", "--yes", "-b", broker.bootstrap)
         late = pool.submit(producer.commit, 2, add=False, **producer.ids)
         time.sleep(0.3)  # nothing may happen: the verified commit waits for its Coordinator
         producer.end(commit=False)
         until(lambda: wire.latest("__consumer_offsets", 0) > end, 20, "the marker")
-        assert not disturb(broker.data, coordinator, "resume", 20)
+        run("actor", "resume", coordinator, "-b", broker.bootstrap)
         assert late.result() == error.code
     assert position.fetch() == (0, -1)
 

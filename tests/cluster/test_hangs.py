@@ -28,6 +28,12 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         yield one
 
 
+@pytest.fixture(autouse=True)
+def _resumed(cluster: Cluster) -> None:
+    """What an earlier test has stopped is replaced by now, so the nodes may take their time to answer."""
+    cluster.resume_all()
+
+
 def creates(cluster: Cluster, node: int, topic: str) -> bool:
     """Whether this node lets a topic be created now (or has let an earlier attempt)."""
     wanted = CreatableTopic(name=topic, num_partitions=1, replication_factor=3)
@@ -59,7 +65,8 @@ def test_a_node_whose_agent_hangs_serves_again_by_itself(cluster: Cluster, kind:
 
 def test_topics_are_created_again_soon_when_the_leading_controller_hangs(cluster: Cluster) -> None:
     cluster.wait_healthy()
-    hung = cluster.actor("controller", node=cluster.view(cluster.nodes[0]).controller)
+    leading = until(lambda: max(0, cluster.view(cluster.nodes[0]).controller), 30, "a leading Controller")
+    hung = cluster.actor("controller", node=leading)
     cluster.pause(hung)
     began = time.monotonic()
     # First at the node whose own Controller it is: the way of its requests leads over the one that hangs.
@@ -80,6 +87,6 @@ def test_an_actor_that_cannot_be_forked_is_started_once_there_are_open_files_aga
     gateway = cluster.actor("gateway", node=cluster.nodes[0])
     resource.prlimit(supervisor, resource.RLIMIT_NOFILE, (fewer, limits[1]))
     cluster.kill(gateway)
-    until(lambda: "cannot start actor=gateway" in cluster.tail(), SLACK_S, "the Supervisor reports the failed fork")
+    until(lambda: "cannot start actor=gateway" in cluster.tail(5_000), 30, "the Supervisor reports the failed fork")
     resource.prlimit(supervisor, resource.RLIMIT_NOFILE, limits)
     cluster.wait_healthy()

@@ -90,7 +90,9 @@ def test_a_stopped_process_does_not_freeze_the_others(broker: Broker, name: str)
         for _ in range(20):
             assert broker.serves()
     finally:
-        os.kill(pid, signal.SIGCONT)
+        # It may have been replaced meanwhile, as one that hangs.
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGCONT)
 
 
 def test_a_stop_is_clean_even_with_a_stopped_process(broker: Broker) -> None:

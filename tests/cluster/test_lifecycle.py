@@ -108,7 +108,7 @@ def refuse(cluster: Secured) -> None:
     assert "no node 9" in cluster.run("cluster decommission 9 -y", 3)
     assert "--yes" in cluster.run("cluster restart", 2)
     cluster.run("acl allow ada all --cluster")
-    assert "may not describe 1 topic" in cluster.run("cluster decommission 2 -y", 6, "ada")
+    until(lambda: "may not describe 1 topic" in cluster.run("cluster decommission 2 -y", 6, "ada"), 30, "the ACL")
     cluster.expect("state", {1: "running", 2: "running"})
 
 
@@ -159,7 +159,7 @@ def restart(cluster: Secured) -> None:
     assert "exit code 2" in failed and "command: 2 3" in failed
     cluster.edit(2, 'rack = "b"', 'rack = "e"')
     cluster.edit(2, "/users", "/mistyped")
-    assert "node 2 has not restarted" in cluster.run("cluster restart 2 -y --wait 1s", 4)
+    assert "node 2 has not restarted" in cluster.run("cluster restart 2 -y --wait 4s", 4)
     until(lambda: "mistyped" in cluster.tail(2), 30, "the cause in the log")
     cluster.edit(2, "/mistyped", "/users")
     cluster.run("cluster upgrade 2 -y --finalise")

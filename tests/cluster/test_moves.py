@@ -6,11 +6,11 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from bench.rawclient import RawClient, batch
-from logeion.console.steering import Order
-from logeion.testing.disturb import disturb, steer
+from logeion.testing.disturb import disturb
 from tests.cluster.broker import until
-from tests.cluster.cluster import running_cluster
+from tests.cluster.cluster import PATIENT, running_cluster
 from tests.cluster.histories import create_topic
+from tests.deploy.commands import run
 
 MOVES = 6
 BURST = 20
@@ -76,25 +76,26 @@ def test_a_batch_with_acks_0_is_appended_although_its_client_has_gone_before_the
         for partition in range(5):
             with RawClient(node.bootstrap) as hasty:
                 hasty.produce("hasty", partition, batch(1, b"bye"), acks=0)
-        until(lambda: all(client.end_offset("hasty", partition) for partition in range(5)), 10, "all five records")
+        until(lambda: all(client.end_offset("hasty", partition) for partition in range(5)), 30, "all five records")
 
 
 def test_a_leader_stays_and_serves_on_while_a_batch_waits_for_a_follower(tmp_path):
-    settings = {"LOGEION_NODE__WORKERS": "2", "LOGEION_REPLICA__LAG_TIME_MAX_MS": "600000"}
+    settings = PATIENT | {"LOGEION_NODE__WORKERS": "2"}
     with running_cluster(tmp_path, 2, environment=settings) as cluster:
         create_topic(cluster.bootstrap, "slow", 1, 2, {"min.insync.replicas": "1"})
         cluster.wait_healthy()
         leader = cluster.leader("slow-0")
         with RawClient(cluster.listener(leader.node)) as client:
             client.settle("slow", 1)
-            pause = Order(verb="pause", targets=[f"replica/slow-0@{3 - leader.node}"], seconds=200)
-            assert not steer(cluster.folder_of(1), pause, 30)
+            # An operator's pause lasts. Any other is taken for a hang, and the next Replica would fetch the batch.
+            follower = f"replica/slow-0@{3 - leader.node}"
+            run("actor", "pause", follower, "--for", "5m", "--yes", "-b", cluster.bootstrap)
             client.produce("slow", 0, batch(1, b"waits"))
             segment = cluster.folder_of(leader.node, "slow-0") / f"{0:020d}.log"
-            until(lambda: b"waits" in segment.read_bytes(), 10, "the batch in the leader's log")
+            until(lambda: b"waits" in segment.read_bytes(), 30, "the batch in the leader's log")
             assert not disturb(cluster.folder_of(leader.node), "partition/slow-0", "move", 10)
             until(lambda: "is called off" in cluster.log.read_text(), 30, "the leader stays")
-            assert not steer(cluster.folder_of(1), Order(verb="resume", targets=pause.targets), 30)
+            run("actor", "resume", follower, "-b", cluster.bootstrap)
             client.must_be_acked("slow")
             client.produce("slow", 0, batch(1, b"follows"))
             client.must_be_acked("slow")

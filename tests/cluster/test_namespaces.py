@@ -54,7 +54,7 @@ def test_three_hosts_lose_nothing_while_one_is_cut_off_and_one_dies(hosts: Hosts
 
         hosts.cut(2)
         print(f"one host cut off: all partitions acknowledge again within {client.goes_on():.2f} s")
-        health = deployment.ask("cluster", "health", seconds=10.0)
+        health = until(lambda: (done := deployment.ask("cluster", "health")).returncode and done, 60, "unhealthy")
         assert health.returncode == 10 and "2" in health.stdout, health
         hosts.heal(2)
         deployment.healthy()
@@ -99,8 +99,8 @@ def test_a_host_without_the_secret_is_kept_out(hosts: Hosts, tmp_path: Path) -> 
         deployment.serve(number)
     try:
         deployment.await_ready(1, 2)
-        until(lambda: "does not know our cluster secret" in deployment.said(1) + deployment.said(2), 10.0, "refused")
-        nodes = deployment.ask("cluster", "nodes", seconds=10.0)
+        until(lambda: "does not know our cluster secret" in deployment.said(1) + deployment.said(2), 30.0, "refused")
+        nodes = deployment.ask("cluster", "nodes")
         assert hosts.address(1) in nodes.stdout and hosts.address(3) not in nodes.stdout, nodes
         assert not deployment.ready(3).exists()
     finally:

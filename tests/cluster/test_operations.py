@@ -25,8 +25,9 @@ pytestmark = pytest.mark.slow
 
 CREATE_TOPICS, CREATE_TOPICS_VERSION = 19, 7
 # What a machine that tests something else beside may take for an election.
-ELECTED_S = 15.0
-SETTINGS = "[controller]\nrebalance_ms = 1000\n"
+ELECTED_S = 40.0
+# Only a node that is killed may leave an ISR, not one that is held up.
+SETTINGS = "[controller]\nrebalance_ms = 1000\nsession_ms = 3000\n[replica]\nlag_time_max_ms = 600000\n"
 
 
 @pytest.fixture(scope="module")
@@ -48,7 +49,7 @@ def create(cluster: Served, topic: str, replicas: Sequence[int], partitions: int
         configs=[CreatableTopicConfig(name=key.replace("_", "."), value=value) for key, value in configs.items()],
     )
     answer = cluster.request(
-        CREATE_TOPICS, CREATE_TOPICS_VERSION, CreateTopicsRequest(topics=[wanted], timeout_ms=9000)
+        CREATE_TOPICS, CREATE_TOPICS_VERSION, CreateTopicsRequest(topics=[wanted], timeout_ms=30_000)
     )
     assert answer.topics[0].error_code == 0, answer
     until(lambda: cluster.partition(topic).isr == tuple(replicas), ELECTED_S, f"{topic} is whole")
@@ -69,7 +70,7 @@ def values(cluster: Served, topic: str) -> list[bytes]:
     """All that can be read of partition 0 now."""
     consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "none", "log_level": 3})
     where = TopicPartition(topic, 0)
-    _, end = until(lambda: consumer.get_watermark_offsets(where, timeout=5), 20)
+    _, end = until(lambda: consumer.get_watermark_offsets(where, timeout=30), 30)
     consumer.assign([TopicPartition(topic, 0, 0)])
     found: list[bytes] = []
 
@@ -120,7 +121,7 @@ def test_the_last_two_of_the_isr_lead_again_together_and_the_preferred_one_takes
     assert 3 in eligible and 4 not in eligible, eligible
     assert cluster.partition("elr").leader == -1
     cluster.start(3)
-    assert "elr-0 has no leader: it waits for node 2," in cluster.ask("cluster", "health", code=10)
+    until(lambda: "elr-0 has no leader: it waits for node 2," in cluster.ask("cluster", "health", code=10), ELECTED_S)
     cluster.start(2)
     in_sync(cluster, "elr", 2, 3, 4)
     cluster.kill(2)

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 import psutil
 import pytest
 
-from tests.cluster.broker import Broker, running_broker
+from tests.cluster.broker import STOP_S, Broker, running_broker, until
 from tests.interop.wire_client import WireClient
 
 TOPIC = "reads"
@@ -39,7 +39,7 @@ def at_each_gateway(broker: Broker, stack: contextlib.ExitStack) -> list[WireCli
         assert time.monotonic() < deadline, f"connections reach only {found}"
         try:
             client = WireClient(broker.bootstrap)
-        except ConnectionRefusedError:
+        except ConnectionError:
             continue
         port = client.socket.getsockname()[1]
         with contextlib.suppress(AssertionError, OSError):
@@ -100,6 +100,8 @@ def test_what_was_acknowledged_is_seen_after_restarts_of_the_partition_and_of_a_
             assert not missed(clients, offset)
             assert not missed(clients, produce(clients[1]))
             offset = produce(clients[0])
-            os.kill(broker.pids("gateway")[0], signal.SIGKILL)
+            killed = broker.pids("gateway")[0]
+            os.kill(killed, signal.SIGKILL)
+            until(lambda killed=killed: killed not in broker.processes(), STOP_S, "the gateway ends")
         with contextlib.ExitStack() as stack:
             assert not missed(at_each_gateway(broker, stack), offset)

@@ -10,6 +10,7 @@ import struct
 from collections.abc import Iterator
 from pathlib import Path
 
+import psutil
 import pytest
 from confluent_kafka import Producer
 
@@ -42,14 +43,14 @@ def test_a_logger_of_one_part_logs_more_at_once_after_a_restart_and_until_it_is_
     admin = Admin(broker.bootstrap)
     assert not logs_closed_connections(broker)
     assert admin.alter(LOGGER, "1", (GATEWAY, SET, "DEBUG")) == 0
-    until(lambda: logs_closed_connections(broker), 10, "the Gateway logs more")
+    until(lambda: logs_closed_connections(broker), 30, "the Gateway logs more")
     assert admin.value(LOGGER, "1", GATEWAY) == ("DEBUG", 6)
     assert admin.value(LOGGER, "1", "root") == ("INFO", 6)
     broker.stop()
     broker.start()
-    until(lambda: logs_closed_connections(broker), 10, "the Gateway logs more after a restart")
+    until(lambda: logs_closed_connections(broker), 30, "the Gateway logs more after a restart")
     assert Admin(broker.bootstrap).alter(LOGGER, "1", (GATEWAY, DELETE, None)) == 0
-    until(lambda: not logs_closed_connections(broker), 10, "the Gateway logs as its configuration says")
+    until(lambda: not logs_closed_connections(broker), 30, "the Gateway logs as its configuration says")
 
 
 def test_settings_of_all_kinds_are_there_after_a_restart_and_a_killed_node(broker: Broker) -> None:
@@ -67,12 +68,12 @@ def test_settings_of_all_kinds_are_there_after_a_restart_and_a_killed_node(broke
             and not refused(broker, b"x" * 1_000)
         )
 
-    until(set_as_before, 10, "the settings hold")
+    until(set_as_before, 30, "the settings hold")
     os.kill(broker.pid_of("] node"), signal.SIGKILL)
-    until(set_as_before, 10, "the settings hold after Node was killed")
+    until(set_as_before, 30, "the settings hold after Node was killed")
     broker.stop()
     broker.start()
-    until(set_as_before, 10, "the settings hold after a restart")
+    until(set_as_before, 30, "the settings hold after a restart")
 
 
 def test_one_address_has_as_many_connections_as_all_brokers_were_told(broker: Broker) -> None:
@@ -82,7 +83,7 @@ def test_one_address_has_as_many_connections_as_all_brokers_were_told(broker: Br
     def kept(count: int) -> int:
         """How many of so many connections answer."""
         with contextlib.ExitStack() as stack:
-            opened = [stack.enter_context(socket.create_connection((host, int(port)), 5)) for _ in range(count)]
+            opened = [stack.enter_context(socket.create_connection((host, int(port)), 30)) for _ in range(count)]
             answered = 0
             for one in opened:
                 with contextlib.suppress(ConnectionError):
@@ -90,16 +91,19 @@ def test_one_address_has_as_many_connections_as_all_brokers_were_told(broker: Br
                     answered += len(one.recv(8)) == 8
             return answered
 
-    until(lambda: kept(9) == 5, 10, "the limit holds")
+    until(lambda: kept(9) == 5, 30, "the limit holds")
+    # Until the Gateway has closed those five, it would refuse the next client too.
+    gateway = psutil.Process(broker.pid_of("] gateway"))
+    until(lambda: not any(one.raddr and one.laddr.port == int(port) for one in gateway.net_connections()), 30)
     assert Admin(broker.bootstrap).alter(BROKER, "", ("max.connections.per.ip", DELETE, None)) == 0
-    until(lambda: kept(9) == 9, 10, "the node's own limit holds again")
+    until(lambda: kept(9) == 9, 30, "the node's own limit holds again")
 
 
 def refused(broker: Broker, value: bytes) -> bool:
     """Whether a record of this size is too large; fails the test for any other error."""
-    producer = Producer({"bootstrap.servers": broker.bootstrap, "message.timeout.ms": 10_000, "log_level": 3})
+    producer = Producer({"bootstrap.servers": broker.bootstrap, "message.timeout.ms": 30_000, "log_level": 3})
     errors: list[str] = []
     producer.produce("orders", value, on_delivery=lambda error, _: errors.append(error.name() if error else ""))
-    producer.flush(15)
+    producer.flush(40)
     assert errors in ([""], ["MSG_SIZE_TOO_LARGE"]), errors
     return bool(errors[0])

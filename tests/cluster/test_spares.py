@@ -9,10 +9,10 @@ from confluent_kafka import Producer
 
 from tests.cluster.actors import Actor
 from tests.cluster.broker import until
-from tests.cluster.cluster import Cluster, running_cluster
+from tests.cluster.cluster import PATIENT, Cluster, running_cluster
 from tests.cluster.histories import create_topic
 
-SOON_S = 10.0
+SOON_S = 30.0
 
 
 def spare_of(cluster: Cluster, node: int, but: int = 0) -> Actor:
@@ -26,7 +26,7 @@ def spare_of(cluster: Cluster, node: int, but: int = 0) -> Actor:
 
 
 def test_a_killed_leader_comes_back_in_the_process_that_waited(tmp_path: Path) -> None:
-    with running_cluster(tmp_path, 3) as cluster:
+    with running_cluster(tmp_path, 3, environment=PATIENT) as cluster:
         create_topic(cluster.bootstrap, "orders", 1, 3, {"min.insync.replicas": "2"})
         cluster.wait_healthy()
         producer = Producer({"bootstrap.servers": cluster.bootstrap, "enable.idempotence": True, "log_level": 3})

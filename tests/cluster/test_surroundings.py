@@ -63,13 +63,13 @@ def test_a_node_outlives_who_reads_its_output_and_its_log_goes_on_with_the_next(
     for _ in range(2):
         killed = piped.pid_of("logeion[1] gateway")
         os.kill(killed, 9)
-        until(lambda killed=killed: killed not in piped.pids("] gateway") and piped.serves(), 10.0, "another gateway")
+        until(lambda killed=killed: killed not in piped.pids("] gateway") and piped.serves(), 30.0, "another gateway")
     assert piped.process.poll() is None
     piped.reader = os.open(piped.pipe, os.O_RDONLY | os.O_NONBLOCK)
     os.kill(piped.pid_of("logeion[1] gateway"), 9)
     said = b""
     while b"actor exited actor=gateway/1" not in said:
-        said += until(piped.read, 10.0, "the log goes on")
+        said += until(piped.read, 30.0, "the log goes on")
     assert piped.stop() == 0
     os.close(piped.reader)
 
@@ -83,7 +83,7 @@ def test_a_node_does_not_wait_for_a_reader_that_does_not_read(piped: Piped) -> N
     except BlockingIOError:
         os.close(filler)
     os.kill(piped.pid_of("logeion[1] gateway"), 9)
-    until(piped.serves, 10.0, "another gateway")
+    until(piped.serves, 30.0, "another gateway")
     before = piped.processes()
     piped.process.terminate()  # type: ignore[union-attr]
     assert piped.process.wait(STOP_S) == 0  # type: ignore[union-attr]
@@ -124,7 +124,7 @@ def test_a_stop_waits_for_a_busy_disk_and_is_clean(tmp_path: Path, flush: str) -
         settle_topic(broker.bootstrap, "orders", 1, logeion_flush=flush)
         producer = Producer({"bootstrap.servers": broker.bootstrap, "acks": "all"})
         producer.produce("orders", b"x" * 1000)
-        assert producer.flush(10) == 0
+        assert producer.flush(30) == 0
         os.mkfifo(broker.gate)
         os.kill(broker.pid, signal.SIGTERM)
         # Only the gate lets it end; by then a process that does nothing would have been killed.
@@ -147,7 +147,7 @@ def test_a_second_signal_ends_a_stop_that_waits_for_the_disk(tmp_path: Path) -> 
         os.kill(broker.pid, signal.SIGTERM)
         until(lambda: "the stop waits for" in broker.tail(), 20.0, "it waits for the disk")
         os.kill(broker.pid, signal.SIGTERM)
-        assert broker.process is not None and broker.process.wait(5.0) == 0
+        assert broker.process is not None and broker.process.wait(STOP_S) == 0
         gone(before)
     finally:
         broker.stop()
@@ -259,7 +259,7 @@ def test_a_node_takes_any_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
         settle_topic(broker.bootstrap, "orders", 1)
         producer = Producer({"bootstrap.servers": broker.bootstrap})
         producer.produce("orders", b"x")
-        assert producer.flush(10) == 0
+        assert producer.flush(30) == 0
         assert broker.serves()
         assert broker.stop() == 0
     assert (real / "deeper" / "data" / "orders-0").is_dir()
@@ -278,7 +278,7 @@ def test_nohup_keeps_a_node_when_its_terminal_ends(tmp_path: Path) -> None:
         killed = broker.pid_of("logeion[1] gateway")
         os.kill(killed, signal.SIGKILL)
         # The command still sees to its tree.
-        until(lambda: killed not in broker.pids("] gateway") and broker.serves(), 10.0, "it lives and serves")
+        until(lambda: killed not in broker.pids("] gateway") and broker.serves(), 30.0, "it lives and serves")
     finally:
         assert broker.stop() == 0
 
@@ -346,7 +346,7 @@ def test_a_node_whose_directory_is_deleted_says_so_and_ends(tmp_path: Path, flag
     with running_broker(tmp_path, *flags) as broker:
         before = broker.processes()
         shutil.rmtree(broker.data, ignore_errors=True)
-        assert broker.process is not None and broker.process.wait(20) == 1
+        assert broker.process is not None and broker.process.wait(STOP_S) == 1
         gone(before)
         assert f"logeion: {broker.data} was removed or moved while the node ran\ntry: " in broker.tail()
         assert "Traceback" not in broker.tail(200)

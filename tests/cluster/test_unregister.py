@@ -32,15 +32,15 @@ def test_a_node_is_forgotten_for_as_long_as_it_does_not_run(tmp_path: Path) -> N
         assert logeion(cluster, "cluster", "unregister", "9").returncode == 1
 
         # It runs: it registers again, and no process minds.
-        before = cluster.actors("node")
+        before = set(cluster.actors("node"))
         assert logeion(cluster, "cluster", "unregister", "3").returncode == 0
-        until(lambda: healthy_nodes(cluster) == [1, 2, 3], 20, "three nodes again")
-        assert cluster.actors("node") == before
+        until(lambda: healthy_nodes(cluster) == [1, 2, 3], 60, "three nodes again")
+        assert set(cluster.actors("node")) == before
 
         cluster.kill_node(3)
-        until(lambda: logeion(cluster, "cluster", "health").returncode == UNHEALTHY, 20, "unhealthy")
+        until(lambda: logeion(cluster, "cluster", "health").returncode == UNHEALTHY, 60, "unhealthy")
         done = logeion(cluster, "cluster", "unregister", "3")
         assert (done.returncode, done.stdout) == (0, "node 3 is not registered any more\n"), done.stderr
-        until(lambda: "voter 3 is not registered" in logeion(cluster, "cluster", "health").stdout, 20, "the vote")
+        until(lambda: "voter 3 is not registered" in logeion(cluster, "cluster", "health").stdout, 60, "the vote")
         assert logeion(cluster, "cluster", "voters", "--remove", "3").returncode == 0
-        until(lambda: healthy_nodes(cluster) == [1, 2], 20, "healthy without it")
+        until(lambda: healthy_nodes(cluster) == [1, 2], 60, "healthy without it")

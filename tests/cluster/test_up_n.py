@@ -21,11 +21,10 @@ from typing import Any
 import psutil
 import pytest
 
-from tests.cluster.broker import alive, gone, until
+from tests.cluster.broker import ANSWER_S, STOP_S, alive, gone, until
 
 NODES = 3
 READY_S = 50.0
-STOP_S = 20.0
 SAID = re.compile(r"^logeion \S+ +(\d+) nodes ready in ([\d.]+) s", re.MULTILINE)
 
 
@@ -115,8 +114,7 @@ def several(tmp_path: Path) -> Iterator[Several]:
 def serves(address: str) -> bool:
     host, _, port = address.rpartition(":")
     try:
-        with socket.create_connection((host.strip("[]"), int(port)), 1.0) as sock:
-            sock.settimeout(1.0)
+        with socket.create_connection((host.strip("[]"), int(port)), ANSWER_S) as sock:
             sock.sendall(b"\x00\x00\x00\x0a\x00\x12\x00\x00\x00\x00\x00\x07\xff\xff")
             return len(sock.recv(8)) == 8
     except OSError:
@@ -217,7 +215,7 @@ def test_kill_9_of_the_command_ends_all_in_time(several: Several) -> None:
     assert several.process is not None
     several.process.kill()
     several.process.wait()
-    gone(before, 10.0)
+    gone(before)
 
 
 def test_the_end_of_the_tie_stops_all_nodes(several: Several) -> None:
@@ -240,13 +238,15 @@ def test_a_node_that_is_killed_comes_back_by_itself_at_its_addresses(several: Se
     victim = psutil.Process(second["pid"])
     tree = [victim, *victim.children(recursive=True)] if whole else [victim]
     for process in tree:
-        process.kill()
+        # The death of an earlier victim may have taken this one along.
+        with contextlib.suppress(psutil.NoSuchProcess):
+            process.kill()
     until(lambda: several.details()[1]["pid"] != victim.pid, 40.0, "node 2 again")
     again = several.details()[1]
     assert again["listeners"] == second["listeners"] and again["admin"] == second["admin"]
-    until(lambda: serves(again["listeners"][0]), 10.0, "node 2 serves")
+    until(lambda: serves(again["listeners"][0]), 30.0, "node 2 serves")
     assert [node["pid"] for node in several.details() if node["node"] != 2] == [first["pid"], third["pid"]]
-    assert not [pid for pid in psutil.pids() if _is_zombie_of(pid, several.pid)]
+    until(lambda: not [pid for pid in psutil.pids() if _is_zombie_of(pid, several.pid)], ANSWER_S, "no zombie")
     assert several.stop() == 0
 
 

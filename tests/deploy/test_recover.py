@@ -25,6 +25,8 @@ LOST = ("--lost=2", "--lost=3")
 SETTINGS = """
 [topics]
 configs = { "min.insync.replicas" = "2" }
+[controller]
+session_ms = 3000
 [groups]
 offsets_partitions = 1
 [transactions]
@@ -62,7 +64,11 @@ class Site(Served):
         assert "unhealthy" not in said, said
 
     def logs(self, topic: str) -> set[bytes]:
-        return {(self.folder / f"data-{node}/{topic}-0/{0:020}.log").read_bytes() for node in self.nodes}
+        """The different logs of the nodes; none while a node has yet to make its log."""
+        try:
+            return {(self.folder / f"data-{node}/{topic}-0/{0:020}.log").read_bytes() for node in self.nodes}
+        except FileNotFoundError:
+            return set()
 
 
 @pytest.fixture
@@ -137,7 +143,7 @@ def test_health_names_the_awaited_node_and_then_the_loss_until_it_is_acknowledge
     until(lambda: "orders-0 has no leader: it waits for node 2," in health(site, 1), 30)
     run("cluster", "elect", "--unclean", "orders:0", "-y", "-b", site.listener(1))
     site.start(2)
-    assert "orders-0 may have lost acknowledged records: node 1" in health(site, 1)
+    until(lambda: "orders-0 may have lost acknowledged records: node 1" in health(site, 1), 30)
     assert "acknowledged: orders-0" in run("cluster", "losses", "--acknowledge", "-b", site.bootstrap)
     site.healthy()
     assert "no loss" in run("cluster", "losses", "-b", site.bootstrap)

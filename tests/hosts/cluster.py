@@ -15,7 +15,7 @@ from unittest import mock
 from logeion import certificates
 from tests.cluster.actors import Processes
 from tests.cluster.broker import until
-from tests.cluster.cluster import FIXED, Cluster
+from tests.cluster.cluster import ASK_S, FIXED, Cluster
 from tests.hosts.host import Rack, proc_number
 
 # All time-outs are the defaults. The scrubber comes every few seconds instead of every day.
@@ -67,6 +67,10 @@ class HostCluster(Cluster):
         for host in self.rack.hosts.values():
             host.boot()
         self.wait_healthy(seconds)
+
+    def ask_s(self) -> float:
+        """A host without power or network never answers."""
+        return ASK_S
 
     def root(self) -> int:
         return os.getpid()

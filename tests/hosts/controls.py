@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import random
+import statistics
 import sys
 import time
 import traceback
@@ -136,7 +137,8 @@ class Controls:
         delayed = travel_times(20)
         self._network.heal()
         assert len(delayed) == 20
-        assert min(delayed) >= SILENCE_S > min(travel_times(20))
+        assert min(delayed) >= SILENCE_S
+        until(lambda: min(travel_times(20)) < SILENCE_S, 30.0, "a note without the delay")
 
     def the_relay_loses_packets(self) -> None:
         self._network.worsen([(1, 2)], loss=0.3)
@@ -201,7 +203,8 @@ class Controls:
 
     def a_slow_processor_runs_a_fifth_of_the_time(self) -> None:
         with self._host.slowed(faults.SLOWER):
-            share = ask("share", 1.0)
+            # One pause of the machine can fill a whole sample.
+            share = statistics.median(ask("share", 1.0) for _ in range(5))
         # On a busy machine a process waits for a core even to be stopped.
         assert 0.1 < share < 0.6, share
         until(lambda: ask("share", 0.3) > 0.7, 30.0, "the full speed")

@@ -23,7 +23,7 @@ PACKAGES = {"ip": "iproute2", "mkfs.ext4": "e2fsprogs", "unshare": "util-linux",
 DEVICES = ("/dev/fuse", "/dev/net/tun", "/dev/loop-control")
 # The variable that names the sandbox's folder. Every process of the sandbox inherits it.
 FOLDER = "TEST_HOSTS_FOLDER"
-COMMAND_S, GONE_S = 60.0, 10.0
+COMMAND_S, GONE_S = 60.0, 60.0
 
 
 def run(*command: str | Path, text: str = "", keep: tuple[int, ...] = ()) -> str:

@@ -16,7 +16,8 @@ WITHIN_S = 40.0
 
 @pytest.fixture(scope="module")
 def shared():
-    with testing.cluster(3) as running:
+    # A node that a busy machine holds up is not fenced.
+    with testing.cluster(3, {"controller.session_ms": "3000"}) as running:
         yield running
 
 

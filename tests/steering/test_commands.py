@@ -113,6 +113,10 @@ def test_a_delay_slows_answers_and_ends_by_itself(cluster, run, send):
 def test_a_disconnected_node_drops_its_clients(cluster, run):
     address, _, port = cluster.address(2).rpartition(":")
     with socket.create_connection((address, int(port)), 20) as client:
+        # An answer shows that the gateway has accepted the connection.
+        client.sendall(bytes.fromhex("0000000a 0012 0000 00000001 0000"))  # ApiVersions
+        with client.makefile("rb") as answer:
+            assert answer.read(int.from_bytes(answer.read(4)))
         run("chaos disconnect 2 --yes")
         assert client.recv(1) == b""
 

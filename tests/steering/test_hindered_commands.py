@@ -37,7 +37,11 @@ def test_a_topic_that_is_deleted_while_it_moves_leaves_no_throttle(cluster, run)
         code, _, err = run.attempt(f"cluster reassign old --to {target} --throttle 1kB/s --wait")
         deleting.join()
         assert code == 1 and "deleted during the move" in err
-        assert "1000" not in [one.value for one in client.admin.broker_configs(target) if "throttled" in one.name]
+
+        def rates():
+            return [one.value for one in client.admin.broker_configs(target) if "throttled" in one.name]
+
+        eventually(lambda: "1000" not in rates(), rates)
 
 
 @pytest.mark.parametrize(

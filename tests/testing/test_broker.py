@@ -16,7 +16,7 @@ from kafka import KafkaConsumer
 import logeion.testing
 from logeion.testing import Broker, TopicFactory
 
-LIMIT_S = 10.0
+LIMIT_S = 30.0
 
 
 def left(folder: str) -> list[int]:

@@ -70,7 +70,8 @@ def test_every_face_reads_on_when_the_whole_cluster_was_away(
 
 
 def test_what_an_unclean_leader_has_instead_of_what_was_read_is_read_too(caplog: pytest.LogCaptureFixture) -> None:
-    with logeion.testing.cluster(5) as cluster:
+    # Only the node that is killed may leave the ISR, not one that is held up.
+    with logeion.testing.cluster(5, {"controller.session_ms": "3000", "replica.lag_time_max_ms": "600000"}) as cluster:
         configs = {"unclean.leader.election.enable": "true", "min.insync.replicas": "1"}
         topic = cluster.topic(configs=configs, replication_factor=2)
         settings: dict[str, Any] = {"bootstrap_servers": cluster.bootstrap, "auto_offset_reset": "earliest"}
