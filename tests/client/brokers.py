@@ -21,7 +21,5 @@ def some_broker(folders: pytest.TempPathFactory) -> Iterator[tuple[str, Broker |
     with pytest.MonkeyPatch.context() as patch:
         # Members under KIP-848 hear of a change with their next heartbeat, five seconds later by default.
         patch.setenv("LOGEION_GROUPS__CONSUMER_HEARTBEAT_INTERVAL_MS", "200")
-        # A consumer that closes gives its last commit three seconds, and one fsync may take longer.
-        patch.setenv("LOGEION_STORAGE__FLUSH", "os")
         with running_broker(folders.mktemp("client")) as running:
             yield running.bootstrap, running

@@ -40,7 +40,7 @@ def test_a_killed_node_stays_away_until_it_is_restarted(logeion_cluster: Cluster
 
 
 def test_every_test_begins_with_a_whole_cluster(logeion_cluster: Cluster, logeion_topic: TopicFactory) -> None:
-    logeion_cluster.wait_healthy()
+    logeion_cluster.wait_healthy(0)
     logeion_cluster.pause(1)
     logeion_cluster.kill(2)  # with two away nothing can be decided; what comes after this test must cope
 
@@ -155,7 +155,7 @@ def test_a_failure_brings_log_topics_and_actors_of_the_cluster(pytester: pytest.
             assert False
 
         def test_passes(logeion_cluster):
-            logeion_cluster.wait_healthy()
+            logeion_cluster.wait_healthy(0)
             assert logeion_cluster.nodes == [1, 2, 3]
         """
     )
