@@ -395,7 +395,9 @@ class Connection:
             self.close(f"API {header.api_key} failed: {error}")
             return
         self._task = None
-        exchange.free(exchange.request)
+        # Python 3.11's ``wait_for`` may swallow the cancellation of a closed connection's task.
+        if not self.closed:
+            exchange.free(exchange.request)
         if body is None:
             self.close(f"API {header.api_key} has no answer")
         else:

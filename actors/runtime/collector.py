@@ -38,8 +38,8 @@ PUT_OFF_S, PUT_OFF_BLOCKS = 3_600.0, 8_000_000
 # A walk ends after so many objects, and enters no container of more than ``WIDE`` items.
 WALK_MAX, WIDE = 10_000, 64
 TURN_S = 0.002
-# How often a large process counts its youngest objects.
-COUNT_S = 0.02
+# How often a large process counts its youngest objects while it works, and how soon it notices work.
+COUNT_S, IDLE_COUNT_S = 0.02, 0.25
 
 # Any other object may raise when it is asked for its length: a released view does.
 _CONTAINERS = (dict, list, tuple, set, frozenset, deque, defaultdict, OrderedDict, Counter)
@@ -112,13 +112,13 @@ class Collector:
 
         So work that frees old objects while it makes new ones starts no collection, and the next one takes long.
         """
-        if time.process_time() - worked_s > COUNT_S / 2:
-            worked_s = time.process_time()
-            if len(gc.get_objects(0)) > 2 * YOUNG:
-                gc.collect(1)
+        works = time.process_time() - worked_s > COUNT_S / 4
+        # No other thread may run while the list exists: it could hold a tuple that that thread still has to resize.
+        if works and next(map(len, map(gc.get_objects, (0,)))) > 2 * YOUNG:
+            gc.collect(1)
         self._counting = gc.get_threshold()[2] == NEVER
         if self._counting:
-            self._loop.call_later(COUNT_S, self._count_young, worked_s)
+            self._loop.call_later(COUNT_S if works else IDLE_COUNT_S, self._count_young, time.process_time())
 
     def _look(self) -> None:
         fresh = list(_ended)

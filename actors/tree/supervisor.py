@@ -53,7 +53,7 @@ FIXED = Policy(intensity=10, period_s=30.0)
 # For how many actors the restarts are counted. Beyond that the oldest count is forgotten, and begins at 0 again.
 COUNTED_MAX = 10_000
 # How soon to try again to send what Node did not take, or to accept a connection.
-FLUSH_S = 0.02
+FLUSH_S, FLUSH = 0.02, "flush"
 # The order of stopping; how long a process may do nothing before SIGKILL, and how often that is checked.
 STOP_ORDER = (("gateway",), ("worker", SPARE), ("node",), ("controller",))
 STOP_QUIET_S, STOP_LOOK_S = 3.0, 0.5
@@ -169,7 +169,7 @@ class Supervisor(Actor):
                     self._stop()
                 self._read_sockets()
             elif isinstance(message, WakeupMessage):
-                self._flushing = False
+                self._flushing &= message.payload != FLUSH
                 self._node_end.flush()
                 self._read_sockets()
                 self._start_due()
@@ -183,7 +183,7 @@ class Supervisor(Actor):
                 self.send(sender, os.getpid())
             if (self._node_end.unsent or self._node_end.stuck or self._life.stuck) and not self._flushing:
                 self._flushing = True
-                self.wakeupAfter(timedelta(seconds=FLUSH_S))
+                self.wakeupAfter(timedelta(seconds=FLUSH_S), FLUSH)
         except BaseException as error:
             log.critical("supervisor ends error=%s", error, exc_info=error)
             os._exit(EXIT_CRASH)

@@ -150,3 +150,6 @@ def test_young_objects_do_not_pile_up_while_old_ones_are_freed(monkeypatch):
     assert len(gc.get_objects(0)) > len(new) / 2, "Python itself starts no collection here"
     count(worked_s)
     assert len(gc.get_objects(0)) < collector.YOUNG
+    assert loop.call_later.call_args.args[0] == collector.COUNT_S
+    count(float("inf"))
+    assert loop.call_later.call_args.args[0] == collector.IDLE_COUNT_S
