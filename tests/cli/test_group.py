@@ -99,7 +99,7 @@ def test_the_lag_is_what_a_group_has_before_it(bootstrap: str) -> None:
     with logeion_client.connect(bootstrap) as client:
         client.admin.delete_records("shortened", 0, 90)
         with client.consume("shortened", group="no-position", enable_auto_commit=False) as records:
-            assert records.poll(30) is not None
+            until(lambda: records.poll(0.1) is None and records.assignment, 30, "the assignment")
             (row,) = shown(bootstrap, "group", "describe", "no-position")["partitions"]
             assert (row["committed"], row["start"], row["end"], row["lag"]) == (None, 90, 100, 10)
             assert shown(bootstrap, "group", "lag", "no-position")[0]["lag"] == 10

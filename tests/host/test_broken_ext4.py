@@ -73,6 +73,12 @@ class Ext4(Files):
         """The device takes the files' bytes, but not the journal's."""
         os.truncate(self.image, JOURNAL_AT_MB << 20)
         run("losetup", "--set-capacity", f"/dev/{self.device.name}")
+        # Another program may have synced all file systems a moment ago. The next sync must still need the journal.
+        for path in (*self.root.glob("orders-*/*.log"), *self.root.glob("top/segment")):
+            size = path.stat().st_size
+            with contextlib.suppress(OSError):
+                os.truncate(path, size + 1)
+                os.truncate(path, size)
 
     def lose_journal_unseen(self) -> None:
         """Another program's sync meets the error first."""
