@@ -113,7 +113,7 @@ class Collector:
         So work that frees old objects while it makes new ones starts no collection, and the next one takes long.
         """
         works = time.process_time() - worked_s > COUNT_S / 4
-        # No other thread may run while the list exists: it could hold a tuple that that thread still has to resize.
+        # No other thread may run while the list exists: the list could hold a tuple that is about to be resized.
         if works and next(map(len, map(gc.get_objects, (0,)))) > 2 * YOUNG:
             gc.collect(1)
         self._counting = gc.get_threshold()[2] == NEVER

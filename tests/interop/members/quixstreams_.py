@@ -38,6 +38,8 @@ def main() -> None:
             time.sleep(0.05)
         app.stop()
 
+    # Quix makes its consumer at the first use. Two threads could each make one, and lose the one that has subscribed.
+    app._consumer.assignment()
     threading.Thread(target=listen, daemon=True).start()
     app.run()
     say("closed")
