@@ -47,7 +47,7 @@ class Listener:
     """
 
     def __init__(self, path: Path) -> None:
-        self.stuck = False
+        self.stuck: bool = False
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         self._socket.setblocking(False)
         bind_path(self._socket, path, backlog=8)
