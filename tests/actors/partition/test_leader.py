@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -29,6 +30,7 @@ from logeion.actors.messages import (
 from logeion.actors.partition.actor import PartitionShell
 from logeion.actors.partition.leader import LeaderService
 from logeion.actors.runtime.system import System
+from logeion.log.compaction import is_due
 from logeion.log.config import LogConfig
 from logeion.log.files import Files
 from logeion.log.log import Log
@@ -199,11 +201,18 @@ def keyed(*pairs: tuple[bytes, bytes]) -> bytes:
 UNSYNCED = {"cleanup_policy": "compact", "segment_bytes": "2000", "logeion_flush": "os"}
 
 
+async def until_due(leader: LeaderService) -> None:
+    """Compaction takes only synced segments, and a thread syncs them after the appends are answered."""
+    while leader.log.synced_end < leader.log.active.base or not is_due(leader.log, time.time_ns() // 1_000_000):
+        await asyncio.sleep(0.001)
+
+
 @running
 async def test_appends_are_answered_while_the_log_is_compacted(tmp_path: Path) -> None:
     async with serving(tmp_path, **UNSYNCED) as (leader, lane, ended):
         for n in range(60):
             await lane.request(append(), [keyed((b"key", b"%d" % n))], timeout_s=60)
+        await until_due(leader)
         first = leader.log.segments[0].size
         leader.upkeep.compaction.pacer.turn_s = 0.0  # one step a turn of the loop
         leader.upkeep.compaction.begin()
@@ -223,6 +232,7 @@ async def test_a_leader_that_ends_while_it_compacts_leaves_a_log_that_opens_agai
     async with serving(tmp_path, **UNSYNCED) as (leader, lane, _ended):
         for n in range(100):
             await lane.request(append(), [keyed((b"key", b"%d" % n))], timeout_s=60)
+        await until_due(leader)
         leader.upkeep.compaction.pacer.turn_s = 0.0
         leader.upkeep.compaction.begin()
         await lane.request(append(), [keyed((b"key", b"last"))], timeout_s=60)
