@@ -287,12 +287,15 @@ class Consumer:
             self._raise_trouble()
             found = []
             for position in self._positions.values():
-                if not position.batches or position.paused or position.tp in self.held:
+                if position.paused or position.tp in self.held:
                     continue
-                records, freed = position.take()
-                self._buffered -= freed
-                if records:
-                    found.append((position, records))
+                # An answer may hold only markers or aborted records. Nothing announces the answers behind it again.
+                while position.batches:
+                    records, freed = position.take()
+                    self._buffered -= freed
+                    if records:
+                        found.append((position, records))
+                        break
             if found:
                 self._wanted.set()
                 return found

@@ -278,6 +278,26 @@ def test_what_an_aborted_transaction_wrote_is_left_out_if_asked_for(level: str) 
     run(work())
 
 
+@pytest.mark.parametrize("empty", [1, 3])
+def test_records_that_were_fetched_behind_answers_without_records_are_handed_out(empty: int) -> None:
+    async def work() -> None:
+        cluster = FakeCluster(a=1)
+        async with reader(cluster, isolation_level="read_committed") as records:
+            position = records.reader.at(A0)
+            assert position is not None
+            for producer in range(empty):
+                cluster.aborted.setdefault(A0, []).append((producer, cluster.end(A0)))
+                transactional(cluster, producer, [b"lost"])
+                ended(cluster, producer, commit=False)
+                await until(lambda: position.next_fetch == cluster.end(A0))
+            cluster.write("a", 0, [b"kept"])
+            await until(lambda: position.next_fetch == cluster.end(A0))
+            await records.fill(1)
+            assert [one.value for one in records.ready_batch(9)] == [b"kept"]
+
+    run(work())
+
+
 def test_max_poll_records_is_what_a_batch_holds_by_itself() -> None:
     async def work() -> None:
         cluster = FakeCluster(a=1)
