@@ -167,15 +167,16 @@ class Cluster:
         node: int | None = None,
         timeout_s: float | None = None,
         purpose: str = "",
+        by_id: bool = False,
     ) -> Struct:
         """The answer to one request to this node, or to any node that answers. Does not retry.
 
         A request that the broker may answer late (a waiting fetch, a join) names its ``purpose`` and gets its own
-        connection. Brokers answer each connection in order, so a produce request would have to wait behind it. Raises
-        what ``Connection.request`` raises.
+        connection. Brokers answer each connection in order, so a produce request would have to wait behind it. See
+        ``Connection.request`` for ``by_id`` and for what is raised.
         """
         connection = await (self.any_connection() if node is None else self.connection(node, purpose))
-        return await connection.request(api_key, body, timeout_s=timeout_s or self.request_timeout_s)
+        return await connection.request(api_key, body, timeout_s=timeout_s or self.request_timeout_s, by_id=by_id)
 
     async def refresh(self, topics: Iterable[str] | None = None, *, auto_create: bool = False) -> None:
         """Refreshes the metadata of the brokers and these topics (None: all). Equal concurrent calls share a request.

@@ -40,9 +40,8 @@ SCRATCH = 256 * 1024
 # after 3 s of silence, then every 2 s, and gives up after 15 questions. TCP_KEEPALIVE is macOS's name for TCP_KEEPIDLE.
 KEEPALIVE = {"TCP_KEEPIDLE": 3, "TCP_KEEPALIVE": 3, "TCP_KEEPINTVL": 2, "TCP_KEEPCNT": 15}
 
-# The newest versions used of these APIs. Later versions identify topics by id only; this client uses names, which every
-# broker accepts.
-NEWEST_USED = {0: 12, 1: 12, 8: 9, 9: 9}
+# The last versions of these APIs that identify topics by name. The next one has only ids, and is used on request.
+LAST_BY_NAME = {0: 12, 1: 12, 8: 9, 9: 9}
 
 # From these versions on a throttled answer comes at once, and the client has to wait (KIP-219). In older versions the
 # broker has waited itself. APIs that are not listed are newer than KIP-219.
@@ -90,6 +89,7 @@ class Connection(asyncio.BufferedProtocol):
         self.client_id = client_id
         self.closed: bool = False
         self.versions: dict[int, int] = {}
+        self._takes_ids: set[int] = set()  # the APIs in which the broker identifies topics by id, too
         self._loop = asyncio.get_running_loop()
         self._transport: asyncio.Transport | None = None
         self._socket: asyncio.Transport | None = None  # the same transport, or the one below TLS
@@ -158,12 +158,17 @@ class Connection(asyncio.BufferedProtocol):
             raise
         return connection
 
-    async def request(self, api_key: int, body: Struct, *, timeout_s: float) -> Struct:
+    async def request(self, api_key: int, body: Struct, *, timeout_s: float, by_id: bool = False) -> Struct:
         """The answer to this request, in the newest version that both sides support.
+
+        ``by_id`` says that each topic in the request has its id beside its name. If the broker takes ids, only they are
+        sent, and the answer has no names.
 
         Raises UnsupportedVersionError, ConnectionLostError, DeadlineError, WireError. The caller has to check the error
         codes inside the answer.
         """
+        if by_id and api_key in self._takes_ids:
+            return await self._send(api_key, LAST_BY_NAME[api_key] + 1, body, timeout_s)
         return await self.send(api_key, body, timeout_s=timeout_s)
 
     def send(
@@ -513,9 +518,11 @@ class Connection(asyncio.BufferedProtocol):
             ours = APIS.get(theirs.api_key)
             if ours is None:
                 continue
-            newest = min(ours.max_version, theirs.max_version, NEWEST_USED.get(ours.key, ours.max_version))
+            newest = min(ours.max_version, theirs.max_version, LAST_BY_NAME.get(ours.key, ours.max_version))
             if newest >= max(ours.min_version, theirs.min_version):
                 self.versions[ours.key] = newest
+            if ours.key in LAST_BY_NAME and theirs.min_version <= LAST_BY_NAME[ours.key] + 1 <= theirs.max_version:
+                self._takes_ids.add(ours.key)
 
 
 def _said(cause: OSError) -> str:

@@ -32,7 +32,7 @@ from .errors import ClosedError, refusal
 from .fetch_session import FetchSession
 from .forks import watch
 from .pace import Troubles
-from .positions import Position, Start, TopicPartition
+from .positions import Position, Start, TopicPartition, are_ids
 from .resets import EARLIEST as EARLIEST
 from .resets import LATEST as LATEST
 from .resets import Resets
@@ -282,7 +282,7 @@ class Consumer:
             if idle and self._resets.ready:
                 for before, anew in self._resets.take():
                     if not before.gone:
-                        anew.committed = before.committed
+                        anew.committed = -1 if before.remade else before.committed
                         self._put(anew)
             self._raise_trouble()
             found = []
@@ -431,7 +431,10 @@ class Consumer:
         most = self._max_partition_fetch_bytes
         wanted = {tp: (offset, most, position.leader_epoch) for tp, (position, offset) in asked.items()}
         session = self._sessions.setdefault(node, FetchSession())
-        ask = session.ask(wanted)
+        # By name, an offset of a deleted topic would be looked up in the next topic of that name.
+        names = {position.topic_id: position.tp.topic for position in positions}
+        by_id = are_ids(names)
+        ask = session.ask(wanted, {name: topic_id for topic_id, name in names.items()} if by_id else None)
         request = FetchRequest(
             max_wait_ms=self._fetch_max_wait_ms,
             min_bytes=self._fetch_min_bytes,
@@ -444,10 +447,10 @@ class Consumer:
         )
         timeout_s = self._cluster.request_timeout_s + self._fetch_max_wait_ms / 1000
         try:
-            answer = cast(
-                FetchResponse,
-                await self._cluster.call(FETCH, request, node=node, timeout_s=timeout_s, purpose=self._purpose),
+            answered = await self._cluster.call(
+                FETCH, request, node=node, timeout_s=timeout_s, purpose=self._purpose, by_id=by_id
             )
+            answer = cast(FetchResponse, answered)
             if not session.answered(answer.error_code, answer.session_id):
                 return
             if answer.error_code:
@@ -458,8 +461,9 @@ class Consumer:
             return
         trouble: KafkaError | None = None
         for topic_answer in answer.responses:
+            topic = topic_answer.topic or names.get(topic_answer.topic_id, "")
             for entry in topic_answer.partitions:
-                tp = TopicPartition(topic_answer.topic, entry.partition_index)
+                tp = TopicPartition(topic, entry.partition_index)
                 if tp not in asked:
                     continue
                 position, offset = asked[tp]

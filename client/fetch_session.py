@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from logeion.wire.apis import FetchPartition, FetchTopic, ForgottenTopic
 from logeion.wire.errors import FetchSessionIdNotFoundError, InvalidFetchSessionEpochError
+from logeion.wire.fields import ZERO_UUID
 
 from .positions import TopicPartition
 
@@ -34,9 +35,18 @@ class FetchSession:
         self.session_id: int = 0
         self.epoch: int = FIRST_EPOCH
         self._known: dict[TopicPartition, tuple[int, int, int]] = {}
+        self._ids: Mapping[str, str] = {}
 
-    def ask(self, wanted: Mapping[TopicPartition, tuple[int, int, int]]) -> Asked:
-        """The fields of the next request. ``wanted`` maps each partition to (offset, most bytes, leader epoch)."""
+    def ask(self, wanted: Mapping[TopicPartition, tuple[int, int, int]], ids: Mapping[str, str] | None = None) -> Asked:
+        """The fields of the next request. ``wanted`` maps each partition to (offset, most bytes, leader epoch).
+
+        ``ids`` has the id of every wanted topic, by name; without it the request has only names. A new session begins
+        if the broker knows a topic in another way: by name, or by the id of a deleted topic.
+        """
+        ids, before = ids or {}, self._ids
+        if bool(ids) != bool(before) or any(before.get(name, one) != one for name, one in ids.items()):
+            self.broken()
+        self._ids = ids
         changed, gone = dict(wanted), set[TopicPartition]()
         if self.epoch != FIRST_EPOCH:
             changed = {tp: what for tp, what in wanted.items() if self._known.get(tp) != what}
@@ -55,8 +65,8 @@ class FetchSession:
         return Asked(
             self.session_id,
             self.epoch,
-            [FetchTopic(topic=name, partitions=rows) for name, rows in topics.items()],
-            [ForgottenTopic(topic=name, partitions=rows) for name, rows in forgotten.items()],
+            [FetchTopic(name, ids.get(name, ZERO_UUID), rows) for name, rows in topics.items()],
+            [ForgottenTopic(name, before.get(name, ZERO_UUID), rows) for name, rows in forgotten.items()],
         )
 
     def answered(self, code: int, session_id: int) -> bool:

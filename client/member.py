@@ -31,7 +31,7 @@ from logeion.wire.errors import (
     UnstableOffsetCommitError,
     for_code,
 )
-from logeion.wire.fields import Struct
+from logeion.wire.fields import ZERO_UUID, Struct
 
 from . import clock
 from .classic_membership import ClassicMembership
@@ -41,7 +41,7 @@ from .consumer_membership import ConsumerMembership
 from .errors import ClientError
 from .groups import CommittedOffset, Groups
 from .metadata import TopicInfo
-from .positions import Position, TopicPartition
+from .positions import Position, TopicPartition, are_ids
 from .retries import advise, backoff_s
 
 OFFSET_COMMIT = 8
@@ -188,9 +188,12 @@ class GroupMember(abc.ABC):
     ) -> None:
         """Commits these offsets, whether the records before them are finished or not. Raises KafkaError.
 
-        ``epochs`` are the leader epochs of the records before the offsets, where known.
+        ``epochs`` are the leader epochs of the records before the offsets, where known. An offset belongs to the topic
+        that is being read at the call. It is dropped if another topic has taken that name, as the old topic's committed
+        offsets are.
         """
-        topics: dict[str, list[OffsetCommitRequestPartition]] = {}
+        known = self._cluster.metadata
+        topics: dict[tuple[str, str], list[OffsetCommitRequestPartition]] = {}  # by name and id; "": not known
         for tp, offset in news.items():
             entry = OffsetCommitRequestPartition(
                 partition_index=tp.partition,
@@ -198,25 +201,17 @@ class GroupMember(abc.ABC):
                 committed_leader_epoch=-1 if epochs is None else epochs.get(tp, -1),
                 committed_metadata=metadata.get(tp, ""),
             )
-            topics.setdefault(tp.topic, []).append(entry)
+            position = self._consumer.at(tp)
+            topics.setdefault((tp.topic, "" if position is None else position.topic_id), []).append(entry)
 
         async def ask() -> None:
-            # A new request for each attempt: the member epoch may have changed.
-            request = OffsetCommitRequest(
-                group_id=self._membership.group,
-                generation_id_or_member_epoch=self._membership.generation,
-                member_id=self._membership.member_id,
-                group_instance_id=self._membership.instance_id,
-                topics=[OffsetCommitRequestTopic(name=name, partitions=rows) for name, rows in topics.items()],
-            )
-            answer = cast(OffsetCommitResponse, await self._ask(OFFSET_COMMIT, request))
-            for topic in answer.topics:
-                for one in topic.partitions:
-                    if one.error_code:
-                        error = for_code(one.error_code)(f"commit of {topic.name}[{one.partition_index}]")
-                        if self._membership_moved(error):
-                            self._coordinator = None
-                        raise error
+            # Decided for each attempt: the topic may be gone by now.
+            doubtful = [(name, its_id) for name, its_id in topics if its_id and not known.is_still(name, its_id)]
+            if valid := {key: rows for key, rows in topics.items() if key not in doubtful}:
+                await self._commit_once(valid)
+            for name, topic_id in doubtful:
+                if (await self._cluster.topic(name)).topic_id == topic_id:
+                    raise UnknownTopicOrPartitionError(f"commit of {name}: a broker did not know the topic")
 
         what = f"a commit of group {self._membership.group!r}"
         try:
@@ -224,6 +219,29 @@ class GroupMember(abc.ABC):
         except StaleMemberEpochError:
             await self._beat()
             await self._cluster.retrying(ask, what=what, deadline_s=deadline_s)
+
+    async def _commit_once(self, topics: Mapping[tuple[str, str], list[OffsetCommitRequestPartition]]) -> None:
+        """Sends one commit, with the current member epoch. ``topics`` are by name and id. Raises KafkaError."""
+        names = {topic_id: name for name, topic_id in topics}
+        request = OffsetCommitRequest(
+            group_id=self._membership.group,
+            generation_id_or_member_epoch=self._membership.generation,
+            member_id=self._membership.member_id,
+            group_instance_id=self._membership.instance_id,
+            topics=[
+                OffsetCommitRequestTopic(name=name, topic_id=topic_id or ZERO_UUID, partitions=rows)
+                for (name, topic_id), rows in topics.items()
+            ],
+        )
+        answer = cast(OffsetCommitResponse, await self._ask(OFFSET_COMMIT, request, by_id=are_ids(names)))
+        for topic in answer.topics:
+            for one in topic.partitions:
+                if one.error_code:
+                    name = topic.name or names.get(topic.topic_id, topic.topic_id)
+                    error = for_code(one.error_code)(f"commit of {name}[{one.partition_index}]")
+                    if self._membership_moved(error):
+                        self._coordinator = None
+                    raise error
 
     def _membership_moved(self, error: KafkaError) -> bool:
         return error.name in ("NOT_COORDINATOR", "COORDINATOR_NOT_AVAILABLE")
@@ -480,12 +498,14 @@ class GroupMember(abc.ABC):
             if inspect.isawaitable(told):
                 await told
 
-    async def _ask(self, api_key: int, request: Struct, timeout_s: float | None = None) -> Struct:
+    async def _ask(
+        self, api_key: int, request: Struct, timeout_s: float | None = None, *, by_id: bool = False
+    ) -> Struct:
         if self._coordinator is None:
             self._coordinator = await self._groups.coordinator(self._membership.group)
         try:
             return await self._cluster.call(
-                api_key, request, node=self._coordinator, timeout_s=timeout_s, purpose=self._purpose
+                api_key, request, node=self._coordinator, timeout_s=timeout_s, purpose=self._purpose, by_id=by_id
             )
         except ClientError:
             self._coordinator = None  # the coordinator may be gone: the next request looks it up again

@@ -10,6 +10,7 @@ import msgspec
 
 from logeion.wire.batch import BatchHeader, iter_headers, verify_crc
 from logeion.wire.errors import CorruptMessageError, LogeionError
+from logeion.wire.fields import ZERO_UUID
 from logeion.wire.records import Record, batch_records
 
 RECORDS_BYTES_MAX = 256 * 1024 * 1024
@@ -41,6 +42,11 @@ def by_topic(partitions: Iterable[tuple[str, int]]) -> dict[str, list[int]]:
     for topic, partition in partitions:
         found.setdefault(topic, []).append(partition)
     return found
+
+
+def are_ids(topic_ids: Iterable[str]) -> bool:
+    """Whether a request can identify its topics by these ids: each is known, and the broker has given one."""
+    return all(one not in ("", ZERO_UUID) for one in topic_ids)
 
 
 class Position:

@@ -45,13 +45,13 @@ from logeion.wire.apis import (
     SyncGroupResponse,
 )
 from logeion.wire.errors import UnknownTopicOrPartitionError
-from logeion.wire.fields import Struct
+from logeion.wire.fields import ZERO_UUID, Struct
 from logeion.wire.records import Record, build_batch
 
 FETCH, LIST_OFFSETS, OFFSET_COMMIT, OFFSET_FETCH, FIND_COORDINATOR = 1, 2, 8, 9, 10
 JOIN_GROUP, HEARTBEAT, LEAVE_GROUP, SYNC_GROUP = 11, 12, 13, 14
 OFFSET_FOR_LEADER_EPOCH = 23
-OUT_OF_RANGE, FENCED, UNKNOWN_EPOCH = 1, 74, 75
+OUT_OF_RANGE, FENCED, UNKNOWN_EPOCH, UNKNOWN_ID = 1, 74, 75, 100
 
 
 class FakeCluster(Cluster):
@@ -72,6 +72,7 @@ class FakeCluster(Cluster):
         self.epoch = 1
         self.epochs: dict[TopicPartition, list[tuple[int, int]]] = {}  # (first offset, leader epoch)
         self.ids: dict[str, str] = {}
+        self.takes_ids = True  # False: an old broker, whose fetches and commits have only the names of topics
         self.generation = 0
         self.codes: dict[int, list[int]] = {}
         self.asked: list[tuple[int, int | None]] = []
@@ -129,20 +130,28 @@ class FakeCluster(Cluster):
         self.metadata.apply(MetadataResponse(brokers=brokers, topics=rows), everything=topics is None)
 
     async def call(
-        self, api_key: int, body: Struct, *, node: int | None = None, timeout_s: float | None = None, purpose: str = ""
+        self,
+        api_key: int,
+        body: Struct,
+        *,
+        node: int | None = None,
+        timeout_s: float | None = None,
+        purpose: str = "",
+        by_id: bool = False,
     ) -> Struct:
         self.asked.append((api_key, node))
         await asyncio.sleep(0)
         if self.before is not None:
             await self.before(api_key, node)
         request = cast(Any, body)
+        by_id = by_id and self.takes_ids
         match api_key:
             case 1:
-                return await self._fetch(request)
+                return await self._fetch(request, by_id)
             case 2:
                 return self._offsets(request)
             case 8:
-                return self._commit(request)
+                return self._commit(request, by_id)
             case 9:
                 return self._committed(request)
             case 10:
@@ -160,9 +169,13 @@ class FakeCluster(Cluster):
                 return self._epoch_ends(request)
         raise AssertionError(f"nobody expected request {api_key}")
 
-    async def _fetch(self, request: FetchRequest) -> FetchResponse:
+    def _is_gone(self, name: str, topic_id: str) -> bool:
+        return name not in self.counts or topic_id != self.ids.get(name, name.ljust(32))
+
+    async def _fetch(self, request: FetchRequest, by_id: bool) -> FetchResponse:
         answers = []
         for topic in request.topics:
+            named: dict[str, Any] = {"topic_id": topic.topic_id} if by_id else {"topic": topic.topic}
             for one in topic.partitions:
                 tp = TopicPartition(topic.topic, one.partition)
                 code = self.refusals.get(tp, 0)
@@ -170,6 +183,8 @@ class FakeCluster(Cluster):
                     code = OUT_OF_RANGE
                 if 0 <= one.current_leader_epoch != self.epoch:
                     code = FENCED if one.current_leader_epoch < self.epoch else UNKNOWN_EPOCH
+                if by_id and self._is_gone(topic.topic, topic.topic_id):
+                    code = UNKNOWN_ID
                 records = b"".join(batch for end, batch in self.logs.get(tp, ()) if end > one.fetch_offset)
                 if code or records:
                     aborted = self.aborted.get(tp, ())
@@ -181,7 +196,7 @@ class FakeCluster(Cluster):
                         aborted_transactions=gone,
                         records=None if code else memoryview(records),
                     )
-                    answers.append(FetchableTopicResponse(topic=tp.topic, partitions=[data]))
+                    answers.append(FetchableTopicResponse(partitions=[data], **named))
         if not answers:
             await asyncio.sleep(0.01)
         return FetchResponse(responses=answers)
@@ -197,9 +212,11 @@ class FakeCluster(Cluster):
             rows.append(ListOffsetsTopicResponse(name=topic.name, partitions=entries))
         return ListOffsetsResponse(topics=rows)
 
-    def _commit(self, request: OffsetCommitRequest) -> OffsetCommitResponse:
+    def _commit(self, request: OffsetCommitRequest, by_id: bool) -> OffsetCommitResponse:
         codes = self.codes.get(OFFSET_COMMIT)
         code = codes.pop(0) if codes else 0
+        if by_id and any(self._is_gone(topic.name, topic.topic_id) for topic in request.topics):
+            code = UNKNOWN_ID
         news = {
             TopicPartition(topic.name, one.partition_index): one.committed_offset
             for topic in request.topics
@@ -216,7 +233,8 @@ class FakeCluster(Cluster):
         return OffsetCommitResponse(
             topics=[
                 OffsetCommitResponseTopic(
-                    name=topic.name,
+                    name="" if by_id else topic.name,
+                    topic_id=topic.topic_id if by_id else ZERO_UUID,
                     partitions=[
                         OffsetCommitResponsePartition(partition_index=one.partition_index, error_code=code)
                         for one in topic.partitions

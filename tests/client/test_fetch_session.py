@@ -39,6 +39,15 @@ def test_the_first_fetch_says_everything_and_the_next_only_what_changed() -> Non
     assert ask.session_epoch == 2 and named(ask) == {} and forgotten(ask) == {B, C}
 
 
+def test_a_session_names_its_topics_in_one_way_and_ends_with_the_id_of_one() -> None:
+    session = FetchSession()
+    for ids, epoch in ((None, 0), ({"t": "1", "u": "2"}, 0), ({"t": "1", "u": "2"}, 1), ({"t": "3", "u": "2"}, 0)):
+        ask = session.ask({A: (5, 100, 1), C: (0, 100, 1)}, ids)
+        assert ask.session_epoch == epoch and session.answered(0, 77)
+    assert [one.topic_id for one in ask.topics] == ["3", "2"]
+    assert [one.topic_id for one in session.ask({A: (5, 100, 1)}, {"t": "3"}).forgotten] == ["2"]
+
+
 def test_without_sessions_every_fetch_says_everything() -> None:
     session = FetchSession()
     for _ in range(3):

@@ -13,10 +13,10 @@ from logeion.client.positions import Position, Start, TopicPartition
 from logeion.client.subscriber import Subscriber
 from logeion.errors import OffsetOutOfRangeError
 from tests import waiting_clock
-from tests.client.fakes import FETCH, HEARTBEAT, OFFSET_FETCH, OFFSET_FOR_LEADER_EPOCH, FakeCluster
+from tests.client.fakes import FETCH, HEARTBEAT, OFFSET_COMMIT, OFFSET_FETCH, OFFSET_FOR_LEADER_EPOCH, FakeCluster
 from tests.client.test_reading import A0, reader, run, until
 
-UNSTABLE = 88
+UNKNOWN_TOPIC, UNSTABLE = 3, 88
 
 
 async def take(records: Subscriber[Any, Any], count: int) -> list[bytes]:
@@ -246,6 +246,44 @@ def test_what_was_finished_of_a_deleted_topic_is_not_committed_for_the_next_one_
         assert cluster.committed == {}
         async with reader(cluster, group_id="g") as records:
             assert await take(records, 2) == [b"new 0", b"new 1"]
+
+    run(work())
+
+
+@pytest.mark.parametrize("takes_ids", [True, False])
+def test_a_commit_is_not_repeated_for_the_next_topic_of_that_name(takes_ids: bool) -> None:
+    async def work() -> None:
+        cluster = cluster_of([b"old 0", b"old 1"])
+        cluster.takes_ids = takes_ids
+
+        async def before(api_key: int, _: int | None) -> None:
+            if api_key == OFFSET_COMMIT and not cluster.ids:
+                cluster.codes[OFFSET_COMMIT] = [UNKNOWN_TOPIC]
+                cluster.make_again("a", 1)
+
+        async with reader(cluster, group_id="g", auto_commit_interval_ms=60_000) as records:
+            await take(records, 2)
+            cluster.before = before
+            await records.commit()
+            assert cluster.committed == {}
+
+    run(work())
+
+
+def test_a_commit_that_reached_the_next_topic_of_that_name_on_an_old_broker_is_taken_back() -> None:
+    async def work() -> None:
+        cluster = cluster_of()
+        cluster.takes_ids = False
+        async with reader(cluster, group_id="g", auto_offset_reset="latest", auto_commit_interval_ms=60_000) as records:
+            await until(lambda: bool(records.assignment))
+            await records.commit()
+            cluster.write("a", 0, [b"old 0", b"old 1"])
+            await take(records, 2)
+            cluster.make_again("a", 1)
+            cluster.committed[A0] = 2  # by a commit whose answer has not come
+            await cluster.refresh(["a"])
+            await records.fill(1)
+        assert cluster.committed == {A0: 0}
 
     run(work())
 

@@ -17,7 +17,8 @@ WITHIN_S = 40.0
 PROTOCOLS = {"alone": None, "classic": {}, "kip848": {"group_protocol": "consumer"}}
 
 
-def until(condition: Callable[[], object], what: str) -> None:
+def until(condition: Callable[[], object], what: object) -> None:
+    """``what`` is shown as it is at the deadline."""
     deadline = time.monotonic() + WITHIN_S
     while not condition():
         assert time.monotonic() < deadline, what
@@ -63,16 +64,43 @@ def test_a_topic_that_is_deleted_and_made_again_is_read_on_without_a_gap(
         until(lambda: reading.consumer.assignment, "no partition assigned")
         old = [b"old %d" % number for number in range(5)]
         write(client, topic, 0, old)
-        until(lambda: len(reading.seen) == 5, f"only {reading.seen}")
+        until(lambda: len(reading.seen) == 5, reading.seen)
         client.admin.delete_topic(topic)
         client.admin.create_topic(topic, partitions=1)
         new = [b"new %d" % number for number in range(8)]
         write(client, topic, 0, new)
-        until(lambda: len(reading.seen) >= 13, f"only {reading.seen}")
+        until(lambda: len(reading.seen) >= 13, reading.seen)
         assert reading.seen == old + new
     finally:
         reading.consumer.close()
         reading.join()
+
+
+@pytest.mark.parametrize("count", [3, 8])
+@pytest.mark.parametrize("commit", [False, True])
+def test_a_reader_that_missed_the_deletion_uses_no_offset_of_the_old_topic(
+    bootstrap: str, client: logeion.Client, count: int, commit: bool
+) -> None:
+    topic = f"reader-{uuid.uuid4().hex[:8]}"
+    client.admin.create_topic(topic, partitions=1)
+    settings: dict[str, Any] = {"group_id": topic, "enable_auto_commit": False, "fetch_max_wait_ms": 1}
+    # It has a client of its own, so it learns nothing about the topic while it is paused.
+    with logeion.Consumer(topic, bootstrap_servers=bootstrap, auto_offset_reset="latest", **settings) as consumer:
+        until(lambda: consumer.assignment, "no partition assigned")
+        write(client, topic, 0, [b"old"] * 5)
+        assert all(consumer.poll(WITHIN_S) for _ in range(5))
+        consumer.pause()
+        time.sleep(0.1)  # nothing may happen: no fetch waits at the broker any more
+        client.admin.delete_topic(topic)
+        client.admin.create_topic(topic, partitions=1)
+        write(client, topic, 0, [b"new"] * count)
+        if commit:
+            consumer.commit()
+            assert consumer.committed() == {}
+        consumer.resume()
+        for offset in range(count):
+            record = consumer.poll(WITHIN_S)
+            assert record is not None and (record.offset, record.value) == (offset, b"new")
 
 
 def test_positions_that_an_open_transaction_commits_are_waited_for(bootstrap: str, client: logeion.Client) -> None:
@@ -93,7 +121,7 @@ def test_positions_that_an_open_transaction_commits_are_waited_for(bootstrap: st
         until(lambda: time.monotonic() > time_of_beats, "time stands still")
         assert reading.seen == [], "what is not settled is no position"
         producer.commit_transaction(20)
-        until(lambda: len(reading.seen) == 2, f"only {reading.seen}")
+        until(lambda: len(reading.seen) == 2, reading.seen)
         assert reading.seen == [b"3", b"4"]
     finally:
         reading.consumer.close()
