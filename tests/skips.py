@@ -15,7 +15,6 @@ import pytest
 ALLOWED = (
     # What a kernel or a file system may deny.
     ("tests/actors/lanes/test_cluster_port.py::", "this kernel has no IPv6"),
-    ("tests/actors/storage/test_cold.py::", "this file system keeps its pages"),
     ("tests/hosts/test_hosts.py::", "test hosts need namespaces, veth, routing rules, TUN, FUSE and loop devices"),
     ("tests/log/test_files.py::", "no ext4 here"),
     # test_tansu.py runs the client's tests once more, against another broker. On Logeion none of them skips.

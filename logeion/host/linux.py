@@ -373,7 +373,8 @@ def write_pieces(fd: int, pieces: Sequence[bytes | bytearray | memoryview], at: 
 def is_cached(fd: int, position: int, size: int) -> bool:
     """Whether these bytes are in the page cache; True where that cannot be told.
 
-    Reads one byte in each readahead window, which takes a microsecond and touches no disk.
+    Reads one byte in each readahead window, and never waits for the disk. A byte that is missing makes the kernel begin
+    to read ahead, though. So a quick disk can turn the answer into True during the call, or soon after a False.
     """
     if _preadv2 is None:
         return True

@@ -96,6 +96,19 @@ def test_a_file_system_that_cannot_be_probed_counts_as_cached(linux: ModuleType)
         assert linux.is_cached(file.fileno(), 0, 1)
 
 
+def test_a_range_is_not_cached_if_its_last_byte_would_be_waited_for(
+    linux: ModuleType, fd: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def read(_fd: int, _vector: object, _count: int, at: ctypes.c_int64, flags: int) -> int:
+        assert flags == linux.RWF_NOWAIT
+        ctypes.set_errno(errno.EAGAIN)
+        return 1 if at.value < 3 * linux.WINDOW else -1
+
+    monkeypatch.setattr(linux, "_preadv2", read)
+    assert linux.is_cached(fd, 0, 3 * linux.WINDOW)
+    assert not linux.is_cached(fd, 1, 3 * linux.WINDOW)
+
+
 def test_memory_is_given_back_with_and_without_glibc(linux: ModuleType, monkeypatch: pytest.MonkeyPatch) -> None:
     linux.give_back_memory()
     monkeypatch.setattr(linux, "_libc", object())
