@@ -7,17 +7,19 @@ import contextlib
 import json
 import os
 import shutil
+import signal
 import socket
 import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
 from logeion.client import clock
 from logeion.console import tokens
+from logeion.host import descendants, living
 from logeion.wire.errors import LogeionError
 
 from .faults import Control, Faults
@@ -63,12 +65,13 @@ class Running(Kafka, abc.ABC):
         self._end_up()
 
     def _end_up(self) -> None:
+        tree = _tree(self._up)
         if self._up is not None:
             self._up.terminate()
         if self._tie >= 0:
             os.close(self._tie)
             self._tie = -1
-        self._await_end(self._up)
+        self._await_end(self._up, tree)
         self._up = None
 
     def log_text(self, since: int = 0) -> str:
@@ -128,14 +131,29 @@ class Running(Kafka, abc.ABC):
         details: dict[str, Any] = json.loads(self._ready.with_name("ready.json").read_text())
         return details
 
-    def _await_end(self, process: subprocess.Popen[bytes] | None) -> None:
+    def _await_end(self, process: subprocess.Popen[bytes] | None, tree: Iterable[int] = ()) -> None:
+        """Waits for the end of this process and of those in ``tree``. Kills what still runs after STOP_S."""
         if process is None:
             return
+        left, kill_at = set(tree), clock.now() + STOP_S
         try:
             process.wait(STOP_S)
         except subprocess.TimeoutExpired:
+            left |= _tree(process)
             process.kill()
             process.wait()
+        # A killed process still finishes the write that it is in, so it is waited for, too.
+        while (left := living(left)) and clock.now() < kill_at + READY_S:
+            if clock.now() >= kill_at:
+                for pid in left:
+                    with contextlib.suppress(ProcessLookupError):
+                        os.kill(pid, signal.SIGKILL)
+            time.sleep(POLL_S)
+
+
+def _tree(process: subprocess.Popen[bytes] | None) -> set[int]:
+    """This process and all below it. They can only be found while it runs."""
+    return set() if process is None or process.poll() is not None else set(descendants([process.pid]))
 
 
 class Broker(Running):

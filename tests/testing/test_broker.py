@@ -14,7 +14,8 @@ import pytest
 from kafka import KafkaConsumer
 
 import logeion.testing
-from logeion.testing import Broker, TopicFactory
+from logeion.host import living
+from logeion.testing import Broker, TopicFactory, running
 
 LIMIT_S = 30.0
 
@@ -75,6 +76,22 @@ def test_a_broker_for_unittest_leaves_no_file_and_no_process() -> None:
         assert left(str(folder))
     assert not folder.exists()
     assert left(str(folder)) == []
+
+
+def test_a_stop_that_has_to_kill_returns_when_the_children_have_ended_too(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(running, "STOP_S", 0.2)
+    broker = Broker(tmp_path)
+    # In place of ``logeion up``: a process that does not shut down, with a child that outlives it.
+    script = "trap '' TERM; sleep 60 & echo $!; wait"
+    with subprocess.Popen(["sh", "-c", script], stdout=subprocess.PIPE) as broker._up:
+        assert broker._up.stdout is not None
+        child = int(broker._up.stdout.readline())
+        broker.stop()
+    for pid in (alive := living({child})):
+        os.kill(pid, signal.SIGKILL)
+    assert not alive
 
 
 def test_a_broker_that_cannot_start_says_why() -> None:
