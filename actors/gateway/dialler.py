@@ -27,6 +27,7 @@ from ..messages import (
     PartitionWanted,
     ResumeAppends,
     VerifyTransaction,
+    WatchEnded,
     leader_socket,
 )
 from ..metadata import Key, MetadataRecord, PartitionChanged
@@ -141,7 +142,7 @@ class Dialler:
                 self._give_up(key)
                 link = self._gateway.links.get(key)
                 if link is not None:
-                    link.stopped()
+                    link.source.unreachable()
                 if key in self._wanted:
                     self._hurry(key)
             if message.cause:
@@ -220,7 +221,9 @@ class Dialler:
         if link is None or link.lane is not lane:
             return
         if isinstance(message, Advanced):
-            link.learn(message)
+            link.source.learn(message)
+        elif isinstance(message, WatchEnded):
+            link.source.unwatched()
         elif isinstance(message, VerifyTransaction):
             verify(link, lane, request, message)
         elif isinstance(message, HoldAppends):

@@ -1,9 +1,8 @@
-"""Fetch (1): segment files are read here and leave by ``sendfile``; at the tail a fetch is parked.
+"""Fetch (1): the newest batches come from memory, others from segment files by ``sendfile``; at the end a fetch waits.
 
-Each attempt reads all that was committed when it began from the leader's state file (``Link.look``), without a request
-to the leader. A fetch that finds too little waits until ``min_bytes`` are there or ``max_wait_ms`` is over; for that,
-each partition's leader is asked once to tell of new records. An offset beyond the known end is refused only after the
-leader has said how far its log reaches.
+Each attempt reads all that was committed when it began, as a rule without a request to the leader (``sources``). A
+fetch that finds too little sleeps at its sources until ``min_bytes`` are there or ``max_wait_ms`` is over. An offset
+beyond the known end is refused only after the leader has said how far its log reaches.
 
 A client that gets no records takes the high watermark for the end of the acknowledged records. So the response carries
 it only if this node is certain to lead, and only once it has reached what earlier leaders may have acknowledged;
@@ -46,10 +45,11 @@ from ..messages import Advanced, ReadFailed
 from .access.rights import READ, TOPIC
 from .brokers import tell_leader
 from .confirmation import PROMPT_S
-from .fetch_sessions import Visit
+from .fetch_sessions import Bed, Visit
 from .links import Link, check_client_epoch
 from .pace import SMALL, begin_pace, finished, paced
 from .requests import most_named
+from .sources import Source
 from .traffic import count_fetch
 
 if TYPE_CHECKING:
@@ -70,6 +70,9 @@ RESPONSE_MAX = 57_671_680
 # The most partitions with records in one response. Each holds a file open until its records are sent.
 SLICES_MAX = 2_048
 
+# A response that has so many bytes takes further records from files: a slow client would hold them in memory.
+FROM_MEMORY_MAX = 1024 * 1024
+
 # The least time to confirm that this node leads, even if the client's own wait ends sooner.
 SHORTEST_CONFIRM_S = 1.0
 
@@ -85,13 +88,16 @@ class FetchCall:
         "_certain",
         "_cold_done",
         "_confirming",
-        "_topics",
+        "_woken",
+        "beds",
         "began",
+        "by_id",
         "deadline_ms",
         "exchange",
         "fresh",
         "gateway",
         "heard",
+        "patient",
         "request",
         "visit",
     )
@@ -102,21 +108,42 @@ class FetchCall:
         self.request: FetchRequest = request
         self.visit: Visit = visit
         self.began: float = gateway.loop.time()
-        self.deadline_ms: int = gateway.now_ms() + min(max(request.max_wait_ms, 0), LONGEST_MS)
-        by_id = exchange.header.api_version >= IDS_SINCE
-        image = gateway.image
-        self._topics: list[tuple[str, Topic | None, list[FetchPartition]]] = [
-            (name, image.topic_by_id(name) if by_id else image.topic(name), partitions)
-            for name, partitions in visit.topics
-        ]
+        self.deadline_ms: int = int(self.began * 1000) + min(max(request.max_wait_ms, 0), LONGEST_MS)
+        self.by_id: bool = exchange.header.api_version >= IDS_SINCE
+        # Whether the client would wait for records.
+        self.patient: bool = request.max_wait_ms > 0 and request.min_bytes > 0
         # Partitions whose leader has told its state since this call began; ``heard`` also has those whose leader was
         # asked and did not answer.
         self.fresh: set[Key] = set()
         self.heard: set[Key] = set()
+        # The sleepers of the sources at which this call waits.
+        self.beds: list[Bed] = []
+        # Whether a source has changed since the last attempt began.
+        self._woken = False
         self._asked = 0
         # Whether this node was confirmed to lead; None until this call has asked.
         self._certain: bool | None = None
         self._cold_done = False
+        exchange.on_closed = self._end
+        visit.attend(self.wake)
+
+    def wake(self, _note: None, /) -> None:
+        """A source has changed: try again soon."""
+        if not self._woken:
+            self._woken = True
+            if self.gateway.parked_fetches.leave(self):
+                self.gateway.timers.soon(self)
+
+    def _get_up(self) -> None:
+        for bed in self.beds:
+            bed.pop(self, None)
+        self.beds.clear()
+
+    def _end(self) -> None:
+        self._get_up()
+        self.gateway.parked_fetches.leave(self)
+        self.visit.attend(None)
+        self.exchange.on_closed = None
 
     # One attempt ----------------------------------------------------------------------------------------------------
 
@@ -124,19 +151,28 @@ class FetchCall:
         """Answer if there are enough records, an error, or no time left; otherwise wait for more."""
         if self.exchange.closed or self._asked:
             return
-        reading = _Reading(self, final=final)
+        reading = self._begin(final)
         for _ in reading.read():
             pass
         self._decide(reading, final)
 
+    def _begin(self, final: bool) -> _Reading:
+        gateway = self.gateway
+        self._get_up()
+        gateway.sources.listen()
+        # A partition that a session leaves out keeps the end that the client knows. So this node must be sure to lead.
+        certain = gateway.confirmation.since(self.began)
+        self.visit.renew(gateway.image.version if certain else -1)
+        self._woken = False
+        return _Reading(self, final, certain)
+
     def _decide(self, reading: _Reading, final: bool) -> None:
-        now = self.gateway.now_ms()
-        enough = reading.failed or reading.size >= self.request.min_bytes or not self._topics
+        enough = reading.failed or reading.size >= self.request.min_bytes or self.visit.empty
         enough = enough or len(reading.slices) == SLICES_MAX
-        if not enough and not final and now < self.deadline_ms:
+        if not enough and not final and self.gateway.now_ms() < self.deadline_ms:
             reading.release()
             if not self._find_out(reading):
-                self._park(reading.waits)
+                self._park()
             return
         if not (reading.size or reading.failed or final) and self._find_out(reading):
             return
@@ -144,6 +180,7 @@ class FetchCall:
             reading.release()
             self._be_certain(PROMPT_S, final=final)
             return
+        self._end()
         self._send_warm(reading)
 
     def _send_warm(self, reading: _Reading) -> None:
@@ -160,9 +197,8 @@ class FetchCall:
         if reading.ends and not self.gateway.confirmation.since(self.began):
             for result in reading.ends:
                 result.high_watermark = result.last_stable_offset = -1
-        for (_, topic, _), answer in zip(self._topics, reading.response.responses, strict=True):
-            if topic is not None:
-                count_fetch(self.gateway.traffic[topic.topic_id], answer.partitions)
+        for topic, results in reading.counted:
+            count_fetch(self.gateway.traffic[topic.topic_id], results)
         self.visit.settle(reading.response, self.gateway.now_ms())
         self.exchange.answer(reading.response, reading.release)
 
@@ -170,7 +206,7 @@ class FetchCall:
         """Ask these leaders for their state, then try again."""
         self._asked = len(links)
         for link in links:
-            link.refresh(self._told(link.key))
+            link.source.refresh(self._told(link.key))
 
     def _be_certain(self, timeout_s: float, *, final: bool = False) -> None:
         """Have it confirmed that this node leads, then try again."""
@@ -205,19 +241,12 @@ class FetchCall:
 
         return told
 
-    def _park(self, waits: list[tuple[Link, int]]) -> None:
-        gateway = self.gateway
-        gateway.parked_fetches.park(self, self.deadline_ms, [(link.key, offset) for link, offset in waits])
-        self.exchange.on_closed = self._left
-        self._arm(waits)
-        gateway.timers.arm(self.deadline_ms)
-
-    def _arm(self, waits: list[tuple[Link, int]]) -> None:
-        for link, _offset in waits:
-            link.arm()
-
-    def _left(self) -> None:
-        self.gateway.parked_fetches.leave(self)
+    def _park(self) -> None:
+        if self._woken:
+            self.gateway.timers.soon(self)
+        else:
+            self.gateway.parked_fetches.park(self, self.deadline_ms)
+            self.gateway.timers.arm(self.deadline_ms)
 
 
 class LargeFetchCall(FetchCall):
@@ -231,12 +260,13 @@ class LargeFetchCall(FetchCall):
 
     def attempt(self, *, final: bool = False) -> None:
         async def read() -> None:
-            pace, reading = begin_pace(), _Reading(self, final=final)
+            pace, reading = begin_pace(), self._begin(final)
             await self.exchange.connection.timing(finished(reading.read()))
             await pace.rest()
             self._asked = 0
             if self.exchange.closed:
                 reading.release()
+                self._end()
             else:
                 self._decide(reading, final)
 
@@ -247,28 +277,11 @@ class LargeFetchCall(FetchCall):
     def _ask(self, links: list[Link]) -> None:
         async def ask() -> None:
             async for link in paced(distinct):
-                link.refresh(self._told(link.key))
+                link.source.refresh(self._told(link.key))
 
         distinct = dict.fromkeys(links)
         self._asked = len(distinct)
         self._spawn(ask())
-
-    def _park(self, waits: list[tuple[Link, int]]) -> None:
-        super()._park(list(dict.fromkeys(waits)))
-
-    def _arm(self, waits: list[tuple[Link, int]]) -> None:
-        async def arm() -> None:
-            async for link, _offset in paced(waits):
-                if self not in self.gateway.parked_fetches:
-                    return
-                if link.away or link.offline is not None:
-                    # The partition went away between two steps, when this call was not parked and could not be woken.
-                    self._left()
-                    self.attempt(final=True)
-                    return
-                link.arm()
-
-        self._spawn(arm())
 
     def _send_warm(self, reading: _Reading) -> None:
         async def send() -> None:
@@ -284,12 +297,26 @@ class LargeFetchCall(FetchCall):
 class _Reading:
     """The result of one attempt: the response, and the slices that its file ranges point into."""
 
-    __slots__ = ("beyond", "call", "ends", "failed", "final", "response", "size", "slices", "unsure", "waits")
+    __slots__ = (
+        "beyond",
+        "call",
+        "certain",
+        "counted",
+        "ends",
+        "failed",
+        "final",
+        "response",
+        "size",
+        "slices",
+        "unsure",
+    )
 
-    def __init__(self, call: FetchCall, *, final: bool = False) -> None:
+    def __init__(self, call: FetchCall, final: bool, certain: bool) -> None:
         self.call = call
         # Whether it is too late to ask a leader: the client has waited long enough.
         self.final = final
+        # Whether this node was sure to lead at some moment since the request came.
+        self.certain = certain
         self.failed = False
         self.size = 0
         self.slices: list[ByteRange] = []
@@ -299,21 +326,20 @@ class _Reading:
         self.unsure: list[Link] = []
         # Results that tell the client that there are no more records.
         self.ends: list[PartitionData] = []
-        # Partitions to wait at, each with the offset that its high watermark must pass.
-        self.waits: list[tuple[Link, int]] = []
+        self.counted: list[tuple[Topic, list[PartitionData]]] = []
         self.response = FetchResponse(responses=[])
 
     def read(self) -> Generator[None, None, None]:
         """Fill the response. Yields before each topic and each partition."""
         call = self.call
+        gateway, by_id = call.gateway, call.by_id
         room = min(max(call.request.max_bytes, 0), RESPONSE_MAX)
-        by_id = call.exchange.header.api_version >= IDS_SINCE
-        access = call.gateway.access
-        for name, topic, partitions in call._topics:
+        for name, partitions in call.visit.topics:
             yield
+            topic = gateway.image.topic_by_id(name) if by_id else gateway.image.topic(name)
             denial = None
-            if access is not None and (topic is not None or not by_id):
-                denial = access.denial(call.exchange.connection, READ, TOPIC, name if topic is None else topic.name)
+            if gateway.access is not None and (topic is not None or not by_id):
+                denial = gateway.access.denial(call.exchange.connection, READ, TOPIC, topic.name if topic else name)
             results: list[PartitionData] = []
             answer = FetchableTopicResponse(partitions=results)
             if by_id:
@@ -321,17 +347,19 @@ class _Reading:
             else:
                 answer.topic = name
             self.response.responses.append(answer)
+            if topic is not None:
+                self.counted.append((topic, results))
             for asked in partitions:
                 yield
                 result = PartitionData(partition_index=asked.partition, high_watermark=-1)
-                results.append(result)
-                if denial is not None:
-                    self._refuse(result, denial, topic)
-                    continue
                 try:
-                    self._read(topic, asked, result, room - self.size)
+                    if denial is not None:
+                        self._refuse(result, denial, topic)
+                    elif not self._read(name, topic, asked, result, room - self.size):
+                        continue
                 except KafkaError as error:
                     self._refuse(result, error, topic)
+                results.append(result)
 
     @property
     def doubtful(self) -> bool:
@@ -340,8 +368,7 @@ class _Reading:
         A fetch that waits for records can do without: the confirmation that it began will be there before its answer.
         """
         call = self.call
-        waits = call.request.max_wait_ms > 0 and call.request.min_bytes > 0
-        return self.beyond or (bool(self.ends) and not waits and not call.gateway.confirmation.since(call.began))
+        return self.beyond or (bool(self.ends) and not call.patient and not call.gateway.confirmation.since(call.began))
 
     def _refuse(self, result: PartitionData, error: KafkaError, topic: Topic | None) -> None:
         self.failed = True
@@ -350,55 +377,68 @@ class _Reading:
             gateway, local = self.call.gateway, self.call.exchange.connection.local
             tell_leader(gateway, local, topic.partitions.get(result.partition_index), result, self.response)
 
-    def _read(self, topic: Topic | None, asked: FetchPartition, result: PartitionData, room: int) -> None:
-        gateway = self.call.gateway
+    def _read(self, name: str, topic: Topic | None, asked: FetchPartition, result: PartitionData, room: int) -> bool:
+        """Fill in the result. False: the partition sleeps in its session, and is no part of the response."""
+        call = self.call
+        gateway = call.gateway
         if topic is None:
-            if self.call.exchange.header.api_version >= IDS_SINCE:
+            if call.by_id:
                 raise UnknownTopicIdError("no topic has this id")
             raise UnknownTopicOrPartitionError("there is no such topic")
-        code = gateway.leader_code(topic.topic_id, asked.partition)
-        if code:
+        # The image may have changed since ``topic`` was found.
+        partition = gateway.image.partition(topic.topic_id, asked.partition)
+        if partition is None or partition.leader != gateway.node:
+            code = gateway.leader_code(topic.topic_id, asked.partition)
             raise for_code(code)(f"partition {topic.name}-{asked.partition}")
-        link = gateway.link(topic, asked.partition)
-        # A snapshot may have replaced the image since ``topic`` was found.
-        epoch = gateway.image.topics[topic.topic_id].partitions[asked.partition].leader_epoch
-        error = check_client_epoch(asked.current_leader_epoch, epoch)
-        if error is not None:
+        link, epoch = gateway.link(topic, asked.partition), partition.leader_epoch
+        if asked.current_leader_epoch != epoch and (error := check_client_epoch(asked.current_leader_epoch, epoch)):
             raise error
         if link.offline is not None:
             raise link.offline
-        sure = link.look() or link.key in self.call.fresh
+        source = link.source
+        sure = source.current or source.look() or link.key in call.fresh
         if not sure:
             # Also if other partitions have records enough, so that this attempt asks no leader: the next fetch knows.
             link.need()
-        state = link.state
+        state = source.state
         if state is None:
             # Nothing is known of the log yet: ask its leader, or wait for one as for records.
-            self.waits.append((link, -1))
-            if link.reachable and link.key not in self.call.heard and not self.final:
+            self._wait_at(source)
+            if link.reachable and link.key not in call.heard and not self.final:
                 self.unsure.append(link)
-            elif gateway.now_ms() >= self.call.deadline_ms:
+            elif gateway.now_ms() >= call.deadline_ms:
                 raise NotLeaderOrFollowerError("the partition's leader is not ready yet")
-            return
+            return True
         high_watermark, offset = state.high_watermark, asked.fetch_offset
         result.high_watermark, result.last_stable_offset = high_watermark, state.last_stable
         result.log_start_offset = state.log_start
+        # A new leader does not know yet how far the one before it had acknowledged records (KIP-207).
+        knows_end = sure and state.epoch >= epoch and high_watermark >= state.epoch_start
         if offset < high_watermark:
-            self._slice(link, state, asked, result, room)
-            if result.records:
-                return
-        elif sure and offset == high_watermark:
-            self.waits.append((link, offset))
-        else:
+            self._take(source, state, asked, result, room)
+        elif offset > high_watermark or not sure:
             self._find_none(link, state, offset, sure)
-        if sure and state.epoch >= epoch and high_watermark >= state.epoch_start:
-            self.ends.append(result)
-        else:
-            # A new leader does not know yet how far the one before it had acknowledged records (KIP-207).
-            result.high_watermark = result.last_stable_offset = -1
+        elif source.current and knows_end and self.certain and call.visit.sleeps(name, result, source.sleepers):
+            return False
+        self._wait_at(source)
+        if not result.records:
+            if knows_end:
+                self.ends.append(result)
+            else:
+                result.high_watermark = result.last_stable_offset = -1
+        return True
+
+    def _wait_at(self, source: Source) -> None:
+        """Have the call woken by the next change of this source."""
+        call = self.call
+        if call.patient:
+            source.sleepers[call] = None
+            call.beds.append(source.sleepers)
+        if not source.watched and (call.patient or call.visit.session_size):
+            source.watch()
 
     def _find_none(self, link: Link, state: Advanced, offset: int, sure: bool) -> None:
-        """No record is known at this offset: wait for one, ask the leader first, or raise OffsetOutOfRangeError."""
+        """No record is known at this offset: have the leader asked first, or raise OffsetOutOfRangeError."""
         gateway = self.call.gateway
         if offset > state.end and link.key in self.call.fresh and link.lane is not None:
             if gateway.confirmation.confirmed:
@@ -406,9 +446,9 @@ class _Reading:
             self.beyond = True
         elif link.reachable and link.key not in self.call.heard and (offset > state.end or not sure):
             self.unsure.append(link)
-        self.waits.append((link, offset))
 
-    def _slice(self, link: Link, state: Advanced, asked: FetchPartition, result: PartitionData, room: int) -> None:
+    def _take(self, source: Source, state: Advanced, asked: FetchPartition, result: PartitionData, room: int) -> None:
+        """Put the records from an offset below the high watermark into the result, as far as they fit."""
         offset = asked.fetch_offset
         if offset < state.log_start:
             raise OffsetOutOfRangeError(f"offset {offset} is before the log's start {state.log_start}")
@@ -417,21 +457,32 @@ class _Reading:
         if (limit <= 0 and self.size) or len(self.slices) == SLICES_MAX:
             return
         committed = self.call.request.isolation_level == READ_COMMITTED
+        if self.size < FROM_MEMORY_MAX and not (committed and state.last_abort >= offset):
+            end = state.last_stable if committed else state.high_watermark
+            if records := source.tail.read(state.epoch, offset, end, limit):
+                self.size += len(records)
+                result.records, result.aborted_transactions = records, []
+                return
+        self._slice(source, state, offset, result, max(limit, 0), committed)
+
+    def _slice(
+        self, source: Source, state: Advanced, offset: int, result: PartitionData, limit: int, committed: bool
+    ) -> None:
+        link, view = source.link, source.view
         try:
             if committed:
-                piece, aborted = _committed(link.view, state, offset, max(limit, 0))
+                piece, aborted = _committed(view, state, offset, limit)
             else:
-                piece, aborted = _uncommitted(link.view, state, offset, max(limit, 0)), []
+                piece, aborted = _uncommitted(view, state, offset, limit), []
             if piece is not None and piece.first_offset > offset:
                 _check_gap(link, piece, offset)
         except StorageError as error:
             link.gateway.suspicion.tell(ReadFailed(topic_id=link.key[0], partition=link.key[1], offset=offset))
             raise KafkaStorageError(str(error)) from error
         if piece is None:
-            if empty := _last_gap(link.view, state, offset, committed):
+            if empty := _last_gap(view, state, offset, committed):
                 self.size += len(empty)
                 result.records = empty
-            self.waits.append((link, max(offset, state.high_watermark)))
             return
         if self.size and piece.size > limit:
             piece.release()
@@ -440,7 +491,6 @@ class _Reading:
         result.aborted_transactions = aborted
         self.size += piece.size
         result.records = FileRange(piece.fd, piece.position, piece.size)
-        self.waits.append((link, state.high_watermark))
 
     def release(self) -> None:
         """The response was sent, or will not be."""
@@ -507,7 +557,7 @@ def _check_gap(link: Link, piece: ByteRange, offset: int) -> None:
     topic = image.topic_by_id(link.key[0])
     try:
         if topic is not None and "compact" not in str(image.topic_config(topic.name, "cleanup.policy")):
-            link.view.check_gap(offset, piece.first_offset)
+            link.source.view.check_gap(offset, piece.first_offset)
     except StorageError:
         piece.release()
         raise

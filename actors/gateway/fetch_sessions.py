@@ -4,7 +4,8 @@ A full fetch (epoch 0) begins a session with all partitions that it names. Each 
 epoch, and only the partitions that are new, changed or forgotten. Epoch -1 ends the session, or asks for none.
 
 A response within a session leaves out partitions without news. A partition whose records were sent moves to the end of
-the queue, so that a busy one does not take all the room of the next response.
+the queue, so that a busy one does not take all the room of the next response. A partition without news may
+*sleep*: no fetch reads it until its source wakes it, or the client names it.
 
 The number of sessions and the number of their partitions are limited. If there is no room, the response has session id
 0, "no session", which every client accepts. As in Kafka, a session that was idle for two minutes is removed to make
@@ -15,6 +16,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable
+from typing import Any
 
 import msgspec
 
@@ -40,6 +42,9 @@ HIGHEST = 2**31 - 1
 Place = tuple[str, int]
 """A partition as the client names it: by its topic's name or id."""
 
+Bed = dict[Any, Any]
+"""The sleepers of a source, each with its note."""
+
 
 class Part(msgspec.Struct, gc=False):
     """One partition of a session: what the client asks for, and what it was told last (-1: nothing that holds)."""
@@ -61,9 +66,21 @@ class Part(msgspec.Struct, gc=False):
 
 
 class Session:
-    """One client's partitions, in the order in which they are served. ``epoch`` is that of the next request."""
+    """One client's partitions. Each is ``due`` or has a bed. ``epoch`` is that of the next request."""
 
-    __slots__ = ("by_id", "created_ms", "epoch", "number", "parts", "used_ms")
+    __slots__ = (
+        "beds",
+        "by_id",
+        "created_ms",
+        "due",
+        "ended",
+        "epoch",
+        "number",
+        "on_due",
+        "parts",
+        "used_ms",
+        "version",
+    )
 
     def __init__(self, number: int, by_id: bool, now_ms: int) -> None:
         self.number: int = number
@@ -72,12 +89,32 @@ class Session:
         self.created_ms: int = now_ms
         self.used_ms: int = now_ms
         self.parts: dict[Place, Part] = {}
+        # In the order in which they are served.
+        self.due: dict[Place, Part] = {}
+        self.beds: dict[Place, Bed] = {}
+        # The version of the metadata by which the sleeping partitions were judged.
+        self.version: int = -1
+        self.ended: bool = False
+        # Tells the fetch that is under way of a partition that has woken.
+        self.on_due: Callable[[None], None] | None = None
+
+    def wake(self, place: Place, /) -> None:
+        """Read this sleeping partition again."""
+        self.beds.pop(place).pop(self, None)
+        self.due[place] = self.parts[place]
+        if self.on_due is not None:
+            self.on_due(None)
+
+    def wake_all(self) -> None:
+        """Read all partitions again."""
+        for place in list(self.beds):
+            self.wake(place)
 
 
 class Visit:
     """One fetch: ``topics`` are the partitions to read, and ``settle`` fits the response to the session, if any."""
 
-    __slots__ = ("_by_id", "_epoch", "_opens", "_session", "_sessions", "session_size", "topics")
+    __slots__ = ("_by_id", "_epoch", "_opens", "_session", "_sessions", "empty", "session_size", "topics")
 
     def __init__(
         self,
@@ -95,6 +132,38 @@ class Visit:
         self._session = session
         self.session_size: int = len(session.parts) if session is not None else 0
         self._epoch = session.epoch if session is not None else 0
+        # Whether the fetch has no partition at all.
+        self.empty: bool = not topics and session is None
+
+    def attend(self, on_due: Callable[[None], None] | None) -> None:
+        """Call ``on_due`` whenever a partition of the session wakes; None ends that."""
+        if self._session is not None and self._session.epoch == self._epoch:
+            self._session.on_due = on_due
+
+    def renew(self, version: int) -> None:
+        """Bring ``topics`` up to date for an attempt. No partition sleeps past a ``version`` of the metadata, or -1."""
+        session = self._session
+        if session is not None and session.epoch == self._epoch:
+            if version != session.version or version < 0:
+                session.wake_all()
+                session.version = version
+            self.topics = _grouped(session.due)
+
+    def sleeps(self, name: str, result: PartitionData, bed: Bed) -> bool:
+        """Let this partition of a session sleep, if the client knows this result without records already."""
+        session = self._session
+        if session is None or session.epoch != self._epoch or session.ended:
+            return False
+        place = (name, result.partition_index)
+        part = session.due[place]
+        if part.high_watermark != result.high_watermark or part.last_stable != result.last_stable_offset:
+            return False
+        if part.log_start != result.log_start_offset:
+            return False
+        del session.due[place]
+        session.beds[place] = bed
+        bed[session] = place
+        return True
 
     def settle(self, response: FetchResponse, now_ms: int) -> None:
         """Set the response's session id, and leave out what the client knows already."""
@@ -109,18 +178,18 @@ class Visit:
             # A newer request has continued the session, so the client has given up the connection of this one.
             response.responses, response.error_code = [], InvalidFetchSessionEpochError.code
             return
-        parts = session.parts
+        due = session.due
         for topic, (name, _) in zip(response.responses, self.topics, strict=True):
             kept = []
             for result in topic.partitions:
                 place = (name, result.partition_index)
-                part = parts.get(place)
+                part = due.get(place)
                 if part is None or part.tells(result):
                     kept.append(result)
                     if part is not None and result.records:
                         # The next fetch reads the other partitions first.
-                        del parts[place]
-                        parts[place] = part
+                        del due[place]
+                        due[place] = part
             topic.partitions = kept
         response.responses = [topic for topic in response.responses if topic.partitions]
 
@@ -184,6 +253,8 @@ class Sessions:
             raise FetchSessionTopicIdError(
                 "all requests of a fetch session must name topics in the same way: by name or by id"
             )
+        # The client has given up the fetch that may still wait.
+        session.on_due = None
         self._change(session, request)
         if not session.parts:
             self._end(session.number)
@@ -198,26 +269,32 @@ class Sessions:
         session.epoch = session.epoch + 1 if session.epoch < HIGHEST else 1
         session.used_ms = now_ms
         self._sessions.move_to_end(session.number)
-        return Visit(self, _grouped(session.parts), by_id, session=session)
+        return Visit(self, [], by_id, session=session)
 
     def _change(self, session: Session, request: FetchRequest) -> None:
-        named = [(topic.topic_id if session.by_id else topic.topic, topic.partitions) for topic in request.topics]
-        longest = max((len(name) for name, _ in named), default=0)
-        if longest > NAME_MAX:
-            self._end(session.number)
-            raise FetchSessionIdNotFoundError(f"a topic's name cannot have {longest} characters")
+        for topic in request.topics:
+            if len(topic.topic) > NAME_MAX:
+                self._end(session.number)
+                raise FetchSessionIdNotFoundError(f"a topic's name cannot have {len(topic.topic)} characters")
         parts, before = session.parts, len(session.parts)
-        for name, partitions in named:
-            for asked in partitions:
-                part = parts.get((name, asked.partition))
+        for topic in request.topics:
+            name = topic.topic_id if session.by_id else topic.topic
+            for asked in topic.partitions:
+                place = (name, asked.partition)
+                part = parts.get(place)
                 if part is None:
-                    parts[name, asked.partition] = Part(asked)
+                    parts[place] = session.due[place] = Part(asked)
                 else:
                     part.asked = asked
+                    if place in session.beds:
+                        session.wake(place)
         for gone in request.forgotten_topics_data:
             name = gone.topic_id if session.by_id else gone.topic
             for number in gone.partitions:
+                if (name, number) in session.beds:
+                    session.wake((name, number))
                 parts.pop((name, number), None)
+                session.due.pop((name, number), None)
         self.partitions += len(parts) - before
 
     def open(self, by_id: bool, parts: dict[Place, Part], now_ms: int) -> int:
@@ -228,7 +305,7 @@ class Sessions:
         while not number or number in self._sessions:
             number = 1 + self._chance(HIGHEST)
         session = self._sessions[number] = Session(number, by_id, now_ms)
-        session.parts = parts
+        session.parts, session.due = parts, dict(parts)
         self.partitions += len(parts)
         return number
 
@@ -255,6 +332,9 @@ class Sessions:
         session = self._sessions.pop(number, None)
         if session is not None:
             self.partitions -= len(session.parts)
+            # A fetch that is under way goes on without sleeping partitions.
+            session.ended = True
+            session.wake_all()
 
 
 def _grouped(parts: dict[Place, Part]) -> list[tuple[str, list[FetchPartition]]]:

@@ -100,9 +100,9 @@ async def _enlist(
 
 
 async def _high_watermark(gateway: GatewayState, home: Key, deadline: Deadline) -> int:
-    link = gateway.link(await gateway.groups.topic(deadline), home[1])
-    if link.look() and link.state is not None:
-        return link.state.high_watermark
+    source = gateway.link(await gateway.groups.topic(deadline), home[1]).source
+    if source.look() and source.state is not None:
+        return source.state.high_watermark
     try:
         state = await ask_partition(gateway, *home, lambda epoch: m.Watch(epoch=epoch, offset=-1), m.Advanced, deadline)
     except KafkaError as error:

@@ -5,8 +5,7 @@ from __future__ import annotations
 import asyncio
 import heapq
 import logging
-import resource
-from collections import OrderedDict, defaultdict
+from collections import defaultdict
 from collections.abc import Callable, Collection, Hashable, Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -42,6 +41,7 @@ from .load import Load
 from .parked_fetches import ParkedFetches
 from .producer_ids import ProducerIds
 from .requests import most_named
+from .sources import Sources
 from .timers import Timers
 from .transactions import Transactions
 from .waiters import ANYTHING, Waiters
@@ -95,9 +95,7 @@ class GatewayState:
         # Has this partition's leader dialled as soon as one runs here; the dialler's.
         self.want: Callable[[Key], None] = lambda key: None
         self.links: dict[Key, Link] = {}
-        # The links that may have their leader's state file open, the oldest first. Clients need descriptors too.
-        self.open_states: OrderedDict[Link, None] = OrderedDict()
-        self.open_states_max: int = resource.getrlimit(resource.RLIMIT_NOFILE)[0] // 2
+        self.sources: Sources = Sources(self)
         # The ids of deleted topics whose links wait for their end, by the topics' names.
         self._deleted: dict[str, list[str]] = {}
         self._ending = Line(self.system.pacer, loop)
@@ -292,12 +290,6 @@ class GatewayState:
             found = self.links[key] = Link(self, topic.topic_id, partition, view)
         return found
 
-    def make_room_for_state(self, link: Link) -> None:
-        """This link opens its leader's state file."""
-        self.open_states[link] = None
-        if len(self.open_states) > self.open_states_max:
-            next(iter(self.open_states)).close_state()
-
     def partition_offline(self, topic_id: str, partition: int, cause: str, code: int) -> None:
         """Node has given this partition up; ``cause`` says why."""
         topic = self.image.topic_by_id(topic_id)
@@ -332,15 +324,15 @@ class GatewayState:
         link = self.links.pop(key, None)
         if link is not None:
             # The answers start further requests, which may make the link of a new topic of this name.
-            link.close_files()
+            link.source.close_files()
             link.give_up(NotLeaderOrFollowerError("the partition is gone"))
-            link.close_files()
+            link.source.close_files()
 
     def forget(self, link: Link) -> None:
         """Remove this link and close its files."""
         if self.links.get(link.key) is link:
             del self.links[link.key]
-            link.close_files()
+            link.source.close_files()
 
     def note_refusal(self, producer: Producer, sequence: int) -> None:
         """Note a refused batch, so that later batches of its producer are refused too."""
@@ -412,5 +404,6 @@ class GatewayState:
             link.close()
         self.groups.close()
         self.transactions.lanes.close()
+        self.sources.bell.close()
         self.cold.close()
         self.descriptors.close()

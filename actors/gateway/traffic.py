@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 
 from logeion.wire.apis import PartitionData
 from logeion.wire.batch import HEADER_SIZE
-from logeion.wire.buffers import FileRange
 
 from ..messages import DescribeLogs, LogsDescribed, Traffic
 from ..runtime.usage import usage
@@ -25,8 +24,8 @@ def count_fetch(traffic: Traffic, results: list[PartitionData]) -> None:
     """Count one topic's part of a response."""
     traffic.fetches += len(results)
     for result in results:
-        if isinstance(result.records, FileRange):
-            traffic.bytes_out += result.records.size
+        if result.records:
+            traffic.bytes_out += len(result.records)
         elif result.error_code:
             traffic.failed_fetches += 1
 

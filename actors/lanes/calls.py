@@ -9,12 +9,14 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
+import msgspec
+
 from logeion.wire.buffers import Buffer
 
 from ..messages import AnyMessage, Message, Refused
 from .carrier import Carrier
 from .errors import LaneBusy, LaneClosed, LaneError, LaneTimeout, RefusedError
-from .frames import HEADER_MAX, LANE_SHIFT, REQUEST_MAX, pack, too_large
+from .frames import HEADER_MAX, LANE_SHIFT, OWN_REQUEST_MAX, pack, too_large
 
 REQUESTS_MAX = 1024
 BYTES_MAX = 32 * 1024 * 1024
@@ -34,11 +36,10 @@ class Asker(Protocol):
     requests_max: int
 
 
-class _Call:
-    __slots__ = ("on_reply", "sent", "size")
-
-    def __init__(self, on_reply: OnReply, size: int) -> None:
-        self.on_reply, self.size, self.sent = on_reply, size, False
+class _Call(msgspec.Struct):
+    on_reply: OnReply
+    size: int
+    sent: bool = False
 
 
 class Calls:
@@ -80,10 +81,19 @@ class Calls:
                 on_sent()
             lane.loop.call_soon(on_reply, LaneBusy(f"{QUEUED_MAX} requests wait"))
             return 0
-        number = self._number % REQUEST_MAX + 1
+        number = self._number % OWN_REQUEST_MAX + 1
         while number in calls:
-            number = number % REQUEST_MAX + 1
+            number = number % OWN_REQUEST_MAX + 1
         self._number = number
+        size = sum(map(len, payload))
+        if not queue and self._fits(size) and self._carrier.bundle(self._at, number, message, payload):
+            calls[number] = _Call(on_reply, size, True)
+            self._flight += size
+            self._requests += 1
+            self._expect(number, lane.loop.time() + timeout_s)
+            if on_sent is not None:
+                on_sent()
+            return number
         buffers, size = pack(self._at << LANE_SHIFT | number, message, payload)
         if size > HEADER_MAX and (refusal := too_large(buffers)):
             if on_sent is not None:
@@ -92,7 +102,7 @@ class Calls:
             return 0
         call = calls[number] = _Call(on_reply, size)
         self._expect(number, lane.loop.time() + timeout_s)
-        if not queue and self._fits(call):
+        if not queue and self._fits(size):
             self._send(call, buffers, on_sent)
             return number
         if queue is None:
@@ -128,10 +138,10 @@ class Calls:
         for call in calls.values():
             call.on_reply(LaneClosed(reason))
 
-    def _fits(self, call: _Call) -> bool:
+    def _fits(self, size: int) -> bool:
         if self._requests >= (self._lane.requests_max or REQUESTS_MAX):
             return False
-        return self._flight == 0 or self._flight + call.size <= BYTES_MAX
+        return self._flight == 0 or self._flight + size <= BYTES_MAX
 
     def _send(self, call: _Call, buffers: list[Buffer], on_sent: OnSent | None) -> None:
         call.sent = True
@@ -153,7 +163,7 @@ class Calls:
                 self._queue.popleft()
                 if on_sent is not None:
                     on_sent()
-            elif self._fits(next_call):
+            elif self._fits(next_call.size):
                 self._queue.popleft()
                 self._send(next_call, buffers, on_sent)
             else:

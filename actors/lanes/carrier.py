@@ -18,10 +18,10 @@ import msgspec
 from logeion.wire.buffers import Buffer, FileRange
 from logeion.wire.errors import UnknownServerError
 
-from ..messages import AnyMessage, FetchPart, Hello, LaneEnded, Message, Refused, SharedFetch
+from ..messages import AnyMessage, Bundle, Hello, LaneEnded, Message, Refused
+from .bundles import BETWEEN_HOSTS, PARTS_MAX, PAYLOAD_MAX, WITHIN_HOST, NextBundle, is_whole
 from .errors import LaneClosed, LaneError
 from .frames import ANSWER, LANE_MAX, LANE_SHIFT, REQUEST_MAX, measure, pack, unpack
-from .shared_fetch import NextFetch, is_whole
 from .stream import SOCKET_BUFFER, Frame
 from .tls_stream import stream_over
 from .turns import Turns, Waiting
@@ -35,10 +35,7 @@ ROOM = 128 * 1024
 # The kernel's buffer for a connection that can be shared. A small request waits behind all bytes in that buffer.
 SHARED_BUFFER = 512 * 1024
 
-# A fetch is shared when different lanes send within this time.
-TOGETHER_S = 0.001
-
-_WORDS = (Hello, LaneEnded, Refused, SharedFetch)
+_WORDS = (Hello, LaneEnded, Refused, Bundle)
 _OF_LANE = ANSWER | REQUEST_MAX
 
 
@@ -90,9 +87,9 @@ class Carrier:
         self._on_begun, self._on_closed = on_begun, on_closed
         self._lanes: dict[int, Carried] = {}
         self._turns = Turns()
-        # The fetch that leaves after this turn of the loop; the lane that offered a part last, and when.
-        self._fetch = NextFetch()
-        self._last_lane, self._last_at = -1, float("-inf")
+        # The bundle that leaves after this turn of the loop, and the messages that it takes.
+        self._bundle = NextBundle()
+        self._bundled = WITHIN_HOST if sock.family == socket.AF_UNIX else BETWEEN_HOSTS
         # The last numbers that this side and the peer have given to lanes.
         self._ours, self._theirs = (-1, 0) if dialled else (0, -1)
         # Lanes whose first frame is awaited, and until when, in this order.
@@ -121,6 +118,7 @@ class Carrier:
 
     def close(self, reason: str = "closed here") -> None:
         """End the connection, and with it all lanes."""
+        self._send_bundle()
         self._stream.close(reason)
 
     # Lanes
@@ -165,8 +163,8 @@ class Carrier:
 
     def send(self, lane: int, buffers: list[Buffer], size: int, on_sent: Callable[[], None] | None) -> None:
         """Send a frame of this lane after those before it; ``on_sent`` as in ``FrameStream.write``."""
-        if self._fetch.parts:
-            self._send_fetch()
+        if self._bundle.parts:
+            self._send_bundle()
         stream, turns = self._stream, self._turns
         if not self.shared or not (stream.waiting or turns):
             stream.write(buffers, on_sent)
@@ -175,25 +173,26 @@ class Carrier:
             stream.write((), self._next)
         turns.put(lane, Waiting(buffers, size, on_sent))
 
-    def share(self, lane: int, message: FetchPart, payload: Sequence[Buffer]) -> bool:
-        """Put the message into the ``SharedFetch`` that leaves after this turn of the loop.
+    def bundle(self, lane: int, number: int, message: Message, payload: Sequence[Buffer]) -> bool:
+        """Put the message, with a copy of its payload, into the ``Bundle`` that leaves after this turn of the loop.
 
-        False: the message needs a frame of its own. The messages of a lane that is busy alone leave at once. Large
-        answers take turns on the connection, so that they hold back no other partition.
+        ``number`` is as in ``Carried.heard``. False: the message needs a frame of its own. Such frames take turns on a
+        connection that is behind, so that large ones hold back no other partition.
         """
-        now = self.loop.time()
-        together = bool(self._fetch.parts) or (lane != self._last_lane and now < self._last_at + TOGETHER_S)
-        self._last_lane, self._last_at = lane, now
-        if not together or self._stream.waiting or self._turns or not self._fetch.add(lane, message, payload):
+        if type(message) not in self._bundled or not self.shared or self._stream.waiting or self._turns:
             return False
-        if len(self._fetch.parts) == 1:
-            self.loop.call_soon(self._send_fetch)
+        bundle = self._bundle
+        if not bundle.add(number & ANSWER | (number & LANE_MAX) << LANE_SHIFT | lane, message, payload):
+            return False
+        if len(bundle.parts) == 1:
+            self.loop.call_soon(self._send_bundle)
+        elif len(bundle.parts) == PARTS_MAX or len(bundle.payload) >= PAYLOAD_MAX:
+            self._send_bundle()
         return True
 
-    def _send_fetch(self) -> None:
-        if self._fetch.parts:
-            fetch, self._fetch = self._fetch, NextFetch()
-            self._stream.write(fetch.frame())
+    def _send_bundle(self) -> None:
+        if self._bundle.parts:
+            self._stream.write(self._bundle.take())
 
     def congested(self, lane: int) -> bool:
         """Whether this lane has so many unsent bytes that the peer cannot be reading."""
@@ -221,8 +220,8 @@ class Carrier:
         if self.shared:
             at = number >> LANE_SHIFT & LANE_MAX
             if not number & REQUEST_MAX and isinstance(message, _WORDS):
-                if isinstance(message, SharedFetch):
-                    self._deal_out(message, frame.view)
+                if isinstance(message, Bundle):
+                    self._deal_out(message, frame)
                 else:
                     self._word(at, message)
                 return
@@ -238,15 +237,17 @@ class Carrier:
         else:
             self.close(f"{type(message).__name__} has come before the lane was open")
 
-    def _deal_out(self, fetch: SharedFetch, payload: memoryview) -> None:
+    def _deal_out(self, bundle: Bundle, frame: Frame) -> None:
         """Give each lane its part. The parts of closed lanes are dropped."""
-        if not is_whole(fetch, len(payload)):
-            self.close("the parts of a shared fetch do not add up to its payload")
+        payload = frame.view
+        if not is_whole(bundle, len(payload)):
+            self.close("the parts of a bundle do not add up to its payload")
             return
-        at = 0
-        for number, message, size in fetch.parts:
-            if (lane := self._lanes.get(number)) is not None:
-                lane.heard(0, message, Frame(payload[at : at + size], None))
+        at, alone = 0, frame.alone and len(bundle.parts) == 1
+        for number, message, size in bundle.parts:
+            if (lane := self._lanes.get(number & LANE_MAX)) is not None:
+                request = number & ANSWER | number >> LANE_SHIFT & LANE_MAX
+                lane.heard(request, message, Frame(payload[at : at + size], None, alone))
             at += size
 
     def _begin(self, message: AnyMessage) -> None:

@@ -26,6 +26,8 @@ LANE_SHIFT = 32
 # The largest number of a lane on its connection, and of a request on its lane.
 LANE_MAX = (1 << 31) - 1
 REQUEST_MAX = (1 << 32) - 1
+# This release numbers its requests in 31 bits, so that a part of a bundle has room for the bit ANSWER.
+OWN_REQUEST_MAX = LANE_MAX
 
 HEADER_MAX = 16 * 1024 * 1024
 PAYLOAD_MAX = 128 * 1024 * 1024

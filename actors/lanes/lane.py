@@ -19,7 +19,7 @@ import msgspec
 from logeion.host import same_user, short_name
 from logeion.wire.buffers import Buffer
 
-from ..messages import AnyMessage, FetchPart, Hello, Message
+from ..messages import AnyMessage, Hello, Message
 from .calls import Calls, OnReply, OnSent
 from .carrier import Carrier
 from .door import Door
@@ -207,14 +207,7 @@ class Lane:
         """Send a message that has no answer. The message is lost if the lane closes."""
         if taps.on:
             taps.note("out", self, 0, message, payload)
-        carrier = self._carrier
-        if (
-            on_sent
-            or not carrier
-            or not isinstance(message, FetchPart)
-            or not carrier.share(self._number, message, payload)
-        ):
-            self._send(0, message, payload, on_sent)
+        self._send(0, message, payload, on_sent)
 
     def reply(
         self, request: int, message: Message, payload: Sequence[Buffer] = (), on_sent: OnSent | None = None
@@ -228,7 +221,7 @@ class Lane:
             on_sent()
 
     def _send(self, number: int, message: Message, payload: Sequence[Buffer], on_sent: OnSent | None) -> None:
-        if self._carrier is not None:
+        if self._carrier is not None and not self._carrier.bundle(self._number, number, message, payload):
             if on_sent is not None and self._enter is not None:
                 # The connection may call ``on_sent`` while another actor's code runs.
                 on_sent = partial(self._enter, on_sent)

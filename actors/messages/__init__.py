@@ -8,6 +8,7 @@ frame (see ``lanes``).
 """
 
 from .base import *
+from .bundle import *
 from .codec import *
 from .controller import *
 from .every_lane import *

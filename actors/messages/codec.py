@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from .base import Message
+from .bundle import Bundle
 from .controller import AnyControllerMessage
 from .every_lane import AnyPlainMessage
 from .groups import AnyGroupMessage
@@ -36,6 +37,7 @@ AnyMessage = (
     | AnyOffsetMessage
     | AnyTransactionMessage
     | AnySteeringMessage
+    | Bundle
     | Told
 )
 

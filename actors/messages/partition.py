@@ -34,11 +34,15 @@ class Append(Message, frozen=True, kw_only=True):
 
 
 class Appended(Message, frozen=True, kw_only=True):
-    """Partition to Gateway: the batch is appended at ``base_offset``, and as durable as ``acks`` asked for."""
+    """Partition to Gateway: the batch is appended at ``base_offset``, and as durable as ``acks`` asked for.
+
+    ``differs``: the log may have other bytes there than those sent, apart from their offset and epoch.
+    """
 
     base_offset: int
     log_start: int
     append_time_ms: int = -1
+    differs: bool = False
 
 
 class VerifyTransaction(Message, frozen=True, kw_only=True):
@@ -66,10 +70,19 @@ class Watch(Message, frozen=True, kw_only=True):
     """Gateway to Partition: answer as soon as the high watermark is above ``offset``.
 
     Each lane has one ``Watch`` outstanding; a new one replaces it. ``offset`` -1 asks for the current state.
+
+    A ``standing`` watch asks for the current state too. After the answer the Partition tells each new state, until
+    ``WatchEnded``. ``only_gateway``: the node has no other Gateway.
     """
 
     epoch: int
     offset: int
+    standing: bool = False
+    only_gateway: bool = False
+
+
+class WatchEnded(Message, frozen=True, kw_only=True):
+    """Partition to Gateway: the standing watch is over."""
 
 
 class Advanced(Message, frozen=True, kw_only=True):
@@ -155,6 +168,7 @@ AnyPartitionMessage = (
     | HoldAppends
     | ResumeAppends
     | Watch
+    | WatchEnded
     | Advanced
     | FindOffset
     | OffsetFound

@@ -148,16 +148,6 @@ class Watermark(Message, frozen=True, kw_only=True):
 FetchPart = FetchLog | Persisted | LogFetched | Watermark | FetchStands
 
 
-class SharedFetch(Message, frozen=True, kw_only=True):
-    """A worker to another: the fetch for all partitions that it follows there, or the answer for those that it leads.
-
-    Each part is a partition's lane, its message, and its number of bytes in the payload. As in Kafka's incremental
-    fetch (KIP-227), a partition without news is left out: its last fetch still holds.
-    """
-
-    parts: list[tuple[int, FetchPart, int]]
-
-
 class FollowerState(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """One follower as its leader knows it.
 
@@ -210,7 +200,6 @@ AnyReplicationMessage = (
     | LogFetched
     | Persisted
     | Watermark
-    | SharedFetch
     | AlterPartition
     | PartitionAltered
 )

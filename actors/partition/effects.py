@@ -30,11 +30,12 @@ class Mail(msgspec.Struct):
 
 
 class Written(msgspec.Struct, frozen=True, gc=False):
-    """Where one batch of a ``Write`` went; for a duplicate, where its first copy is."""
+    """Where one batch of a ``Write`` went; for a duplicate, where its first copy is. See ``Appended``."""
 
     first_offset: int
     last_offset: int
     append_time_ms: int = -1
+    differs: bool = False
 
 
 class Write(msgspec.Struct, frozen=True):

@@ -59,7 +59,6 @@ from ..messages import (
 )
 from ..runtime.pacer import Line
 from ..runtime.system import System
-from ..storage.leader_state import StateFile
 from ..storage.room import Room
 from ..storage.shared_syncs import SharedSyncs
 from ..storage.syncer import LogSyncer
@@ -86,6 +85,7 @@ from .effects import (
 from .feeder import Feeder
 from .inspections import Inspections
 from .machine import ACKS_ALL, Machine
+from .publisher import Publisher
 from .verification import Mailbox, Verification
 from .writer import Batch, Writer, as_kafka
 
@@ -171,9 +171,8 @@ class LeaderService:
         self.writer: Writer = Writer(log, hello.epoch, self._room, self._full)
         self.syncer: LogSyncer = LogSyncer(log, system, done=self._synced, fatal=fatal, syncs=syncs)
         self._listener: LaneListener | None = None
-        self._state_file = StateFile(log.store.files, log.store.directory)
-        self._unwritten = False
-        self._publish()
+        self.publisher: Publisher = Publisher(system, hello, log.store.directory, path.parent)
+        self.publisher.begin(self._state())
         self._run(self.machine.start(loop.time()))
         self._listener = early.listener if early is not None else system.listen(path, self._on_lane)
         self.upkeep: Upkeep = Upkeep(log, system, name=self.name, syncer=self.syncer, moved=self._trimmed, fatal=fatal)
@@ -183,17 +182,11 @@ class LeaderService:
         """Whether the log is fenced for good."""
         return self.log.durability.lost
 
-    @property
-    def gateways(self) -> list[Lane]:
-        """The lanes of this host's gateways."""
-        lanes = self._listener.lanes if self._listener is not None else ()
-        return [one for one in lanes if one.peer and (one.peer.kind, one.peer.node) == ("gateway", self._node)]
-
     def rest(self) -> bool:
         """Close the log's files until its next use; see ``storage/open_logs.py``."""
         if self._mail or not self.upkeep.rest():
             return False
-        self._state_file.close()
+        self.publisher.close()
         return True
 
     def close(self, *, clean: bool = True) -> None:
@@ -210,7 +203,7 @@ class LeaderService:
         self.feeder.close()
         self.upkeep.close()
         self.syncer.close()
-        self._state_file.close()
+        self.publisher.close()
         self.log.close(clean=clean)
 
     # Lanes ----------------------------------------------------------------------------------------------------------
@@ -222,9 +215,11 @@ class LeaderService:
     def _on_lane(self, lane: Lane) -> None:
         lane.on_message = self._on_message
         lane.on_closed = self._on_closed
+        self.publisher.met(lane)
 
     def _on_closed(self, lane: Lane, _reason: str) -> None:
         self.feeder.forget(lane)
+        self.publisher.parted(lane)
         self._run(self.machine.lane_closed(lane, self.loop.time()))
 
     def _on_message(self, lane: Lane, request: int, message: Message, frame: Frame) -> None:
@@ -248,6 +243,8 @@ class LeaderService:
         elif type(message) is Watch:
             # Earlier batches of this lane are written before the watch is answered, unless they wait for a check.
             self._drain()
+            if message.standing and self.machine.check_epoch(message.epoch) is None:
+                self.publisher.watch(lane, only_gateway=message.only_gateway)
             self._run(self.machine.watch(lane, ticket, message.epoch, message.offset))
         elif type(message) is WriteMarker:
             mail = Mail(ticket, message.epoch, ACKS_ALL, self.loop.time() + message.timeout_ms / 1000, message)
@@ -475,7 +472,7 @@ class LeaderService:
                     self._write(effect.batches)
                 case Commit():
                     self.log.advance_high_watermark(effect.high_watermark)
-                    self._publish()
+                    self.publisher.publish(self._state())
                 case Sync():
                     self.syncer.sync(*self.writer.unsynced())
                 case Notify():
@@ -526,19 +523,6 @@ class LeaderService:
             state = replace(state, unstable_from=stable, stable_segment=segment, stable_position=position)
         return state if last_abort < 0 else replace(state, last_abort=last_abort)
 
-    def _publish(self) -> None:
-        """Let every gateway of this host know what is committed, before any producer is answered."""
-        state = self._state()
-        try:
-            self._state_file.write(state)
-        except OSError as error:
-            if not self._unwritten:
-                log.warning("%s: gateways are told by message: %s", self.log.store.directory, error)
-            self._unwritten = True
-            self._announce(state)
-        else:
-            self._unwritten = False
-
     def _tick(self) -> None:
         self._run(self.machine.tick(self.loop.time()))
 
@@ -565,13 +549,7 @@ class LeaderService:
             return
         self.machine.trimmed(start, self.loop.time())
         self._run(())
-        self._publish()
-        self._announce(self._state())
-
-    def _announce(self, state: Advanced) -> None:
-        """Tell all gateways of this host: they read our files."""
-        for lane in self.gateways:
-            lane.tell(state)
+        self.publisher.publish(self._state(), to_all=True)
 
 
 def _reply(ticket: Ticket, message: Message) -> None:

@@ -150,7 +150,10 @@ class Machine(Replication):
                 effects.append(Answer(item.ticket, refusal(result, self.epoch)))
                 continue
             answer = Appended(
-                base_offset=result.first_offset, log_start=self.log_start, append_time_ms=result.append_time_ms
+                base_offset=result.first_offset,
+                log_start=self.log_start,
+                append_time_ms=result.append_time_ms,
+                differs=result.differs,
             )
             if item.acks == ACKS_NONE:
                 effects.append(Answer(item.ticket, answer))

@@ -28,7 +28,7 @@ async def settle(leader: LeaderService) -> bool:
     deadline = leader.loop.time() + SETTLE_S
     holding: set[Lane] = set()
     while leader.loop.time() < deadline:
-        sending = next((lane for lane in leader.gateways if lane not in holding), None)
+        sending = next((lane for lane in leader.publisher.gateways if lane not in holding), None)
         if sending is not None:
             with contextlib.suppress(LaneError):
                 await sending.request(HoldAppends(), timeout_s=ASK_S)
@@ -38,7 +38,7 @@ async def settle(leader: LeaderService) -> bool:
             await asyncio.sleep(LOOK_S)
         else:
             return True
-    for lane in leader.gateways:
+    for lane in leader.publisher.gateways:
         lane.tell(ResumeAppends())
     log.info("the move of %s is called off: a batch or a sync is still under way after %g s", leader.name, SETTLE_S)
     return False

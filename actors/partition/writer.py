@@ -158,7 +158,9 @@ class Writer:
             if result is None:
                 info = next(infos)
                 if isinstance(info, AppendInfo):
-                    settled.append(Written(info.first_offset, info.last_offset, info.append_time_ms))
+                    was_inspected = type(item.batch) is Batch and item.batch.inspected is not None
+                    differs = info.duplicate or info.changed or was_inspected
+                    settled.append(Written(info.first_offset, info.last_offset, info.append_time_ms, differs))
                     if type(item.batch) is WriteMarker:
                         self.transactions.note_marker(item.batch, info.first_offset)
                     continue

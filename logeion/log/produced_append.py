@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, NamedTuple, cast
+from typing import TYPE_CHECKING, NamedTuple
 
 from logeion.wire.batch import CONTROL, BatchHeader, stamped
 from logeion.wire.errors import KafkaError, LogeionError, StorageError, WireError
@@ -21,13 +21,14 @@ class AppendInfo(NamedTuple):
     """The place of one batch in the log; ``append_time_ms`` is -1 unless the topic has LogAppendTime.
 
     ``duplicate`` means that the log already had the batch. The producer still gets its answer only when the high
-    watermark passes ``last_offset``, as for any other batch.
+    watermark passes ``last_offset``, as for any other batch. ``changed``: the log has written other bytes than it got.
     """
 
     first_offset: int
     last_offset: int
     append_time_ms: int = -1
     duplicate: bool = False
+    changed: bool = False
 
 
 def append_produced(
@@ -73,12 +74,12 @@ def append_produced(
             continue
         first = run.next_offset
         run.slots.append(len(results))
-        results.append(AppendInfo(first, first + header.last_offset_delta, append_time))
+        results.append(AppendInfo(first, first + header.last_offset_delta, append_time, False, view is not batch[0]))
         if control:
             run.note_marker(log.producers, header, marker, first, now_ms)
         elif header.producer_id >= 0:
             run.undo.append((header.producer_id, log.producers.note(header, first, now_ms)))
-        log.add_to_run(run, cast("list[Data]", stamped(view, first, log.epoch)), first, header)
+        log.add_to_run(run, stamped(view, first, log.epoch), first, header)
     try:
         log.write_run(run, now_ms)
     except StorageError as error:

@@ -26,7 +26,6 @@ from collections.abc import Iterator
 import msgspec
 from fastcrc import crc32
 
-from .buffers import Buffer
 from .errors import (
     CorruptMessageError,
     InvalidRecordError,
@@ -212,7 +211,7 @@ def claims_transaction(view: Bytes) -> bool:
     return len(view) >= HEADER_SIZE and view[CRC_FROM + 1] & TRANSACTIONAL != 0 and view[MAGIC_AT] == MAGIC
 
 
-def stamped(view: Bytes, base_offset: int, leader_epoch: int) -> list[Buffer]:
+def stamped(view: Bytes, base_offset: int, leader_epoch: int) -> list[Bytes]:
     """The batch as the leader writes it: 16 new bytes, then a view of the received rest. The CRC stays valid."""
     rest = memoryview(view)
     (length,) = _LENGTH.unpack_from(rest, 8)

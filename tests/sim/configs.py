@@ -37,7 +37,9 @@ def config_of(on: Host) -> Config:
     world = on.world
     settings = world.settings
     return Config(
-        node=NodeSection(id=on.number, data_dir=DATA, starts=4, workers=settings.workers),
+        node=NodeSection(
+            id=on.number, data_dir=DATA, starts=4, workers=settings.workers, gateways=settings.gateways or 1
+        ),
         groups=GROUPS,
         cluster=ClusterSection(
             id="cluster",

@@ -12,6 +12,7 @@ import os
 import random
 from collections.abc import Callable, Sequence
 
+from logeion.actors.storage import bell
 from logeion.log.files import Data, Entry, Files
 from logeion.log.names import LEADER_STATE, LOCK, STATE
 
@@ -20,7 +21,7 @@ SECTOR = 512
 ROOT = "/data"
 _STATE = f"/{STATE}"
 # Memory that processes of a host share, rather than storage: no start reads it, and no disk stands in its way.
-_SHARED = f"/{LEADER_STATE}"
+_SHARED = (f"/{LEADER_STATE}", f"/run/{bell.NAME}")
 # The changes after which a directory may name other inodes.
 NAMING = frozenset(("create", "rename", "link", "unlink", "sync_dir", "mkdir"))
 

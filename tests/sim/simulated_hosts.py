@@ -35,6 +35,7 @@ class Host:
         self.number = number
         self.disk = HostDisk(chance, self.now_ms)
         self.disk.make(DATA)
+        self.disk.make(f"{DATA}/run")
         self.disk.gone = self._gone
         # Monotonic clocks have another zero on each host, and go at slightly different rates.
         self.shift = chance.uniform(1, 1000)
@@ -212,6 +213,7 @@ class Host:
             if not path.endswith("/__cluster_metadata-0"):
                 self.disk.remove(path)
         self.disk.make(DATA)
+        self.disk.make(f"{DATA}/run")
         self._new_directory()
 
     def _new_directory(self) -> None:

@@ -1,0 +1,85 @@
+"""The newest small batches of each partition that has readers, so that a fetch at the end needs no file. Pure.
+
+A gateway keeps the batches that it has passed to a leader itself, once that leader has answered with their offsets.
+Within one leader epoch an offset never changes its content. Fetches still end at the high watermark.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable
+
+# Larger batches and larger reads leave by ``sendfile``.
+BATCH_MAX, READ_MAX = 32 * 1024, 256 * 1024
+# A generation ends after this time, or at this size. All tails together hold two generations at most.
+GENERATION_S, GENERATION_BYTES = 1.0, 8 * 1024 * 1024
+# What a batch takes in memory besides its bytes.
+OVERHEAD = 100
+
+
+class Tail:
+    """Batches of one leader ``epoch`` that follow each other without a gap, up to the offset ``end``."""
+
+    __slots__ = ("bases", "batches", "end", "epoch", "old")
+
+    def __init__(self) -> None:
+        self.epoch: int = -1
+        self.end: int = -1
+        self.bases: list[int] = []
+        self.batches: list[bytes] = []
+        # So many batches belong to the older generation.
+        self.old: int = 0
+
+    def read(self, epoch: int, offset: int, end: int, limit: int) -> bytes:
+        """The batches from the one that holds ``offset`` up to ``end``; no bytes unless all are here, and fit."""
+        bases = self.bases
+        first = bisect_right(bases, offset) - 1
+        if first < 0 or epoch != self.epoch or end > self.end or offset >= end:
+            return b""
+        found = self.batches[first:] if end == self.end else self.batches[first : bisect_left(bases, end)]
+        return b"".join(found) if sum(map(len, found)) <= min(limit, READ_MAX) else b""
+
+    def drop(self, count: int) -> None:
+        """Forget the oldest batches."""
+        del self.bases[:count], self.batches[:count]
+        self.old = len(self.bases)
+
+
+class Tails:
+    """Keeps all tails of a gateway within their bounds. ``later`` is a loop's ``call_later``."""
+
+    def __init__(self, later: Callable[[float, Callable[[], None]], object]) -> None:
+        self._later = later
+        self._filled: dict[Tail, None] = {}
+        self._young_bytes = 0
+        self._planned = False
+
+    def add(self, tail: Tail, epoch: int, base: int, end: int, batch: bytes) -> None:
+        """The leader of this epoch has written exactly these bytes, with the offsets from ``base`` to below ``end``."""
+        if base != tail.end or epoch != tail.epoch:
+            tail.drop(len(tail.bases))
+            tail.epoch = epoch
+        tail.end = end
+        tail.bases.append(base)
+        tail.batches.append(batch)
+        self._filled[tail] = None
+        self._young_bytes += len(batch) + OVERHEAD
+        if self._young_bytes >= GENERATION_BYTES:
+            self._age()
+        if not self._planned:
+            self._plan()
+
+    def _age(self) -> None:
+        for tail in self._filled:
+            tail.drop(tail.old)
+        self._filled = {tail: None for tail in self._filled if tail.bases}
+        self._young_bytes = 0
+
+    def _plan(self) -> None:
+        self._planned = bool(self._filled)
+        if self._planned:
+            self._later(GENERATION_S, self._due)
+
+    def _due(self) -> None:
+        self._age()
+        self._plan()

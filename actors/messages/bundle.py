@@ -1,0 +1,21 @@
+"""The one message in which the small messages of many lanes travel together."""
+
+from __future__ import annotations
+
+from .base import Message
+from .partition import Advanced, Append, Appended
+from .replication import FetchPart
+
+# What a gateway and a leader say to each other for each batch. Older releases do not know these as parts, so they are
+# bundled only within a host.
+ProducePart = Append | Appended | Advanced
+
+
+class Bundle(Message, frozen=True, kw_only=True, tag="SharedFetch"):
+    """A process to another: the batches, answers, watermarks and fetches of one turn of its event loop.
+
+    Each part has a number, a message, and its count of bytes in the payload. The number is that of a frame, with its
+    halves exchanged: the lane is in the lower half.
+    """
+
+    parts: list[tuple[int, FetchPart | ProducePart, int]]

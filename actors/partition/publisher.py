@@ -1,0 +1,103 @@
+"""How a leader tells its host's gateways what is committed: by file, by message and by the bell (decision 0018)."""
+
+from __future__ import annotations
+
+import logging
+from pathlib import Path
+
+from ..lanes.lane import Lane
+from ..messages import Advanced, Hello, WatchEnded
+from ..runtime.system import System
+from ..storage.bell import Ringer, slot_of
+from ..storage.leader_state import StateFile
+
+log: logging.Logger = logging.getLogger(__name__)
+
+# A standing watch ends after so many notices. So few wait for a gateway that hangs, or go to one without readers.
+NOTICES = 256
+
+
+class Publisher:
+    """The state of one leader, for the gateways. ``publish`` comes before any answer that follows from the state."""
+
+    def __init__(self, system: System, hello: Hello, directory: str, run_dir: Path) -> None:
+        self._node = hello.node
+        self._directory = directory
+        self._file = StateFile(system.files, directory)
+        self._bell = Ringer(system.files, run_dir, slot_of(hello.topic_id or "", hello.partition or 0), system.chance)
+        self._unwritten = False
+        # The lanes of all who may pass the leader's answers on to clients: all but followers.
+        self._askers: dict[Lane, None] = {}
+        # The lanes with a standing watch, and how many notices each still gets.
+        self._watchers: dict[Lane, int] = {}
+        self._one_gateway = False
+
+    @property
+    def gateways(self) -> list[Lane]:
+        """The lanes of this host's gateways."""
+        return [one for one in self._askers if one.peer and (one.peer.kind, one.peer.node) == ("gateway", self._node)]
+
+    def begin(self, state: Advanced) -> None:
+        """Publish the first state. A gateway may still believe that it watches the old leader."""
+        self.publish(state)
+        self._ring_once()
+
+    def met(self, lane: Lane) -> None:
+        """A lane has opened. Its answers may overtake a notice that is on its way."""
+        if lane.peer is None or lane.peer.kind != "replica":
+            self._askers[lane] = None
+            if self._watchers:
+                self._ring_once()
+
+    def parted(self, lane: Lane) -> None:
+        """A lane has closed, which its gateway may not know yet."""
+        self._askers.pop(lane, None)
+        if self._watchers.pop(lane, None) is not None:
+            self._ring_once()
+
+    def watch(self, lane: Lane, *, only_gateway: bool) -> None:
+        """Tell this gateway each new state."""
+        self._watchers[lane] = NOTICES
+        self._one_gateway = only_gateway
+
+    def publish(self, state: Advanced, *, to_all: bool = False) -> None:
+        """Let every gateway know this state. ``to_all``: also those that do not watch get a message."""
+        try:
+            self._file.write(state)
+        except OSError as error:
+            if not self._unwritten:
+                log.warning("%s: gateways are told by message: %s", self._directory, error)
+            to_all = self._unwritten = True
+        else:
+            self._unwritten = False
+        watchers = self._watchers
+        if to_all:
+            for lane in self.gateways:
+                if lane not in watchers:
+                    lane.tell(state)
+        if not watchers:
+            return
+        # If one lane carries all answers and all notices, no answer can overtake a notice.
+        if not self._one_gateway or len(self._askers) > 1:
+            self._bell.ring()
+        for lane, left in tuple(watchers.items()):
+            lane.tell(state)
+            if left > 1:
+                watchers[lane] = left - 1
+            else:
+                self._end_watch(lane)
+
+    def close(self) -> None:
+        """Close the files until the next state."""
+        self._file.close()
+        self._bell.close()
+
+    def _end_watch(self, lane: Lane) -> None:
+        lane.tell(WatchEnded())
+        del self._watchers[lane]
+        self._ring_once()
+
+    def _ring_once(self) -> None:
+        """Ring without keeping the file open: the log may rest."""
+        self._bell.ring()
+        self._bell.close()

@@ -1,0 +1,109 @@
+"""The bell: one small file of a node, by which leaders tell Gateways that a ``leader-state`` file may be newer.
+
+A Gateway that watches a leader gets each new state by message, and need not read that leader's file. But such a message
+can be overtaken by an answer that the leader gives to another process. So the leader rings before it gives such an
+answer, and the Gateway listens before it answers a fetch (decision 0018).
+
+The file has slots of 8 bytes. A ring writes a new number into the slot of its partition; partitions share slots. Slot 0
+is not zero while the file can be believed. The file is never synced.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import zlib
+from collections.abc import Iterable
+from pathlib import Path
+from random import Random
+
+from logeion.log.files import Files
+
+NAME = "bell"
+SLOTS, SLOT = 256, 8
+SIZE = SLOTS * SLOT
+
+
+def slot_of(topic_id: str, partition: int) -> int:
+    """The slot of this partition, from 1 on."""
+    return 1 + (zlib.crc32(topic_id.encode()) + partition) % (SLOTS - 1)
+
+
+class Ringer:
+    """One leader's side of the bell."""
+
+    __slots__ = ("_at", "_fd", "_files", "_number", "_run_dir")
+
+    def __init__(self, files: Files, run_dir: Path, slot: int, chance: Random) -> None:
+        self._files = files
+        self._run_dir = run_dir
+        self._at = slot * SLOT
+        self._number = chance.getrandbits(62)
+        self._fd = -1
+
+    def ring(self) -> None:
+        """Make all Gateways read the partition's file again. The bell stays open until ``close``."""
+        self._number += 1
+        try:
+            if self._fd < 0:
+                self._fd = self._files.open(f"{self._run_dir}/{NAME}", os.O_WRONLY)
+            self._files.write_all(self._fd, [self._number.to_bytes(SLOT)], self._at)
+        except OSError:
+            # No Gateway believes a bell that is missing or empty.
+            if self._fd >= 0:
+                with contextlib.suppress(OSError):
+                    self._files.ftruncate(self._fd, 0)
+
+    def close(self) -> None:
+        """Close the file until the next ring."""
+        fd, self._fd = self._fd, -1
+        if fd >= 0:
+            self._files.close(fd)
+
+
+class Hearer:
+    """A Gateway's side of the bell. ``works`` is False until ``open``, and after the file has failed."""
+
+    def __init__(self, files: Files, run_dir: Path, chance: Random) -> None:
+        self.works: bool = False
+        self._files = files
+        self._path = f"{run_dir}/{NAME}"
+        self._chance = chance
+        self._fd = -1
+        self._heard = b""
+
+    def open(self) -> None:
+        """Hear all rings from now on, if the disk allows it."""
+        with contextlib.suppress(OSError):
+            if self._fd < 0:
+                self._fd = self._files.open(self._path, os.O_RDWR | os.O_CREAT)
+            if not _is_whole(self._files.pread(self._fd, SIZE, 0)):
+                # For another Gateway this is a ring of all slots.
+                self._files.write_all(self._fd, [self._chance.randbytes(SIZE)], 0)
+            self._heard = self._files.pread(self._fd, SIZE, 0)
+            self.works = _is_whole(self._heard)
+
+    def rung(self, slots: Iterable[int]) -> list[int]:
+        """Those of these slots that were rung since the last call; all of them if the file has failed."""
+        try:
+            now = self._files.pread(self._fd, SIZE, 0)
+        except OSError:
+            now = b""
+        if now == self._heard:
+            return []
+        if not _is_whole(now):
+            self.works = False
+            return list(slots)
+        old, new = memoryview(self._heard).cast("Q"), memoryview(now).cast("Q")
+        self._heard = now
+        return [slot for slot in slots if old[slot] != new[slot]]
+
+    def close(self) -> None:
+        """Close the file."""
+        fd, self._fd, self.works = self._fd, -1, False
+        if fd >= 0:
+            self._files.close(fd)
+
+
+def _is_whole(data: bytes) -> bool:
+    return len(data) == SIZE and data[:SLOT] != bytes(SLOT)
