@@ -108,7 +108,7 @@ class Exchange:
 
         ``on_sent`` is always called, once the file ranges in ``body`` are no longer needed.
         """
-        if self.closed:
+        if self.done or self.connection.closed:
             if on_sent is not None:
                 on_sent()
             return
@@ -307,10 +307,13 @@ class Connection:
         """Start every request whose turn it is, and send every response whose turn it is."""
         if self._pumping:
             return
-        self._pumping = True
+        self._pumping, exchanges = True, self._exchanges
         try:
-            while not self.closed and ((self._unstarted and self._start_next()) or self._send_next()):
-                pass
+            while not self.closed and exchanges:
+                if self._unstarted and self._start_next():
+                    continue
+                if not exchanges[0].done or self._encoding is not None or not self._send_next():
+                    break
         finally:
             self._pumping = False
         if not self.closed:
@@ -413,8 +416,7 @@ class Connection:
             self._pump()
 
     def _send_next(self) -> bool:
-        if not self._exchanges or not self._exchanges[0].done or self._encoding is not None:
-            return False
+        """Send the first response, which is known. False if it is not encoded yet."""
         exchange = self._exchanges[0]
         try:
             if not exchange.small and not self._encode(exchange):

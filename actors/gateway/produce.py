@@ -10,7 +10,9 @@ from __future__ import annotations
 import asyncio
 import struct
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
+
+import msgspec
 
 from logeion.wire.apis import (
     BatchIndexAndErrorMessage,
@@ -62,7 +64,7 @@ _PRODUCER = struct.Struct(">qhi").unpack_from
 _PRODUCER_AT, _PRODUCER_END = 43, 57
 
 
-class Sender(NamedTuple):
+class Sender(msgspec.Struct, frozen=True, gc=False):
     """The producer of a batch, and the batch's first sequence number."""
 
     producer: Producer
@@ -77,29 +79,18 @@ def _sender(topic: str, index: int, records: bytes | memoryview) -> Sender | Non
     return Sender(((topic, index), producer, epoch), sequence) if producer >= 0 else None
 
 
-class Part:
+class Part(msgspec.Struct, eq=False):
     """One partition's batch, and its part of the response."""
 
-    __slots__ = ("call", "count", "link", "records", "response", "sender", "size", "timeout_ms")
-
-    def __init__(
-        self,
-        call: ProduceCall,
-        link: Link,
-        records: bytes | memoryview,
-        response: PartitionProduceResponse,
-        timeout_ms: int,
-        sender: Sender | None,
-    ) -> None:
-        self.call: ProduceCall = call
-        self.link: Link = link
-        self.records: bytes | memoryview[int] = records
-        self.response: PartitionProduceResponse = response
-        self.timeout_ms: int = timeout_ms
-        self.sender: Sender | None = sender
-        # The batch's bytes may be gone when the leader answers.
-        self.count: int = int.from_bytes(records[COUNT])
-        self.size: int = len(records)
+    call: ProduceCall
+    link: Link
+    records: bytes | memoryview
+    response: PartitionProduceResponse
+    timeout_ms: int
+    sender: Sender | None
+    # The batch's records and bytes are counted at once: its bytes may be gone when the leader answers.
+    count: int
+    size: int
 
     def replied(self, reply: Message | LaneError) -> None:
         """Take the leader's answer, or the error of the lane to it."""
@@ -278,6 +269,6 @@ def _submit(call: ProduceCall, request: ProduceRequest) -> Iterator[None]:
                 if sender.sequence == 0:
                     call.verification.expect(sender.producer[1:], (topic.name, data.index))
             link = gateway.link(topic, data.index)
-            part = Part(call, link, records, response, timeout_ms, sender)
+            part = Part(call, link, records, response, timeout_ms, sender, int.from_bytes(records[COUNT]), len(records))
             call.remaining += 1
             link.submit(Held(part, sender is not None, acks, hold_ms))

@@ -219,8 +219,7 @@ class GatewayState:
 
     def leader_code(self, topic_id: str, partition: int) -> int:
         """0 if this host leads the partition, otherwise the Kafka error to answer: 3, 5 or 6."""
-        topic = self.image.topic_by_id(topic_id)
-        state = topic.partitions.get(partition) if topic is not None else None
+        state = self.image.partition(topic_id, partition)
         if state is None:
             return UnknownTopicOrPartitionError.code
         if state.leader == self.node:

@@ -89,12 +89,16 @@ class Frame:
     scratch buffer. Each ``retain`` needs one ``release``.
     """
 
-    __slots__ = ("_buffer", "_owners", "alone", "on_end", "view")
+    __slots__ = ("_buffer", "_owners", "alone", "last", "on_end", "view")
 
-    def __init__(self, view: memoryview, buffer: memoryview | None, alone: bool = False) -> None:
-        """``buffer`` is from the pool, None for scratch. ``alone``: nothing else had arrived with this frame."""
+    def __init__(self, view: memoryview, buffer: memoryview | None, alone: bool = False, last: bool = False) -> None:
+        """``buffer`` is from the pool, None for scratch.
+
+        ``alone``: nothing else had arrived with this frame. ``last``: nothing behind it had, on its lane.
+        """
         self.view: memoryview = view
         self.alone: bool = alone
+        self.last: bool = alone or last
         # Called once, when the frame is no longer needed.
         self.on_end: Callable[[], None] | None = None
         self._buffer = buffer

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import heapq
 import math
 from collections import deque
 from collections.abc import Callable, Sequence
@@ -24,6 +23,8 @@ QUEUED_MAX = 100_000
 # A new timer goes off after this time at the latest, and mostly finds its request answered. Otherwise the timers of
 # thousands of lanes would go off in one turn, at the deadline of the Kafka request that has used them.
 FIRST_LOOK_S = 1.0
+# A look at the deadlines reads all requests. So the next look waits at least this long for each of them.
+LOOK_EACH_S = 0.000_005
 
 OnReply = Callable[[AnyMessage | LaneError], None]
 OnSent = Callable[[], None]
@@ -39,6 +40,7 @@ class Asker(Protocol):
 class _Call(msgspec.Struct):
     on_reply: OnReply
     size: int
+    deadline: float
     sent: bool = False
 
 
@@ -49,9 +51,9 @@ class Calls:
         "_at",
         "_calls",
         "_carrier",
-        "_deadlines",
         "_flight",
         "_lane",
+        "_look_at",
         "_number",
         "_queue",
         "_requests",
@@ -68,7 +70,7 @@ class Calls:
         self._queue: deque[tuple[int, list[Buffer], OnSent | None]] | None = None
         self._flight = self._requests = 0
         self._number = 0
-        self._deadlines: list[tuple[float, int]] = []
+        self._look_at = math.inf
         self._timer: asyncio.TimerHandle | None = None
 
     def ask(
@@ -85,12 +87,14 @@ class Calls:
         while number in calls:
             number = number % OWN_REQUEST_MAX + 1
         self._number = number
-        size = sum(map(len, payload))
+        size, now = sum(map(len, payload)), lane.loop.time()
+        deadline = now + timeout_s
+        if deadline < self._look_at:
+            self._arm(min(deadline, now + FIRST_LOOK_S))
         if not queue and self._fits(size) and self._carrier.bundle(self._at, number, message, payload):
-            calls[number] = _Call(on_reply, size, True)
+            calls[number] = _Call(on_reply, size, deadline, True)
             self._flight += size
             self._requests += 1
-            self._expect(number, lane.loop.time() + timeout_s)
             if on_sent is not None:
                 on_sent()
             return number
@@ -100,8 +104,7 @@ class Calls:
                 on_sent()
             lane.loop.call_soon(on_reply, RefusedError(refusal.code, refusal.reason))
             return 0
-        call = calls[number] = _Call(on_reply, size)
-        self._expect(number, lane.loop.time() + timeout_s)
+        call = calls[number] = _Call(on_reply, size, deadline)
         if not queue and self._fits(size):
             self._send(call, buffers, on_sent)
             return number
@@ -131,7 +134,6 @@ class Calls:
             self._timer.cancel()
         calls, self._calls = self._calls, {}
         queue, self._queue = self._queue, None
-        self._deadlines.clear()
         for _, _, on_sent in queue or ():
             if on_sent is not None:
                 on_sent()
@@ -170,31 +172,19 @@ class Calls:
                 break
         return call
 
-    def _expect(self, number: int, deadline: float) -> None:
-        deadlines = self._deadlines
-        if len(deadlines) > 1024 and len(deadlines) > 4 * len(self._calls):
-            # Answered requests leave their deadlines in the heap, which must not grow without limit.
-            self._deadlines = deadlines = [d for d in deadlines if d[1] in self._calls]
-            heapq.heapify(deadlines)
-        heapq.heappush(deadlines, (deadline, number))
-        if self._timer is None or deadlines[0][1] == number:
-            self._arm(self._lane.loop.time() + FIRST_LOOK_S)
-
-    def _arm(self, latest: float = math.inf) -> None:
+    def _arm(self, at: float) -> None:
         if self._timer is not None:
             self._timer.cancel()
-            self._timer = None
-        while self._deadlines and self._deadlines[0][1] not in self._calls:
-            heapq.heappop(self._deadlines)
-        if self._deadlines:
-            self._timer = self._lane.loop.call_at(min(self._deadlines[0][0], latest), self._overdue)
+        self._look_at, self._timer = at, self._lane.loop.call_at(at, self._overdue)
 
     def _overdue(self) -> None:
-        self._timer = None
+        self._look_at, self._timer = math.inf, None
         now = self._lane.loop.time()
-        while self._deadlines and self._deadlines[0][0] <= now:
-            _, number = heapq.heappop(self._deadlines)
-            call = self._pop(number)
-            if call is not None:
+        for _, number in sorted(
+            (call.deadline, number) for number, call in self._calls.items() if call.deadline <= now
+        ):
+            if (call := self._pop(number)) is not None:
                 call.on_reply(LaneTimeout("no answer in time"))
-        self._arm()
+        if self._calls:
+            earliest = min(call.deadline for call in self._calls.values())
+            self._arm(max(earliest, now + (len(self._calls) - 1) * LOOK_EACH_S))

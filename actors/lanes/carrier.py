@@ -179,7 +179,7 @@ class Carrier:
         ``number`` is as in ``Carried.heard``. False: the message needs a frame of its own. Such frames take turns on a
         connection that is behind, so that large ones hold back no other partition.
         """
-        if type(message) not in self._bundled or not self.shared or self._stream.waiting or self._turns:
+        if type(message) not in self._bundled or not self.shared or self._stream.waiting or self._turns.frames:
             return False
         bundle = self._bundle
         if not bundle.add(number & ANSWER | (number & LANE_MAX) << LANE_SHIFT | lane, message, payload):
@@ -244,10 +244,12 @@ class Carrier:
             self.close("the parts of a bundle do not add up to its payload")
             return
         at, alone = 0, frame.alone and len(bundle.parts) == 1
-        for number, message, size in bundle.parts:
+        ends = {part[0] & LANE_MAX: part for part in bundle.parts if part[2]} if payload else {}
+        for part in bundle.parts:
+            number, message, size = part
             if (lane := self._lanes.get(number & LANE_MAX)) is not None:
-                request = number & ANSWER | number >> LANE_SHIFT & LANE_MAX
-                lane.heard(request, message, Frame(payload[at : at + size], None, alone))
+                piece = Frame(payload[at : at + size], None, alone, ends.get(number & LANE_MAX) is part)
+                lane.heard(number & ANSWER | number >> LANE_SHIFT & LANE_MAX, message, piece)
             at += size
 
     def _begin(self, message: AnyMessage) -> None:

@@ -36,13 +36,14 @@ class Suspicion:
         # For each number: the deadline, the lane, and the probe to send first (None: suspect the peer without a probe).
         self._waiting: dict[int, tuple[float, Lane, Message | None]] = {}
         self._timer: asyncio.TimerHandle | None = None
+        self._due = 0.0
 
     def begin(self, lane: Lane, probe: Message | None = None) -> int:
         """A request was sent on this lane; the result is for ``end``. ``probe`` is what to ask before suspecting."""
         number = next(self._numbers)
         due = self._loop.time() + (PATIENCE_S if probe is None else PROBE_AFTER_S)
         self._waiting[number] = (due, lane, probe)
-        if self._timer is None or due < self._timer.when():
+        if self._timer is None or due < self._due:
             self._arm(due)
         return number
 
@@ -82,7 +83,7 @@ class Suspicion:
     def _arm(self, due: float) -> None:
         if self._timer is not None:
             self._timer.cancel()
-        self._timer = self._loop.call_at(due, self._look)
+        self._timer, self._due = self._loop.call_at(due, self._look), due
 
     def _look(self) -> None:
         self._timer = None

@@ -26,7 +26,7 @@ class Turns:
     """The frames that wait, by the number of their lane. True while there are any."""
 
     def __init__(self) -> None:
-        self._frames: dict[int, deque[Waiting]] = {}
+        self.frames: dict[int, deque[Waiting]] = {}
         self._sizes: dict[int, int] = {}
         # Each lane with frames is in one queue: ``_fresh`` until its first turn, then ``_served``.
         self._fresh: deque[int] = deque()
@@ -34,7 +34,7 @@ class Turns:
         self._fresh_turn = True
 
     def __bool__(self) -> bool:
-        return bool(self._frames)
+        return bool(self.frames)
 
     def size(self, lane: int) -> int:
         """How many bytes of this lane wait."""
@@ -42,9 +42,9 @@ class Turns:
 
     def put(self, lane: int, frame: Waiting) -> None:
         """This frame leaves after those that the lane has waiting."""
-        frames = self._frames.get(lane)
+        frames = self.frames.get(lane)
         if frames is None:
-            self._frames[lane] = deque((frame,))
+            self.frames[lane] = deque((frame,))
             self._sizes[lane] = frame.size
             self._fresh.append(lane)
         else:
@@ -56,18 +56,18 @@ class Turns:
         lanes = self._fresh if self._fresh and (self._fresh_turn or not self._served) else self._served
         self._fresh_turn = lanes is self._served
         lane = lanes.popleft()
-        frames = self._frames[lane]
+        frames = self.frames[lane]
         frame = frames.popleft()
         if frames:
             self._sizes[lane] -= frame.size
             self._served.append(lane)
         else:
-            del self._frames[lane], self._sizes[lane]
+            del self.frames[lane], self._sizes[lane]
         return frame
 
     def drop(self, lane: int) -> list[Waiting]:
         """Forget the frames of this lane."""
-        frames = self._frames.pop(lane, None)
+        frames = self.frames.pop(lane, None)
         if frames is None:
             return []
         del self._sizes[lane]
@@ -76,4 +76,4 @@ class Turns:
 
     def all(self) -> Iterator[Waiting]:
         """Every frame that waits."""
-        return chain.from_iterable(self._frames.values())
+        return chain.from_iterable(self.frames.values())

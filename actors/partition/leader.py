@@ -7,7 +7,7 @@ import logging
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from functools import cached_property, partial
 from pathlib import Path
-from typing import assert_never, cast
+from typing import cast
 
 from msgspec.structs import replace
 
@@ -139,6 +139,8 @@ class LeaderService:
         self._fatal = fatal
         self._propose = propose
         self._mail: list[Mail] = []
+        # Whether batches for other partitions wait behind those that are being written.
+        self._crowded = False
         self._inspections = Inspections(log, system, self._accept, self._turn_away)
         self._pacer = system.pacer
         # None until the first search by time or DeleteRecords.
@@ -273,10 +275,12 @@ class LeaderService:
         frame = cast(Batch, mail.batch).frame
         if claims_transaction(frame.view) and self.machine.check_epoch(mail.epoch) is None:
             self._verifying().take_batch(mail)
-        elif frame.alone and not self._mail and self._listener is not None and len(self._listener.lanes) == 1:
-            # Nothing can join a batch that came alone by the only lane.
+        elif frame.last and not mail.writer:
+            # Its gateway has no further batch in this turn. The batches of coordinators come by a lane each.
             self._mail.append(mail)
+            self._crowded = not frame.alone
             self._drain()
+            self._crowded = False
         else:
             self._post(mail)
 
@@ -465,35 +469,40 @@ class LeaderService:
         The order is: one write, one sync, one step of the watermark, then all answers.
         """
         for effect in effects:
-            match effect:
-                case Answer():
-                    _reply(effect.ticket, effect.message)
-                case Write():
-                    self._write(effect.batches)
-                case Commit():
-                    self.log.advance_high_watermark(effect.high_watermark)
-                    self.publisher.publish(self._state())
-                case Sync():
-                    self.syncer.sync(*self.writer.unsynced())
-                case Notify():
-                    _reply(effect.ticket, self._state())
-                case Refuse():
-                    self.writer.refuse(effect)
-                    _reply(effect.mail.ticket, effect.message)
-                case SendLog():
-                    self._send_log(effect)
-                case Tell():
-                    _lane(effect.lane).tell(effect.message)
-                case Drop():
-                    _lane(effect.lane).close(effect.reason)
-                case ProposeIsr():
-                    self._propose_isr(effect)
-                case GiveUp():
-                    self._fatal(StorageError(f"{self.log.store.directory}: {effect.reason}", self.log.store.directory))
-                case Resigned():
-                    log.info("%s resigns: epoch %d is over", self.name, self.machine.epoch)
-                case _:
-                    assert_never(effect)
+            # The effects of each batch are told apart without ``match``, which is slower.
+            if type(effect) is Answer:
+                _reply(effect.ticket, effect.message)
+            elif type(effect) is Write:
+                self._write(effect.batches)
+            elif type(effect) is Commit:
+                self.log.advance_high_watermark(effect.high_watermark)
+                self.publisher.publish(self._state())
+            elif type(effect) is Sync:
+                self.syncer.sync(*self.writer.unsynced(), crowded=self._crowded)
+            elif type(effect) is SendLog:
+                self._send_log(effect)
+            else:
+                self._carry_out_rare(effect)
+
+    def _carry_out_rare(self, effect: Effect) -> None:
+        match effect:
+            case Notify():
+                _reply(effect.ticket, self._state())
+            case Refuse():
+                self.writer.refuse(effect)
+                _reply(effect.mail.ticket, effect.message)
+            case Tell():
+                _lane(effect.lane).tell(effect.message)
+            case Drop():
+                _lane(effect.lane).close(effect.reason)
+            case ProposeIsr():
+                self._propose_isr(effect)
+            case GiveUp():
+                self._fatal(StorageError(f"{self.log.store.directory}: {effect.reason}", self.log.store.directory))
+            case Resigned():
+                log.info("%s resigns: epoch %d is over", self.name, self.machine.epoch)
+            case _:
+                raise AssertionError(f"a leader has no effect {effect}")
 
     def _write(self, mail: list[Mail]) -> None:
         settled, broken = self.writer.write(mail, self._now_ms())
@@ -554,7 +563,7 @@ class LeaderService:
 
 def _reply(ticket: Ticket, message: Message) -> None:
     """Answer the request of this ticket, which is a lane and the request's number."""
-    lane, request = cast(tuple[Lane, int], ticket)
+    lane, request = cast("tuple[Lane, int]", ticket)
     lane.reply(request, message)
 
 

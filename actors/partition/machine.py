@@ -134,7 +134,7 @@ class Machine(Replication):
         if item.writer and self._writers.get(item.writer) != item.incarnation:
             return _fenced(item.writer, item.incarnation)
         if item.acks == ACKS_ALL:
-            if len(self.isr) < self.min_isr:
+            if len(self._isr.committed) < self.min_isr:
                 return NotEnoughReplicasError(f"{len(self.isr)} in-sync replicas, {self.min_isr} are needed")
         elif item.acks not in (ACKS_NONE, ACKS_LEADER):
             return InvalidRequiredAcksError(f"acks must be -1, 0 or 1, not {item.acks}")
@@ -322,7 +322,7 @@ class Machine(Replication):
 
     def _advance(self, effects: list[Effect], now: float) -> None:
         """Move the watermark to the lowest durable end of the maximal ISR, and answer the watches below it."""
-        if len(self.isr) < self.min_isr:
+        if len(self._isr.committed) < self.min_isr:
             return
         lowest = self._own_end()
         if lowest > self.high_watermark and self.followers:
@@ -335,7 +335,7 @@ class Machine(Replication):
         effects.append(Commit(lowest))
         if self.followers:
             self._watermark_moved(now)
-        for lane, (ticket, offset) in list(self._watches.items()):
+        for lane, (ticket, offset) in list(self._watches.items()) if self._watches else ():
             if offset < lowest:
                 del self._watches[lane]
                 effects.append(Notify(ticket))
@@ -350,7 +350,7 @@ class Machine(Replication):
             effects.append(Answer(waiter.ticket, waiter.answer))
         if not self._committing or self._committing[0].end > committed:
             return
-        short = len(self.isr) < self.min_isr
+        short = len(self._isr.committed) < self.min_isr
         while self._committing and self._committing[0].end <= committed:
             waiter = heapq.heappop(self._committing)
             if short:

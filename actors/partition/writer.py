@@ -119,7 +119,7 @@ class Writer:
         results: list[Written | KafkaError | None] = []
         batches: list[tuple[Data, BatchHeader]] = []
         view: Data
-        room = self._room.measure().for_producers
+        room = self._room.glance().for_producers
         for item in mail:
             batch, inspected = item.batch, None
             try:

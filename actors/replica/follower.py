@@ -307,11 +307,11 @@ class FollowerService:
         self._run(self.machine.append_failed(self.loop.time()))
 
     def _append(self) -> None:
-        room = self.upkeep.room.measure()
+        now = self.loop.time()
+        room = self.upkeep.room.glance()
         if (room.for_coordinators if self._internal else room.for_followers) <= 0:
             self._no_room(room.refusal())
             return
-        now = self.loop.time()
         before, epoch = self.log.end_offset, self.log.epoch
         try:
             end = self.log.append_fetched(self._payload, now_ms=self._now_ms())

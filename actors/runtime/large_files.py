@@ -78,6 +78,11 @@ class LargeFiles(Files):
         return self._with_reserve(super().open, path, flags, mode)
 
     def pwritev(self, fd: int, buffers: Sequence[Data], at: int) -> int:
+        try:
+            return Files.pwritev(self, fd, buffers, at)
+        except OSError as error:
+            if error.errno != errno.ENOSPC:
+                raise
         return self._with_reserve(super().pwritev, fd, buffers, at, buffers=buffers)
 
     def mkdir(self, path: str) -> None:

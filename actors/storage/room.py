@@ -12,16 +12,27 @@ import sys
 from ..runtime import reserve
 from ..runtime.system import System
 
+# No writer fills so many bytes in so many seconds.
+PLENTY, PLENTY_S = 8 * 1024**3, 0.5
+
 
 class Room:
     """The room on the disk of one log, as ``measure`` last found it. The amounts are bytes, and may be negative."""
 
-    __slots__ = ("_cause", "_directory", "_free", "_headroom", "_system")
+    __slots__ = ("_cause", "_directory", "_free", "_headroom", "_plenty_until", "_system")
 
     def __init__(self, system: System, directory: str) -> None:
         self._system, self._directory = system, directory
         self._free, self._headroom = sys.maxsize, 0
         self._cause = ""
+        self._plenty_until = float("-inf")
+
+    def glance(self) -> Room:
+        """``measure`` for each append: a disk that had plenty of room a moment ago is not asked again."""
+        now = self._system.loop.time()
+        if now >= self._plenty_until and self.measure().for_producers > PLENTY:
+            self._plenty_until = now + PLENTY_S
+        return self
 
     def measure(self) -> Room:
         """Ask the file system. If it tells no size, only a failed write shows that the disk is full."""
@@ -34,6 +45,7 @@ class Room:
             self._cause = ""
             self._free = free if size else sys.maxsize
             self._headroom = reserve.headroom(self._system.config.storage.reserve_bytes, size)
+        self._plenty_until = float("-inf")
         return self
 
     @property

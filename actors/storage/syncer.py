@@ -73,16 +73,19 @@ class LogSyncer:
         """Whether producers have to wait for a sync that seems to hang."""
         return self._runs and self._log.config.flush == "ack" and self._loop.time() > self._began + OVERDUE_S
 
-    def sync(self, batches: int, size: int) -> None:
-        """Sync all that is written; ``batches`` and ``size`` (bytes) tell how much of it is new."""
+    def sync(self, batches: int, size: int, *, crowded: bool = False) -> None:
+        """Sync all that is written; ``batches`` and ``size`` (bytes) tell how much of it is new.
+
+        ``crowded``: other logs are about to append, so this one must not hold up the loop alone.
+        """
         if self._runs:
             self._again = True
         elif self._drained is not None or (self._waits is not None and self._waits.urgent):
             pass  # a sync that has not begun covers this, too
-        elif batches <= INLINE_BATCHES and size <= self._inline_bytes and self._syncs.may_sync_in_loop():
-            self._sync_here()
-        else:
+        elif crowded or batches > INLINE_BATCHES or size > self._inline_bytes or not self._syncs.may_sync_in_loop():
             self._add(urgent=True)
+        else:
+            self._sync_here()
 
     def background(self) -> None:
         """Sync what no producer waits for: records under flush=interval, and closed segments."""

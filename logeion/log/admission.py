@@ -11,7 +11,15 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from logeion.wire.batch import CODEC_MASK, HEADER_SIZE, BatchHeader, pack_batch, read_header, restamp_time
+from logeion.wire.batch import (
+    CODEC_MASK,
+    HEADER_SIZE,
+    LOG_APPEND_TIME,
+    BatchHeader,
+    pack_batch,
+    read_header,
+    restamp_time,
+)
 from logeion.wire.compression import CODECS
 from logeion.wire.errors import (
     CorruptMessageError,
@@ -31,14 +39,6 @@ from .steps import Steps, finish
 NAMED_MAX, SHOWN = 1_000, 3
 
 
-class Admitted(NamedTuple):
-    """The batch as it will be written, except offset and epoch; ``append_time_ms`` is -1 with CreateTime."""
-
-    view: Data
-    header: BatchHeader
-    append_time_ms: int
-
-
 class Inspected(NamedTuple):
     """A batch that has passed ``inspect``."""
 
@@ -46,26 +46,26 @@ class Inspected(NamedTuple):
     header: BatchHeader
 
 
-def admit(batch: tuple[Data, BatchHeader], config: LogConfig, now_ms: int) -> Admitted:
-    """Check the batch, and change it where the topic's configuration asks for it. Raises what ``inspect`` raises."""
+def admit(batch: tuple[Data, BatchHeader], config: LogConfig, now_ms: int) -> tuple[Data, BatchHeader, int]:
+    """Check the batch, and change it where the topic's configuration asks for it. Raises what ``inspect`` raises.
+
+    Returns the batch as it will be written, except offset and epoch, and its time of append: -1 with CreateTime.
+    """
     view, header = batch
     if type(batch) is not Inspected and needs_inspection(header, config, now_ms):
         view, header = finish(inspect(view, header, config, now_ms))
     _check_header(header, config)
-    append_time = -1
-    if config.log_append_time:
-        append_time = now_ms
-        view = restamp_time(view, now_ms)
-        header = read_header(view)
-    elif header.log_append_time:
-        view = restamp_time(view, None)
-        header = read_header(view)
-    return Admitted(view, header, append_time)
+    if not (config.log_append_time or header.attributes & LOG_APPEND_TIME):
+        return view, header, -1
+    view = restamp_time(view, now_ms if config.log_append_time else None)
+    return view, read_header(view), now_ms if config.log_append_time else -1
 
 
 def needs_inspection(header: BatchHeader, config: LogConfig, now_ms: int) -> bool:
     """Whether the batch's records must be read before the append."""
-    return _has_rules(header, config, now_ms) or _lacks_time(header, config) or _codec(header, config) != header.codec
+    if _has_rules(header, config, now_ms) or _lacks_time(header, config):
+        return True
+    return config.compression_type != "producer" and _codec(header, config) != header.codec
 
 
 def inspect(view: Data, header: BatchHeader, config: LogConfig, now_ms: int) -> Steps[Inspected]:

@@ -205,8 +205,13 @@ class Log:
         log. The views must be whole batches that ``check_produced`` has passed, or markers.
         """
         self.now_ms = now_ms
-        refusal = self._refusal(epoch)
-        if refusal is not None:
+        try:
+            self.check_usable()
+        except StorageError as error:
+            return [error] * len(batches)
+        if epoch != self.epoch:
+            kind = FencedLeaderEpochError if epoch < self.epoch else UnknownLeaderEpochError
+            refusal = kind(f"the log is in leader epoch {self.epoch}, but the batch is for epoch {epoch}")
             return [refusal] * len(batches)
         return append_produced(self, batches, now_ms)
 
@@ -249,7 +254,8 @@ class Log:
             self.durability.note_held(self.end_offset)
         base = self.segment_files.active.base
         if len(self._ends) < self._ends_max:
-            self._ends.extend((batch.last_offset + 1, base, batch.position + batch.size) for batch in run.placed)
+            for batch in run.placed:
+                self._ends.append((batch.last_offset + 1, base, batch.position + batch.size))
         if self.snapshots.is_due_after(len(run.placed), written, len(self.producers), now_ms):
             self._interim_snapshot()
 
@@ -267,16 +273,6 @@ class Log:
     def undo_run(self, run: Run) -> None:
         for producer_id, before in reversed(run.undo):
             self.producers.restore(producer_id, before)
-
-    def _refusal(self, epoch: int) -> LogeionError | None:
-        try:
-            self.check_usable()
-        except StorageError as error:
-            return error
-        if epoch != self.epoch:
-            kind = FencedLeaderEpochError if epoch < self.epoch else UnknownLeaderEpochError
-            return kind(f"the log is in leader epoch {self.epoch}, but the batch is for epoch {epoch}")
-        return None
 
     def roll(self, base: int | None = None) -> None:
         """Close the active segment and begin a new one at the log's end; does nothing if the active segment is empty.
@@ -378,8 +374,8 @@ class Log:
 
     def check_usable(self) -> None:
         """Open the log's files if it has rested. Raises the ``StorageError`` that fenced the log, or that of a file."""
-        if self.failed is not None:
-            raise self.failed
+        if self.durability.failed is not None:
+            raise self.durability.failed
         self._used = True
         if self.resting:
             self._lock_fd = resting.lock_again(self)
@@ -409,13 +405,6 @@ class Log:
         if position and self.producers.first_open() == self.high_watermark and position[0] == self.active.base:
             # The last stable offset stays here, so its position need not be searched in the files.
             self._stable_at = (self.high_watermark, position)
-        if (
-            self.producers.first_open() == self.high_watermark
-            and self._position
-            and self._position[0] == self.active.base
-        ):
-            # The last stable offset stays behind, and its position needs no search.
-            self._stable_at = (self.high_watermark, self._position)
         self.high_watermark = offset
         self._position = None
         self.write_state()

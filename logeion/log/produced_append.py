@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
+
+import msgspec
 
 from logeion.wire.batch import CONTROL, BatchHeader, stamped
 from logeion.wire.errors import KafkaError, LogeionError, StorageError, WireError
@@ -17,7 +19,7 @@ if TYPE_CHECKING:
     from .log import Log
 
 
-class AppendInfo(NamedTuple):
+class AppendInfo(msgspec.Struct, frozen=True, gc=False):
     """The place of one batch in the log; ``append_time_ms`` is -1 unless the topic has LogAppendTime.
 
     ``duplicate`` means that the log already had the batch. The producer still gets its answer only when the high

@@ -7,9 +7,10 @@ bytes of Kafka's ``.snapshot`` files.
 from __future__ import annotations
 
 import struct
-from typing import NamedTuple
 
 import fastcrc
+import msgspec
+from msgspec.structs import replace
 
 from logeion.wire.batch import TRANSACTIONAL, BatchHeader
 from logeion.wire.errors import (
@@ -32,7 +33,7 @@ _ENTRY = struct.Struct(">qhiqiqiq")
 _CRC_FROM = 6
 
 
-class ProducerBatch(NamedTuple):
+class ProducerBatch(msgspec.Struct, frozen=True, gc=False):
     """One appended batch: its sequences and offsets, both inclusive."""
 
     first_sequence: int
@@ -41,7 +42,7 @@ class ProducerBatch(NamedTuple):
     last_offset: int
 
 
-class Producer(NamedTuple):
+class Producer(msgspec.Struct, frozen=True, gc=False):
     """One producer: its epoch, its last batches (oldest first) and when it last appended (milliseconds).
 
     ``batches`` is empty after a marker that began the epoch. ``coordinator_epoch`` is that of the last marker,
@@ -121,9 +122,8 @@ class ProducerStates:
                     f"producer {header.producer_id} began epoch {header.producer_epoch} at sequence {first}, not at 0"
                 )
             return None
-        last = next_sequence(first, header.last_offset_delta)
         for batch in known.batches:
-            if batch.first_sequence == first and batch.last_sequence == last:
+            if batch.first_sequence == first and batch.last_sequence == next_sequence(first, header.last_offset_delta):
                 return batch
         expected = next_sequence(known.batches[-1].last_sequence)
         if first != expected:
@@ -135,17 +135,16 @@ class ProducerStates:
     def note(self, header: BatchHeader, first_offset: int, now_ms: int) -> Producer | None:
         """Remember an appended batch without checking it; returns the state before, for ``restore``."""
         before = self._producers.pop(header.producer_id, None)
-        epoch, batches, _, coordinator_epoch, start = before or _UNKNOWN
-        first = header.base_sequence
+        known = before or _UNKNOWN
+        first, start, delta = header.base_sequence, known.transaction_start, header.last_offset_delta
         if header.attributes & TRANSACTIONAL:
             first = max(first, 0)
             if start < 0:
                 start = self._open[header.producer_id] = first_offset
-        batch = ProducerBatch(
-            first, next_sequence(first, header.last_offset_delta), first_offset, first_offset + header.last_offset_delta
-        )
-        batches = (*batches, batch)[-REMEMBERED:] if epoch == header.producer_epoch else (batch,)
-        self._producers[header.producer_id] = Producer(header.producer_epoch, batches, now_ms, coordinator_epoch, start)
+        batch = ProducerBatch(first, (first + delta) & MAX_SEQUENCE, first_offset, first_offset + delta)
+        epoch = header.producer_epoch
+        batches = (*known.batches[1 - REMEMBERED :], batch) if known.epoch == epoch else (batch,)
+        self._producers[header.producer_id] = Producer(epoch, batches, now_ms, known.coordinator_epoch, start)
         return before
 
     def check_marker(self, header: BatchHeader, marker: Marker | None) -> None:
@@ -165,7 +164,7 @@ class ProducerStates:
         before = self._producers.pop(producer_id, _UNKNOWN)
         batches = before.batches if before.epoch == epoch else ()
         if marker is None:
-            self._producers[producer_id] = before._replace(epoch=epoch, batches=batches, last_append_ms=now_ms)
+            self._producers[producer_id] = replace(before, epoch=epoch, batches=batches, last_append_ms=now_ms)
             return None
         self._producers[producer_id] = Producer(epoch, batches, now_ms, marker.coordinator_epoch)
         start = self._open.pop(producer_id, None)

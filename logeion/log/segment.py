@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from struct import Struct
-from typing import NamedTuple
+
+import msgspec
 
 from logeion.wire.batch import BatchHeader, verify_crc
 from logeion.wire.errors import CorruptMessageError, StorageError
@@ -22,7 +23,7 @@ from .store import DamageError, Store, failed
 from .walk import Walk
 
 
-class Placed(NamedTuple):
+class Placed(msgspec.Struct, frozen=True, gc=False):
     """The place of one batch in a segment: its last offset, position, size and newest timestamp."""
 
     last_offset: int

@@ -53,7 +53,8 @@ class Segments:
 
     def append(self, buffers: Sequence[Data], batches: Sequence[Placed], index_interval: int) -> int:
         """Append to the active segment; returns the bytes written. Raises ``StorageError``; all is then as before."""
-        self._remove_half_made()
+        if self._half_made is not None:
+            self._remove_half_made()
         before = self.active.size
         self.active.append(buffers, batches, index_interval)
         written = self.active.size - before

@@ -180,13 +180,12 @@ def check_produced(view: Bytes, max_size: int, *, sequenced: bool = True) -> Bat
     if size == 0:
         raise InvalidRecordError("no record batch: a Produce has exactly one batch for each partition")
     header = read_header(view)
-    if header.size > max_size:
-        raise MessageTooLargeError(
-            f"batch of {header.size} bytes; the topic takes at most {max_size} (max.message.bytes)"
-        )
-    if header.size > size:
-        raise CorruptMessageError(f"batch cut short: {size} of {header.size} bytes")
-    if header.size < size:
+    claimed = header.size
+    if claimed > max_size:
+        raise MessageTooLargeError(f"batch of {claimed} bytes; the topic takes at most {max_size} (max.message.bytes)")
+    if claimed > size:
+        raise CorruptMessageError(f"batch cut short: {size} of {claimed} bytes")
+    if claimed < size:
         raise InvalidRecordError("more than one record batch for a partition: a Produce has exactly one")
     verify_crc(view, header)
     attributes = header.attributes
