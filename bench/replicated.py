@@ -27,21 +27,29 @@ from bench.load import RECORD_BYTES
 from bench.processes import cpu_seconds, pss_bytes
 from bench.rawclient import RawClient
 from bench.systems import SYNC_EACH, warm_volume
+from tests.authentication.secured import Secrets
+from tests.authentication.secured_kafka import keystore
 from tests.cluster.cluster import running_cluster
 from tests.interop.peers import KAFKA_JVM, java, kafka_properties, kafka_version, running, wait_ready
+from tests.tools import ROOT
 
 Figures = dict[str, float | None]
 NODES = 3
 IN_SYNC = {"min.insync.replicas": "2"}
+KAFKA_TLS = {
+    "ssl.keystore.type": "PEM",
+    "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SSL:SSL",
+}
 FIGURES = ("produce MB/s", "produce CPU-s/GB", "ack p50 ms", "ack p99 ms", "PSS MiB")
 
 
 @dataclass(frozen=True)
 class Trio:
-    """A running cluster of three nodes: its bootstrap addresses, and the root processes of its process trees."""
+    """A running cluster, by default of three nodes: its bootstrap addresses, and the roots of its process trees."""
 
     bootstrap: str
     roots: list[int]
+    tls_bootstrap: str = ""
 
     def cpu_seconds(self) -> float:
         return sum(cpu_seconds(root) for root in self.roots)
@@ -51,16 +59,26 @@ class Trio:
 
     def create_topic(self, topic: str, partitions: int) -> None:
         """Creates a topic with a replica on every node. Tries again until the nodes know each other."""
-        with RawClient(self.bootstrap.split(",")[0]) as client:
-            client.create_topic(topic, partitions, IN_SYNC, factor=NODES)
+        nodes = self.bootstrap.split(",")
+        with RawClient(nodes[0]) as client:
+            client.create_topic(topic, partitions, IN_SYNC if len(nodes) > 1 else {}, factor=len(nodes))
 
 
 @contextlib.contextmanager
-def logeion_trio(folder: Path, *, flush: str) -> Iterator[Trio]:
-    """`logeion up -n 3`."""
-    with running_cluster(folder, NODES, environment={"LOGEION_STORAGE__FLUSH": flush}) as cluster:
-        assert cluster.process is not None
-        yield Trio(cluster.bootstrap, [cluster.process.pid])
+def logeion_trio(
+    folder: Path, *, flush: str, nodes: int = NODES, tls: Secrets | None = None, code: Path = ROOT
+) -> Iterator[Trio]:
+    """`logeion up -n 3`. With ``tls`` each node has a second listener. ``code`` is the checkout that runs."""
+    environment = {"LOGEION_STORAGE__FLUSH": flush, "PYTHONPATH": str(code), "PYTHONSAFEPATH": "1"}
+    flags = []
+    if tls:
+        settings = tls.folder / "tls.toml"
+        listener = '[[listeners.more]]\nport = 0\nbind = ["127.0.0.1"]\nprotocol = "SSL"\n'
+        settings.write_text(f"{listener}[tls]\n{tls.pair('node')}")
+        flags = ["--config", str(settings)]
+    with running_cluster(folder, nodes, *flags, environment=environment) as cluster:
+        secured = [node["endpoints"]["SSL"]["address"] for node in cluster.details.values() if tls]
+        yield Trio(cluster.bootstrap, [cluster.root()], ",".join(secured))
 
 
 def quiet_ports(count: int) -> list[int]:
@@ -68,30 +86,39 @@ def quiet_ports(count: int) -> list[int]:
 
     Formatting Kafka's folders takes seconds, in which an outgoing connection could take a port of that range.
     """
-    found: list[int] = []
+    found: set[int] = set()
     while len(found) < count:
         port = random.randrange(15_000, 30_000)
         with socket.socket() as sock, contextlib.suppress(OSError):
             sock.bind(("127.0.0.1", port))
-            found.append(port)
-    return found
+            found.add(port)
+    return list(found)
 
 
 @contextlib.contextmanager
-def kafka_trio(folder: Path, *, overrides: Mapping[str, str] | None = None) -> Iterator[Trio]:
-    """Three nodes of Apache Kafka, each of them broker and voter, with Kafka's default replication factors."""
-    every = quiet_ports(2 * NODES)
-    ports, controller_ports = every[:NODES], every[NODES:]
-    voters = ",".join(f"{node}@127.0.0.1:{controller_ports[node - 1]}" for node in range(1, NODES + 1))
+def kafka_trio(
+    folder: Path, *, overrides: Mapping[str, str] | None = None, nodes: int = NODES, tls: Secrets | None = None
+) -> Iterator[Trio]:
+    """Nodes of Apache Kafka, each of them broker and voter. Three have Kafka's default replication factors."""
+    every = quiet_ports(3 * nodes)
+    ports, controller_ports, tls_ports = every[0::3], every[1::3], every[2::3]
+    voters = ",".join(f"{node}@127.0.0.1:{port}" for node, port in enumerate(controller_ports, 1))
+    secured = [f"127.0.0.1:{port}" for port in tls_ports if tls]
+    store = {**KAFKA_TLS, "ssl.keystore.location": keystore(tls, "node")} if tls else {}
+    factors = ("offsets.topic", "transaction.state", "share.coordinator") if nodes > 1 else ()
     roots = []
     with contextlib.ExitStack() as stack:
-        for node, port, controller_port in zip(range(1, NODES + 1), ports, controller_ports, strict=True):
+        for node, port, controller_port in zip(range(1, nodes + 1), ports, controller_ports, strict=True):
             home = folder / f"kafka-{node}"
             home.mkdir(parents=True)
             properties = home / "server.properties"
             settings = {"node.id": str(node), "controller.quorum.voters": voters, **(overrides or {})}
+            if tls:
+                listeners = f"PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller_port}"
+                listeners += f",SSL://{secured[node - 1]}"
+                settings |= store | {"listeners": listeners, "advertised.listeners": listeners}
             text = kafka_properties(home / "data", port, controller_port, settings)
-            single = ("controller.quorum.bootstrap.servers", "offsets.topic", "transaction.state", "share.coordinator")
+            single = ("controller.quorum.bootstrap.servers", *factors)
             kept = [line for line in text.splitlines(keepends=True) if not line.startswith(single)]
             properties.write_text("".join(kept))
             form = ["format", "-t", "AAAAAAAAQACAAAAAAAAAAQ", "-c", str(properties)]
@@ -104,7 +131,8 @@ def kafka_trio(folder: Path, *, overrides: Mapping[str, str] | None = None) -> I
             roots.append((peer, port))
         for peer, port in roots:
             wait_ready(peer, port)
-        yield Trio(",".join(f"127.0.0.1:{port}" for port in ports), [peer.process.pid for peer, _ in roots])
+        bootstrap = ",".join(f"127.0.0.1:{port}" for port in ports)
+        yield Trio(bootstrap, [peer.process.pid for peer, _ in roots], ",".join(secured))
 
 
 @dataclass(frozen=True)
