@@ -1,0 +1,127 @@
+"""The ordinary load with confluent-kafka. bench/ordinary_load.py starts this program, and describes it."""
+
+from __future__ import annotations
+
+import argparse
+import json
+import random
+import struct
+import sys
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+from confluent_kafka import Consumer, Producer
+
+from bench.load import quantile
+
+MEMBERS = 4
+READY_WITHIN_S, ACKED_WITHIN_S, READ_WITHIN_S = 60.0, 20.0, 5.0
+DUE = struct.Struct(">d")
+
+
+class Services:
+    """All producers, which one thread serves, and all consumers, which have a thread each."""
+
+    def __init__(self, options: argparse.Namespace) -> None:
+        self.options = options
+        self.settings = {"bootstrap.servers": options.bootstrap}
+        if options.authority:
+            self.settings |= {"security.protocol": "SSL", "ssl.ca.location": options.authority}
+        self.name = f"ordinary-{time.time_ns()}"
+        self.ended = threading.Event()
+        self.shares = [0] * (options.groups * MEMBERS)
+        # The groups and partitions through which no probe has come yet.
+        self.unprobed = {(group, number) for group in range(options.groups) for number in range(options.partitions)}
+        self.latencies: list[float] = []
+        self.errors: list[str] = []
+        self.failed = 0
+        sending = {"enable.idempotence": True, "linger.ms": options.linger, "delivery.report.only.error": True}
+        self.producers = [
+            Producer(self.settings | sending | {"on_delivery": self.refused}) for _ in range(options.producers)
+        ]
+
+    def refused(self, error: Any, _: Any) -> None:
+        self.failed += 1
+        self.errors.append(str(error))
+
+    def consume(self, member: int) -> None:
+        def assigned(_: Consumer, partitions: list[Any]) -> None:
+            self.shares[member] = len(partitions)
+
+        group = member % self.options.groups
+        joining = {"group.id": f"{self.name}-{group}", "heartbeat.interval.ms": 1000}
+        consumer = Consumer(self.settings | joining | {"partition.assignment.strategy": "range"})
+        consumer.subscribe([self.options.topic], on_assign=assigned)
+        while not self.ended.is_set():
+            if (message := consumer.poll(0.2)) is None:
+                continue
+            if message.error():
+                self.errors.append(str(message.error()))
+            elif value := message.value():
+                self.latencies.append((time.monotonic() - DUE.unpack_from(value)[0]) * 1000)
+            else:
+                self.unprobed.discard((group, message.partition()))
+        consumer.close()
+
+    def get_ready(self) -> None:
+        """Waits for the groups, and writes empty records to the partitions until each group has read one from each."""
+        deadline = time.monotonic() + READY_WITHIN_S
+        for number, producer in enumerate(self.producers):
+            producer.produce(self.options.topic, b"", str(number))
+        while self.unprobed or sum(producer.flush(0) for producer in self.producers):
+            if time.monotonic() > deadline or self.failed:
+                sys.exit(f"the groups do not read all partitions: {self.errors[:1]}")
+            if set(self.shares) == {self.options.partitions // MEMBERS}:
+                for partition in {partition for _, partition in self.unprobed.copy()}:
+                    self.producers[0].produce(self.options.topic, b"", partition=partition)
+                self.producers[0].flush(READY_WITHIN_S)
+            time.sleep(0.2)
+
+    def produce(self) -> dict[str, Any]:
+        options, chance = self.options, random.Random(0)
+        moments = sorted(chance.uniform(0, options.seconds) for _ in range(int(options.rate * options.seconds)))
+        padding = bytes(options.size - DUE.size)
+        begin = time.monotonic()
+        for moment in moments:
+            if (early := begin + moment - time.monotonic()) > 0:
+                time.sleep(early)
+            value, key = DUE.pack(begin + moment) + padding, str(chance.getrandbits(63))
+            chance.choice(self.producers).produce(options.topic, value, key)
+        deadline = time.monotonic() + ACKED_WITHIN_S
+        unanswered = sum(producer.flush(max(0.0, deadline - time.monotonic())) for producer in self.producers)
+        seconds, failed = max(options.seconds, time.monotonic() - begin), self.failed + unanswered
+        acked = len(moments) - failed
+        deadline = time.monotonic() + READ_WITHIN_S
+        while (unread := max(0, acked * options.groups - len(self.latencies))) and time.monotonic() < deadline:
+            time.sleep(0.05)
+        result = {"seconds": seconds, "acked": acked, "failed": failed, "unread": unread}
+        if kept := self.latencies[len(self.latencies) // 4 :]:
+            result |= {"p50 ms": quantile(kept, 0.5), "p99 ms": quantile(kept, 0.99)}
+        return result | ({"error": self.errors[0]} if self.errors else {})
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    for name in ("bootstrap", "authority", "topic"):
+        parser.add_argument(f"--{name}", required=True)
+    for name in ("partitions", "producers", "groups", "rate", "size", "linger"):
+        parser.add_argument(f"--{name}", type=int, required=True)
+    parser.add_argument("--seconds", type=float, required=True)
+    services = Services(parser.parse_args())
+    with ThreadPoolExecutor(len(services.shares)) as threads:
+        consumers = threads.map(services.consume, range(len(services.shares)))
+        try:
+            services.get_ready()
+            print("ready", flush=True)
+            input()
+            print(json.dumps(services.produce()), flush=True)
+            sys.stdin.read()
+        finally:
+            services.ended.set()
+            list(consumers)
+
+
+if __name__ == "__main__":
+    main()
