@@ -12,6 +12,7 @@ from typing import Any
 import matplotlib
 from matplotlib.axes import Axes
 from matplotlib.figure import Figure
+from matplotlib.ticker import LogLocator
 
 from bench.report import RESULTS
 
@@ -122,12 +123,56 @@ def gaps() -> Figure:
     return figure
 
 
+def latency_against_rate(run: Run) -> Figure:
+    """A run of `bench.ordinary`. A rate at which no round of a system counts has no point."""
+    nodes = "one node" if run["parameters"]["nodes"] == 1 else "three nodes"
+    figure = sheet(f"An ordinary load, {nodes}", run, 10, "A line joins medians, a dot is one round that counts")
+    earlier = {f"earlier-{flush}": f"{run['parameters']['earlier']}, flush={flush}" for flush in ("os", "ack")}
+    colours = {"logeion": OURS, "kafka": INK, "earlier": THEIRS}
+    for axes, column in zip(figure.subplots(1, 2, sharey=True), ("p50 ms", "p99 ms"), strict=True):
+        for key, label in (SYSTEMS | earlier).items():
+            counted = {
+                rate: values
+                for rate in rates(run)
+                if (values := [one[column] for one in run["result"][str(rate)].get(key, ()) if not one["flaw"]])
+            }
+            if counted:
+                colour, line = colours[key.split("-")[0]], "--" if key.endswith(("-ack", "-sync")) else "-"
+                axes.plot(list(counted), list(map(statistics.median, counted.values())), line, c=colour, label=label)
+                for rate, values in counted.items():
+                    axes.plot([rate] * len(values), values, ".", color=colour)
+        axes.set(xscale="log", yscale="log", xlabel="records a second")
+        axes.set_xticks(rates(run), [f"{rate:,}" for rate in rates(run)])
+        axes.set_xticks([], minor=True)
+        axes.yaxis.set_major_locator(LogLocator(subs=(1, 2, 5)))
+        axes.yaxis.set_major_formatter("{x:,g}")
+        axes.set_yticks([], minor=True)
+        axes.grid(axis="y", color=THEIRS, linewidth=0.3)
+        axes.set_title(f"{column}, from producer to consumer\nless is better", loc="left", size=9)
+    figure.legend(*axes.get_legend_handles_labels(), loc="outside right center", frameon=False)
+    return figure
+
+
+def rates(run: Run) -> list[int]:
+    """The rates of the loads without variants."""
+    return sorted(int(load) for load in run["result"] if load.isdigit())
+
+
+def ordinary() -> dict[str, Figure]:
+    """For each number of nodes, the newest run that has Kafka and several rates."""
+    found = runs("ordinary") if (RESULTS / "ordinary.jsonl").exists() else []
+    fit = [run for run in found if len(rates(run)) > 1 and "kafka" in run["parameters"]["systems"]]
+    newest = {run["parameters"]["nodes"]: run for run in reversed(fit)}
+    return {f"ordinary-{nodes}": latency_against_rate(run) for nodes, run in newest.items()}
+
+
 def draw(directory: Path, suffix: str = "svg") -> list[Path]:
     """Writes all plots."""
     directory.mkdir(parents=True, exist_ok=True)
     with matplotlib.rc_context(STYLE):
         figures = {directory / f"{name}.{suffix}": comparison(name) for name in COMPARISONS}
         figures[directory / f"chaos.{suffix}"] = gaps()
+        figures |= {directory / f"{name}.{suffix}": figure for name, figure in ordinary().items()}
         for path, figure in figures.items():
             figure.savefig(path, metadata={"Date": None, "Creator": None})
     return list(figures)

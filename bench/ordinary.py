@@ -1,0 +1,220 @@
+"""The main benchmark: an ordinary load on Logeion, on a warm Apache Kafka and on an earlier commit, in one run.
+
+16 producers send keyed records of 1 KB to 48 partitions, and two groups of four consumers read them at the tail. A load
+is named by its records a second. In `waiting`, 64 producers of 200 bytes each wait for their acknowledgement. Variants
+follow a plus: `2000+librdkafka`, `2000+tls`, `2000+480` (partitions). bench/ordinary_load.py has the details.
+
+Each system starts once, and they carry the load in turn. An idle Kafka would take much of a core from the others, so it
+is suspended between its turns, and its nodes wait an hour for each other. Its other settings are the defaults.
+
+A round counts only if no record failed or stayed unread, at 95 % of the offered rate. The tables have the medians of
+the rounds that count. "Others' cores" is what neither this system nor the clients have used: idle nodes of Logeion, the
+kernel's threads and any neighbour.
+
+`make plots` draws latency against rate. Needs Go. For a short run:
+`--nodes 1 --systems logeion-os --loads 2000 --rounds 1 --seconds 3 --warm-seconds 0`.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import os
+import signal
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from bench import report
+from bench.ordinary_load import ClientError, Load, flaw, go_program, load_named, ready_clients
+from bench.processes import cpu_seconds, machine_seconds
+from bench.replicated import Trio, kafka_trio, logeion_trio
+from bench.systems import SYNC_EACH, kill_tree
+from logeion.actors.runtime import signals
+from tests.authentication.secured import Secrets
+from tests.cluster.broker import ANSWER_S, READY_S, until
+from tests.cluster.cluster import view_at
+from tests.cluster.upgrade import check_out
+from tests.interop.peers import KAFKA_JVM, kafka_version
+
+Start = Callable[..., AbstractContextManager[Trio]]
+Round = dict[str, Any]
+# By load and system.
+Rounds = dict[str, dict[str, list[Round]]]
+# By the number of nodes: the loads, and the seconds in which Kafka's JVMs compile what they run.
+LOADS = {1: "500,2000,10000,30000,waiting,2000+librdkafka,2000+tls,2000+480", 3: "500,2000,10000,waiting"}
+WARM_S = {1: 70.0, 3: 180.0}
+WARMING = load_named("2000")
+COMPARED = ("p50 ms", "p99 ms", "records/s", "CPU µs a record")
+FIGURES = (*COMPARED, "others' cores")
+RIVALS = {"logeion-os": ("kafka", "earlier-os"), "logeion-ack": ("kafka", "kafka-sync", "earlier-ack")}
+TIME_OUTS = ("broker.session.timeout.ms", "controller.quorum.fetch.timeout.ms", "replica.lag.time.max.ms")
+PATIENT_KAFKA = dict.fromkeys(TIME_OUTS, "3600000")
+SYSTEMS: dict[str, Start] = {
+    "logeion-os": partial(logeion_trio, flush="os"),
+    "kafka": partial(kafka_trio, overrides=PATIENT_KAFKA),
+    "logeion-ack": partial(logeion_trio, flush="ack"),
+    "kafka-sync": partial(kafka_trio, overrides=PATIENT_KAFKA | SYNC_EACH),
+}
+
+
+def one_round(cluster: Trio, load: Load, seconds: float, authority: Path) -> Round:
+    """The figures of one load on one system, and under "flaw" why they do not count."""
+    nodes = cluster.bootstrap.split(",")
+    until(lambda: view_at(nodes[0], ANSWER_S).whole(len(nodes)), READY_S, "all replicas are in sync")
+    # What the system before has left in the page cache would be written during this round.
+    os.sync()
+    bootstrap, trusted = (cluster.tls_bootstrap, authority) if load.tls else (cluster.bootstrap, None)
+    try:
+        with ready_clients(load, bootstrap, seconds, trusted) as clients:
+
+            def clocks() -> tuple[float, ...]:
+                return cluster.cpu_seconds(), cpu_seconds(clients.process.pid), machine_seconds(), time.monotonic()
+
+            before = clocks()
+            result = clients.run()
+            broker, client, machine, elapsed = (end - begin for begin, end in zip(before, clocks(), strict=True))
+    except ClientError as error:
+        return {"flaw": str(error)}
+    return result | {
+        "records/s": result["acked"] / result["seconds"],
+        "CPU µs a record": broker / max(1, result["acked"]) * 1e6,
+        "others' cores": max(0.0, (machine - broker - client) / elapsed),
+        "flaw": flaw(load, result),
+    }
+
+
+class Rivals:
+    """The running systems, each with so many nodes. They end with ``stack``."""
+
+    def __init__(
+        self, stack: contextlib.ExitStack, folder: Path, systems: dict[str, Start], nodes: int, tls: bool
+    ) -> None:
+        folder.mkdir()
+        files = Secrets(folder)
+        self.nodes, self.authority = nodes, files.authority.cert_file
+        self.clusters: dict[str, Trio] = {}
+        self.topics: set[tuple[str, str]] = set()
+        for key, start in systems.items():
+            self.clusters[key] = stack.enter_context(start(folder / key, nodes=nodes, tls=files if tls else None))
+            if key.startswith("kafka"):
+                stack.callback(kill_tree, set(self.clusters[key].roots))
+            with self.turn(key, WARMING):
+                print(f"{nodes} node(s), {key} runs", file=sys.stderr)
+
+    @contextlib.contextmanager
+    def turn(self, key: str, load: Load) -> Iterator[Trio]:
+        """This system, awake and with the topic of the load."""
+        cluster = self.clusters[key]
+        suspended = cluster.roots if key.startswith("kafka") else []
+        signals.send(suspended, signal.SIGCONT)
+        if (key, load.topic) not in self.topics:
+            self.topics.add((key, load.topic))
+            cluster.create_topic(load.topic, load.partitions)
+        yield cluster
+        signals.send(suspended, signal.SIGSTOP)
+
+    def run(self, key: str, load: Load, seconds: float, what: str) -> Round:
+        """One turn of a system, told on standard error."""
+        with self.turn(key, load) as cluster:
+            one = one_round(cluster, load, seconds, self.authority)
+        shown = [f"{report.show(one[name])} {name}" for name in FIGURES if name in one]
+        shown += [f"does not count: {one['flaw']}"] if one["flaw"] else []
+        print(f"{self.nodes} node(s), {load.name}, {what}, {key}: {', '.join(shown)}", file=sys.stderr)
+        return one
+
+    def warm(self, load: Load, seconds: float) -> None:
+        for key in self.clusters if seconds else ():
+            self.run(key, load, seconds if key.startswith("kafka") else min(seconds, 2.0), "warm-up")
+
+
+def measure(rivals: Rivals, loads: list[Load], options: argparse.Namespace) -> Rounds:
+    """All rounds of all loads."""
+    warm_s = WARM_S[rivals.nodes] if options.warm_seconds is None else options.warm_seconds
+    rivals.warm(WARMING, warm_s)
+    rounds: Rounds = {}
+    # A large topic costs something while it is idle, so it comes last.
+    for load in sorted(loads, key=lambda load: load.partitions):
+        if not load.name.isdigit():
+            # Another kind of load runs other code of a JVM.
+            rivals.warm(load, warm_s / 5)
+        rounds[load.name] = {key: [] for key in rivals.clusters}
+        for number in range(1, options.rounds + 1):
+            for key, found in rounds[load.name].items():
+                found.append(rivals.run(key, load, options.seconds, f"round {number}"))
+    return rounds
+
+
+def tables(rounds: Rounds) -> str:
+    """The medians, Logeion's divided by those of the others, and the rounds that do not count."""
+    rows, ratios, flaws = [], [], []
+    for load, systems in rounds.items():
+        medians = {}
+        for key, found in systems.items():
+            counted = [one for one in found if not one["flaw"]]
+            medians[key] = [report.median([one[name] for one in counted]) for name in FIGURES]
+            rows.append([key, load, *medians[key], f"{len(counted)} of {len(found)}"])
+            flaws += [
+                f"Round {number} of {key} at {load} does not count: {one['flaw']}."
+                for number, one in enumerate(found, 1)
+                if one["flaw"]
+            ]
+        ratios += [
+            [f"{ours} / {theirs}", load, *map(report.ratio, medians[ours][: len(COMPARED)], medians[theirs])]
+            for ours, rivals in RIVALS.items()
+            for theirs in rivals
+            if ours in medians and theirs in medians
+        ]
+    parts = [report.table(["medians", "load", *FIGURES, "rounds"], rows)]
+    parts += [report.table(["ours / theirs", "load", *COMPARED], ratios)] if ratios else []
+    return "\n\n".join(filter(None, [*parts, "\n".join(flaws)])) + "\n"
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--nodes", type=int, nargs="+", choices=LOADS, default=list(LOADS), help="default: both")
+    parser.add_argument("--systems", help=f"of {', '.join(SYSTEMS)}, earlier-os, earlier-ack (default: all)")
+    parser.add_argument("--earlier", metavar="COMMIT", help="what earlier-os and earlier-ack run")
+    parser.add_argument("--loads", help=f"default for one node: {LOADS[1]}; for three: {LOADS[3]}")
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--seconds", type=float, default=10.0, help="of one round (default 10)")
+    parser.add_argument(
+        "--warm-seconds",
+        type=float,
+        help="of unmeasured load for each Kafka (default 70, with three nodes 180), and a fifth of that before "
+        "`waiting` and each variant; Logeion gets at most 2",
+    )
+    parser.add_argument("--folder", type=Path, default=None, help="where the nodes keep their data (default: TMPDIR)")
+    options = parser.parse_args()
+    try:
+        loads = {nodes: list(map(load_named, (options.loads or LOADS[nodes]).split(","))) for nodes in options.nodes}
+    except ValueError as error:
+        parser.error(f"--loads: {error}")
+    go_program()
+    with tempfile.TemporaryDirectory(dir=options.folder, prefix="logeion-bench-") as scratch:
+        known = dict(SYSTEMS)
+        if options.earlier:
+            code = check_out(options.earlier, Path(scratch) / "earlier")
+            known |= {f"earlier-{flush}": partial(logeion_trio, flush=flush, code=code) for flush in ("os", "ack")}
+        keys = options.systems.split(",") if options.systems else list(known)
+        if not set(keys) <= known.keys():
+            parser.error(f"--systems: there are {', '.join(known)}; the earlier ones need --earlier")
+        systems = {key: known[key] for key in keys}
+        parameters = {name: value for name, value in vars(options).items() if name != "folder"}
+        parameters |= {"systems": keys, "kafka": kafka_version(), "kafka_jvm": KAFKA_JVM}
+        for nodes, chosen in loads.items():
+            with contextlib.ExitStack() as stack:
+                rivals = Rivals(stack, Path(scratch) / str(nodes), systems, nodes, any(load.tls for load in chosen))
+                rounds = measure(rivals, chosen, options)
+                report.append("ordinary", parameters | {"nodes": nodes}, rounds)
+                print(report.heading(f"An ordinary load, {nodes} node(s)"))
+                print(tables(rounds), flush=True)
+
+
+if __name__ == "__main__":
+    main()
