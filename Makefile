@@ -15,6 +15,7 @@ FRAMES ?= 1000000
 MINUTES ?= 10
 HOSTS ?= 3
 KILLS ?= 500
+EARLIER ?= a7d2373
 
 .PHONY: help
 help: ## list the commands
@@ -135,7 +136,9 @@ plots: install ## draw bench/results into docs/images
 	$(PY) -m bench.plots
 
 .PHONY: bench
-bench: tools ## every figure of docs/performance.md (an hour; `python -m bench.compare --help` for parts)
+bench: tools ## every figure of docs/performance.md (two hours, needs Go; `python -m bench.ordinary --help` for parts)
+	$(PY) -m bench.ordinary --earlier $(EARLIER)
+	$(PY) -m bench.ordinary_counts
 	$(PY) -m bench.limits
 	$(PY) -m bench.compare
 	$(PY) -m bench.tls
