@@ -4,6 +4,9 @@ A follower is *current* while it has an open lane and holds the leader's whole l
 up by definition. The lag of any other follower counts from the last moment at which the follower is known to have been
 caught up. Under a steady load a follower is never current, so a *mark* is set at the leader's end. A follower that
 reaches the mark counts as caught up at the time when the mark was set. Then the next mark is set.
+
+The time from a mark until the follower reaches it is a *round*. A member of the ISR whose rounds are long is slow, not
+dead, and may lag for longer. The producers with acks=all wait for it, so an overloaded cluster slows down.
 """
 
 from __future__ import annotations
@@ -15,6 +18,10 @@ import msgspec
 from ..messages import FetchLog
 
 NEVER = float("-inf")
+# A member may lag for so many times the shorter of two rounds in a row. One pause alone changes nothing.
+ROUNDS = 10.0
+# That is at most so many times the configured lag, and at most ``LONGEST_S``. It holds for ``HOLD_S``.
+GROWTH, LONGEST_S, HOLD_S = 6.0, 9.0, 15.0
 
 
 class Follower(msgspec.Struct):
@@ -50,6 +57,10 @@ class Follower(msgspec.Struct):
     log_start: int = -1
     mark_end: int = -1
     mark_at: float = NEVER
+    round_s: float = 0.0
+    # The longest of the rounds that count, and when it ended.
+    slow_s: float = 0.0
+    slow_at: float = NEVER
 
     def older(self, fetch: FetchLog) -> bool:
         """Whether this fetch comes from an earlier start of the replica than the one that is known."""
@@ -86,8 +97,19 @@ class Follower(msgspec.Struct):
         """The seconds since the follower was last caught up; 0 for a current follower."""
         return 0.0 if self.current(leader_end) else now - self.caught_up_at
 
+    def allowed_s(self, lag_time_max_s: float, now: float) -> float:
+        """How long this member of the ISR may lag."""
+        if now > self.slow_at + HOLD_S:
+            return lag_time_max_s
+        return max(lag_time_max_s, min(ROUNDS * self.slow_s, GROWTH * lag_time_max_s, LONGEST_S))
+
     def progress(self, end: int, leader_end: int, now: float) -> None:
         """Note that the follower holds everything below ``end`` durably."""
+        if self.member and self.end < self.mark_end <= end:
+            round_s = now - self.mark_at
+            shorter, self.round_s = min(round_s, self.round_s), round_s
+            if shorter >= self.slow_s or now > self.slow_at + HOLD_S / 2:
+                self.slow_s, self.slow_at = shorter, now
         self.end = end
         self.acknowledged = max(self.acknowledged, end)
         if end >= leader_end:

@@ -438,7 +438,8 @@ class Replication(abc.ABC):
         if 0 <= follower.broker_epoch < peer.broker_epoch:
             # The follower's node has registered again, so the known end comes from a Replica that is gone.
             return True
-        return follower.lag_s(self.end, now) > self.lag_time_max_s and not self._is_expected(follower, now)
+        lags = follower.lag_s(self.end, now) > follower.allowed_s(self.lag_time_max_s, now)
+        return lags and not self._is_expected(follower, now)
 
     def _is_expected(self, follower: Follower, now: float, end: int | None = None) -> bool:
         """Whether this member of the ISR has no lane, but still time to dial: its node may start thousands of replicas.

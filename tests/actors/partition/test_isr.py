@@ -368,3 +368,34 @@ def test_how_far_everybody_is_can_be_told() -> None:
         (2, 0, 250, True),
         (3, -1, -1, False),
     ]
+
+
+def dropped_after(rounds: list[float], idle_s: float = 0.0) -> float:
+    """The followers take so long for each batch. Then node 2 falls silent: the seconds until it is to leave the ISR."""
+    machine, now = leader(), 0.0
+    follow(machine, 2, 3)
+    for round_s in rounds:
+        append(machine, now, mail("batch"))
+        now += round_s
+        assert not only(wait(machine, now), ProposeIsr)
+        follow(machine, 2, 3, now=now)
+    now += idle_s
+    wait(machine, now)
+    append(machine, now, mail("last"))
+    follow(machine, 3, now=now)
+    return next(tenth / 10 for tenth in range(200) if only(wait(machine, now + tenth / 10), ProposeIsr))
+
+
+@pytest.mark.parametrize(
+    ("rounds", "idle_s", "allowed_s"),
+    [
+        ([0.01] * 9, 0, LAG_S),
+        ([0.01, 1.4, 0.01, 1.4], 0, LAG_S),
+        ([0.4, 0.4], 0, 4.0),
+        ([0.4, 0.4, 3.0, 3.0, 8.0], 0, 9.0),
+        ([0.4, 0.4], 16, LAG_S),
+        ([1.0, 1.0] + [0.1] * 80, 0, LAG_S),
+    ],
+)
+def test_a_follower_may_lag_for_longer_only_while_it_is_steadily_slow(rounds, idle_s, allowed_s) -> None:
+    assert allowed_s <= dropped_after(rounds, idle_s) <= allowed_s + 0.3
