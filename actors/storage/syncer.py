@@ -147,6 +147,8 @@ class LogSyncer:
         """Take note of the result; returns the callback that tells the actor."""
         error, again = job.error, self._again
         self._runs = self._again = False
+        if job.handle is not None:
+            job.handle.discard()
         if error is not None:
             self._log.note_sync_failed(error)
         elif job.handle is not None:

@@ -62,11 +62,11 @@ class SyncHandle:
 
     def confirm(self) -> None:
         """Take note that the whole file system was synced since the handle was made. Raises the ``StorageError`` that
-        ``run`` would have raised."""
-        try:
-            self._each(self._files.check_written)
-        finally:
-            self.discard()
+        ``run`` would have raised.
+
+        The caller then calls ``discard`` in the log's own thread: each system call of another thread stops the loop.
+        """
+        self._each(self._files.check_written)
 
     def _each(self, call: Callable[[int], None]) -> None:
         for fd, path in self._descriptors:
