@@ -1,8 +1,8 @@
 """Measures a gateway's CPU time for a fetch of many partitions without new records: `python -m bench.fetch_bench`.
 
-The gateway runs in this process, without sockets. Each partition has a leader that has reported its state. A fetch
+The gateway runs in this process, without sockets. Each partition has a leader that tells each new state. A fetch
 either waits at the ends of all partitions, or is answered at once because it also names a partition that does not
-exist. Prints the CPU time of a fetch in microseconds, the lowest of some rounds.
+exist, or waits within a session. Prints the CPU time of a fetch in microseconds, the lowest of some rounds.
 """
 
 from __future__ import annotations
@@ -26,6 +26,14 @@ from tests.actors.gateway.test_fetch import Exchange, Leader, state
 
 TOPIC, END = "c" * 32, 5
 FETCHES = 200
+IN_SESSION = "waits in a session"
+
+
+def open_session(gateway: GatewayState, request: FetchRequest) -> int:
+    """The id of a new session with the partitions of this request."""
+    exchange = Exchange()
+    fetch(gateway, exchange, FetchRequest(session_epoch=0, topics=request.topics))  # type: ignore[arg-type]
+    return exchange.answers[0].session_id
 
 
 async def measure(folder: Path, partitions: int, rounds: int) -> dict[str, float]:
@@ -36,24 +44,34 @@ async def measure(folder: Path, partitions: int, rounds: int) -> dict[str, float
     gateway.apply(0, len(records), records, False)
     topic = gateway.image.topic_by_id(TOPIC)
     assert topic is not None
+    (folder / "run").mkdir()
     for number in range(partitions):
         directory = folder / f"many-{number}"
         directory.mkdir()
         StateFile(Files(), str(directory)).write(state(END))
         leader = Leader()
-        gateway.link(topic, number).connected(leader, 3)  # type: ignore[arg-type]
-        leader.answer(state(END))
+        link = gateway.link(topic, number)
+        link.connected(leader, 3)  # type: ignore[arg-type]
+        link.source.watch()
+        for _, on_reply in leader.asked:
+            on_reply(state(END))
     figures = {}
-    for name, count in (("waits", partitions), ("answered at once", partitions + 1)):
+    for name, count in (("waits", partitions), ("answered at once", partitions + 1), (IN_SESSION, partitions)):
         asked = [FetchPartition(partition=number, fetch_offset=END) for number in range(count)]
         request = FetchRequest(max_wait_ms=60_000, min_bytes=1, topics=[FetchTopic(topic="many", partitions=asked)])
         request.session_epoch = -1
+        if name == IN_SESSION:
+            request = FetchRequest(max_wait_ms=60_000, min_bytes=1, session_id=open_session(gateway, request))
+            request.session_epoch = 0
         least = float("inf")
         for _ in range(rounds):
             began = time.process_time()
             for _ in range(FETCHES):
                 exchange = Exchange()
+                request.session_epoch += name == IN_SESSION
                 fetch(gateway, exchange, request)  # type: ignore[arg-type]
+                while not exchange.small and not gateway.parked_fetches:
+                    await asyncio.sleep(0)
                 if not exchange.answers:
                     exchange.on_closed()
             least = min(least, time.process_time() - began)

@@ -23,6 +23,7 @@ from logeion.actors.gateway.answers import Answers
 from logeion.actors.gateway.confirmation import Confirmation
 from logeion.actors.gateway.dialler import Dialler
 from logeion.actors.gateway.links import Link
+from logeion.actors.gateway.sources import Source
 from logeion.actors.lanes.lane import LaneClosed
 from logeion.actors.lanes.metadata_lane import MetadataLane
 from logeion.actors.metadata import MetadataImage, PartitionChanged
@@ -418,8 +419,8 @@ def success_without_answer(patch: pytest.MonkeyPatch) -> None:
     honest = Link._on_append
 
     def on_append(self: Link, held: Any, lane: Any, reply: Any) -> None:
-        if isinstance(reply, LaneClosed) and self.state is not None and self.held_batches.answered(held):
-            held.work.replied(m.Appended(base_offset=self.state.end, log_start=self.state.log_start))
+        if isinstance(reply, LaneClosed) and (state := self.source.state) and self.held_batches.answered(held):
+            held.work.replied(m.Appended(base_offset=state.end, log_start=state.log_start))
         honest(self, held, lane, reply)
 
     patch.setattr(Link, "_on_append", on_append)
@@ -446,7 +447,7 @@ def never_confirmed(patch: pytest.MonkeyPatch) -> None:
 
 def not_looked(patch: pytest.MonkeyPatch) -> None:
     """A gateway takes what it has heard of a log for all that there is."""
-    patch.setattr(Link, "look", lambda self: self.state is not None)
+    patch.setattr(Source, "look", lambda self: self.state is not None)
 
 
 def end_unconfirmed(patch: pytest.MonkeyPatch) -> None:

@@ -458,14 +458,14 @@ def test_only_the_leader_is_read_from() -> None:
         gateway.leader_code = partial(GatewayState.leader_code, gateway)
         gateway.link = lambda topic, partition: served.append(node) or (_ for _ in ()).throw(UnknownServerError("led"))
         asked = FetchPartition(partition=0, fetch_offset=0, partition_max_bytes=1_000)
-        topic = images[node].topic_by_id(stage.key[0])
         call: Any = SimpleNamespace(
             gateway=gateway,
             request=FetchRequest(max_bytes=1_000, rack_id="here"),
-            _topics=[("t", topic, [asked])],
+            by_id=True,
+            visit=SimpleNamespace(topics=[(stage.key[0], [asked])]),
             exchange=SimpleNamespace(header=SimpleNamespace(api_version=16), connection=Client()),
         )
-        reading = _Reading(call)
+        reading = _Reading(call, final=False, certain=True)
         list(reading.read())
         [topics] = reading.response.responses
         return topics.partitions[0]

@@ -141,7 +141,7 @@ def test_beyond_the_end_of_a_log_is_out_of_range_only_when_it_is_certain_whose_l
         assert topic is not None
         link = gateway.link(topic, 0)
         link.lane, link.epoch = leader, 3  # type: ignore[assignment]
-        link.learn(state(0))
+        link.source.learn(state(0))
         leader.closed = False  # type: ignore[attr-defined]
         exchange.connection = None  # type: ignore[attr-defined]
         fetch(gateway, exchange, fetching(50))  # type: ignore[arg-type]

@@ -49,12 +49,8 @@ def leader(epoch: int) -> Hello:
 
 def park(gateway: GatewayState) -> Link:
     """Somebody waits for records, and so needs the leader."""
-    topic = gateway.image.topic_by_id(ORDERS)
-    assert topic is not None
-    link = gateway.link(topic, 0)
-    gateway.parked_fetches.park(object(), 1 << 60, [(link.key, 5)])  # type: ignore[arg-type]
-    link.arm()
-    return link
+    fetch(gateway, Exchange(), fetching(5))  # type: ignore[arg-type]
+    return gateway.links[ORDERS, 0]
 
 
 def test_a_new_leader_that_node_names_before_the_old_ones_lane_is_gone_is_dialled_once(tmp_path: Path) -> None:
@@ -294,7 +290,7 @@ async def until(condition: Callable[[], object]) -> None:
 class Part:
     """A batch whose answers the test reads."""
 
-    records = b"a batch"
+    records, count = b"a batch", 1
     timeout_ms = 5_000
     sender = None
 
@@ -343,14 +339,16 @@ def test_a_fetch_that_cannot_wait_is_told_the_state_of_a_leader_that_was_never_n
 
 def test_the_state_file_is_believed_from_the_epoch_on_that_node_has_named(tmp_path: Path) -> None:
     async def body(world: OnDemand) -> None:
-        Path(world.link.view.directory).mkdir()
-        told = StateFile(Files(), world.link.view.directory)
+        Path(world.link.source.view.directory).mkdir()
+        told = StateFile(Files(), world.link.source.view.directory)
         told.write(state(100, epoch=2))
-        assert not world.link.look() and world.link.state is None, "a leader before a restart of the host wrote it"
+        assert not world.link.source.look() and world.link.source.state is None, (
+            "a leader before a restart of the host wrote it"
+        )
         told.write(state(5, epoch=3))
-        assert world.link.look() and world.link.state == state(5)
+        assert world.link.source.look() and world.link.source.state == state(5)
         world.dialler.node_said(PartitionRunning(topic_id=ORDERS, partition=0, epoch=4))
-        assert not world.link.look()
+        assert not world.link.source.look()
         assert not world.lanes
         told.close()
 
@@ -361,7 +359,7 @@ def test_who_waits_for_a_leader_that_ends_while_it_is_dialled_gets_the_next_one(
     async def body(world: OnDemand) -> None:
         part, told = Part(), list[bool]()
         world.link.submit(Held(part, True, -1, 5_000))  # type: ignore[arg-type]
-        world.link.refresh(told.append)
+        world.link.source.refresh(told.append)
         world.dialler.node_said(PartitionStopped(topic_id=ORDERS, partition=0, epoch=3))
         assert told == [False] and not world.gateway.running(ORDERS, 0) and not world.dialler._dialling
         introduce(leader(4))

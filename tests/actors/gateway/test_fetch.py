@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 from logeion.actors.config import Config
@@ -32,7 +33,7 @@ class Leader:
 
     def answer(self, reply: Message | LaneError) -> None:
         """To the newest question for its state as it is."""
-        at = max(number for number, (message, _) in enumerate(self.asked) if message.offset == -1)
+        at = max(number for number, (message, _) in enumerate(self.asked) if not message.standing)
         self.asked.pop(at)[1](reply)
 
 
@@ -43,6 +44,7 @@ class Exchange:
         self.header = RequestHeader(1, 12, 1, "c", 0)
         self.closed = False
         self.small = True
+        self.connection: Any = SimpleNamespace(timing=lambda work: work, local=("127.0.0.1", 9092))
         self.on_closed: Any = None
         self.answers: list[FetchResponse] = []
 

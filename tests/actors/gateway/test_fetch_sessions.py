@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from logeion.actors.gateway.fetch_sessions import EVICTION_MS, HIGHEST, NAME_MAX, Sessions, Visit
+from logeion.actors.gateway.fetch_sessions import EVICTION_MS, HIGHEST, NAME_MAX, Bed, Sessions, Visit
 from logeion.wire.apis import (
     FetchableTopicResponse,
     FetchPartition,
@@ -49,6 +49,13 @@ def request(
     )
 
 
+def visited(sessions: Sessions, asked: FetchRequest, by_id: bool, now_ms: int) -> Visit:
+    """The visit as the first attempt of its fetch finds it."""
+    visit = sessions.visit(asked, by_id, now_ms)
+    visit.renew(0)
+    return visit
+
+
 def served(visit: Visit, log: dict[Place, PartitionData], now_ms: int = 0) -> FetchResponse:
     """The answer to this fetch, of a broker that has this to say of each partition."""
     response = FetchResponse(
@@ -83,7 +90,7 @@ def log_of(*places: Place, end: int = 0) -> dict[Place, PartitionData]:
 
 def opened(sessions: Sessions, *places: Place, now_ms: int = 0) -> int:
     """A session with these partitions, all read to their end; its id."""
-    visit = sessions.visit(request((0, 0), dict.fromkeys(places, 0)), False, now_ms)
+    visit = visited(sessions, request((0, 0), dict.fromkeys(places, 0)), False, now_ms)
     return served(visit, log_of(*places), now_ms).session_id
 
 
@@ -92,18 +99,18 @@ A, B, C = ("a", 0), ("b", 0), ("b", 1)
 
 def test_a_full_fetch_begins_a_session_and_tells_all_and_the_next_one_only_what_is_new() -> None:
     sessions, log = Sessions(numbers()), log_of(A, B, C)
-    first = served(sessions.visit(request((0, 0), {A: 0, B: 0, C: 0}), False, 0), log)
+    first = served(visited(sessions, request((0, 0), {A: 0, B: 0, C: 0}), False, 0), log)
     assert shown(first) == [A, B, C] and first.session_id
     number = first.session_id
-    assert shown(served(sessions.visit(request((number, 1), {}), False, 0), log)) == []
+    assert shown(served(visited(sessions, request((number, 1), {}), False, 0), log)) == []
     log[B].high_watermark = 5
-    second = served(sessions.visit(request((number, 2), {}), False, 0), log)
+    second = served(visited(sessions, request((number, 2), {}), False, 0), log)
     assert shown(second) == [B] and second.session_id == number
     # Its position has moved to the end: nothing is new until something else is.
-    assert shown(served(sessions.visit(request((number, 3), {B: 5}), False, 0), log)) == []
+    assert shown(served(visited(sessions, request((number, 3), {B: 5}), False, 0), log)) == []
     log[C].log_start_offset = 0
     log[A].log_start_offset = 1
-    assert shown(served(sessions.visit(request((number, 4), {}), False, 0), log)) == [A]
+    assert shown(served(visited(sessions, request((number, 4), {}), False, 0), log)) == [A]
 
 
 def test_errors_are_told_each_time_and_what_follows_them_too() -> None:
@@ -111,29 +118,29 @@ def test_errors_are_told_each_time_and_what_follows_them_too() -> None:
     number = opened(sessions, A)
     log[A].error_code = 6
     for epoch in (1, 2):
-        assert shown(served(sessions.visit(request((number, epoch), {}), False, 0), log)) == [A]
+        assert shown(served(visited(sessions, request((number, epoch), {}), False, 0), log)) == [A]
     log[A].error_code = 0
-    assert shown(served(sessions.visit(request((number, 3), {}), False, 0), log)) == [A]
-    assert shown(served(sessions.visit(request((number, 4), {}), False, 0), log)) == []
+    assert shown(served(visited(sessions, request((number, 3), {}), False, 0), log)) == [A]
+    assert shown(served(visited(sessions, request((number, 4), {}), False, 0), log)) == []
 
 
 def test_a_partition_that_was_sent_goes_to_the_end_of_the_queue() -> None:
     sessions, log = Sessions(numbers()), log_of(A, B, C, end=9)
-    visit = sessions.visit(request((0, 0), {A: 0, B: 9, C: 0}), False, 0)
+    visit = visited(sessions, request((0, 0), {A: 0, B: 9, C: 0}), False, 0)
     number = served(visit, log).session_id
-    visit = sessions.visit(request((number, 1), {}), False, 0)
+    visit = visited(sessions, request((number, 1), {}), False, 0)
     assert [name for name, _ in visit.topics] == ["a", "b"]
     served(visit, log)
-    visit = sessions.visit(request((number, 2), {}), False, 0)
+    visit = visited(sessions, request((number, 2), {}), False, 0)
     assert [(name, one.partition) for name, wanted in visit.topics for one in wanted] == [B, A, C]
 
 
 def test_forgotten_partitions_are_gone_and_a_session_without_any_ends() -> None:
     sessions = Sessions(numbers())
     number = opened(sessions, A, B)
-    visit = sessions.visit(request((number, 1), {}, (B,)), False, 0)
+    visit = visited(sessions, request((number, 1), {}, (B,)), False, 0)
     assert [name for name, _ in visit.topics] == ["a"] and sessions.partitions == 1
-    visit = sessions.visit(request((number, 2), {}, (A,)), False, 0)
+    visit = visited(sessions, request((number, 2), {}, (A,)), False, 0)
     assert not visit.topics and served(visit, {}).session_id == 0
     assert not len(sessions) and not sessions.partitions
 
@@ -142,31 +149,31 @@ def test_wrong_ids_epochs_and_names_are_refused_as_kafka_does() -> None:
     sessions = Sessions(numbers())
     number = opened(sessions, A)
     with pytest.raises(FetchSessionIdNotFoundError):
-        sessions.visit(request((number + 1, 1), {}), False, 0)
+        visited(sessions, request((number + 1, 1), {}), False, 0)
     for epoch in (2, HIGHEST):
         with pytest.raises(InvalidFetchSessionEpochError):
-            sessions.visit(request((number, epoch), {}), False, 0)
+            visited(sessions, request((number, epoch), {}), False, 0)
     with pytest.raises(FetchSessionTopicIdError):
-        sessions.visit(request((number, 1), {}, by_id=True), True, 0)
+        visited(sessions, request((number, 1), {}, by_id=True), True, 0)
     # None of these has moved it.
-    assert sessions.visit(request((number, 1), {}), False, 0).topics
+    assert visited(sessions, request((number, 1), {}), False, 0).topics
 
 
 def test_a_full_fetch_ends_the_session_that_it_names() -> None:
     sessions = Sessions(numbers())
     number = opened(sessions, A)
-    closing = sessions.visit(request((number, -1), {}), False, 0)
+    closing = visited(sessions, request((number, -1), {}), False, 0)
     assert served(closing, {}).session_id == 0 and not len(sessions)
     number = opened(sessions, A)
-    again = sessions.visit(request((number, 0), {B: 0}), False, 0)
+    again = visited(sessions, request((number, 0), {B: 0}), False, 0)
     assert served(again, log_of(B)).session_id not in (0, number) and len(sessions) == 1
 
 
 def test_an_answer_that_comes_after_the_next_request_says_so() -> None:
     sessions = Sessions(numbers())
     number = opened(sessions, A)
-    parked = sessions.visit(request((number, 1), {}), False, 0)
-    sessions.visit(request((number, 2), {}), False, 0)
+    parked = visited(sessions, request((number, 1), {}), False, 0)
+    visited(sessions, request((number, 2), {}), False, 0)
     late = served(parked, log_of(A, end=3))
     assert late.error_code == InvalidFetchSessionEpochError.code and not late.responses
 
@@ -175,8 +182,8 @@ def test_the_epoch_begins_anew_at_one_after_the_highest() -> None:
     sessions = Sessions(numbers())
     number = opened(sessions, A)
     sessions._sessions[number].epoch = HIGHEST
-    sessions.visit(request((number, HIGHEST), {}), False, 0)
-    assert sessions.visit(request((number, 1), {}), False, 0).topics
+    visited(sessions, request((number, HIGHEST), {}), False, 0)
+    assert visited(sessions, request((number, 1), {}), False, 0).topics
 
 
 def test_who_finds_no_room_has_no_session_and_the_idle_and_the_small_make_room() -> None:
@@ -185,12 +192,12 @@ def test_who_finds_no_room_has_no_session_and_the_idle_and_the_small_make_room()
     # Both are young, and in use.
     assert opened(sessions, A, B, C) == 0
     for number in (small, large):
-        sessions.visit(request((number, 1), {}), False, LATER)
+        visited(sessions, request((number, 1), {}), False, LATER)
     assert opened(sessions, A, now_ms=LATER) == 0
     third = opened(sessions, A, B, now_ms=LATER)
     assert third
     with pytest.raises(FetchSessionIdNotFoundError):
-        sessions.visit(request((small, 2), {}), False, LATER)
+        visited(sessions, request((small, 2), {}), False, LATER)
     # Whoever was silent for so long goes for anybody.
     assert opened(sessions, A, now_ms=2 * LATER + 1)
 
@@ -200,9 +207,9 @@ def test_partitions_of_all_sessions_have_one_limit() -> None:
     first, second = opened(sessions, A, B), opened(sessions, A)
     assert opened(sessions, B, C) == 0 and sessions.partitions == 3
     with pytest.raises(FetchSessionIdNotFoundError):
-        sessions.visit(request((second, 1), {B: 0, C: 0}), False, 0)
+        visited(sessions, request((second, 1), {B: 0, C: 0}), False, 0)
     assert sessions.partitions == 2
-    assert sessions.visit(request((first, 1), {C: 0, ("d", 0): 0}), False, 0).topics
+    assert visited(sessions, request((first, 1), {C: 0, ("d", 0): 0}), False, 0).topics
     assert sessions.partitions == 4
 
 
@@ -212,8 +219,69 @@ def test_names_that_no_topic_can_have_are_not_remembered() -> None:
     assert opened(sessions, long) == 0
     number = opened(sessions, A)
     with pytest.raises(FetchSessionIdNotFoundError):
-        sessions.visit(request((number, 1), {B: 0, C: 0, long: 0}), False, 0)
+        visited(sessions, request((number, 1), {B: 0, C: 0, long: 0}), False, 0)
     assert not len(sessions) and not sessions.partitions
+
+
+def asleep(sessions: Sessions, *places: Place) -> tuple[int, Visit, dict[Place, Bed]]:
+    """A session whose partitions all sleep: its id, the fetch that waits, and the beds."""
+    number = opened(sessions, *places)
+    visit, beds = visited(sessions, request((number, 1), {}), False, 0), {place: Bed() for place in places}
+    assert all(visit.sleeps(place[0], result, beds[place]) for place, result in log_of(*places).items())
+    return number, visit, beds
+
+
+def to_read(visit: Visit, version: int = 0) -> list[Place]:
+    visit.renew(version)
+    return [(name, one.partition) for name, wanted in visit.topics for one in wanted]
+
+
+def test_a_partition_sleeps_until_its_source_wakes_it_and_the_fetch_that_waits_is_told() -> None:
+    _, visit, beds = asleep(Sessions(numbers()), A, B, C)
+    told: list[None] = []
+    visit.attend(told.append)
+    assert to_read(visit) == [] and not visit.empty
+    [(session, note)] = beds[B].items()
+    session.wake(note)
+    assert to_read(visit) == [B] and len(told) == 1 and not beds[B]
+
+
+@pytest.mark.parametrize("news", ["high_watermark", "last_stable_offset", "log_start_offset"])
+def test_a_partition_does_not_sleep_before_the_client_knows_its_offsets(news: str) -> None:
+    sessions, result, bed = Sessions(numbers()), log_of(A)[A], Bed()
+    visit = visited(sessions, request((opened(sessions, A), 1), {}), False, 0)
+    setattr(result, news, 5)
+    assert not visit.sleeps("a", result, bed) and not bed and to_read(visit) == [A]
+
+
+def test_a_sleeping_partition_that_the_client_names_or_forgets_leaves_its_bed() -> None:
+    sessions = Sessions(numbers())
+    number, _, beds = asleep(sessions, A, B, C)
+    assert to_read(sessions.visit(request((number, 2), {A: 3}, (B,)), False, 0)) == [A]
+    assert [place for place, bed in beds.items() if bed] == [C] and sessions.partitions == 2
+
+
+@pytest.mark.parametrize("version", [1, -1], ids=["new metadata", "not sure to lead"])
+def test_all_partitions_wake_when_what_they_were_judged_by_is_over(version: int) -> None:
+    _, visit, beds = asleep(Sessions(numbers()), A, B)
+    assert to_read(visit, version) == [A, B] and not any(beds.values())
+
+
+def test_an_evicted_session_leaves_its_beds_and_takes_none_again() -> None:
+    sessions = Sessions(numbers(), slots=1)
+    _, visit, beds = asleep(sessions, A, B)
+    told: list[None] = []
+    visit.attend(told.append)
+    assert opened(sessions, C, now_ms=LATER)
+    assert told and to_read(visit) == [A, B]
+    assert not visit.sleeps("a", log_of(A)[A], beds[A]) and not any(beds.values())
+
+
+def test_a_fetch_that_a_newer_one_has_replaced_puts_nothing_to_sleep() -> None:
+    sessions = Sessions(numbers())
+    number = opened(sessions, A)
+    old, new = (visited(sessions, request((number, epoch), {}), False, 0) for epoch in (1, 2))
+    assert not old.sleeps("a", log_of(A)[A], Bed()) and to_read(new) == [A]
 
 
 # What a client does next: (what happens to the log, what it wants of a partition).
@@ -252,17 +320,17 @@ def test_who_reads_in_a_session_knows_what_he_would_know_without_one(
             if then == "lose" and session[1]:
                 sessions._end(session[0])
                 with pytest.raises(FetchSessionIdNotFoundError):
-                    sessions.visit(request(session, {}), False, 0)
+                    visited(sessions, request(session, {}), False, 0)
             # Whatever there was ends with the full fetch that names it.
             session, sent, known = (session[0], 0), {}, {}
         wants = {place: positions.get(place, 0) for place in sorted(wanted)}
         if not wants:
             continue
         if session[1] == 0:
-            visit = sessions.visit(request(session, wants), False, 0)
+            visit = visited(sessions, request(session, wants), False, 0)
         else:
             changed = {place: at for place, at in wants.items() if sent.get(place) != at}
-            visit = sessions.visit(request(session, changed, tuple(sent.keys() - wants.keys())), False, 0)
+            visit = visited(sessions, request(session, changed, tuple(sent.keys() - wants.keys())), False, 0)
         assert {(name, one.partition) for name, some in visit.topics for one in some} == wants.keys()
         response = served(visit, log)
         sent = dict(wants)
@@ -282,6 +350,6 @@ def test_who_reads_in_a_session_knows_what_he_would_know_without_one(
         assert response.session_id and sessions.partitions == len(wants) and len(sessions) == 1
         session = (response.session_id, session[1] + 1)
         if then == "end":
-            sessions.visit(request((session[0], -1), {}), False, 0)
+            visited(sessions, request((session[0], -1), {}), False, 0)
             session, sent, known = (0, 0), {}, {}
             assert not len(sessions) and not sessions.partitions

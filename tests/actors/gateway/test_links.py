@@ -22,13 +22,13 @@ def linked(tmp_path: Path) -> tuple[GatewayState, list[Link]]:
     gateway.leaders.update({(ORDERS, number): 3 for number in range(3)})
     links = [gateway.link(gateway.image.topics[ORDERS], number) for number in range(3)]
     for number, link in enumerate(links):
-        Path(link.view.directory).mkdir()
+        Path(link.source.view.directory).mkdir()
         tell(link, number)
     return gateway, links
 
 
 def tell(link: Link, end: int) -> None:
-    file = StateFile(Files(), link.view.directory)
+    file = StateFile(Files(), link.source.view.directory)
     file.write(state(end))
     file.close()
 
@@ -40,10 +40,10 @@ def open_below(folder: Path) -> int:
 def test_few_state_files_are_open_and_a_closed_one_is_read_anew(tmp_path: Path) -> None:
     async def run() -> None:
         gateway, links = linked(tmp_path)
-        gateway.open_states_max = 2
-        assert all(link.look() for link in links) and open_below(tmp_path) == 2
+        gateway.sources.open_states_max = 2
+        assert all(link.source.look() for link in links) and open_below(tmp_path) == 2
         tell(links[0], 7)
-        assert links[0].look() and links[0].state == state(7) and open_below(tmp_path) == 2
+        assert links[0].source.look() and links[0].source.state == state(7) and open_below(tmp_path) == 2
         gateway.close()
 
     asyncio.run(run())
@@ -52,7 +52,7 @@ def test_few_state_files_are_open_and_a_closed_one_is_read_anew(tmp_path: Path) 
 def test_links_of_a_deleted_topic_end_in_turns_but_before_its_name_is_used_again(tmp_path: Path) -> None:
     async def run() -> None:
         gateway, links = linked(tmp_path)
-        assert all(link.look() for link in links)
+        assert all(link.source.look() for link in links)
         gateway.system.pacer.turn_s, again = 0.0, "c" * 32
         records = [TopicDeleted(topic_id=ORDERS), TopicCreated(topic_id=again, name="orders"), partition(again, 2)]
         gateway.apply(gateway.applied, gateway.applied + len(records), records, False)
@@ -71,13 +71,13 @@ def test_links_of_a_deleted_topic_end_in_turns_but_before_its_name_is_used_again
 def test_a_request_behind_one_for_a_deleted_topic_gets_the_only_new_link_and_no_old_file(tmp_path: Path) -> None:
     async def run() -> None:
         gateway, links = linked(tmp_path)
-        assert links[2].look()
+        assert links[2].source.look()
         gateway.system.pacer.turn_s, again = 0.0, "c" * 32
         records = [TopicDeleted(topic_id=ORDERS), TopicCreated(topic_id=again, name="orders"), partition(again, 2)]
         gateway.apply(gateway.applied, gateway.applied + len(records), records, False)
         topic, seen = gateway.image.topics[again], []
         # An answer starts the next request of its connection at once.
-        links[2]._asking.append(lambda _: seen.append((open_below(tmp_path), gateway.link(topic, 2))))
+        links[2].source._asking.append(lambda _: seen.append((open_below(tmp_path), gateway.link(topic, 2))))
         new = gateway.link(topic, 2)
         assert seen == [(0, new)]
         gateway.close()

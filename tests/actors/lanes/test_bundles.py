@@ -1,23 +1,19 @@
-"""The partitions of two workers share one fetch and one answer, and each lane keeps its order."""
+"""The small messages of a turn leave together, and each lane keeps its order."""
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 from unittest import mock
 
 import pytest
 
-from logeion.actors.lanes import carrier
-from logeion.actors.lanes.lane import Lane, unpack
-from logeion.actors.messages import LogFetched, SharedFetch
+from logeion.actors.lanes.bundles import BETWEEN_HOSTS, WITHIN_HOST
+from logeion.actors.lanes.lane import Lane, LaneError, unpack
+from logeion.actors.messages import Append, Appended, Bundle, LogFetched, Message, encode
 from tests.actors.lanes.exchange_world import World, run, until
 
 ANSWER = LogFetched(epoch=1, log_start=0, high_watermark=0, end=1)
-
-
-@pytest.fixture(autouse=True)
-def _any_speed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(carrier, "TOGETHER_S", 60.0)
 
 
 async def gathering(world: World, count: int) -> tuple[list[Lane], list[list[int]]]:
@@ -30,7 +26,7 @@ async def gathering(world: World, count: int) -> tuple[list[Lane], list[list[int
     return lanes, list(heard.values())
 
 
-def test_a_lane_alone_sends_at_once_and_many_lanes_share_one_message(tmp_path: Path) -> None:
+def test_many_lanes_share_one_message(tmp_path: Path) -> None:
     async def body(world: World) -> None:
         lanes, heard = await gathering(world, 100)
         assert lanes[0].carrier is not None
@@ -38,13 +34,56 @@ def test_a_lane_alone_sends_at_once_and_many_lanes_share_one_message(tmp_path: P
         with mock.patch.object(stream, "write", wraps=stream.write) as write:
             for lane in (lanes[0], *lanes):
                 lane.tell(ANSWER)
-            assert write.call_count == 2
+            assert write.call_count == 0
             await until(lambda: all(heard))
-            assert write.call_count == 3
+            assert write.call_count == 1
             _, sent, _ = unpack(memoryview(b"".join(write.call_args.args[0])))
-            assert len(sent.parts) == 99
+            assert len(sent.parts) == 101
 
     run(tmp_path, body)
+
+
+def test_the_appends_of_a_turn_take_one_write_and_their_answers_another(tmp_path: Path) -> None:
+    async def body(world: World) -> None:
+        actor = world.actor("leader")
+        lanes = [await world.dial("leader") for _ in range(20)]
+        for far in actor.lanes:
+            far.on_message = lambda lane, request, message, frame: lane.reply(
+                request, Appended(base_offset=int(bytes(frame.view)), log_start=0)
+            )
+        answers: dict[int, Message | LaneError] = {}
+        out, back = lanes[0].carrier._stream, actor.lanes[0].carrier._stream  # type: ignore[union-attr]
+        with (
+            mock.patch.object(out, "write", wraps=out.write) as asked,
+            mock.patch.object(back, "write", wraps=back.write) as answered,
+        ):
+            for number, lane in enumerate(lanes * 3):
+                append = Append(epoch=1, acks=1, timeout_ms=60_000)
+                lane.call(append, [b"%d" % number], on_reply=partial(answers.__setitem__, number), timeout_s=60)
+            await until(lambda: len(answers) == 60)
+        assert answers == {number: Appended(base_offset=number, log_start=0) for number in range(60)}
+        assert (asked.call_count, answered.call_count) == (1, 1)
+
+    run(tmp_path, body)
+
+
+def test_a_bundle_for_another_host_is_what_older_releases_know_as_a_shared_fetch(tmp_path: Path) -> None:
+    class SharedFetch(Message, frozen=True, kw_only=True):
+        parts: list[tuple[int, LogFetched, int]]
+
+    async def body(world: World) -> None:
+        lanes, heard = await gathering(world, 2)
+        assert lanes[0].carrier is not None
+        stream = lanes[0].carrier._stream
+        with mock.patch.object(stream, "write", wraps=stream.write) as write:
+            for lane in lanes:
+                lane.tell(ANSWER, [b"four"])
+            await until(lambda: all(heard))
+        _, sent, _ = unpack(memoryview(b"".join(write.call_args.args[0])))
+        assert encode(sent) == encode(SharedFetch(parts=[(lane._number, ANSWER, 4) for lane in lanes]))
+
+    run(tmp_path, body)
+    assert {kind.__name__ for kind in WITHIN_HOST - BETWEEN_HOSTS} == {"Append", "Appended", "Advanced"}
 
 
 def test_neither_a_large_frame_nor_the_end_of_a_lane_overtakes_gathered_frames(tmp_path: Path) -> None:
@@ -70,7 +109,7 @@ def test_each_lane_gets_its_own_bytes_although_a_neighbour_has_closed(tmp_path: 
             far.on_message = lambda lane, request, message, frame: heard.append((lane, bytes(frame.view)))
         expected = [(far, b"record %d" % index) for index, far in enumerate(actor.lanes)]
         for index, lane in enumerate(lanes):
-            lane.tell(ANSWER, [b"record ", b"%d" % index])
+            lane.tell(ANSWER, [b"record ", b"%d" % index] if index % 50 == 9 else [b"record %d" % index])
         expected.pop(7)[0].close()
         await until(lambda: heard == expected)
 
@@ -81,7 +120,7 @@ def test_each_lane_gets_its_own_bytes_although_a_neighbour_has_closed(tmp_path: 
 def test_parts_that_do_not_add_up_end_the_connection(tmp_path: Path, sizes: list[int]) -> None:
     async def body(world: World) -> None:
         (lane,), heard = await gathering(world, 1)
-        lane.tell(SharedFetch(parts=[(0, ANSWER, size) for size in sizes]), [b"four"])
+        lane.tell(Bundle(parts=[(0, ANSWER, size) for size in sizes]), [b"four"])
         await until(lambda: lane.closed)
         assert heard == [[]]
 

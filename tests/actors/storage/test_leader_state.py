@@ -31,19 +31,19 @@ def test_a_write_that_fails_leaves_nothing_that_a_gateway_takes_for_all_there_is
         topic = gateway.image.topic_by_id(ORDERS)
         assert topic is not None
         link = gateway.link(topic, 0)
-        disk.mkdir(link.view.directory)
-        told = StateFile(disk, link.view.directory)
+        disk.mkdir(link.source.view.directory)
+        told = StateFile(disk, link.source.view.directory)
         told.write(state(5))
         link.connected(Leader(), 3)  # type: ignore[arg-type]
-        assert link.look() and link.state == state(5)
+        assert link.source.look() and link.source.state == state(5)
         disk.fail("write", "leader-state", errno.ENOSPC)
         with pytest.raises(OSError, match="leader-state"):
             told.write(state(6))
-        assert not link.look() and not link.look()
+        assert not link.source.look() and not link.source.look()
         told.write(state(5))
-        assert link.look()
+        assert link.source.look()
         told.write(state(7))
-        assert link.look() and link.state == state(7)
+        assert link.source.look() and link.source.state == state(7)
         told.close()
         gateway.close()
 
@@ -59,9 +59,9 @@ def test_who_waits_is_woken_by_old_news_if_another_reader_has_found_newer(tmp_pa
         topic = gateway.image.topic_by_id(ORDERS)
         assert topic is not None
         link, leader, reader = gateway.link(topic, 0), Leader(), Exchange()
-        log = open_log(None, Path(link.view.directory))
+        log = open_log(None, Path(link.source.view.directory))
         log.become_leader(3)
-        told = StateFile(Files(), link.view.directory)
+        told = StateFile(Files(), link.source.view.directory)
 
         def now() -> Advanced:
             log.advance_high_watermark(log.end_offset)
@@ -76,13 +76,14 @@ def test_who_waits_is_woken_by_old_news_if_another_reader_has_found_newer(tmp_pa
         leader.answer(now())
         fetch(gateway, reader, fetching(0))  # type: ignore[arg-type]
         [(notice, on_reply)] = leader.asked
-        assert notice.offset == 0 and not reader.answers
+        assert notice.standing and not reader.answers
         append(log, b"first")
         first = now()
         append(log, b"second")
         told.write(now())
-        assert link.look()
+        assert link.source.look()
         on_reply(first)
+        await asyncio.sleep(0)
         assert reader.answers[0].responses[0].partitions[0].high_watermark == 2
         told.close()
         gateway.close()
