@@ -342,9 +342,8 @@ def test_the_state_file_is_believed_from_the_epoch_on_that_node_has_named(tmp_pa
         Path(world.link.source.view.directory).mkdir()
         told = StateFile(Files(), world.link.source.view.directory)
         told.write(state(100, epoch=2))
-        assert not world.link.source.look() and world.link.source.state is None, (
-            "a leader before a restart of the host wrote it"
-        )
+        assert not world.link.source.look(), "a leader before a restart of the host wrote it"
+        assert world.link.source.state is None
         told.write(state(5, epoch=3))
         assert world.link.source.look() and world.link.source.state == state(5)
         world.dialler.node_said(PartitionRunning(topic_id=ORDERS, partition=0, epoch=4))

@@ -1,0 +1,323 @@
+"""What a fetch learns from a source: all that was acknowledged, the log's own bytes, and that at little cost."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from unittest import mock
+
+import pytest
+
+from logeion.actors.gateway import fetch, tails
+from logeion.actors.gateway.tails import BATCH_MAX
+from logeion.actors.messages import PartitionRunning, TrimLog
+from logeion.actors.metadata import TopicDeleted
+from logeion.actors.partition import publisher
+from logeion.actors.security_metadata import Acl, AclChanged
+from logeion.actors.storage import bell
+from logeion.wire.errors import (
+    NotLeaderOrFollowerError,
+    OffsetOutOfRangeError,
+    TopicAuthorizationFailedError,
+    UnknownTopicOrPartitionError,
+)
+from tests.actors.gateway.gateway_world import partition
+from tests.actors.gateway.reading_world import EPOCH, HOUR_MS, NAME, TOPIC, Gateway, Node, batch, on_node
+from tests.actors.lanes.exchange_world import until
+
+# One read of the bell is all that a fetch may ask of the system.
+THE_BELL = ["pread"]
+
+
+@pytest.fixture(autouse=True)
+def _tails_stay(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(tails, "GENERATION_S", 3_600.0)
+
+
+# What was acknowledged
+
+
+def test_a_record_of_another_gateway_is_seen_although_its_notice_is_late(tmp_path: Path) -> None:
+    async def body(node: Node, reads: Gateway, writes: Gateway) -> None:
+        await reads.watch()
+        reads.hold_notices()
+        for offset in range(3):
+            assert await writes.produce() == offset
+            assert await reads.end(offset + 1) == await reads.end(offset) == offset + 1
+
+    on_node(tmp_path, body, gateways=2)
+
+
+def test_the_only_gateway_sees_a_record_that_came_by_another_lane(tmp_path: Path) -> None:
+    """Such are the batches that another node forwards, and the markers of transactions."""
+
+    async def body(node: Node, reads: Gateway) -> None:
+        await reads.watch()
+        reads.hold_notices()
+        node.gateways.append(other := Gateway(node, 9))
+        for offset in range(3):
+            await other.produce()
+            assert await reads.end(offset) == offset + 1
+
+    on_node(tmp_path, body)
+
+
+def test_a_bell_that_has_failed_is_not_believed(tmp_path: Path) -> None:
+    async def body(node: Node, reads: Gateway, writes: Gateway) -> None:
+        await reads.watch()
+        reads.hold_notices()
+        (node.run_dir / bell.NAME).write_bytes(b"")
+        with mock.patch.object(bell.Ringer, "ring"):
+            for offset in range(3):
+                await writes.produce()
+                assert await reads.end(offset) == offset + 1
+
+    on_node(tmp_path, body, gateways=2)
+
+
+def test_a_new_leaders_record_is_seen_before_the_old_leaders_end_is_known(tmp_path: Path) -> None:
+    async def body(node: Node, reads: Gateway, writes: Gateway) -> None:
+        await reads.watch()
+        reads.source().link.lane.on_closed = lambda *_: None  # type: ignore[union-attr]
+        node.leaders[0].close()
+        node.leaders[0] = node.lead(0, EPOCH + 1)
+        writes.dialler.node_said(PartitionRunning(topic_id=TOPIC, partition=0, epoch=EPOCH + 1))
+        for offset in range(3):
+            await writes.produce()
+            assert await reads.end(offset) == offset + 1
+
+    on_node(tmp_path, body, gateways=2)
+
+
+# The tail
+
+
+def test_a_fetch_at_the_tail_gets_the_logs_bytes_and_reads_no_file_of_the_partition(tmp_path: Path) -> None:
+    async def body(node: Node, gateway: Gateway) -> None:
+        await gateway.watch()
+        gateway.files.calls.clear()
+        for value in (b"one", b"two", b"three"):
+            await gateway.produce(batch(value))
+        for isolation_level in (0, 1):
+            [row] = await gateway.fetch({0: 0}, isolation_level=isolation_level).rows()
+            assert row.records == node.written() and row.high_watermark == 3
+        assert gateway.files.calls == 2 * THE_BELL
+
+    on_node(tmp_path, body)
+
+
+@pytest.mark.parametrize(
+    ("configs", "records"),
+    [
+        ({"message.timestamp.type": "LogAppendTime"}, batch()),
+        ({"compression.type": "gzip"}, batch(bytes(1_000))),
+        ({}, batch(bytes(BATCH_MAX))),
+    ],
+    ids=["stamped with the time", "compressed", "large"],
+)
+def test_a_changed_or_large_batch_is_read_from_the_log(tmp_path: Path, configs: dict[str, str], records: bytes) -> None:
+    async def body(node: Node, gateway: Gateway) -> None:
+        await gateway.watch()
+        await gateway.produce(records)
+        reader = gateway.fetch({0: 0})
+        assert (await reader.rows())[0].records == node.written() and reader.from_files
+
+    on_node(tmp_path, body, configs=configs)
+
+
+def test_a_duplicate_with_other_bytes_is_never_served(tmp_path: Path) -> None:
+    async def body(node: Node, gateway: Gateway) -> None:
+        await gateway.watch()
+        for value in (b"first", b"again"):
+            assert await gateway.produce(batch(value, producer_id=7, producer_epoch=0, base_sequence=0)) == 0
+        [row] = await gateway.fetch({0: 0}).rows()
+        assert row.records == node.written() and b"first" in row.records
+
+    on_node(tmp_path, body)
+
+
+def test_batches_of_two_gateways_are_read_without_a_gap(tmp_path: Path) -> None:
+    async def body(node: Node, one: Gateway, other: Gateway) -> None:
+        await one.watch()
+        for number, gateway in enumerate((one, other, one, one, other)):
+            await gateway.produce(batch(b"%d" % number))
+            for offset in range(number + 1):
+                [row] = await one.fetch({0: offset}).rows()
+                assert row.records == node.written()[offset * len(batch(b"0")) :]
+
+    on_node(tmp_path, body, gateways=2)
+
+
+def test_deleted_records_are_not_served_from_the_tail(tmp_path: Path) -> None:
+    async def body(node: Node, gateway: Gateway) -> None:
+        await gateway.watch()
+        await gateway.produce()
+        await gateway.state.ask_partition(TOPIC, 0, lambda epoch: TrimLog(epoch=epoch, offset=1), 60)
+        [row] = await gateway.fetch({0: 0}).rows()
+        assert row.error_code == OffsetOutOfRangeError.code and not row.records
+
+    on_node(tmp_path, body)
+
+
+# Waiting
+
+
+@pytest.mark.parametrize("in_session", [False, True])
+@pytest.mark.parametrize("small", [0, 256], ids=["in steps", "at once"])
+def test_each_record_wakes_the_fetch_that_waits_also_when_watches_end(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, in_session: bool, small: int
+) -> None:
+    monkeypatch.setattr(publisher, "NOTICES", 2)
+    if not small:
+        monkeypatch.setattr(fetch, "FetchCall", fetch.LargeFetchCall)
+
+    async def body(node: Node, reads: Gateway, writes: Gateway) -> None:
+        opening = reads.fetch({0: 0, 1: 0}, session=(0, 0 if in_session else -1))
+        await opening.rows()
+        number, ends = opening.answers[0].session_id, {0: 0, 1: 0}
+        for step in range(16):
+            reader = reads.fetch(ends, wait_ms=HOUR_MS, session=(number, step + 1 if in_session else -1))
+            await until(lambda: reads.state.parked_fetches)
+            await (reads if step % 3 else writes).produce(index=step % 2)
+            assert [row.partition_index for row in await reader.rows() if row.records] == [step % 2]
+            ends[step % 2] += 1
+
+    on_node(tmp_path, body, gateways=2, partitions=2)
+
+
+def test_a_fetch_that_waits_at_many_partitions_is_answered_once_and_leaves_them_all(tmp_path: Path) -> None:
+    async def body(node: Node, gateway: Gateway) -> None:
+        await gateway.watch(0, 1, 2)
+        reader, gone = (gateway.fetch({0: 0, 1: 0, 2: 0}, wait_ms=HOUR_MS) for _ in range(2))
+        gone.leave()
+        await asyncio.gather(gateway.produce(index=0), gateway.produce(index=1))
+        await reader.rows()
+        assert (len(reader.answers), gone.answers) == (1, [])
+        assert not gateway.state.parked_fetches and not any(gateway.source(index).sleepers for index in range(3))
+
+    on_node(tmp_path, body, partitions=3)
+
+
+def test_a_fetch_waits_on_until_it_has_its_least_bytes(tmp_path: Path) -> None:
+    async def body(node: Node, gateway: Gateway) -> None:
+        await gateway.watch()
+        reader = gateway.fetch({0: 0}, wait_ms=HOUR_MS, min_bytes=3 * len(batch()))
+        for _ in range(3):
+            await until(lambda: gateway.state.parked_fetches)
+            await gateway.produce()
+        assert (await reader.rows())[0].records == node.written()
+
+    on_node(tmp_path, body)
+
+
+def test_a_fetch_that_waits_gets_the_first_record_of_the_next_leader(tmp_path: Path) -> None:
+    async def body(node: Node, reads: Gateway, writes: Gateway) -> None:
+        await reads.watch()
+        reader = reads.fetch({0: 0}, wait_ms=HOUR_MS)
+        node.leaders[0].close()
+        node.leaders[0] = node.lead(0, EPOCH + 1)
+        for gateway in node.gateways:
+            gateway.dialler.node_said(PartitionRunning(topic_id=TOPIC, partition=0, epoch=EPOCH + 1))
+        await writes.produce()
+        assert (await reader.rows())[0].records == node.written()
+
+    on_node(tmp_path, body, gateways=2)
+
+
+@pytest.mark.parametrize("deleted", [False, True])
+def test_all_who_wait_at_a_partition_are_sent_away_when_it_goes(tmp_path: Path, deleted: bool) -> None:
+    async def body(node: Node, gateway: Gateway) -> None:
+        await gateway.watch()
+        source, number = gateway.source(), await session(gateway, 0)
+        readers = [gateway.fetch({0: 0}, wait_ms=HOUR_MS), gateway.fetch({}, wait_ms=HOUR_MS, session=(number, 1))]
+        gateway.apply(TopicDeleted(topic_id=TOPIC) if deleted else partition(TOPIC, 0, leader=2, epoch=EPOCH + 1))
+        error = UnknownTopicOrPartitionError if deleted else NotLeaderOrFollowerError
+        for reader in readers:
+            assert [row.error_code for row in await reader.rows()] == [error.code]
+        assert not source.sleepers and not gateway.state.sources.current
+
+    on_node(tmp_path, body)
+
+
+# Unchanged partitions
+
+
+async def session(gateway: Gateway, *indexes: int) -> int:
+    """The id of a session with these empty partitions."""
+    opening = gateway.fetch(dict.fromkeys(indexes, 0), session=(0, 0))
+    await opening.rows()
+    return opening.answers[0].session_id
+
+
+def test_an_unchanged_partition_costs_no_system_call(tmp_path: Path) -> None:
+    async def body(node: Node, gateway: Gateway, _other: Gateway) -> None:
+        await gateway.watch(*range(10))
+        gateway.files.calls.clear()
+        rows = await gateway.fetch(dict.fromkeys(range(10), 0)).rows()
+        assert [row.high_watermark for row in rows] == [0] * 10 and gateway.files.calls == THE_BELL
+
+    on_node(tmp_path, body, gateways=2, partitions=10)
+
+
+def test_within_a_session_only_the_partitions_that_changed_are_read(tmp_path: Path) -> None:
+    async def body(node: Node, gateway: Gateway) -> None:
+        await gateway.watch(*range(10))
+        number = await session(gateway, *range(10))
+        assert await gateway.fetch({}, session=(number, 1)).rows() == []
+        with mock.patch.object(fetch._Reading, "_read", autospec=True, side_effect=fetch._Reading._read) as read:
+            assert await gateway.fetch({}, session=(number, 2)).rows() == [] and not read.called
+            await gateway.produce(index=4)
+            [row] = await gateway.fetch({}, session=(number, 3)).rows()
+            assert (row.partition_index, row.records, read.call_count) == (4, node.written(4), 1)
+
+    on_node(tmp_path, body, partitions=10)
+
+
+def test_a_sleeping_partition_tells_a_record_of_another_gateway_although_its_notice_is_late(tmp_path: Path) -> None:
+    async def body(node: Node, reads: Gateway, writes: Gateway) -> None:
+        await reads.watch()
+        reads.hold_notices()
+        number = await session(reads, 0)
+        assert await reads.fetch({}, session=(number, 1)).rows() == [] and reads.source().sleepers
+        await writes.produce()
+        assert [row.records for row in await reads.fetch({}, session=(number, 2)).rows()] == [node.written()]
+
+    on_node(tmp_path, body, gateways=2)
+
+
+def test_a_sleeping_partition_is_refused_once_its_right_is_gone(tmp_path: Path) -> None:
+    async def body(node: Node, gateway: Gateway) -> None:
+        await gateway.watch()
+        number = await session(gateway, 0)
+        assert await gateway.fetch({}, session=(number, 1)).rows() == [] and gateway.source().sleepers
+        gateway.state.access = mock.Mock(denial=lambda *_: TopicAuthorizationFailedError("no"))
+        gateway.apply(AclChanged(acl=Acl(2, 3, NAME, "User:a", "*", 3, 3), removed=True))
+        [row] = await gateway.fetch({}, session=(number, 2)).rows()
+        assert row.error_code == TopicAuthorizationFailedError.code
+
+    on_node(tmp_path, body)
+
+
+def test_the_end_of_a_session_leaves_no_sleeper_and_its_fetch_is_still_woken(tmp_path: Path) -> None:
+    async def body(node: Node, gateway: Gateway) -> None:
+        await gateway.watch(0, 1)
+        number = await session(gateway, 0, 1)
+        reader = gateway.fetch({}, wait_ms=HOUR_MS, session=(number, 1))
+        await gateway.fetch({}, session=(number, -1)).rows()
+        await gateway.produce(index=1)
+        assert [row.records for row in await reader.rows()] == [node.written(1)]
+        assert not gateway.source(0).sleepers and not gateway.source(1).sleepers
+
+    on_node(tmp_path, body, partitions=2)
+
+
+def test_a_fetch_that_its_client_has_given_up_does_not_take_the_next_ones_wake_up(tmp_path: Path) -> None:
+    async def body(node: Node, gateway: Gateway) -> None:
+        await gateway.watch()
+        number = await session(gateway, 0)
+        old, new = (gateway.fetch({}, wait_ms=HOUR_MS, session=(number, epoch)) for epoch in (1, 2))
+        old.leave()
+        await gateway.produce()
+        assert [row.records for row in await new.rows()] == [node.written()]
+
+    on_node(tmp_path, body)

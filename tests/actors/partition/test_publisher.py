@@ -1,0 +1,113 @@
+"""Whom a leader tells its state, and when it rings the bell."""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Iterator
+from pathlib import Path
+from random import Random
+from types import SimpleNamespace
+from typing import Any
+from unittest import mock
+
+import pytest
+
+from logeion.actors.messages import Hello, Message, WatchEnded
+from logeion.actors.partition.publisher import NOTICES, Publisher
+from logeion.actors.storage.bell import Hearer, slot_of
+from logeion.actors.storage.leader_state import decode
+from logeion.log.files import Files
+from logeion.log.names import LEADER_STATE
+from tests.actors.gateway.test_fetch import state
+from tests.actors.gateway.test_links import open_below
+
+TOPIC = "a" * 32
+
+
+class Peer:
+    """A lane that keeps what it is told."""
+
+    def __init__(self, kind: str, node: int) -> None:
+        self.peer = Hello(actor=kind, kind=kind, node=node, pid=1)
+        self.told: list[Message] = []
+        self.tell = self.told.append
+
+
+class World:
+    def __init__(self, folder: Path) -> None:
+        self.files = Files()
+        self.hearer = Hearer(Files(), folder, Random(0))
+        self.hearer.open()
+        hello = Hello(actor="partition", kind="partition", node=1, pid=1, topic_id=TOPIC, partition=0)
+        system: Any = SimpleNamespace(files=self.files, chance=Random(1))
+        self.publisher = Publisher(system, hello, str(folder), folder)
+        self.publisher.begin(state(0))
+        assert self.rung(), "a gateway may still watch the leader before"
+
+    def rung(self) -> bool:
+        return bool(self.hearer.rung([slot_of(TOPIC, 0)]))
+
+    def meet(self, kind: str = "gateway", node: int = 1) -> Any:
+        lane: Any = Peer(kind, node)
+        self.publisher.met(lane)
+        return lane
+
+    def watcher(self, *, only_gateway: bool = True) -> Any:
+        lane = self.meet()
+        self.publisher.watch(lane, only_gateway=only_gateway)
+        return lane
+
+    def rings_for(self, end: int) -> bool:
+        self.rung()
+        self.publisher.publish(state(end))
+        return self.rung()
+
+
+@pytest.fixture
+def world(tmp_path: Path) -> Iterator[World]:
+    world = World(tmp_path)
+    yield world
+    world.publisher.close()
+    world.hearer.close()
+    assert not open_below(tmp_path)
+
+
+def test_without_a_watcher_only_the_file_is_written(world: World, tmp_path: Path) -> None:
+    lanes = [world.meet(), world.meet()]
+    assert not world.rings_for(1) and not any(lane.told for lane in lanes)
+    assert decode((tmp_path / LEADER_STATE).read_bytes()) == state(1)
+
+
+def test_the_only_gateway_needs_no_bell_whatever_followers_there_are(world: World) -> None:
+    gateway, follower = world.watcher(), world.meet("replica", 2)
+    assert not world.rings_for(1) and (gateway.told, follower.told) == ([state(1)], [])
+
+
+def test_one_of_several_gateways_is_rung_for_although_no_other_has_a_lane(world: World) -> None:
+    world.watcher(only_gateway=False)
+    assert world.rings_for(1) and world.rings_for(2)
+
+
+@pytest.mark.parametrize(("kind", "node"), [("gateway", 2), ("coordinator", 1)])
+def test_the_bell_rings_as_long_as_another_lane_can_carry_answers(world: World, kind: str, node: int) -> None:
+    world.watcher()
+    other = world.meet(kind, node)
+    assert world.rung(), "a notice may be on its way"
+    assert world.rings_for(1) and not other.told
+    world.publisher.parted(other)
+    assert not world.rings_for(2)
+
+
+def test_a_watch_ends_after_so_many_notices(world: World) -> None:
+    gateway = world.watcher()
+    for end in range(1, NOTICES + 3):
+        world.publisher.publish(state(end))
+    assert gateway.told == [*map(state, range(1, NOTICES + 1)), WatchEnded()]
+    assert not world.rings_for(NOTICES + 3)
+
+
+def test_each_gateway_of_the_host_is_told_once_if_the_file_cannot_be_written(world: World) -> None:
+    lanes = [world.watcher(only_gateway=False), world.meet(), world.meet(node=2)]
+    with mock.patch.object(world.files, "pwritev", side_effect=OSError(errno.ENOSPC, "full")):
+        assert world.rings_for(1)
+    assert [lane.told for lane in lanes] == [[state(1)], [state(1)], []]

@@ -1,0 +1,71 @@
+"""Each gateway hears each ring, or stops believing the bell."""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Iterator
+from pathlib import Path
+from random import Random
+from unittest import mock
+
+import pytest
+
+from logeion.actors.storage.bell import SLOTS, Hearer, Ringer, slot_of
+from logeion.log.files import Files
+
+SOME = [1, 2, SLOTS - 1]
+
+
+@pytest.fixture
+def hearers(tmp_path: Path) -> Iterator[list[Hearer]]:
+    both = [Hearer(Files(), tmp_path, Random(seed)) for seed in range(2)]
+    for one in both:
+        one.open()
+    yield both
+    for one in both:
+        one.close()
+
+
+def ring(folder: Path, slot: int, files: Files | None = None) -> None:
+    ringer = Ringer(files or Files(), folder, slot, Random())
+    ringer.ring()
+    ringer.close()
+
+
+def test_partitions_use_all_slots_but_the_first() -> None:
+    assert {slot_of("a" * 32, index) for index in range(SLOTS)} == set(range(1, SLOTS))
+
+
+def test_each_gateway_hears_each_ring_once(tmp_path: Path, hearers: list[Hearer]) -> None:
+    ringer = Ringer(Files(), tmp_path, SLOTS - 1, Random(0))
+    for _ in range(3):
+        assert [one.rung(SOME) for one in hearers] == [[], []]
+        ringer.ring()
+        assert [one.rung(SOME) for one in hearers] == [[SLOTS - 1]] * 2
+    ringer.close()
+
+
+def test_a_leader_makes_no_bell_and_a_gateway_does_without_one_that_it_cannot_make(tmp_path: Path) -> None:
+    ring(tmp_path, 1)
+    hearer = Hearer(Files(), tmp_path / "missing", Random(0))
+    hearer.open()
+    assert not hearer.works and not list(tmp_path.iterdir())
+
+
+def test_after_a_failed_ring_all_slots_count_as_rung_even_if_others_go_on(
+    tmp_path: Path, hearers: list[Hearer]
+) -> None:
+    first, second = hearers
+    failing = Files()
+    with mock.patch.object(failing, "pwritev", side_effect=OSError(errno.ENOSPC, "full")):
+        ring(tmp_path, 1, failing)
+    ring(tmp_path, SLOTS - 1)
+    assert first.rung(SOME) == SOME and not first.works
+    first.open()
+    assert first.works and first.rung(SOME) == []
+    assert second.rung(SOME) == SOME and second.works
+
+
+def test_a_bell_that_cannot_be_read_counts_as_rung(hearers: list[Hearer]) -> None:
+    with mock.patch.object(Files, "pread", side_effect=OSError(errno.EIO, "broken")):
+        assert hearers[0].rung(SOME) == SOME and not hearers[0].works
