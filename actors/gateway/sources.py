@@ -93,6 +93,8 @@ class Source:
         self._late: asyncio.TimerHandle | None = None
         # Whether ``state`` had all that was committed when the leader's state file was last read.
         self._sure = False
+        # Whether ``state`` is from the file, and no message has told it yet. The watch may have ended unnoticed.
+        self._ahead = False
 
     # From the link --------------------------------------------------------------------------------------------------
 
@@ -200,8 +202,7 @@ class Source:
                 self._sure = self._look_again()
         except OSError:
             return False
-        state = self.state
-        if self._sure and self._stands and self._all.bell.works and state and state.epoch == self.link.epoch:
+        if self._sure and self._stands and not self._ahead and self._all.bell.works:
             self.current = True
             self._all.current.setdefault(self._slot, {})[self] = None
         return self._sure
@@ -211,7 +212,7 @@ class Source:
         if told is None or told.epoch < self._named:
             return False
         if known is None or _newer(told, known):
-            self.state = told
+            self.state, self._ahead = told, True
             if known is None:
                 self._gateway.changed()
         return True
@@ -249,11 +250,10 @@ class Source:
         They are woken even if the state sent is the older one: ``look`` may have read the newer one, and wakes none.
         """
         known = self.state
-        if known is None:
-            self.state = state
-            self._gateway.changed()
-        elif not _newer(known, state):
-            self.state = state
+        if known is None or not _newer(known, state):
+            self.state, self._ahead = state, False
+            if known is None:
+                self._gateway.changed()
         if self.sleepers:
             self.stir()
 

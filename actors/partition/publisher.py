@@ -31,6 +31,8 @@ class Publisher:
         # The lanes with a standing watch, and how many notices each still gets.
         self._watchers: dict[Lane, int] = {}
         self._one_gateway = False
+        # Whether a watch has ended since the last ring for a state. Its gateway may not know that yet.
+        self._left = False
 
     @property
     def gateways(self) -> list[Lane]:
@@ -46,14 +48,14 @@ class Publisher:
         """A lane has opened. Its answers may overtake a notice that is on its way."""
         if lane.peer is None or lane.peer.kind != "replica":
             self._askers[lane] = None
-            if self._watchers:
+            if self._watchers or self._left:
                 self._ring_once()
 
     def parted(self, lane: Lane) -> None:
         """A lane has closed, which its gateway may not know yet."""
         self._askers.pop(lane, None)
         if self._watchers.pop(lane, None) is not None:
-            self._ring_once()
+            self._left = True
 
     def watch(self, lane: Lane, *, only_gateway: bool) -> None:
         """Tell this gateway each new state."""
@@ -71,31 +73,30 @@ class Publisher:
         else:
             self._unwritten = False
         watchers = self._watchers
+        for lane, notices in tuple(watchers.items()):
+            if notices:
+                watchers[lane] = notices - 1
+                lane.tell(state)
+            else:
+                del watchers[lane]
+                self._left = True
+                lane.tell(WatchEnded())
+        if self._left:
+            # One ring is enough: a gateway goes on reading the file as long as that is ahead of its notices.
+            self._left = False
+            self._ring_once()
+        elif watchers and (not self._one_gateway or len(self._askers) > 1):
+            # If one lane carries all answers and all notices, no answer can overtake a notice.
+            self._bell.ring()
         if to_all:
             for lane in self.gateways:
                 if lane not in watchers:
                     lane.tell(state)
-        if not watchers:
-            return
-        # If one lane carries all answers and all notices, no answer can overtake a notice.
-        if not self._one_gateway or len(self._askers) > 1:
-            self._bell.ring()
-        for lane, left in tuple(watchers.items()):
-            lane.tell(state)
-            if left > 1:
-                watchers[lane] = left - 1
-            else:
-                self._end_watch(lane)
 
     def close(self) -> None:
         """Close the files until the next state."""
         self._file.close()
         self._bell.close()
-
-    def _end_watch(self, lane: Lane) -> None:
-        lane.tell(WatchEnded())
-        del self._watchers[lane]
-        self._ring_once()
 
     def _ring_once(self) -> None:
         """Ring without keeping the file open: the log may rest."""

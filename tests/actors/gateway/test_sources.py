@@ -62,6 +62,34 @@ def test_the_only_gateway_sees_a_record_that_came_by_another_lane(tmp_path: Path
     on_node(tmp_path, body)
 
 
+def test_records_are_seen_although_the_end_of_the_watch_is_late(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(publisher, "NOTICES", 2)
+
+    async def body(node: Node, reads: Gateway, writes: Gateway) -> None:
+        await reads.watch()
+        reads.hold_notices()
+        for offset in range(5):
+            await writes.produce()
+            assert await reads.end(offset) == offset + 1
+
+    on_node(tmp_path, body, gateways=2)
+
+
+def test_records_are_seen_before_the_gateway_knows_that_its_lane_has_closed(tmp_path: Path) -> None:
+    async def body(node: Node, reads: Gateway, writes: Gateway) -> None:
+        await reads.watch()
+        reads.source().link.lane.on_closed = lambda *_: None  # type: ignore[union-attr]
+        node.leaders[0].publisher.gateways[0].close()
+        for offset in range(3):
+            assert await reads.end(offset) == offset
+            await writes.produce()
+            assert await reads.end(offset) == offset + 1
+
+    on_node(tmp_path, body, gateways=2)
+
+
 def test_a_bell_that_has_failed_is_not_believed(tmp_path: Path) -> None:
     async def body(node: Node, reads: Gateway, writes: Gateway) -> None:
         await reads.watch()

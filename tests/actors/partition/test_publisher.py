@@ -106,6 +106,24 @@ def test_a_watch_ends_after_so_many_notices(world: World) -> None:
     assert not world.rings_for(NOTICES + 3)
 
 
+@pytest.mark.parametrize("lane_closes", [False, True])
+def test_the_bell_rings_for_the_first_state_that_a_watcher_misses(world: World, lane_closes: bool) -> None:
+    gateway = world.watcher()
+    assert not any(world.rings_for(end) for end in range(1, NOTICES + 1))
+    if lane_closes:
+        world.publisher.parted(gateway)
+    assert world.rings_for(NOTICES + 1) and state(NOTICES + 1) not in gateway.told
+
+
+def test_a_lane_that_opens_after_a_watchers_has_closed_is_rung_for(world: World) -> None:
+    """The last notice may be lost, and the new lane may be told that its batch is a duplicate."""
+    gateway = world.watcher()
+    assert not world.rings_for(1)
+    world.publisher.parted(gateway)
+    world.meet(node=2)
+    assert world.rung()
+
+
 def test_each_gateway_of_the_host_is_told_once_if_the_file_cannot_be_written(world: World) -> None:
     lanes = [world.watcher(only_gateway=False), world.meet(), world.meet(node=2)]
     with mock.patch.object(world.files, "pwritev", side_effect=OSError(errno.ENOSPC, "full")):
