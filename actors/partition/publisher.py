@@ -81,13 +81,14 @@ class Publisher:
                 del watchers[lane]
                 self._left = True
                 lane.tell(WatchEnded())
+        # If one lane carries all answers and all notices, no answer can overtake a notice.
+        one_lane = self._one_gateway and len(self._askers) == 1
         if self._left:
             # One ring is enough: a gateway goes on reading the file as long as that is ahead of its notices.
             self._left = False
             self._ring_once()
-        elif watchers and (not self._one_gateway or len(self._askers) > 1):
-            # If one lane carries all answers and all notices, no answer can overtake a notice.
-            self._bell.ring()
+        elif watchers and not one_lane and not self._bell.ring():
+            self._ring_once()
         if to_all:
             for lane in self.gateways:
                 if lane not in watchers:
@@ -100,5 +101,8 @@ class Publisher:
 
     def _ring_once(self) -> None:
         """Ring without keeping the file open: the log may rest."""
-        self._bell.ring()
+        if not self._bell.ring():
+            # The state file lends its descriptor.
+            self._file.close()
+            self._bell.ring()
         self._bell.close()

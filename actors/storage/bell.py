@@ -11,6 +11,7 @@ is not zero while the file can be believed. The file is never synced.
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import zlib
 from collections.abc import Iterable
@@ -41,18 +42,24 @@ class Ringer:
         self._number = chance.getrandbits(62)
         self._fd = -1
 
-    def ring(self) -> None:
-        """Make all Gateways read the partition's file again. The bell stays open until ``close``."""
+    def ring(self) -> bool:
+        """Make all Gateways read the partition's file again. The bell stays open until ``close``.
+
+        False: the process lacks a descriptor for the bell, and no Gateway notices anything.
+        """
         self._number += 1
         try:
             if self._fd < 0:
                 self._fd = self._files.open(f"{self._run_dir}/{NAME}", os.O_WRONLY)
             self._files.write_all(self._fd, [self._number.to_bytes(SLOT)], self._at)
-        except OSError:
+        except OSError as error:
+            if error.errno in (errno.EMFILE, errno.ENFILE):
+                return False
             # No Gateway believes a bell that is missing or empty.
             if self._fd >= 0:
                 with contextlib.suppress(OSError):
                     self._files.ftruncate(self._fd, 0)
+        return True
 
     def close(self) -> None:
         """Close the file until the next ring."""

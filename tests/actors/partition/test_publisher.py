@@ -124,6 +124,20 @@ def test_a_lane_that_opens_after_a_watchers_has_closed_is_rung_for(world: World)
     assert world.rung()
 
 
+def test_a_leader_rings_although_its_process_has_no_descriptor_to_spare(world: World, tmp_path: Path) -> None:
+    world.watcher(only_gateway=False)
+    most = open_below(tmp_path)
+
+    def scarce(path: str, flags: int) -> int:
+        if open_below(tmp_path) >= most:
+            raise OSError(errno.EMFILE, "too many open files")
+        return Files().open(path, flags)
+
+    with mock.patch.object(world.files, "open", scarce):
+        assert world.rings_for(1) and world.rings_for(2)
+    assert decode((tmp_path / LEADER_STATE).read_bytes()) == state(2)
+
+
 def test_each_gateway_of_the_host_is_told_once_if_the_file_cannot_be_written(world: World) -> None:
     lanes = [world.watcher(only_gateway=False), world.meet(), world.meet(node=2)]
     with mock.patch.object(world.files, "pwritev", side_effect=OSError(errno.ENOSPC, "full")):
