@@ -12,8 +12,10 @@ from collections.abc import Iterator
 import psutil
 import pytest
 
+from logeion.wire.apis import FetchPartition, FetchRequest, FetchTopic
+from logeion.wire.codec import encode_request
 from tests.cluster.broker import STOP_S, Broker, running_broker, until
-from tests.interop.wire_client import WireClient
+from tests.interop.wire_client import FETCH, WireClient
 
 TOPIC = "reads"
 GATEWAYS = 2
@@ -31,6 +33,11 @@ def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Broker]:
         yield broker
 
 
+def serves(gateway: psutil.Process, client: WireClient) -> bool:
+    port = client.socket.getsockname()[1]
+    return any(one.raddr and one.raddr.port == port for one in gateway.net_connections("tcp"))
+
+
 def at_each_gateway(broker: Broker, stack: contextlib.ExitStack) -> list[WireClient]:
     """One connection to each: the kernel spreads them."""
     found: dict[int, WireClient] = {}
@@ -41,12 +48,10 @@ def at_each_gateway(broker: Broker, stack: contextlib.ExitStack) -> list[WireCli
             client = WireClient(broker.bootstrap)
         except ConnectionError:
             continue
-        port = client.socket.getsockname()[1]
         with contextlib.suppress(AssertionError, OSError):
             client.latest(TOPIC, 0)
             for pid in broker.pids("gateway"):
-                connections = psutil.Process(pid).net_connections("tcp")
-                if pid not in found and any(one.raddr and one.raddr.port == port for one in connections):
+                if pid not in found and serves(psutil.Process(pid), client):
                     found[pid] = stack.enter_context(client)
                     break
             else:
@@ -88,6 +93,30 @@ def test_every_gateway_of_a_node_sees_what_any_of_them_has_acknowledged(broker: 
         clients = at_each_gateway(broker, stack)
         for number in range(40):
             assert not missed(clients, produce(clients[number % GATEWAYS]))
+
+
+def test_a_gateway_that_watches_sees_a_record_whose_notice_it_has_not_read_yet(broker: Broker) -> None:
+    """The reader's gateway is stopped. The fetch begins to arrive before the notice does, so it is served first."""
+    with contextlib.ExitStack() as stack:
+        writer, reader = at_each_gateway(broker, stack)
+        [gateway] = (one for one in map(psutil.Process, broker.pids("gateway")) if serves(one, reader))
+        for _ in range(5):
+            offset = produce(writer) + 1
+            for _ in range(2):
+                reader.fetch({(TOPIC, 1): offset}, wait_ms=20)
+            asked = FetchPartition(partition=1, fetch_offset=offset, partition_max_bytes=1 << 20)
+            body = FetchRequest(max_wait_ms=0, topics=[FetchTopic(topic=TOPIC, partitions=[asked])])
+            request = b"".join(encode_request(FETCH, 12, reader._number, "wire", body))
+            gateway.suspend()
+            try:
+                until(lambda: gateway.status() == psutil.STATUS_STOPPED, STOP_S, "the gateway stops")
+                reader.socket.sendall(request[:1])
+                assert produce(writer) == offset
+                reader.socket.sendall(request[1:])
+            finally:
+                gateway.resume()
+            [told] = reader.receive(FETCH, 12).responses[0].partitions
+            assert told.records and told.high_watermark == offset + 1
 
 
 def test_what_was_acknowledged_is_seen_after_restarts_of_the_partition_and_of_a_gateway(broker: Broker) -> None:
