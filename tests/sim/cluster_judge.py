@@ -40,7 +40,7 @@ class Truth:
         self.newest: PartitionChanged | None = None
         self.isrs: dict[int, list[int]] = {}
         self.appenders: dict[int, str] = {}
-        # All below is known to a producer, or about to be.
+        # All below is known to a producer that speaks to gateways.
         self.acked = 0
 
     def describe(self) -> str:
@@ -399,7 +399,6 @@ class Judge:
                 f"I2: an ack of epoch {epoch} for offset {appended.base_offset} of {truth.directory}, where a batch "
                 f"of producer {batch.producer} sequence {batch.sequence} is committed"
             )
-        truth.acked = max(truth.acked, batch.next)
 
     def may_have_lost(self, key: Key, producer: int) -> bool:
         """Whether anything that was acknowledged to this producer may be gone."""

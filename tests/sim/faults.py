@@ -233,10 +233,18 @@ class Faults:
 
     def cut_gateway(self) -> None:
         """One of its lanes breaks: to Node, to the Controller, to a leader. Now and then it does not hear for a while
-        that a leader's host is another: to Node and the Controller there is no way."""
+        that a leader's host is another: to Node and the Controller there is no way. Or it hears its leaders late,
+        while others have their answers."""
         process, chance = self.gateway(), self.engine.random
         ports = [port for port in process.ports if port.other.on is not None] if process is not None else []
         if process is None or not ports:
+            return
+        if self.world.settings.gateways > 1 and chance.random() < 0.5:
+            late = chance.choice((0.1, 0.5))
+            self.world.note(f"{process.name} hears its leaders {late:.1f} s late")
+            for port in ports:
+                if port.other.hello.kind == "partition":
+                    port.peer.delay(late)
             return
         if chance.random() < 0.5:
             port = chance.choice(ports)

@@ -111,6 +111,7 @@ class GatewayJudge:
             raise Violated(
                 f"I2: {who} acknowledges offset {base} of {truth.describe()}, where something else is committed"
             )
+        truth.acked = max(truth.acked, known.next)
 
     def refused_by(self, batch: bytes, code: int) -> int:
         """The epoch of the leader that has refused this batch last with this code; -1 if none has."""
