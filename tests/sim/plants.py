@@ -22,8 +22,10 @@ from logeion.actors.coordinator.classic import ClassicGroup
 from logeion.actors.gateway.answers import Answers
 from logeion.actors.gateway.confirmation import Confirmation
 from logeion.actors.gateway.dialler import Dialler
+from logeion.actors.gateway.fetch_sessions import Session
 from logeion.actors.gateway.links import Link
 from logeion.actors.gateway.sources import Source
+from logeion.actors.gateway.tails import Tail
 from logeion.actors.lanes.lane import LaneClosed
 from logeion.actors.lanes.metadata_lane import MetadataLane
 from logeion.actors.metadata import MetadataImage, PartitionChanged
@@ -35,6 +37,7 @@ from logeion.actors.partition.machine import ACKS_ALL, ACKS_LEADER, Machine
 from logeion.actors.partition.replication import Replication
 from logeion.actors.replica.actor import ReplicaShell
 from logeion.actors.replica.machine import Commit, Fetch, ReplicaMachine
+from logeion.actors.storage.bell import Ringer
 from logeion.log import log as log_module
 from logeion.log import truncation
 from logeion.log.log import Log
@@ -448,6 +451,45 @@ def never_confirmed(patch: pytest.MonkeyPatch) -> None:
 def not_looked(patch: pytest.MonkeyPatch) -> None:
     """A gateway takes what it has heard of a log for all that there is."""
     patch.setattr(Source, "look", lambda self: self.state is not None)
+
+
+def tail_to_its_end(patch: pytest.MonkeyPatch) -> None:
+    """A fetch is answered with all that the tail has, also above the watermark."""
+    honest = Tail.read
+
+    def read(self: Tail, epoch: int, offset: int, end: int, limit: int) -> bytes:
+        return honest(self, epoch, offset, max(end, self.end), limit)
+
+    patch.setattr(Tail, "read", read)
+
+
+def duplicate_in_tail(patch: pytest.MonkeyPatch) -> None:
+    """A gateway keeps its own copy of a batch that the log had already, perhaps from an earlier leader."""
+    honest = Link._on_append
+
+    def on_append(self: Link, held: Any, lane: Any, reply: Any) -> None:
+        if isinstance(reply, m.Appended):
+            reply = msgspec.structs.replace(reply, differs=False)
+        honest(self, held, lane, reply)
+
+    patch.setattr(Link, "_on_append", on_append)
+
+
+def never_rung(patch: pytest.MonkeyPatch) -> None:
+    """A leader trusts that its notices arrive before any answer that it gives to others."""
+    patch.setattr(Ringer, "ring", lambda self: True)
+
+
+def never_woken(patch: pytest.MonkeyPatch) -> None:
+    """A partition that sleeps in a fetch session is not woken by its source."""
+    honest = Source.stir
+
+    def stir(self: Source) -> None:
+        sessions = {one: self.sleepers.pop(one) for one in list(self.sleepers) if isinstance(one, Session)}
+        honest(self)
+        self.sleepers.update(sessions)
+
+    patch.setattr(Source, "stir", stir)
 
 
 def end_unconfirmed(patch: pytest.MonkeyPatch) -> None:
