@@ -107,8 +107,13 @@ class Session:
 
     def wake_all(self) -> None:
         """Read all partitions again."""
-        for place in list(self.beds):
-            self.wake(place)
+        if self.beds:
+            for bed in self.beds.values():
+                bed.pop(self, None)
+            self.beds.clear()
+            self.due.update(self.parts)
+            if self.on_due is not None:
+                self.on_due(None)
 
 
 class Visit:

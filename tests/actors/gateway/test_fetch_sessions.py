@@ -263,8 +263,13 @@ def test_a_sleeping_partition_that_the_client_names_or_forgets_leaves_its_bed() 
 
 @pytest.mark.parametrize("version", [1, -1], ids=["new metadata", "not sure to lead"])
 def test_all_partitions_wake_when_what_they_were_judged_by_is_over(version: int) -> None:
-    _, visit, beds = asleep(Sessions(numbers()), A, B)
-    assert to_read(visit, version) == [A, B] and not any(beds.values())
+    _, visit, beds = asleep(Sessions(numbers()), A, B, C)
+    told: list[None] = []
+    visit.attend(told.append)
+    [(session, note)] = beds[B].items()
+    session.wake(note)
+    assert to_read(visit, version) == [B, A, C] and not any(beds.values())
+    assert len(told) == 2, "a call for each partition would hold up the loop"
 
 
 def test_an_evicted_session_leaves_its_beds_and_takes_none_again() -> None:
