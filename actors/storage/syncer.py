@@ -159,6 +159,9 @@ class LogSyncer:
             return partial(self._fatal, error)
         if again:
             self._add(urgent=True)
+        elif self._log.config.flush == "os" and self._log.unsynced:
+            # A segment was closed during this sync, and no further append may come to ask for the next one.
+            self._add(urgent=False)
         return partial(self._done, self._log.synced_end) if job.urgent else _nothing
 
     def _note_synced(self, handle: SyncHandle) -> None:

@@ -86,7 +86,7 @@ class WorkerShell(Shell):
         # The highest incarnation that was ever to start here.
         self._highest = 0
         self._pool: ThreadPoolExecutor | None = None
-        # A log has seven files open.
+        # A log has up to eight files open.
         self._open_logs = OpenLogs(min(OPEN_LOGS, resource.getrlimit(resource.RLIMIT_NOFILE)[0] // 16))
         self._openings = Openings(self.loop, self._is_busy)
         self._leaving = False

@@ -179,6 +179,17 @@ def test_a_producer_does_not_wait_behind_syncs_that_nobody_waits_for(world: Sync
     assert first.log.synced_end == 2 and first.ends == []
 
 
+def test_a_segment_that_is_closed_during_a_sync_is_synced_without_a_further_append(world: SyncWorld) -> None:
+    one = Served(world, 0, flush="os")
+    for _ in range(2):
+        append(one.log, b"v")
+        one.log.roll()
+        one.syncer.background()
+        world.system.loop.run()
+    world.go_on()
+    assert one.log.synced_end == 2 and not one.log.unsynced
+
+
 def test_who_drains_hears_when_the_sync_has_returned_and_its_failure_is_noted(world: SyncWorld) -> None:
     first, second = world.serve(2)
     quiet([first, second], world)
