@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from logeion.testing import Kafka
+from tests.cluster.broker import READY_S, until
 from tests.cluster.chaos import Chaos
 from tests.cluster.cluster import running_cluster
 from tests.cluster.histories import Run, create_topic
@@ -40,7 +41,12 @@ def test_one_node_keeps_every_record_whatever_is_killed(tmp_path: Path) -> None:
         kafka = Kafka(cluster.bootstrap)
         for victim in victims:
             kafka.produce("kept", victim)
+            controller = cluster.actor("controller").pid
             cluster.kill(cluster.actor(victim))
+            if victim in ("controller", "supervisor", "admin"):
+                # The old processes end by themselves, a moment later. One that is stopped in that moment never does.
+                until(lambda old=controller: cluster.actor("controller").pid != old, READY_S, "a new controller")
+        cluster.wait_healthy()
         kafka.close()
         assert cluster.process is not None
         os.kill(cluster.actor("controller").pid, signal.SIGSTOP)

@@ -49,6 +49,7 @@ class _Machine(ControllerMachine):
 class _Controller(ControllerShell):
     machine_class = _Machine
     process: ControllerProcess
+    _unjudged: Acts | None = None
 
     def new_machine(self, image: MetadataImage) -> ControllerMachine:
         machine = super().new_machine(image)
@@ -74,8 +75,19 @@ class _Controller(ControllerShell):
         await super()._begin_to_vote(message)
 
     def _carry_out(self, acts: Acts) -> None:
+        outer, self._unjudged = self._unjudged, acts
         super()._carry_out(acts)
-        if self.process.world.settings.moves_voters:
+        self._judge()
+        self._unjudged = outer
+
+    def _take_snapshot(self) -> None:
+        """A process may be killed once the snapshot is stored. Then no later step shows the entries in it."""
+        self._judge()
+        super()._take_snapshot()
+
+    def _judge(self) -> None:
+        acts, self._unjudged = self._unjudged, None
+        if acts is not None and self.process.world.settings.moves_voters:
             self.process.world.quorum.stepped(self.process, acts)
 
     def _answer(self, ticket: int, message: m.Message) -> None:

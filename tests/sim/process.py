@@ -96,6 +96,9 @@ class Process:
 
     def failed(self, error: Exception) -> None:
         """An exception nobody caught ends the process; none of the product's may."""
+        if isinstance(error, Violated):
+            # A shell has caught a judge's verdict. The process would start again, and again.
+            self.engine.after(0, _throw, error)
         self.world.crashed(self, "".join(traceback.format_exception(error)))
         self.die(1)
 
@@ -157,3 +160,7 @@ class Process:
                 self.world.network.end(port)
         if self.on is not None and not power:
             self.on.exited(self, status)
+
+
+def _throw(error: Exception) -> None:
+    raise error

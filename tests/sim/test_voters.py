@@ -5,7 +5,7 @@ from __future__ import annotations
 from tests.sim.cluster_world import MOVING, ClusterWorld, drawn, run_seed
 from tests.sim.quorum_judge import newest_set
 
-SEEDS = range(1011, 1011 + 16 * MOVING, MOVING)
+SEEDS = range(1267, 1267 + 16 * MOVING, MOVING)
 
 
 def test_a_seed_of_the_class_moves_voters_and_no_other_does() -> None:
