@@ -20,7 +20,7 @@ from ..messages import FetchLog
 NEVER = float("-inf")
 # A member may lag for so many times the shorter of two rounds in a row. One pause alone changes nothing.
 ROUNDS = 10.0
-# That is at most so many times the configured lag, and at most ``LONGEST_S``. It holds for ``HOLD_S``.
+# That is at most so many times the configured lag, and at most ``LONGEST_S``. It holds for up to ``HOLD_S``.
 GROWTH, LONGEST_S, HOLD_S = 6.0, 9.0, 15.0
 
 
@@ -57,7 +57,9 @@ class Follower(msgspec.Struct):
     log_start: int = -1
     mark_end: int = -1
     mark_at: float = NEVER
+    # The last round, and when it ended.
     round_s: float = 0.0
+    round_at: float = NEVER
     # The longest of the rounds that count, and when it ended.
     slow_s: float = 0.0
     slow_at: float = NEVER
@@ -99,7 +101,7 @@ class Follower(msgspec.Struct):
 
     def allowed_s(self, lag_time_max_s: float, now: float) -> float:
         """How long this member of the ISR may lag."""
-        if now > self.slow_at + HOLD_S:
+        if self.lane is None or now > self.slow_at + HOLD_S:
             return lag_time_max_s
         return max(lag_time_max_s, min(ROUNDS * self.slow_s, GROWTH * lag_time_max_s, LONGEST_S))
 
@@ -107,7 +109,8 @@ class Follower(msgspec.Struct):
         """Note that the follower holds everything below ``end`` durably."""
         if self.member and self.end < self.mark_end <= end:
             round_s = now - self.mark_at
-            shorter, self.round_s = min(round_s, self.round_s), round_s
+            shorter = min(round_s, self.round_s) if self.mark_at <= self.round_at + HOLD_S else 0.0
+            self.round_s, self.round_at = round_s, now
             if shorter >= self.slow_s or now > self.slow_at + HOLD_S / 2:
                 self.slow_s, self.slow_at = shorter, now
         self.end = end

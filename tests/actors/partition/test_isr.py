@@ -370,11 +370,13 @@ def test_how_far_everybody_is_can_be_told() -> None:
     ]
 
 
-def dropped_after(rounds: list[float], idle_s: float = 0.0) -> float:
+def dropped_after(rounds: list[float], idle_s: float = 0.0, *, apart_s: float = 0.0, closes: bool = False) -> float:
     """The followers take so long for each batch. Then node 2 falls silent: the seconds until it is to leave the ISR."""
     machine, now = leader(), 0.0
     follow(machine, 2, 3)
     for round_s in rounds:
+        now += apart_s
+        wait(machine, now)
         append(machine, now, mail("batch"))
         now += round_s
         assert not only(wait(machine, now), ProposeIsr)
@@ -383,6 +385,8 @@ def dropped_after(rounds: list[float], idle_s: float = 0.0) -> float:
     wait(machine, now)
     append(machine, now, mail("last"))
     follow(machine, 3, now=now)
+    if closes:
+        machine.lane_closed("lane2", now)
     return next(tenth / 10 for tenth in range(200) if only(wait(machine, now + tenth / 10), ProposeIsr))
 
 
@@ -399,3 +403,8 @@ def dropped_after(rounds: list[float], idle_s: float = 0.0) -> float:
 )
 def test_a_follower_may_lag_for_longer_only_while_it_is_steadily_slow(rounds, idle_s, allowed_s) -> None:
     assert allowed_s <= dropped_after(rounds, idle_s) <= allowed_s + 0.3
+
+
+def test_neither_rounds_far_apart_nor_a_closed_lane_get_more_time() -> None:
+    assert dropped_after([1.0, 1.0], apart_s=20) <= LAG_S + 0.3
+    assert dropped_after([1.0, 1.0], closes=True) <= LAG_S + 0.3
