@@ -42,6 +42,8 @@ class Truth:
         self.appenders: dict[int, str] = {}
         # All below is known to a producer that speaks to gateways.
         self.acked = 0
+        # When each node was last replaced as the leader without being fenced, as by a reassignment.
+        self.relieved: dict[int, float] = {}
 
     def describe(self) -> str:
         return f"{self.directory} (true to {self.end})"
@@ -158,6 +160,8 @@ class Judge:
             )
         else:
             self.world.note(f"{where} isr {record.isr} elr {record.elr}")
+        if before is not None and before.leader != record.leader and before.leader not in self.image.fenced:
+            truth.relieved[before.leader] = self.world.engine.time
         truth.newest = record
         truth.states[record.leader_epoch] = record
         truth.isrs[record.partition_epoch] = record.isr

@@ -125,6 +125,14 @@ class GatewayJudge:
         if high_watermark > truth.end:
             raise Violated(f"I6: {port.other.name} tells of the watermark {high_watermark} of {truth.describe()}")
 
+    def may_be_old(self, port: Port, truth: Truth, asked: float) -> bool:
+        """G6: a live leader that is replaced may still tell its old end to a fetch, for half a session."""
+        host = port.other.host
+        if host not in truth.relieved or host in self.world.judge.image.fenced:
+            return False
+        replaced = truth.newest is not None and truth.newest.leader != host
+        return replaced and asked <= truth.relieved[host] + self.world.settings.session_s / 2
+
     def visible(self, port: Port, truth: Truth, position: int, result: Any, acked: int) -> None:
         """A consumer at ``position`` is told what there is; when it asked, all below ``acked`` was acknowledged."""
         if result.records or position >= acked:

@@ -133,9 +133,10 @@ class GatewayConsumer(GatewayClient):
         judge.count(f"fetch {result.error_code}")
         judge.watermark(port, truth, result.high_watermark)
         if result.error_code == 0:
-            judge.visible(port, truth, self.position, result, acked)
-            if not result.records and 0 <= result.high_watermark <= self.position:
-                judge.heard.reached(self.key, self.name, asked, self.engine.time, result.high_watermark)
+            if not judge.may_be_old(port, truth, asked):
+                judge.visible(port, truth, self.position, result, acked)
+                if not result.records and 0 <= result.high_watermark <= self.position:
+                    judge.heard.reached(self.key, self.name, asked, self.engine.time, result.high_watermark)
             self._heard = PartitionData(partition_index=self.key[1], high_watermark=result.high_watermark)
             if result.records:
                 batches = parse(bytes(result.records))

@@ -111,6 +111,8 @@ class _Observed(LogShell[Any]):
         return log
 
     def fatal(self, error: StorageError) -> NoReturn:
+        # This very step may have moved the watermark, which the next start reads.
+        self.process.look_again()
         self.process.world.note(f"{self.process.name} ends: {error}")
         super().fatal(error)
 
