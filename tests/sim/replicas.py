@@ -50,6 +50,12 @@ class LogProcess(ShellProcess):
         # Node starts it only when the controller has taken note of a loss.
         self.world.judge.lost_is_known(self.host, self.key)
 
+    def failed(self, error: Exception) -> None:
+        if isinstance(error, StorageError):
+            # This very step may have moved the watermark, which the next start reads.
+            self.look_again()
+        super().failed(error)
+
     def die(self, status: int, *, power: bool = False) -> None:
         if status == EXIT_STORAGE:
             self.world.judge.storage_lost(self.host, self.key, log_failed=True)
@@ -111,7 +117,6 @@ class _Observed(LogShell[Any]):
         return log
 
     def fatal(self, error: StorageError) -> NoReturn:
-        # This very step may have moved the watermark, which the next start reads.
         self.process.look_again()
         self.process.world.note(f"{self.process.name} ends: {error}")
         super().fatal(error)
