@@ -139,6 +139,7 @@ plots: install ## draw bench/results into docs/images
 bench: tools ## every figure of docs/performance.md (two hours, needs Go; `python -m bench.ordinary --help` for parts)
 	$(PY) -m bench.ordinary --earlier $(EARLIER)
 	$(PY) -m bench.ordinary_counts
+	$(PY) -m bench.saturated
 	$(PY) -m bench.limits
 	$(PY) -m bench.compare
 	$(PY) -m bench.tls
