@@ -27,6 +27,9 @@ SECURITY = "security.version"
 # Level 1: transactions are served. Level 2: clients may take a new epoch for each transaction (KIP-890).
 TRANSACTION_VERSION, EPOCH_PER_TRANSACTION = "transaction.version", 2
 
+# Level 1: workers make small appends durable in a journal, which is data format 3.
+JOURNAL = "journal.version"
+
 # What this release supports, each from the lowest to the highest level.
 SUPPORTED: dict[str, list[int]] = {
     METADATA_VERSION: [ALONE, REPLICATED],
@@ -34,6 +37,7 @@ SUPPORTED: dict[str, list[int]] = {
     SECURITY: [0, 1],
     GROUP_VERSION: [0, MIGRATING],
     TRANSACTION_VERSION: [0, EPOCH_PER_TRANSACTION],
+    JOURNAL: [0, 1],
 }
 
 # A node reports the ends of its logs and their losses. This is never finalised: it is used while all nodes offer it.

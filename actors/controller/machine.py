@@ -22,7 +22,7 @@ from logeion.wire.errors import (
     StaleBrokerEpochError,
 )
 
-from ..features import LOG_REPORTS, SUPPORTED, TRANSACTION_VERSION, all_support
+from ..features import JOURNAL, LOG_REPORTS, SUPPORTED, TRANSACTION_VERSION, all_support
 from ..messages import (
     AclsDeleted,
     AllocateProducerIds,
@@ -149,7 +149,7 @@ class ControllerMachine:
             several = len(self.image.brokers) > 1 or self.defaults.voters > 1
             return self._apply(history.next_part(self.image, self.next_offset, self.new_id()) if several else [])
         _, level = SUPPORTED[METADATA_VERSION]
-        others = {TRANSACTION_VERSION: SUPPORTED[TRANSACTION_VERSION][1]}
+        others = {name: SUPPORTED[name][1] for name in (TRANSACTION_VERSION, JOURNAL)}
         return self._apply([ClusterCreated(cluster_id=cluster_id, metadata_version=level, features=others)])
 
     def lead(self, now: float, silent: int | None = None) -> None:

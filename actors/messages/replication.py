@@ -34,6 +34,7 @@ class Slice(Message, frozen=True, kw_only=True):
     outside the ISR, in bytes a second; 0: no limit. ``recovering``: the leader was elected uncleanly, and has not yet
     reported that it serves. ``report_end``: the Controller waits for this replica's ``LogReport``. ``report_loss``:
     the Controller must hear of it before this replica cuts committed records. ``epoch_gap``: see ``PartitionChanged``.
+    ``journal``: the log may use its worker's journal.
     """
 
     topic_id: str
@@ -52,6 +53,7 @@ class Slice(Message, frozen=True, kw_only=True):
     report_end: bool = False
     report_loss: bool = False
     epoch_gap: tuple[int, int] | None = None
+    journal: bool = False
 
 
 class WantedLeader(msgspec.Struct, frozen=True, array_like=True, gc=False):

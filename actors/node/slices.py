@@ -7,12 +7,13 @@ from collections.abc import Iterable
 import msgspec
 
 from .. import messages as m
-from ..features import LOG_REPORTS, all_support
+from ..features import JOURNAL, LOG_REPORTS, all_support
 from ..metadata import (
     LOSS,
     BrokerChanged,
     BrokerRegistered,
     ConfigChanged,
+    FeatureLevelSet,
     Key,
     MetadataImage,
     MetadataRecord,
@@ -76,6 +77,7 @@ def make_slice(
         report_end=state.compares and not state.has_reported(peers.node),
         report_loss=topic is not None and peers.all_report and f"{topic.name}-{state.partition}" not in image.losses,
         epoch_gap=state.epoch_gap,
+        journal=bool(image.features.get(JOURNAL)),
     )
 
 
@@ -103,6 +105,8 @@ class Dirty:
             case ConfigChanged() if record.resource == LOSS:
                 self._losses.append(record.key)
             case ConfigChanged() if record.key in _THROTTLES:
+                self.everything = True
+            case FeatureLevelSet() if record.name == JOURNAL:
                 self.everything = True
             case _:
                 pass

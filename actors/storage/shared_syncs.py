@@ -2,6 +2,7 @@
 
 The appends of several logs become durable by one ``syncfs`` where the file system allows it, else by an ``fdatasync``
 for each in a few threads. The event loop syncs a few small appends itself while it has nothing else to do.
+Logs with many small appends use the journal instead (``journal_syncs``), and come here only now and then.
 """
 
 from __future__ import annotations
@@ -11,19 +12,19 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import Executor, Future
 from typing import Protocol
 
+from logeion.log.redo import Journals
 from logeion.log.sync import SyncHandle
 from logeion.wire.errors import StorageError
 
 from ..runtime.system import System
+from .journal_syncs import JournalSyncs
+from .sync_pace import LATE_S, LOOP_S, LOOP_WAITS, SyncPace
 from .turns import Turn, Turns
 
 # How many turns may be under way. One is enough unless a sync hangs.
 TURNS = 4
 # How many logs of a turn are synced side by side if each has its own ``fdatasync``.
 SIDE_BY_SIDE = 4
-# How long a turn may take before another thread takes over the logs that it has not begun. On a busy disk a turn takes
-# up to 0.1 s.
-LATE_S = 0.25
 
 # syncfs writes the dirty pages of all processes, so it pays only below this many dirty bytes for each log.
 DIRTY_EACH = 256 * 1024
@@ -33,11 +34,6 @@ CLEAN_AGAIN_S = 1.0
 
 # The loop syncs up to so many logs itself. After ``LOOP_S`` it leaves the rest to threads.
 LOOP_LOGS = 8
-LOOP_S = 0.005
-# For so many turns of the loop these logs wait until other actors are done.
-LOOP_WAITS = 4
-# After one sync has held the loop for ``LOOP_S``, threads do all syncs for ``SHUN`` times as long.
-SHUN = 20
 
 
 class Waiting(Protocol):
@@ -94,7 +90,10 @@ class SharedSyncs:
     def __init__(self, system: System, *, others_busy: Callable[[], bool] | None = None) -> None:
         self._system = system
         self._files = system.files
-        self._others_busy = others_busy
+        self._pace = SyncPace(system, others_busy)
+        self.journal: JournalSyncs = JournalSyncs(system, self._pace)
+        # For the logs that this process opens.
+        self.journals: Journals = Journals()
         self._threads: Executor | None = None
         self._urgent: Turns[Job] = Turns(TURNS, LATE_S)
         # Syncs for which no producer waits may have gigabytes to write: they hold up each other, but no urgent sync.
@@ -105,33 +104,27 @@ class SharedSyncs:
         self._planned = False
         self._alarm_set = False
         self._reliable: dict[int, bool] = {}
-        self._cleaned_at = self._slow_until = float("-inf")
+        self._cleaned_at = float("-inf")
 
     def may_sync_in_loop(self) -> bool:
         """Whether the event loop may wait for a short sync itself: no other actor needs the loop or the disk."""
-        return self._urgent.idle and self._is_quick() and (self._others_busy is None or not self._others_busy())
+        return self._urgent.idle and self._pace.is_quick() and not self._pace.others_busy()
 
     def sync_in_loop(self, job: Job) -> None:
         """Hold up the loop for this prepared job, and take note of a slow disk."""
-        began = self._system.loop.time()
-        job.run()
-        took = self._system.loop.time() - began
-        if took > LOOP_S and self._others_busy is not None:
-            self._slow_until = began + SHUN * took
-
-    def _is_quick(self) -> bool:
-        return self._system.waits_for_disk and self._system.loop.time() >= self._slow_until
+        self._pace.timed(job.run)
 
     def add(self, job: Job) -> None:
         """Sync this log with all others that wait. A log has one job at a time."""
         (self._urgent if job.urgent else self._unhurried).waiting.append(job)
-        if self._others_busy is None:
-            self._begin()
-        else:
+        if self._pace.shared:
             self._plan()
+        else:
+            self._begin()
 
     def wait(self) -> None:
         """Hold up the loop until no sync is under way, and take note of the results."""
+        self.journal.wait()
         threads, self._threads = self._threads, None
         if threads is not None:
             threads.shutdown(wait=True)
@@ -149,10 +142,9 @@ class SharedSyncs:
 
     def _choose(self, waits: int) -> None:
         """Sync the logs that wait, in the loop or in threads."""
-        assert self._others_busy is not None
         self._planned = False
         if self._fits_loop():
-            if not self._others_busy():
+            if not self._pace.others_busy():
                 self._sync_here()
             elif waits:
                 self._plan(waits - 1)
@@ -162,7 +154,7 @@ class SharedSyncs:
     def _fits_loop(self) -> bool:
         jobs = self._urgent.waiting
         few = 0 < len(jobs) <= LOOP_LOGS and not self._urgent.under_way
-        return few and self._others_busy is not None and all(job.log.is_small() for job in jobs) and self._is_quick()
+        return few and self._pace.shared and all(job.log.is_small() for job in jobs) and self._pace.is_quick()
 
     def _sync_here(self) -> None:
         """Sync one log after the other, and answer its producers at once. Jobs that are left stay prepared."""

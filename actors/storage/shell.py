@@ -118,7 +118,7 @@ class LogShell(Shell, Generic[S]):
                 self.serving.configure(self._configs.configs)
             if self._slice is not None:
                 self.serving.slice_changed(self._slice)
-            self._tell_log_of_replicas()
+            self._tell_log_of_slice()
         except StorageError as error:
             await self._cannot_start(error)
 
@@ -170,6 +170,7 @@ class LogShell(Shell, Generic[S]):
             now_ms=self.system.now_ms(),
             topic_id=spec.topic_id,
             replicated=spec.slice is not None and len(spec.slice.replicas) > 1,
+            journals=None if self.syncs is None else self.syncs.journals,
         )
         if spec.slice is not None and len(spec.slice.replicas) > 1 and found.epochs.latest > spec.slice.leader_epoch:
             # No CRC covers the leader epoch of a batch. This log would win every comparison.
@@ -202,12 +203,13 @@ class LogShell(Shell, Generic[S]):
             self._slice = message
             if self.serving is not None:
                 self.serving.slice_changed(message)
-            self._tell_log_of_replicas()
+            self._tell_log_of_slice()
 
-    def _tell_log_of_replicas(self) -> None:
+    def _tell_log_of_slice(self) -> None:
         slice = self._slice or self.spec.slice
         if self.serving is not None and slice is not None:
             opened = self.serving.log
+            self.serving.syncer.allow_journal(slice.journal)
             opened.keeps_markers = len(slice.isr) < len(slice.replicas)
             if len(slice.replicas) > 1:
                 opened.durability.replica = (slice.topic_id, slice.partition)
@@ -220,6 +222,10 @@ class LogShell(Shell, Generic[S]):
             self.serving.syncer.drain(drained.set)
             await drained.wait()
             if self.open_logs is not None and self.open_logs.closing_many and self.serving.log.size <= SMALL:
+                if self.serving.log.links.spent:
+                    # A clean stop leaves no journal behind.
+                    await self._sync_beside(self.serving.log)
+                    self.serving.log.leave_journal()
                 return  # Node syncs all such logs at once, and the next start reads them quickly without a mark
             if self.syncs is not None and self.serving.log.config.flush != "ack":
                 await self._sync_beside(self.serving.log)

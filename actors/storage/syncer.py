@@ -1,4 +1,5 @@
-"""The syncs of one log: in the event loop (docs/decisions/0003), or together with other logs (docs/decisions/0022)."""
+"""The syncs of one log: in the event loop (docs/decisions/0003), together with other logs (docs/decisions/0022), or by
+an entry in the journal (docs/decisions/0042)."""
 
 from __future__ import annotations
 
@@ -6,6 +7,7 @@ import logging
 from collections.abc import Callable
 from functools import partial
 
+from logeion.log.journal import Entry
 from logeion.log.log import Log, SyncHandle
 from logeion.wire.errors import StorageError
 
@@ -24,6 +26,8 @@ INLINE_BYTES = 262_144
 SMALL_BYTES = 32_768
 # A sync that has run for this long makes the cluster unhealthy.
 OVERDUE_S = 10.0
+# A log joins the journal after so many small syncs in a row. For a log that is seldom written a link does not pay.
+JOIN_AFTER = 3
 
 
 def _nothing() -> None:
@@ -62,6 +66,12 @@ class LogSyncer:
         self._began = 0.0
         self._again = False
         self._drained: Callable[[], None] | None = None
+        # Whether the actor waits for ``done``.
+        self._asked = False
+        self._may_join = False
+        self._small_syncs = 0
+        self._waits_for_journal = False
+        self._generation = 0
 
     @property
     def runs(self) -> bool:
@@ -73,23 +83,32 @@ class LogSyncer:
         """Whether producers have to wait for a sync that seems to hang."""
         return self._runs and self._log.config.flush == "ack" and self._loop.time() > self._began + OVERDUE_S
 
+    def allow_journal(self, allowed: bool) -> None:
+        """Whether the cluster has finalised the feature level of the journal."""
+        self._may_join = allowed
+        if not allowed and self._log.links.journal is not None:
+            self.journal_ended()
+
     def sync(self, batches: int, size: int, *, crowded: bool = False) -> None:
         """Sync all that is written; ``batches`` and ``size`` (bytes) tell how much of it is new.
 
         ``crowded``: other logs are about to append, so this one must not hold up the loop alone.
         """
+        self._asked = True
         if self._runs:
             self._again = True
-        elif self._drained is not None or (self._waits is not None and self._waits.urgent):
+        elif self._drained is not None or self._waits_for_journal or (self._waits is not None and self._waits.urgent):
             pass  # a sync that has not begun covers this, too
+        elif self._log.fits_journal:
+            self._add_entry()
         elif crowded or batches > INLINE_BATCHES or size > self._inline_bytes or not self._syncs.may_sync_in_loop():
             self._add(urgent=True)
         else:
             self._sync_here()
 
     def background(self) -> None:
-        """Sync what no producer waits for: records under flush=interval, and closed segments."""
-        if not self._runs and self._waits is None:
+        """Sync what no producer waits for: records under flush=interval, closed segments, and what is in a journal."""
+        if not self._runs and self._waits is None and not self._waits_for_journal:
             self._add(urgent=False)
 
     def _sync_here(self) -> None:
@@ -108,7 +127,13 @@ class LogSyncer:
         self._waits = Job(self, urgent=urgent)
         self._syncs.add(self._waits)
 
+    def _add_entry(self) -> None:
+        self._forget()
+        self._waits_for_journal = True
+        self._syncs.journal.add(self)
+
     def _forget(self) -> None:
+        self._waits_for_journal = False
         if self._waits is not None:
             self._waits.dropped = True
             self._waits = None
@@ -123,6 +148,8 @@ class LogSyncer:
 
     def prepare(self, job: Job) -> bool:
         """See ``shared_syncs.Waiting``."""
+        if job.urgent and self._may_join and self._log.links.journal is None:
+            self._join()
         self._waits, self._prepared_size = None, self._log.size
         try:
             job.handle = self._log.sync_handle()
@@ -132,44 +159,98 @@ class LogSyncer:
             return False
         if job.handle is None:
             if job.urgent:
-                self._loop.call_soon(self._done, self._log.synced_end)
+                self._loop.call_soon(self._answer())
             return False
         self._runs, self._began = True, self._loop.time()
         return True
 
+    def _join(self) -> None:
+        small = self._log.config.flush == "ack" and 0 <= self._log.size - self._prepared_size <= SMALL_BYTES
+        self._small_syncs = self._small_syncs + 1 if small else 0
+        if self._small_syncs > JOIN_AFTER and not self._syncs.journal.join(self, self._log):
+            self._small_syncs = 0
+
     def note(self, job: Job) -> Callable[[], None]:
         """See ``shared_syncs.Waiting``."""
-        answer = self._settle(job)
+        return self._as_actor(self._settle(job))
+
+    def _as_actor(self, answer: Callable[[], None]) -> Callable[[], None]:
         # The callback of ``drain`` must run even if the actor has ended, so it bypasses the actor's loop.
         return answer if answer is self._drained else partial(run_as, self._loop, answer)
 
     def _settle(self, job: Job) -> Callable[[], None]:
         """Take note of the result; returns the callback that tells the actor."""
-        error, again = job.error, self._again
-        self._runs = self._again = False
         if job.handle is not None:
             job.handle.discard()
+            if job.error is None:
+                self._note_synced(job.handle)
+        return self._go_on(job.error, urgent=job.urgent)
+
+    def _go_on(self, error: StorageError | None, *, urgent: bool) -> Callable[[], None]:
+        """A sync has ended: ask for the next one, if one is due. Returns the callback that tells the actor."""
+        again = self._again
+        self._runs = self._again = False
         if error is not None:
             self._log.note_sync_failed(error)
-        elif job.handle is not None:
-            self._note_synced(job.handle)
         if self._drained is not None:
             return self._drained
         if error is not None:
             return partial(self._fatal, error)
-        if again:
+        answer = self._answer() if urgent else _nothing
+        self._asked |= again
+        if again and self._log.fits_journal:
+            self._add_entry()
+        elif again:
             self._add(urgent=True)
         elif self._log.config.flush == "os" and self._log.unsynced:
             # A segment was closed during this sync, and no further append may come to ask for the next one.
             self._add(urgent=False)
-        return partial(self._done, self._log.synced_end) if job.urgent else _nothing
+        return answer
+
+    def _answer(self) -> Callable[[], None]:
+        asked, self._asked = self._asked, False
+        return partial(self._done, self._log.synced_end) if asked else _nothing
 
     def _note_synced(self, handle: SyncHandle) -> None:
         try:
             self._log.note_synced(handle)
         except StorageError as error:
-            # The data is on the device. Only the recovery point could not be written; a later sync writes it.
+            # The data is on the device. Only a small file could not be changed; a later sync does that.
             log.warning("%s", error)
+
+    # For the journal
+
+    def take_entry(self) -> Entry | None:
+        """See ``journal_syncs.Member``."""
+        if not self._waits_for_journal:
+            return None
+        if not self._log.fits_journal:
+            self._add(urgent=True)
+            return None
+        log = self._log
+        self._waits_for_journal, self._runs, self._began = False, True, self._loop.time()
+        self._prepared_size, self._generation = log.size, log.generation
+        return log.journal_entry()
+
+    def entry_synced(self, entry: Entry, error: StorageError | None) -> Callable[[], None]:
+        """See ``journal_syncs.Member``."""
+        if error is None:
+            self._log.note_journalled(entry, self._generation)
+        return self._as_actor(self._go_on(error, urgent=True))
+
+    def entry_unwritten(self) -> None:
+        """See ``journal_syncs.Member``."""
+        self._runs = False
+        self._add(urgent=True)
+
+    def journal_ended(self) -> None:
+        """See ``journal_syncs.Member``."""
+        self._log.leave_journal()
+        if self._runs or self._log.failed is not None:
+            return  # a later sync removes the link
+        if self._waits_for_journal or self._log.links.spent:
+            # As urgent, so that one sync serves all logs of the journal.
+            self._add(urgent=True)
 
     # The end
 
@@ -180,7 +261,7 @@ class LogSyncer:
         actor could open the log, and would not hear that a sync of its bytes has failed.
         """
         self._drained = drained
-        self._forget()
+        self._stop()
         if not self._runs:
             drained()
 
@@ -190,6 +271,11 @@ class LogSyncer:
         An actor that shares its worker calls ``drain`` first.
         """
         self._drained = _nothing
-        self._forget()
+        self._stop()
         if self._runs or self._own:
             self._syncs.wait()
+
+    def _stop(self) -> None:
+        self._forget()
+        self._log.links.leave()
+        self._syncs.journal.leave(self)

@@ -71,8 +71,8 @@ def compaction(log: Log, now_ms: int) -> Steps[None]:
     if not log.config.compact:
         return
     close_overdue(log, now_ms)
-    if log.synced_end > log.durability.recovery_point:
-        log.durability.write_recovery_point(log.synced_end)
+    if log.durability.stored_end > log.durability.recovery_point:
+        log.durability.write_recovery_point(log.durability.stored_end)
     candidates = _cleanable(log, now_ms, log.durability.recovery_point)
     if not _worthwhile(log, candidates, now_ms):
         return
@@ -152,7 +152,7 @@ def is_due(log: Log, now_ms: int) -> bool:
         return False
     if _is_overdue(log, now_ms):
         return True
-    candidates = _cleanable(log, now_ms, max(log.synced_end, log.durability.recovery_point))
+    candidates = _cleanable(log, now_ms, max(log.durability.stored_end, log.durability.recovery_point))
     return _worthwhile(log, candidates, now_ms)
 
 
@@ -181,7 +181,8 @@ def _is_overdue(log: Log, now_ms: int) -> bool:
 
 
 def _cleanable(log: Log, now_ms: int, recovery_point: int) -> list[Segment]:
-    limit = min(log.last_stable_offset, recovery_point)
+    # The entries of a journal name positions, so their segment must stay as it is.
+    limit = min(log.last_stable_offset, recovery_point, *(link.segment for link in log.links.all))
     youngest = now_ms - log.config.min_compaction_lag_ms
     found = []
     for segment in log.segments.values():

@@ -34,9 +34,10 @@ _PIECE = 1024 * 1024
 class Durability:
     """Keeps ``synced_end``, ``recovery_point``, the range of offsets in ``doubt``, and the files that tell a start.
 
-    A power cut loses no record below ``synced_end``. A start reads the log from ``recovery_point`` on. ``told_end`` is
-    the offset that the file ``synced-end`` has. ``failed`` is set, for good, once a sync has failed or a
-    half-done change has left files that do not match the memory.
+    A power cut loses no record below ``synced_end``. The segments on the device have all below ``stored_end``, and the
+    journal has the rest. A start reads the log from ``recovery_point`` on. ``told_end`` is the offset that the file
+    ``synced-end`` has. ``failed`` is set, for good, once a sync has failed or a half-done change has left files that do
+    not match the memory.
     """
 
     def __init__(self, store: Store, boot_id: str, *, synced: int, certain: int, end: int, told_end: int) -> None:
@@ -44,6 +45,7 @@ class Durability:
         self._store = store
         self._boot_id = boot_id
         self.synced_end: int = min(synced, certain)
+        self.stored_end: int = self.synced_end
         self.recovery_point: int = synced
         self.doubt: tuple[int, int] | None = (certain, end) if certain < end else None
         self.told_end: int = told_end
@@ -73,12 +75,17 @@ class Durability:
         except StorageError as error:
             self._store.warn(str(error))  # the next record brings another attempt
 
-    def note_synced(self, end: int, *, sealed: bool) -> None:
-        """All below ``end`` is on the device, ``sealed``: closed segments too. Raises ``StorageError``."""
+    def note_durable(self, end: int) -> None:
+        """All below ``end`` is on the device, in the segments or in the journal."""
         self.synced_end = max(self.synced_end, end)
         self.note_held(end)
+
+    def note_synced(self, end: int, *, sealed: bool) -> None:
+        """The segments are synced up to ``end``, ``sealed``: closed segments too. Raises ``StorageError``."""
+        self.stored_end = max(self.stored_end, end)
+        self.note_durable(end)
         if self._since_point >= CHECKPOINT_BYTES or sealed:
-            self.write_recovery_point(self.synced_end)
+            self.write_recovery_point(self.stored_end)
             self._since_point = 0
         if self._since_told >= TELL_BYTES:
             self.raise_told_end()
@@ -134,6 +141,7 @@ class Durability:
         Raises ``StorageError``: a synced end that is too high must not stay in its file.
         """
         self.synced_end = min(self.synced_end, end)
+        self.stored_end = min(self.stored_end, end)
         self.recovery_point = min(self.recovery_point, end)
         if self.doubt is not None:
             self.doubt = (self.doubt[0], min(self.doubt[1], end)) if self.doubt[0] < end else None
@@ -145,8 +153,8 @@ class Durability:
             self._tell(end)
 
     def raise_told_end(self) -> None:
-        """Raise ``synced-end`` to the offset up to which the log is on the device now."""
-        certain = min(self.synced_end, self.doubt[0]) if self.doubt is not None else self.synced_end
+        """Raise ``synced-end`` to the offset up to which the segments are on the device now."""
+        certain = min(self.stored_end, self.doubt[0]) if self.doubt is not None else self.stored_end
         if certain <= self.told_end:
             return
         try:
@@ -171,7 +179,7 @@ class Durability:
     def confirm_no_doubt(self) -> None:
         """Confirm nothing that is in doubt: the log begins to answer for what is on the device (flush=ack)."""
         if self.doubt is not None:
-            self.synced_end = min(self.synced_end, self.doubt[0])
+            self.synced_end = self.stored_end = min(self.stored_end, self.doubt[0])
 
     def dispel(self, segments: Segments) -> None:
         """Write the bytes in doubt again, so that the next sync covers them.

@@ -28,10 +28,13 @@ from .config import LogConfig
 from .durability import Durability
 from .epochs import EpochCache
 from .files import Data, Files
+from .journal import Entry
+from .journal_links import JournalLinks
 from .opening import open_log
 from .produced_append import AppendInfo, append_produced
 from .producers import ProducerStates
 from .recovery import Recovered
+from .redo import Journals
 from .replay import replay
 from .run import Run
 from .segment import Placed, Segment
@@ -68,6 +71,7 @@ class Log:
             end=found.next_offset,
             told_end=found.told_end,
         )
+        self.links: JournalLinks = JournalLinks(store, found.links, found.next_offset)
         self.end_offset: int = found.next_offset
         self.start_offset: int = min(found.log_start, found.next_offset)
         state = found.state
@@ -114,13 +118,15 @@ class Log:
         create: bool = True,
         accept_cut: bool = False,
         replicated: bool = False,
+        journals: Journals | None = None,
     ) -> Log:
         """Take the directory's lock, recover, and be ready to append.
 
         ``topic_id`` (32 hex digits) is written into a new directory and compared with that of an old one.
         ``accept_cut``: the operator allows a log whose sync failed to go on from its last synced offset.
-        ``replicated``: a log that has lost its first or last records is refused, for peers can restore them. Raises
-        ``StorageError`` that names the file: locked, damaged, foreign, of another topic, or failed before.
+        ``replicated``: a log that has lost its first or last records is refused, for peers can restore them.
+        ``journals`` makes it quicker to open many logs. Raises ``StorageError`` that names the file: locked, damaged,
+        foreign, of another topic, or failed before.
         """
         store = Store(files or Files(), str(directory))
         log = open_log(
@@ -132,6 +138,7 @@ class Log:
             create=create,
             accept_cut=accept_cut,
             replicated=replicated,
+            journals=journals,
         )
         assert isinstance(log, cls)
         return log
@@ -248,6 +255,8 @@ class Log:
             written = self.segment_files.append(run.buffers, run.placed, self.config.index_interval_bytes)
         run.undo.clear()
         self.durability.note_written(written)
+        if self.links.journal is not None:
+            self.links.note(run.buffers, written)
         self._unsynced_records += run.next_offset - self.end_offset
         self.end_offset = run.next_offset
         if self.config.flush != "ack":
@@ -288,6 +297,7 @@ class Log:
         old.seal()
         self._write_snapshot(begin)
         self.segment_files.begin(begin)
+        self.links.leave()
 
     # Durability --------------------------------------------------------------------------------------------------
 
@@ -315,14 +325,14 @@ class Log:
         """The sync that is due, to be run here or in a worker thread; None when there is nothing to sync.
 
         Only one sync may run at a time. ``everything`` includes the active segment; this is the default unless
-        flush=os.
+        flush=os and no entry in a journal waits for the segment's sync.
         """
         self.check_usable()
         if self.config.flush == "ack":
             self.durability.dispel(self.segment_files)
-        active = self.config.flush != "os" if everything is None else everything
+        active = self.config.flush != "os" or bool(self.links.spent) if everything is None else everything
         end = self.end_offset if active else self.active.base
-        if end <= self.synced_end and not self.unsynced and not (active and self.store.names_dirty):
+        if end <= self.durability.stored_end and not self.unsynced and not (active and self.store.names_dirty):
             return None
         store = self.store
         dirty = [store.directory] if store.names_dirty else []
@@ -341,6 +351,7 @@ class Log:
             handle.discard()
             raise
         store.names_dirty = store.is_new = store.id_dirty = False
+        self.links.begin(end, self.active.size)
         return handle
 
     def note_synced(self, handle: SyncHandle) -> int:
@@ -350,7 +361,44 @@ class Log:
         self.segment_files.note_synced(handle.sealed)
         self._unsynced_records = self.end_offset - max(self.synced_end, handle.end)
         self.durability.note_synced(handle.end, sealed=bool(handle.sealed))
+        if self.links.spent:
+            self.links.remove_spent(self.durability.stored_end)
         return self.synced_end
+
+    @property
+    def fits_journal(self) -> bool:
+        """Whether one entry in the journal would make the whole log durable."""
+        durability = self.durability
+        return self.links.follows(durability.synced_end) and not (
+            self.store.names_dirty or self.segment_files.unsynced or durability.doubt or durability.failed
+        )
+
+    def journal_entry(self) -> Entry:
+        """What takes the place of ``sync_handle`` if the log ``fits_journal``. ``note_journalled`` follows its sync."""
+        return self.links.entry(self.end_offset)
+
+    def note_journalled(self, entry: Entry, generation: int) -> None:
+        """The journal has this entry on the device. ``generation`` is that of the log when the entry was made."""
+        if generation == self.segment_files.generation and self.durability.failed is None:
+            self._unsynced_records = self.end_offset - entry.end
+            self.durability.note_durable(entry.end)
+
+    def leave_journal(self) -> None:
+        """Write no further entries. The link stays until the segment is synced, or if it cannot be removed."""
+        self.links.leave()
+        try:
+            self.links.remove_spent(self.durability.stored_end)
+        except StorageError as error:
+            self.store.warn(str(error))
+
+    def void_entries(self) -> None:
+        """Make sure that no start applies an entry of this log again, before it is cut. Raises ``StorageError``."""
+        self.links.leave()
+        if self.links.spent:
+            self.sync()
+            self.links.remove_spent(self.end_offset)
+        # Also without a link: an earlier process may have removed one, and a power cut would bring it back.
+        self.store.sync_names()
 
     def sync(self) -> int:
         """Sync everything here and now; returns the synced end. Raises ``StorageError``, which is final."""
@@ -387,7 +435,10 @@ class Log:
         """Close all files, and give up the lock until the next use. Returns False if the log was used since the last
         call, or if something waits for a sync."""
         used, self._used = self._used, False
-        if used or not resting.may_rest(self):
+        if used:
+            return False
+        self.leave_journal()
+        if not resting.may_rest(self):
             return False
         self.active.close()
         self._close_small()
@@ -535,6 +586,8 @@ class Log:
             # that is already under way must not count for them.
             self.durability.confirm_no_doubt()
             self.segment_files.outdate()
+        if config.flush != "ack":
+            self.leave_journal()
         self.config = config
 
     # Small files -----------------------------------------------------------------------------------------------------
@@ -607,12 +660,14 @@ class Log:
         """
         if self.resting and self.config.flush != "os":
             return
+        self.links.leave()
         try:
             if clean and self.failed is None:
                 self.check_usable()
                 self._write_snapshot(self.end_offset)
                 self.write_state()
                 self.sync()
+                self.links.remove_spent(self.end_offset)
                 # After a clean stop a start does not rebuild the indexes.
                 self.active.sync_indexes()
                 self.durability.raise_told_end()

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from logeion.wire.batch import BatchHeader, iter_headers, verify_crc
 from logeion.wire.errors import CorruptMessageError
 
-from . import checkpoints, gaps, names
+from . import checkpoints, gaps, names, redo
 from .compaction import finish_swap
 from .config import LONG_MAX, LogConfig
 from .epochs import UNKNOWN
@@ -130,10 +130,11 @@ def _draft(base: int) -> str:
 
 
 def begin(store: Store, config: LogConfig, cause: str) -> None:
-    """Mark the log as damaged, and undo what would mislead a scrub. The caller has the lock."""
+    """Mark the log as damaged, apply its journal, and undo what would mislead a scrub. The caller has the lock."""
     if not store.files.exists(store.path(names.DAMAGED)):
         store.replace(names.DAMAGED, cause.encode() + b"\n", durable=True)
         store.sync_names()
+    redo.apply(store, at_once=True)
     survey = Survey(store, config)
     for base in survey.swaps:
         finish_swap(store, base)

@@ -65,6 +65,20 @@ _SEGMENT = re.compile(
 # Snapshots of the metadata log (KIP-630) lie beside its segments; the Controller reads and writes them.
 _METADATA_SNAPSHOT = re.compile(r"\d{20}-\d{10}\.checkpoint", re.ASCII)
 
+_LINK = re.compile(r"(\d{20})\.([0-9a-f]{16})-(\d{1,9})\.journal", re.ASCII)
+
+
+class Link(NamedTuple):
+    """A log's hard link to a journal: the segment that its entries are for, the journal's mark, and its own number."""
+
+    segment: int
+    mark: bytes
+    number: int
+
+    @property
+    def name(self) -> str:
+        return f"{stem(self.segment)}.{self.mark.hex()}-{self.number}.journal"
+
 
 class SegmentName(NamedTuple):
     """A segment file's name: base offset, kind (``.log``, ``.index`` …) and state (``.deleted`` …, "" for none)."""
@@ -87,9 +101,15 @@ def parse(name: str) -> SegmentName | None:
     return SegmentName(int(match[1]), match[2], match[3] or "")
 
 
+def parse_link(name: str) -> Link | None:
+    """The link to a journal that has this name; None for any other name."""
+    match = _LINK.fullmatch(name)
+    return None if match is None else Link(int(match[1]), bytes.fromhex(match[2]), int(match[3]))
+
+
 def is_known(name: str) -> bool:
     """Whether a file that belongs to no segment is one that Logeion or Kafka writes."""
-    return name in SINGLE or _METADATA_SNAPSHOT.fullmatch(name) is not None
+    return name in SINGLE or _METADATA_SNAPSHOT.fullmatch(name) is not None or parse_link(name) is not None
 
 
 def looks_like_segment(name: str) -> bool:

@@ -1,4 +1,5 @@
-"""The steps of opening a log: lock the directory, look for a failed sync, recover, then update the small files."""
+"""The steps of opening a log: lock the directory, look for a failed sync, apply the journal, recover, then update the
+small files."""
 
 from __future__ import annotations
 
@@ -6,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from logeion.wire.errors import MalformedError, StorageError
 
-from . import checkpoints, names, truncation
+from . import checkpoints, names, redo, truncation
 from .config import LogConfig
 from .files import Files
 from .recovery import Recovery
@@ -27,6 +28,7 @@ def open_log(
     create: bool,
     accept_cut: bool,
     replicated: bool,
+    journals: redo.Journals | None,
 ) -> Log:
     """See ``Log.open``."""
     make_directory(store, create)
@@ -50,8 +52,15 @@ def open_log(
             boot_id = store.files.boot_id()
         except OSError as error:
             raise failed(error, "read the boot id for", store.directory) from error
-        _refuse_damage(store, config, look=replicated and failure is None and not store.is_blank)
+        _refuse_marked(store)
+        links = redo.links_of(store)
+        if links:
+            at_once = failure is not None or has_to_be_checked(store.files, store.directory)
+            links = redo.apply(store, journals, at_once=at_once)
+        if replicated and failure is None and not store.is_blank and (damage := damage_at_start(store, config)):
+            raise DamageError(store.path(damage), store.directory)
         found = Recovery(store, config, boot_id=boot_id, now_ms=now_ms).run()
+        found.links = links
         if not found.synced and found.told_end <= 0 and not found.clean:
             # No sync is known. The process that made this log may have crashed before its first one.
             store.is_new = store.names_dirty = True
@@ -109,6 +118,7 @@ def _settle(log: Log, log_start: int, failure: checkpoints.Failure | None) -> No
         store.unlink(names.CLEAN_SHUTDOWN)
     if had_marker or failure is not None or log.after_host_crash:
         store.sync_names()
+    log.leave_journal()
     log.durability.cut(log.end_offset)
     log.durability.raise_told_end()
     log.write_state()
@@ -139,13 +149,11 @@ def take_lock(store: Store) -> int:
         raise failed(error, "lock", path) from error
 
 
-def _refuse_damage(store: Store, config: LogConfig, *, look: bool) -> None:
+def _refuse_marked(store: Store) -> None:
     mark = store.read(names.DAMAGED, checkpoints.LIMIT)
     if mark is not None:
         cause = mark.decode(errors="replace").strip()
         raise DamageError(f"{store.directory} waits for its repair: {cause}", store.path(names.DAMAGED))
-    if look and (damage := damage_at_start(store, config)):
-        raise DamageError(store.path(damage), store.directory)
 
 
 def _failure(store: Store) -> checkpoints.Failure | None:

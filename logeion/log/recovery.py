@@ -14,7 +14,7 @@ as an error, never cut off.
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
 from sortedcontainers import SortedDict
@@ -51,6 +51,8 @@ class Recovered:
     told_end: int
     certain: int
     cut_bytes: int = 0
+    # The links to journals whose entries were applied, but not synced.
+    links: Sequence[names.Link] = ()
 
 
 @dataclass

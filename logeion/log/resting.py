@@ -20,7 +20,7 @@ STATE_MAX = 1 << 16
 
 def may_rest(log: Log) -> bool:
     """Whether nothing of the log waits for a sync: an error of the device is told to open files only."""
-    if log.resting or log.failed is not None or log.unsynced:
+    if log.resting or log.failed is not None or log.unsynced or log.links.spent:
         return False
     return log.config.flush == "os" or log.synced_end == log.end_offset
 

@@ -20,6 +20,7 @@ from logeion.wire.markers import Marker, read_marker
 
 from . import checkpoints, names, txn_index
 from . import index as indexes
+from .as_applied import AsApplied
 from .epochs import EpochCache
 from .files import Entry, Files
 from .producers import ProducerStates
@@ -60,10 +61,13 @@ class OfflineSegment(msgspec.Struct, frozen=True):
 
 
 class OfflineLog:
-    """A partition's directory as it is on disk. Raises ``StorageError`` if it cannot be listed or holds no segment."""
+    """A partition's directory as it is on disk, together with its entries in a journal.
+
+    Raises ``StorageError`` if it cannot be listed or holds no segment.
+    """
 
     def __init__(self, directory: Path, files: Files | None = None) -> None:
-        self.files: Files = files or Files()
+        self.files: AsApplied = AsApplied(Store(files or Files(), str(directory)))
         self.store: Store = Store(self.files, str(directory))
         self.entries: dict[str, Entry] = {entry.name: entry for entry in self.store.list()}
         parsed = [(names.parse(name), entry) for name, entry in self.entries.items()]
@@ -137,7 +141,15 @@ class Verifier:
             report.notes.append(f"producer {producer} has an open transaction from offset {first}")
         self._check_epochs(end)
         self._check_small_files(end)
+        self._check_journal()
         return report
+
+    def _check_journal(self) -> None:
+        files, notes = self._log.files, self._report.notes
+        if files.lacking:
+            notes.append(f"{files.lacking} appends are only in the journal: the next start copies them to the segment")
+        # If the segment lacks these bytes too, that is a problem of the segment.
+        notes += [f"{self._log.store.path(name)}: the journal has damaged entries" for name in files.damaged]
 
     def _problem(self, name: str, position: int, what: str) -> None:
         self._report.problems.append(Problem(path=self._log.store.path(name), position=position, what=what))

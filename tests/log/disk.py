@@ -284,6 +284,9 @@ class MemoryDisk(Files):
     def dirty_bytes(self) -> int:
         return 0
 
+    def space(self, path: str) -> tuple[int, int]:
+        return (1 << 40, 1 << 40) if self.capacity is None else (self.capacity - self._used(), self.capacity)
+
     def sync_all(self, path: str) -> None:
         self._step("sync_all", path)
         for name, inode in self.names.items():

@@ -4,11 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Hashable
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 
 import pytest
 
+from logeion.actors.storage import syncer
+from logeion.log import journal
 from logeion.log.log import Log
+from tests.actors.storage.sync_world import Served, SyncWorld
 from tests.log.disk import HOST_CRASHES, Crash, MemoryDisk
 from tests.log.world import NOW, append, batches_of, open_log, records_of
 from tests.tools import EVERY_CASE
@@ -86,6 +90,76 @@ def _run(disk: MemoryDisk, told: Told, *, compact: bool) -> None:
     log.close()
 
 
+def _run_with_journal(disk: MemoryDisk, told: Told, *, compact: bool) -> None:
+    """The same life in a worker: a neighbour begins the journal, which is full after a few entries."""
+    changes: dict[str, Any] = {"compact": compact, "min_cleanable_dirty_ratio": 0.0, "delete": False}
+    world = SyncWorld(disk)
+    neighbour = Served(world, 1, segment_bytes=1 << 20)
+    neighbour.syncer.allow_journal(True)
+
+    def start() -> Served:
+        served = Served(world, 0, **changes)
+        served.syncer.allow_journal(True)
+        return served
+
+    def produce(served: Served, *values: bytes) -> None:
+        for value in values:
+            neighbour.produce()
+            _append(served.log, told, value)
+            served.syncer.sync(1, len(value))
+            world.go_on()
+            told.durable_end = served.ends[-1]
+            served.log.advance_high_watermark(told.durable_end)
+            told.watermark = served.log.high_watermark
+
+    def until_in_journal(served: Served) -> None:
+        """Until the last record is durable only in the journal."""
+        for number in range(5):
+            produce(served, b"%d" % number)
+            if served.log.durability.stored_end < served.log.synced_end:
+                return
+        raise AssertionError("the log does not use the journal")
+
+    served = start()
+    produce(served, b"a", b"b", b"c" * 300, b"d", b"e", b"f")
+    until_in_journal(served)
+    # The leader moves: its log is not closed cleanly.
+    served.syncer.close()
+    served.log.close(clean=False)
+    served = start()
+    produce(served, b"g", b"h", b"i" * 200, b"j", b"k")
+    if compact:
+        told.compacted = True
+        assert served.log.compact(NOW) > 0
+    else:
+        told.durable_start = served.log.delete_before(5)
+    produce(served, b"l")
+    until_in_journal(served)
+    cut = served.log.end_offset - 1
+    told.cutting_to, told.durable_end, told.written_end, told.watermark = cut, cut, cut, cut
+    served.log.truncate(cut)
+    told.cutting_to = None
+    served.log.become_leader(3)
+    produce(served, b"n" * 9, b"o")
+    served.syncer.close()
+    served.log.close()
+
+
+RUNS = {
+    "delete": partial(_run, compact=False),
+    "compact": partial(_run, compact=True),
+    "delete-journal": partial(_run_with_journal, compact=False),
+    "compact-journal": partial(_run_with_journal, compact=True),
+}
+
+
+@pytest.fixture(autouse=True)
+def small_journals(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(syncer, "JOIN_AFTER", 0)
+    monkeypatch.setattr(journal, "STEP_BYTES", 512)
+    monkeypatch.setattr(journal, "FULL_BYTES", 1536)
+
+
 def _check(log: Log, told: Told, *, process_crash: bool) -> None:
     records = records_of(log)
     for offset, value in records.items():
@@ -137,26 +211,26 @@ def _restart(disk: MemoryDisk, told: Told, seen: set[Hashable], *, process_crash
     log.close(clean=False)
 
 
-def _stopped_at(step: int | None, *, compact: bool) -> tuple[MemoryDisk, Told]:
+def _stopped_at(step: int | None, run: str) -> tuple[MemoryDisk, Told]:
     disk, told = MemoryDisk(), Told()
     disk.directories.add("/data")
     disk.durable_directories.add("/data")
     disk.crash_at = step
     if step is None:
-        _run(disk, told, compact=compact)
+        RUNS[run](disk, told)
     else:
         with pytest.raises(Crash):
-            _run(disk, told, compact=compact)
+            RUNS[run](disk, told)
     return disk, told
 
 
-@pytest.mark.parametrize("compact", [False, True], ids=["delete", "compact"])
-def test_every_crash_point_of_a_short_run_recovers_to_all_that_was_reported_durable(compact: bool) -> None:
-    steps = _stopped_at(None, compact=compact)[0].steps
+@pytest.mark.parametrize("run", RUNS)
+def test_every_crash_point_of_a_short_run_recovers_to_all_that_was_reported_durable(run: str) -> None:
+    steps = _stopped_at(None, run)[0].steps
     seen: set[Hashable] = set()
     assert steps > 100
     for step in range(steps):
-        disk, told = _stopped_at(step, compact=compact)
+        disk, told = _stopped_at(step, run)
         try:
             for content, names in HOST_CRASHES:
                 crashed = disk.fork()
@@ -171,12 +245,12 @@ def test_every_crash_point_of_a_short_run_recovers_to_all_that_was_reported_dura
             ) from error
 
 
-@pytest.mark.parametrize("compact", [False, True], ids=["delete", "compact"])
-def test_a_crash_during_recovery_is_recovered_from_too(compact: bool) -> None:
-    steps = _stopped_at(None, compact=compact)[0].steps
+@pytest.mark.parametrize("run", RUNS)
+def test_a_crash_during_recovery_is_recovered_from_too(run: str) -> None:
+    steps = _stopped_at(None, run)[0].steps
     seen: set[Hashable] = set()
     for turn, step in enumerate(range(0, steps, STRIDE)):
-        stopped, told = _stopped_at(step, compact=compact)
+        stopped, told = _stopped_at(step, run)
         for content, names in [("torn", "kept"), ("lost", "lost"), ("process", "process")]:
             inner = turn % STRIDE
             while True:

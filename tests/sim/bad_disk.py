@@ -113,7 +113,9 @@ class BadDisk:
     def _damage(self) -> None:
         if self.victim.up:
             return
-        kind = self.chance.choice((self.shorten, self.flip, self.empty, self.roll_back, self.roll_back))
+        kind = self.chance.choice(
+            (self.shorten, self.flip, self.spoil_journal, self.empty, self.roll_back, self.roll_back)
+        )
         self.faults.counts[kind.__name__] = self.faults.counts.get(kind.__name__, 0) + 1
         self.world.note(f"host {self.victim.number}: {kind.__name__}")
         kind()
@@ -135,6 +137,18 @@ class BadDisk:
             at = max(len(file.data) - self.chance.randint(1, 48), 0)
             file.write(at, bytes([file.data[at] ^ 1 << self.chance.randrange(8)]))
             file.sync()
+
+    def spoil_journal(self) -> None:
+        """A flipped bit in each journal, or its end is missing."""
+        files = [file for log in self.victim.disk.names.values() for name, file in log.items() if ".journal" in name]
+        for file in files:
+            if used := len(file.data.rstrip(b"\0")):
+                at = self.chance.randrange(used)
+                if self.chance.random() < 0.7:
+                    file.write(at, bytes([file.data[at] ^ 1 << self.chance.randrange(8)]))
+                else:
+                    file.cut(at)
+                file.sync()
 
     def empty(self) -> None:
         """The logs are gone, and in half of the cases the notes of them too."""

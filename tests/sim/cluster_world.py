@@ -31,6 +31,7 @@ import msgspec
 
 from logeion.actors.coordinator import index_service
 from logeion.actors.node import local, removal
+from logeion.log import journal, journal_links
 from tests.sim import unclean
 from tests.sim.cluster_judge import Key, Truth
 from tests.sim.engine import Violated
@@ -59,6 +60,8 @@ GROUPS = 16
 BAD_DISK = 8
 
 
+# A seed fills several journals, and has appends that are too large for them.
+SIZES = ((journal, "FULL_BYTES", 4096), (journal, "STEP_BYTES", 1024), (journal_links, "ENTRY_BYTES", 1024))
 # What takes longer in real life than a seed has.
 TIMES = ((local, "OFFLINE_RETRY_S", 3.0), (removal, "OFFLINE_RETRY_S", 3.0), (index_service, "FIRST_UPKEEP_S", 0.7))
 
@@ -199,8 +202,8 @@ class ClusterWorld(World):
         logging.disable(logging.CRITICAL)
         try:
             with contextlib.ExitStack() as stack:
-                for module, name, seconds in TIMES:
-                    stack.enter_context(mock.patch.object(module, name, seconds))
+                for module, name, value in (*TIMES, *SIZES):
+                    stack.enter_context(mock.patch.object(module, name, value))
                 self._live()
         finally:
             logging.disable(disabled)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import struct
 from bisect import bisect_left
 from typing import NamedTuple
@@ -18,6 +19,9 @@ _length, _LENGTH_AT = struct.Struct(">i").unpack_from, 8
 _PREFIX = 12
 _CRC_FROM = 21
 _BODY_FROM = 16
+# mark, crc | link, length, position, end
+_ENTRY = struct.Struct(">8sIIIqq")
+_LINK = re.compile(r"(\d{20})\.(\w{16})-(\d+)\.journal")
 
 
 class Batch(NamedTuple):
@@ -59,6 +63,38 @@ def parse(data: bytes) -> list[Batch]:
     return found
 
 
+class _Journalled(Inode):
+    """A segment on the device, together with what its links to journals have there."""
+
+    __slots__ = ("_links", "_looked", "_segment")
+
+    def __init__(self) -> None:
+        super().__init__(0)
+        self._looked: list[tuple[int, int, int]] = []
+
+    def made_of(self, segment: Inode, links: list[tuple[Inode, bytes, int]]) -> _Journalled:
+        self._segment, self._links, self._looked = segment, links, []
+        self.look()
+        return self
+
+    def look(self) -> None:
+        files = [self._segment, *(link[0] for link in self._links)]
+        looked = [(file.number, len(file.synced), file.synced_shape) for file in files]
+        self.data = self._segment.data
+        if looked == self._looked:
+            return
+        image = bytearray(self._segment.synced)
+        for journal, mark, number in self._links:
+            for found in re.finditer(re.escape(mark), journal.synced[: -_ENTRY.size]):
+                _, crc, link, length, position, _ = _ENTRY.unpack_from(journal.synced, found.start())
+                rest = bytes(journal.synced[found.start() + 12 : found.start() + _ENTRY.size + length])
+                if link == number and fastcrc.crc32.iscsi(rest) == crc:
+                    image += bytes(max(position - len(image), 0))
+                    image[position : position + length] = rest[-length:]
+        self.synced_shape += not image.startswith(self.synced)
+        self.synced, self._looked = image, looked
+
+
 class _File:
     __slots__ = ("batches", "inode", "parsed", "shape")
 
@@ -92,6 +128,7 @@ class LogView:
         self._order: list[_File] = []
         self._reading = 0
         self._seen = -1
+        self._journalled: dict[str, _Journalled] = {}
 
     @property
     def end(self) -> int:
@@ -100,12 +137,16 @@ class LogView:
 
     def refresh(self) -> bool:
         """Read what is new; True if anything was cut or replaced."""
+        for segment in self._journalled.values():
+            segment.look()
         if self._seen == self.disk.changes and self._is_whole():
             self._read_on()
             return False
         self._seen = self.disk.changes
         tree = self.disk.durable if self.durable else self.disk.names
         names = tree.get(self.path)
+        if self.durable and names is not None:
+            names = self._with_journals(names)
         logs = [] if names is None else [name for name in names if name[-4:] == ".log"]
         files = self._files
         whole = len(logs) == len(files)
@@ -142,6 +183,15 @@ class LogView:
         self._order = list(files.values())
         self._read_on()
         return not grown
+
+    def _with_journals(self, names: dict[str, Inode]) -> dict[str, Inode]:
+        links: dict[str, list[tuple[Inode, bytes, int]]] = {}
+        for link in filter(None, map(_LINK.fullmatch, names)):
+            if f"{link[1]}.log" in names:
+                links.setdefault(f"{link[1]}.log", []).append((names[link[0]], bytes.fromhex(link[2]), int(link[3])))
+        known = self._journalled
+        self._journalled = {name: known.get(name, _Journalled()).made_of(names[name], links[name]) for name in links}
+        return names | self._journalled
 
     def _is_whole(self) -> bool:
         """Whether each file that is known still begins with what was read of it."""

@@ -38,8 +38,11 @@ from logeion.actors.partition.replication import Replication
 from logeion.actors.replica.actor import ReplicaShell
 from logeion.actors.replica.machine import Commit, Fetch, ReplicaMachine
 from logeion.actors.storage.bell import Ringer
+from logeion.actors.storage.journal_syncs import JournalSyncs
 from logeion.log import log as log_module
-from logeion.log import truncation
+from logeion.log import redo, truncation
+from logeion.log.journal import Journal
+from logeion.log.journal_links import JournalLinks
 from logeion.log.log import Log
 from logeion.log.recovery import Recovery
 from logeion.log.sync import SyncHandle
@@ -394,6 +397,58 @@ def sync_retried(patch: pytest.MonkeyPatch) -> None:
 def torn_kept(patch: pytest.MonkeyPatch) -> None:
     """Recovery goes on after a batch that was cut short by a crash, instead of before it."""
     patch.setattr(Recovery, "_cut", lambda self, segment, walk: None)
+
+
+# The journal
+
+
+def journal_not_applied(patch: pytest.MonkeyPatch) -> None:
+    """A start takes no notice of the journal's entries."""
+    patch.setattr(redo.Journals, "entries", lambda self, store, link: [])
+
+
+def journal_not_synced(patch: pytest.MonkeyPatch) -> None:
+    """An entry counts as soon as it is written."""
+    patch.setattr(Journal, "sync", lambda self: None)
+
+
+def journal_failure_ignored(patch: pytest.MonkeyPatch) -> None:
+    """A failed sync of the journal counts like one that has succeeded."""
+    honest = JournalSyncs._sync
+
+    def sync(self: JournalSyncs, journal: Journal) -> None:
+        honest(self, journal)
+
+    patch.setattr(JournalSyncs, "_sync", sync)
+
+
+def link_removed_early(patch: pytest.MonkeyPatch) -> None:
+    """A link goes when its journal is full, before the segment is synced."""
+    honest = JournalLinks.remove_spent
+
+    def remove_spent(self: JournalLinks, stored_end: int) -> None:
+        if self.spent:
+            honest(self, 1 << 62)
+            self._store.sync_names()
+
+    patch.setattr(JournalLinks, "remove_spent", remove_spent)
+
+
+def link_not_synced(patch: pytest.MonkeyPatch) -> None:
+    """Entries are written for a link whose name is not on the device."""
+    honest = JournalLinks.join
+
+    def join(self: JournalLinks, journal: Journal, segment: int) -> None:
+        dirty = self._store.names_dirty
+        honest(self, journal, segment)
+        self._store.names_dirty = dirty
+
+    patch.setattr(JournalLinks, "join", join)
+
+
+def entries_outlive_a_cut(patch: pytest.MonkeyPatch) -> None:
+    """A truncation leaves the entries of the removed records in force."""
+    patch.setattr(Log, "void_entries", lambda self: self.links.leave())
 
 
 # Gateways

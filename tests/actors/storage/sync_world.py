@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Executor, Future
@@ -21,6 +22,7 @@ class Loop:
 
     def __init__(self) -> None:
         self.now = 0.0
+        self._timers: list[tuple[float, Callable[..., object], tuple[Any, ...]]] = []
         self._ready: deque[tuple[Callable[..., object], tuple[Any, ...]]] = deque()
 
     def time(self) -> float:
@@ -32,7 +34,18 @@ class Loop:
     call_soon_threadsafe = call_soon
 
     def call_at(self, when: float, callback: Callable[..., object], *arguments: Any) -> None:
-        """No turn here is late."""
+        self._timers.append((when, callback, arguments))
+
+    def pass_time(self, seconds: float) -> None:
+        """Only here do timers run."""
+        self.now += seconds
+        timers, self._timers = self._timers, []
+        for when, callback, arguments in timers:
+            if when <= self.now:
+                callback(*arguments)
+            else:
+                self.call_at(when, callback, *arguments)
+        self.run()
 
     def run(self) -> None:
         """Until nothing is left to do."""
@@ -70,6 +83,10 @@ class System:
         self.loop = Loop()
         self.files = disk
         self.pool = Threads()
+        self._ids = itertools.count()
+
+    def new_id(self) -> str:
+        return f"{self.files.steps}-{next(self._ids)}"
 
     def threads(self, most: int, name: str) -> Executor:
         return self.pool
@@ -78,9 +95,9 @@ class System:
 class Served:
     """One log, and what its actor was told."""
 
-    def __init__(self, world: SyncWorld, number: int, flush: str = "ack") -> None:
+    def __init__(self, world: SyncWorld, number: int, flush: str = "ack", **changes: Any) -> None:
         self.directory = f"/data/orders-{number}"
-        self.log: Log = open_log(world.disk, Path(self.directory), flush=flush)
+        self.log: Log = open_log(world.disk, Path(self.directory), flush=flush, **changes)
         self.log.become_leader(self.log.epoch + 1)
         self.ends: list[int] = []
         self.errors: list[StorageError] = []

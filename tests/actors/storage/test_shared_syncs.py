@@ -13,6 +13,7 @@ import pytest
 from logeion.actors.runtime.system import System
 from logeion.actors.storage import shared_syncs
 from logeion.actors.storage.shared_syncs import SharedSyncs
+from logeion.actors.storage.sync_pace import SHUN
 from logeion.actors.storage.syncer import LogSyncer
 from logeion.log.files import Files
 from logeion.log.log import Log
@@ -399,7 +400,7 @@ def test_a_slow_disk_holds_up_the_loop_once_and_then_only_threads(world, monkeyp
     assert [one.ends for one in served] == [[2], [], []]
     world.go_on()
     assert [one.ends for one in served] == [[2]] * 3 and not world.syncs.may_sync_in_loop()
-    loop.now += 0.1 * shared_syncs.SHUN
+    loop.now += 0.1 * SHUN
     assert world.syncs.may_sync_in_loop()
 
 

@@ -1,0 +1,42 @@
+"""Whether the event loop may wait for the disk itself (docs/decisions/0003): a thread costs more than a short sync."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TypeVar
+
+from ..runtime.system import System
+
+T = TypeVar("T")
+
+# How long a turn may take before other threads take over the logs that wait. On a busy disk a turn takes up to 0.1 s.
+LATE_S = 0.25
+# How long the loop may be held up by syncs.
+LOOP_S = 0.005
+# For so many turns of the loop a sync waits until other actors are done.
+LOOP_WAITS = 4
+# After one sync has held the loop for ``LOOP_S``, threads do all syncs for ``SHUN`` times as long.
+SHUN = 20
+
+
+class SyncPace:
+    """``others_busy`` tells whether an actor of the loop has work to do. None: the loop has only one log."""
+
+    def __init__(self, system: System, others_busy: Callable[[], bool] | None) -> None:
+        self.shared: bool = others_busy is not None
+        self.others_busy: Callable[[], bool] = others_busy or (lambda: False)
+        self._system = system
+        self._slow_until = float("-inf")
+
+    def is_quick(self) -> bool:
+        """Whether the last syncs in the loop were short."""
+        return self._system.waits_for_disk and self._system.loop.time() >= self._slow_until
+
+    def timed(self, sync: Callable[[], T]) -> T:
+        """Hold up the loop for this sync, and take note of a slow disk."""
+        began = self._system.loop.time()
+        result = sync()
+        took = self._system.loop.time() - began
+        if took > LOOP_S and self.shared:
+            self._slow_until = began + SHUN * took
+        return result

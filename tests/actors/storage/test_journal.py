@@ -1,0 +1,368 @@
+"""Small appends of many logs become durable by one sync of the journal, and a start finds them there."""
+
+from __future__ import annotations
+
+import errno
+from pathlib import Path
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from logeion.actors.storage.journal_syncs import PAUSE_S
+from logeion.actors.storage.sync_pace import LATE_S
+from logeion.actors.storage.syncer import JOIN_AFTER
+from logeion.log import journal, mending, names, redo
+from logeion.log.config import LogConfig
+from logeion.log.dump import dump
+from logeion.log.journal_links import ENTRY_BYTES
+from logeion.log.log import Log
+from logeion.log.store import DamageError, Store
+from logeion.log.verify import verify
+from logeion.wire.errors import StorageError
+from tests.actors.storage.sync_world import Served, SyncWorld
+from tests.log.disk import MemoryDisk
+from tests.log.world import NOW, append, records_of
+
+# The records that a log has when it has joined.
+JOINED = JOIN_AFTER + 1
+
+
+@pytest.fixture
+def world() -> SyncWorld:
+    return SyncWorld()
+
+
+def produce(world, served, value=b"v", times=1):
+    for _ in range(times):
+        for one in served:
+            one.produce(value)
+        world.go_on()
+
+
+def joined(world, count, *, allowed=True):
+    served = [Served(world, number, segment_bytes=1 << 24) for number in range(count)]
+    for one in served:
+        one.syncer.allow_journal(allowed)
+    produce(world, served, times=JOINED)
+    return served
+
+
+def links(disk):
+    return sorted(path for path in disk.names if path.endswith(".journal"))
+
+
+def reopen(disk, one, **options):
+    return Log.open(one.directory, one.log.config, files=disk, now_ms=NOW, **options)
+
+
+def after_power_cut(world) -> MemoryDisk:
+    disk = world.disk.fork()
+    disk.crash_host("lost", "lost")
+    return disk
+
+
+def flip(disk, value):
+    """Damage the entry that has this value."""
+    inode = disk.names[links(disk)[0]]
+    inode.data[inode.data.index(value)] ^= 1
+
+
+def test_a_turn_of_many_logs_is_one_write_and_one_sync(world):
+    served = joined(world, 20)
+    for one in served:
+        one.produce(b"new")
+    before = world.disk.steps
+    world.go_on()
+    assert world.disk.trace[before:] == [f"{kind} {links(world.disk)[0]}" for kind in ("write", "sync")]
+    assert [one.ends[-1] for one in served] == [JOINED + 1] * 20
+    disk = after_power_cut(world)
+    assert [records_of(reopen(disk, one))[JOINED] for one in served] == [b"new"] * 20
+    assert links(disk) == []
+
+
+def test_there_is_no_journal_before_its_feature_level_and_none_after_a_downgrade(world):
+    served = joined(world, 2, allowed=False)
+    assert links(world.disk) == []
+    for one in served:
+        one.syncer.allow_journal(True)
+    produce(world, served, times=JOINED + 1)
+    assert len(links(world.disk)) == 2
+    for one in served:
+        one.syncer.allow_journal(False)
+    world.go_on()
+    assert links(world.disk) == []
+    assert [one.log.durability.stored_end for one in served] == [2 * JOINED + 1] * 2
+
+
+def test_a_large_append_is_written_once_and_the_next_small_one_waits_for_it(world):
+    (one,) = joined(world, 1)
+    produce(world, [one], b"L" * ENTRY_BYTES)
+    one.produce(b"L" * ENTRY_BYTES)
+    world.system.loop.run()
+    one.produce(b"small")
+    world.system.loop.run()
+    assert one.ends[-1] == JOINED + 1
+    world.go_on()
+    assert one.ends[-1] == JOINED + 3
+    kept = world.disk.names[links(world.disk)[0]].data
+    assert b"small" in kept and b"LLL" not in kept
+    assert reopen(after_power_cut(world), one).end_offset == JOINED + 3
+
+
+def test_a_log_of_large_appends_does_not_join(world):
+    one = Served(world, 0, segment_bytes=1 << 24)
+    one.syncer.allow_journal(True)
+    produce(world, [one], b"L" * ENTRY_BYTES, times=2 * JOINED)
+    assert links(world.disk) == []
+
+
+def test_a_full_journal_goes_once_all_its_logs_are_synced_also_idle_ones(world):
+    busy, idle, never = joined(world, 3)
+    produce(world, [idle])
+    first = world.disk.names[links(world.disk)[0]]
+    produce(world, [busy], bytes(30_000), times=journal.FULL_BYTES // 30_000 + 5)
+    assert len(first.data) <= journal.FULL_BYTES + journal.STEP_BYTES
+    assert first not in world.disk.names.values()
+    # No actor is told of a sync that it has not asked for.
+    assert (len(idle.ends), len(never.ends)) == (JOINED + 1, JOINED)
+    disk = after_power_cut(world)
+    assert [reopen(disk, one).end_offset for one in (busy, idle)] == [busy.log.end_offset, JOINED + 1]
+
+
+@pytest.mark.parametrize("megabytes", [8, 40])
+def test_the_journal_takes_a_small_share_of_a_small_disk(world, megabytes):
+    world.disk.capacity = megabytes << 20
+    served, largest = joined(world, 2), 0
+    for _ in range(100):
+        produce(world, served, bytes(10_000))
+        largest = max([largest, *(len(world.disk.names[path].data) for path in links(world.disk))])
+    assert largest == {8: 0, 40: 2 * journal.STEP_BYTES}[megabytes]
+    assert served[0].ends[-1] == JOINED + 100
+
+
+def test_a_failed_sync_of_the_journal_fences_the_logs_of_that_turn_and_loses_nothing(world):
+    served = joined(world, 3)
+    produce(world, served, b"acknowledged")
+    world.disk.fail("sync", ".journal", errno.EIO)
+    produce(world, served[:2], b"unsure")
+    assert [len(one.errors) for one in served] == [1, 1, 0]
+    assert [one.ends[-1] for one in served] == [JOINED + 1] * 3
+    assert served[2].log.durability.stored_end == JOINED + 1
+    disk = world.disk.fork()
+    disk.crash_process()
+    with pytest.raises(StorageError, match="a sync failed here"):
+        reopen(disk, served[0])
+    assert list(records_of(reopen(disk, served[0], accept_cut=True)).values())[JOINED:] == [b"acknowledged"]
+
+
+def test_records_that_a_failed_sync_of_the_segment_has_lost_come_back_from_the_journal(world):
+    (one,) = joined(world, 1)
+    produce(world, [one], b"acknowledged")
+    world.disk.fail("sync", ".log", errno.EIO)
+    produce(world, [one], b"L" * ENTRY_BYTES)
+    assert one.errors
+    world.disk.crash_host("kept", "kept")
+    assert list(records_of(reopen(world.disk, one, accept_cut=True)).values())[JOINED:] == [b"acknowledged"]
+
+
+def test_a_worker_that_died_of_a_failed_sync_has_its_entries_applied_without_a_reboot(world):
+    (one,) = joined(world, 1)
+    produce(world, [one], b"acknowledged")
+    segment = world.disk.names[f"{one.directory}/{names.stem(0)}.log"]
+    # The kernel has given up the pages, and dropped them from its cache.
+    segment.pending, segment.data = [], bytearray(segment.after_crash("lost").ljust(len(segment.data), b"\0"))
+    world.disk.crash_process()
+    log = reopen(world.disk, one)
+    assert records_of(log)[JOINED] == b"acknowledged" and links(world.disk)
+    log.sync()
+    assert links(world.disk) == [] and b"acknowledged" in segment.synced
+
+
+def test_a_journal_that_cannot_be_written_fences_no_log_and_is_tried_again_later(world):
+    served = joined(world, 2)
+    world.disk.fail("write", ".journal", errno.ENOSPC)
+    produce(world, served, times=2 * JOINED)
+    assert [(one.ends[-1], one.errors) for one in served] == [(3 * JOINED, [])] * 2
+    assert links(world.disk) == []
+    world.system.loop.pass_time(PAUSE_S)
+    produce(world, served, times=JOINED)
+    assert len(links(world.disk)) == 2
+
+
+def test_a_log_on_another_file_system_syncs_its_segment(world):
+    world.disk.fail("link", "", errno.EXDEV, times=99)
+    served = joined(world, 2)
+    produce(world, served)
+    assert [one.log.durability.stored_end for one in served] == [JOINED, JOINED + 1]
+    assert "without the journal" in served[1].log.warnings[0]
+
+
+def test_a_sync_of_the_journal_that_hangs_holds_up_only_the_logs_of_its_turn(world):
+    first, second = joined(world, 2)
+    world.system.waits_for_disk = False
+    first.produce()
+    world.system.loop.run()
+    hanging = world.system.pool.given.pop()
+    produce(world, [second])
+    assert second.ends[-1] == JOINED
+    world.system.loop.pass_time(LATE_S)
+    produce(world, [second], times=2 * JOINED)
+    assert (first.ends[-1], second.ends[-1]) == (JOINED, 3 * JOINED + 1)
+    world.system.pool.given.append(hanging)
+    world.go_on()
+    assert first.ends[-1] == JOINED + 1
+    assert reopen(after_power_cut(world), first).end_offset == JOINED + 1
+
+
+def test_a_cut_while_the_journal_is_synced_does_not_count_for_new_records(world):
+    (one,) = joined(world, 1)
+    world.system.waits_for_disk = False
+    one.produce(b"removed")
+    world.system.loop.run()
+    one.log.truncate(JOINED)
+    append(one.log, b"another")
+    world.go_on()
+    assert one.log.synced_end == JOINED
+    assert reopen(after_power_cut(world), one).end_offset == JOINED
+
+
+@pytest.mark.parametrize("cut", [Log.truncate, Log.reset], ids=["truncate", "reset"])
+def test_a_link_that_a_power_cut_would_bring_back_is_gone_for_good_before_a_cut(world, cut):
+    (one,) = joined(world, 1)
+    produce(world, [one], b"removed")
+    one.log.sync()
+    one.log.leave_journal()
+    end = JOINED if cut is Log.truncate else 0
+    before = world.disk.steps
+    cut(one.log, end)
+    assert world.disk.trace[before] == f"sync_dir {one.directory}"
+    assert reopen(after_power_cut(world), one).end_offset == end
+
+
+def test_a_segment_that_retention_has_removed_does_not_come_back(world):
+    (one,) = joined(world, 1)
+    produce(world, [one], b"deleted")
+    one.log.advance_high_watermark(JOINED + 1)
+    one.log.roll()
+    one.log.delete_before(JOINED + 1)
+    one.log.store.sync_names()
+    disk = after_power_cut(world)
+    assert links(disk) and records_of(reopen(disk, one)) == {}
+    assert f"{one.directory}/{names.stem(0)}.log" not in disk.names
+
+
+def test_a_link_that_cannot_be_removed_keeps_compaction_off_its_segment(world):
+    (one,) = joined(world, 1)
+    one.log.configure(LogConfig(compact=True, delete=False, min_cleanable_dirty_ratio=0.0))
+    produce(world, [one], times=3)
+    one.log.advance_high_watermark(JOINED + 3)
+    one.log.roll()
+    world.disk.fail("unlink", ".journal", errno.EIO, times=99)
+    produce(world, [one])
+    one.log.leave_journal()
+    assert one.log.compact(NOW) == 0
+    world.disk.heal()
+    one.log.leave_journal()
+    assert one.log.compact(NOW) > 0
+
+
+def test_a_moved_log_is_opened_while_its_old_journal_goes_on(world):
+    first, second, stays = joined(world, 3)
+    journals = redo.Journals()
+    for number, one in enumerate((first, second), 1):
+        produce(world, [first, second, stays][number - 1 :], bytes(30_000), times=40)
+        one.syncer.close()
+        one.log.close(clean=False)
+        world.disk.names[f"{one.directory}/{names.stem(0)}.log"].data[-40 * 30_000 :] = bytes(40 * 30_000)
+        assert len(records_of(reopen(world.disk, one, journals=journals))) == JOINED + 40 * number
+
+
+def test_an_idle_log_gives_up_its_link_before_it_rests(world):
+    (one,) = joined(world, 1)
+    produce(world, [one])
+    assert [one.log.rest(), one.log.rest()] == [False, False] and one.log.links.spent
+    one.syncer.background()
+    world.go_on()
+    assert [one.log.rest(), one.log.rest()] == [False, True]
+    assert links(world.disk) == [] and not world.disk.descriptors
+
+
+def test_a_topic_that_changes_to_flush_os_has_its_entries_synced_once(world):
+    (one,) = joined(world, 1)
+    produce(world, [one])
+    one.log.configure(LogConfig(flush="os"))
+    one.syncer.background()
+    world.go_on()
+    assert links(world.disk) == [] and one.log.durability.stored_end == JOINED + 1
+
+
+def damaged(world):
+    """After a power cut: the first log has a damaged entry between sound ones."""
+    served = joined(world, 2)
+    for value in (b"before", b"damaged", b"behind"):
+        produce(world, served, value)
+    disk = after_power_cut(world)
+    flip(disk, b"damaged")
+    return disk, served
+
+
+def test_a_damaged_entry_is_damage_of_its_replica_and_of_no_other(world):
+    disk, (first, second) = damaged(world)
+    assert reopen(disk, second, replicated=True).end_offset == JOINED + 3
+    for _ in range(2):
+        with pytest.raises(DamageError, match=f"offset {JOINED + 1}"):
+            reopen(disk, first, replicated=True)
+
+
+def test_a_repair_sees_the_entries_and_knows_how_far_the_log_went(world):
+    disk, (first, _) = damaged(world)
+    store = Store(disk, first.directory)
+    mending.begin(store, first.log.config, "a test")
+    scrub = mending.scrubbed(store, first.log.config, replicated=True)
+    assert ([hole.start for hole in scrub.holes], scrub.survey.certain) == ([JOINED + 1], JOINED + 3)
+    assert len(links(disk)) == 1
+
+
+def test_the_only_replica_says_that_its_journal_is_damaged(world):
+    disk, (first, _) = damaged(world)
+    log = reopen(disk, first)
+    assert log.end_offset == JOINED + 1 and "damaged entries" in log.warnings[0]
+
+
+def test_a_damaged_entry_does_no_harm_if_the_segment_has_its_bytes(world):
+    (one,) = joined(world, 1)
+    produce(world, [one], b"damaged", times=3)
+    world.disk.crash_host("kept", "kept")
+    flip(world.disk, b"damaged")
+    assert reopen(world.disk, one, replicated=True).end_offset == JOINED + 3
+
+
+def test_dump_and_verify_show_the_log_with_its_entries_and_change_nothing(world):
+    disk, (first, second) = damaged(world)
+    before = disk.image()
+    rows = list(dump(Path(second.directory), records=True, files=disk))
+    assert [row["records"][0]["value"] for row in rows[JOINED:]] == ["before", "damaged", "behind"]
+    sound, bad = verify(Path(second.directory), disk), verify(Path(first.directory), disk)
+    assert (sound.end_offset, sound.problems) == (JOINED + 3, [])
+    assert "3 appends are only in the journal" in sound.notes[-1]
+    assert bad.problems and "damaged entries" in bad.notes[-1]
+    assert disk.image() == before
+
+
+NUMBERS = st.integers(0, 2**31)
+ENTRY = st.builds(journal.Entry, NUMBERS, NUMBERS, NUMBERS, st.binary(max_size=60))
+
+
+@given(st.lists(ENTRY, min_size=1, max_size=6, unique=True), st.data())
+def test_damage_costs_only_the_entries_that_it_touches(entries, data):
+    mark = b"\x01mark\xfe\x02\xfd"
+    pieces = [journal.encode(mark, entry) for entry in entries]
+    bad = data.draw(st.integers(0, len(pieces) - 1))
+    spoiled = bytearray(pieces[bad])
+    spoiled[data.draw(st.integers(0, len(spoiled) - 1))] ^= data.draw(st.integers(1, 255))
+    pieces[bad] = spoiled[: data.draw(st.integers(1, len(spoiled)))] + b"\xff" * data.draw(st.integers(0, 9))
+    whole = b"".join(pieces)
+    found = [journal.decode(whole[at : at + size]) for _, at, size in journal.places(mark, whole)]
+    intact = [entry for entry in entries if journal.encode(mark, entry) in whole]
+    assert [entry for entry in found if entry is not None] == intact and len(intact) >= len(entries) - 1
