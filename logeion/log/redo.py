@@ -32,7 +32,7 @@ class _Index:
         self._read_to = 0
 
     def read_on(self, files: Files, fd: int, mark: bytes) -> None:
-        """The writer may have gone on with other logs. The last entry is read again, for it may have been unfinished."""
+        """The writer may have gone on with other logs. The last entry may have been unfinished, and is read again."""
         at, size = self._read_to, files.size(fd)
         while at < size:
             # An entry that begins in this piece ends within the next one.
