@@ -17,7 +17,7 @@ from logeion.wire.errors import (
     UnsupportedVersionError,
 )
 
-from ..features import JOURNAL, SECURITY, SETTINGS, SUPPORTED, TRANSACTION_VERSION, named, supports
+from ..features import SECURITY, SETTINGS, SUPPORTED, TRANSACTION_VERSION, named, supports
 from ..messages import FeatureChange, UpdateFeatures
 from ..metadata import METADATA_VERSION, ConfigChanged, FeatureLevelSet, MetadataImage, MetadataRecord
 from ..resources import BROKER, FIRST_OF_BROKERS, TABLES, TOPIC
@@ -91,7 +91,7 @@ def _check(image: MetadataImage, change: FeatureChange) -> None:
         raise InvalidUpdateVersionError(f"{at}: going down to {wanted} must be asked for as such")
     if level > present and change.upgrade != UPGRADE:
         raise InvalidUpdateVersionError(f"{at}: level {wanted} is no downgrade")
-    loses = name in (METADATA_VERSION, SECURITY, JOURNAL) or (name == TRANSACTION_VERSION and not level)
+    loses = name in (METADATA_VERSION, SECURITY) or (name == TRANSACTION_VERSION and not level)
     if loses and level < present and change.upgrade != UNSAFE_DOWNGRADE:
         raise InvalidUpdateVersionError(
             f"{at}: what {wanted} does not know would be lost, so only an unsafe downgrade can do it"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import logging
+from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Executor, Future
 from typing import Protocol
@@ -20,6 +21,8 @@ log: logging.Logger = logging.getLogger(__name__)
 
 # After a journal could not be written, the logs sync their segments for so long.
 PAUSE_S = 10.0
+# The loop itself syncs a turn of at most this size, also while other actors have work: a thread would cost more.
+LOOP_BYTES = 262_144
 
 
 class Member(Protocol):
@@ -48,7 +51,7 @@ class JournalSyncs:
         # A directory that has a link, for the messages of errors.
         self._directory = ""
         self._members: dict[Member, None] = {}
-        self._waiting: list[Member] = []
+        self._waiting: deque[Member] = deque()
         self._planned = False
         self._thread: Executor | None = None
         # The turn that the thread has, and when it began.
@@ -102,12 +105,16 @@ class JournalSyncs:
             self._plan(waits - 1)
             return
         self._planned = False
-        waiting, self._waiting = self._waiting, []
-        taken = [(member, entry) for member in waiting if (entry := member.take_entry()) is not None]
-        if not taken:
+        journal, size = self._journal, 0
+        taken: list[tuple[Member, Entry]] = []
+        # The logs that find the journal full sync their segments after this turn.
+        while journal is not None and self._waiting and size < journal.room:
+            member = self._waiting.popleft()
+            if (entry := member.take_entry()) is not None:
+                taken.append((member, entry))
+                size += len(entry.data)
+        if journal is None or not taken:
             return
-        journal = self._journal
-        assert journal is not None
         try:
             journal.write([entry for _, entry in taken])
         except OSError as error:
@@ -115,7 +122,7 @@ class JournalSyncs:
             for member, _ in taken:
                 member.entry_unwritten()
             return
-        if self._pace.is_quick():
+        if size <= LOOP_BYTES and self._pace.is_quick():
             self._ended(journal, taken, self._pace.timed(lambda: self._sync(journal)))
         else:
             self._hand_over(journal, taken)
@@ -132,7 +139,7 @@ class JournalSyncs:
         answers = [member.entry_synced(entry, error) for member, entry in taken]
         if error is not None:
             self._give_up(error)
-        elif journal.is_full and journal is self._journal:
+        elif journal.room <= 0 and journal is self._journal:
             self._end_journal()
         if self._waiting and not self._planned:
             self._plan(LOOP_WAITS)
@@ -146,11 +153,11 @@ class JournalSyncs:
 
     def _end_journal(self) -> None:
         members, self._members, self._journal = self._members, {}, None
-        self._waiting = []
+        self._waiting.clear()
         for member in members:
             member.journal_ended()
 
-    # On a slow disk
+    # Large turns, and a slow disk
 
     def _hand_over(self, journal: Journal, taken: list[tuple[Member, Entry]]) -> None:
         loop = self._system.loop

@@ -83,8 +83,8 @@ class Job:
 class SharedSyncs:
     """The syncs of the logs of one process; each log has a ``LogSyncer`` with this object.
 
-    ``others_busy`` tells whether an actor of this event loop has work to do. If so, the loop never waits for the disk
-    itself. None: the loop has only one log.
+    ``others_busy`` tells whether an actor of this event loop has work to do. If so, the loop never waits for a
+    segment itself. None: the loop has only one log.
     """
 
     def __init__(self, system: System, *, others_busy: Callable[[], bool] | None = None) -> None:

@@ -26,8 +26,9 @@ INLINE_BYTES = 262_144
 SMALL_BYTES = 32_768
 # A sync that has run for this long makes the cluster unhealthy.
 OVERDUE_S = 10.0
-# A log joins the journal after so many small syncs in a row. For a log that is seldom written a link does not pay.
-JOIN_AFTER = 3
+# A log joins the journal after so many small syncs in a row, without a longer pause. For a log that is seldom written a
+# link does not pay.
+JOIN_AFTER, JOIN_PAUSE_S = 3, 2.0
 
 
 def _nothing() -> None:
@@ -166,6 +167,8 @@ class LogSyncer:
 
     def _join(self) -> None:
         small = self._log.config.flush == "ack" and 0 <= self._log.size - self._prepared_size <= SMALL_BYTES
+        if self._loop.time() > self._began + JOIN_PAUSE_S:
+            self._small_syncs = 0
         self._small_syncs = self._small_syncs + 1 if small else 0
         if self._small_syncs > JOIN_AFTER and not self._syncs.journal.join(self, self._log):
             self._small_syncs = 0

@@ -26,7 +26,7 @@ from .store import Store, is_out_of_files
 # The log grows by about this much between two recovery points. A start has to read what was appended after the last.
 CHECKPOINT_BYTES = 64 * 1024 * 1024
 # ``synced-end`` is updated each time the log has grown by this many bytes; an update costs 10 µs. After a crash, a
-# start writes at most this much again, besides what was in flight.
+# start writes at most this much again, besides what was in flight or in a journal.
 TELL_BYTES = 64 * 1024
 _PIECE = 1024 * 1024
 

@@ -30,6 +30,8 @@ _FIELDS = struct.Struct(">IIqq")
 _CRC_END = MARK_BYTES + 4
 HEADER_BYTES = _CRC_END + _FIELDS.size
 
+# A log that has grown by more than this since its last sync has its segment synced: large appends are written once.
+ENTRY_BYTES = 64 * 1024
 # A journal takes no further entries once it has this size, or this share of the room that was free at its creation.
 FULL_BYTES = 8 * 1024 * 1024
 SHARE = 64
@@ -91,9 +93,9 @@ class Journal:
         self._syncing = False
 
     @property
-    def is_full(self) -> bool:
-        """Whether the logs should go on with another journal."""
-        return self._end >= self._full_bytes
+    def room(self) -> int:
+        """After so many further bytes the logs should go on with another journal."""
+        return self._full_bytes - self._end
 
     def link(self, store: Store, segment: int) -> names.Link:
         """Give this log a link for its segment. The link is durable with the directory's next sync.

@@ -4,13 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from . import names
+from . import names, redo
 from .files import Data
-from .journal import Entry, Journal
+from .journal import ENTRY_BYTES, Entry, Journal
 from .store import Store, failed
-
-# A log that has grown by more than this since its last sync has its segment synced: large appends are written once.
-ENTRY_BYTES = 64 * 1024
 
 
 class JournalLinks:
@@ -19,8 +16,9 @@ class JournalLinks:
     ``spent`` has the offset up to which each of them may have entries.
     """
 
-    def __init__(self, store: Store, found: Iterable[names.Link], end: int) -> None:
+    def __init__(self, store: Store, found: Iterable[names.Link], end: int, journals: redo.Journals) -> None:
         self._store = store
+        self._journals = journals
         self.spent: dict[names.Link, int] = dict.fromkeys(found, end)
         self.journal: Journal | None = None
         self._link: names.Link | None = None
@@ -64,6 +62,18 @@ class JournalLinks:
             except OSError as error:
                 raise failed(error, "remove", path) from error
             del self.spent[link]
+
+    def void(self) -> None:
+        """Bring all entries to the device in their segments, and remove the links for good. Raises ``StorageError``.
+
+        The entries are written again: a sync that runs in a thread may have failed, and left their pages as clean.
+        """
+        self.leave()
+        if self.spent:
+            redo.apply(self._store, list(self.spent), self._journals, sync=True)
+        # Also without a link: an earlier process may have removed one, and a power cut would bring it back.
+        redo.remove(self._store, list(self.spent))
+        self.spent.clear()
 
     # Entries
 

@@ -71,7 +71,7 @@ class Log:
             end=found.next_offset,
             told_end=found.told_end,
         )
-        self.links: JournalLinks = JournalLinks(store, found.links, found.next_offset)
+        self.links: JournalLinks = JournalLinks(store, found.links, found.next_offset, found.journals)
         self.end_offset: int = found.next_offset
         self.start_offset: int = min(found.log_start, found.next_offset)
         state = found.state
@@ -138,7 +138,7 @@ class Log:
             create=create,
             accept_cut=accept_cut,
             replicated=replicated,
-            journals=journals,
+            journals=journals or Journals(),
         )
         assert isinstance(log, cls)
         return log
@@ -393,12 +393,12 @@ class Log:
 
     def void_entries(self) -> None:
         """Make sure that no start applies an entry of this log again, before it is cut. Raises ``StorageError``."""
-        self.links.leave()
-        if self.links.spent:
-            self.sync()
-            self.links.remove_spent(self.end_offset)
-        # Also without a link: an earlier process may have removed one, and a power cut would bring it back.
-        self.store.sync_names()
+        try:
+            self.links.void()
+        except StorageError as error:
+            self.note_sync_failed(error)
+            raise
+        self.durability.stored_end = self.synced_end
 
     def sync(self) -> int:
         """Sync everything here and now; returns the synced end. Raises ``StorageError``, which is final."""

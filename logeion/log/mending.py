@@ -134,7 +134,9 @@ def begin(store: Store, config: LogConfig, cause: str) -> None:
     if not store.files.exists(store.path(names.DAMAGED)):
         store.replace(names.DAMAGED, cause.encode() + b"\n", durable=True)
         store.sync_names()
-    redo.apply(store, at_once=True)
+    if links := redo.links_of(store):
+        redo.tell_end(store, redo.apply(store, links, redo.Journals(), sync=True))
+        redo.remove(store, links)
     survey = Survey(store, config)
     for base in survey.swaps:
         finish_swap(store, base)

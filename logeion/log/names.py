@@ -65,7 +65,8 @@ _SEGMENT = re.compile(
 # Snapshots of the metadata log (KIP-630) lie beside its segments; the Controller reads and writes them.
 _METADATA_SNAPSHOT = re.compile(r"\d{20}-\d{10}\.checkpoint", re.ASCII)
 
-_LINK = re.compile(r"(\d{20})\.([0-9a-f]{16})-(\d{1,9})\.journal", re.ASCII)
+# The name resembles a segment's. So a release that does not know it refuses the log, instead of missing its records.
+_LINK = re.compile(r"(\d{20})\.log\.([0-9a-f]{16})-(\d{1,9})\.journal", re.ASCII)
 
 
 class Link(NamedTuple):
@@ -77,7 +78,7 @@ class Link(NamedTuple):
 
     @property
     def name(self) -> str:
-        return f"{stem(self.segment)}.{self.mark.hex()}-{self.number}.journal"
+        return f"{stem(self.segment)}{LOG}.{self.mark.hex()}-{self.number}.journal"
 
 
 class SegmentName(NamedTuple):

@@ -5,6 +5,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+import msgspec
+
 from logeion.wire.errors import MalformedError, StorageError
 
 from . import checkpoints, names, redo, truncation
@@ -12,7 +14,7 @@ from .config import LogConfig
 from .files import Files
 from .recovery import Recovery
 from .store import DamageError, Store, failed
-from .survey import damage_at_start
+from .survey import Hole, Survey, damage_at_start
 
 if TYPE_CHECKING:
     from .log import Log
@@ -28,7 +30,7 @@ def open_log(
     create: bool,
     accept_cut: bool,
     replicated: bool,
-    journals: redo.Journals | None,
+    journals: redo.Journals,
 ) -> Log:
     """See ``Log.open``."""
     make_directory(store, create)
@@ -53,14 +55,12 @@ def open_log(
         except OSError as error:
             raise failed(error, "read the boot id for", store.directory) from error
         _refuse_marked(store)
-        links = redo.links_of(store)
-        if links:
-            at_once = failure is not None or has_to_be_checked(store.files, store.directory)
-            links = redo.apply(store, journals, at_once=at_once)
+        links = _apply_journal(store, config, journals, failure, replicated=replicated)
+        failure = failure and _failure(store)
         if replicated and failure is None and not store.is_blank and (damage := damage_at_start(store, config)):
             raise DamageError(store.path(damage), store.directory)
         found = Recovery(store, config, boot_id=boot_id, now_ms=now_ms).run()
-        found.links = links
+        found.links, found.journals = links, journals
         if not found.synced and found.told_end <= 0 and not found.clean:
             # No sync is known. The process that made this log may have crashed before its first one.
             store.is_new = store.names_dirty = True
@@ -90,6 +90,33 @@ def has_to_be_checked(files: Files, directory: str) -> bool:
         return True
     except (OSError, StorageError):
         return False  # opening the log says what is wrong
+
+
+def _apply_journal(
+    store: Store, config: LogConfig, journals: redo.Journals, failure: checkpoints.Failure | None, *, replicated: bool
+) -> list[names.Link]:
+    """Returns the links that stay until the log's first sync. After a crash of the process that sync is shared."""
+    links = redo.links_of(store)
+    if not links:
+        return []
+    sync = failure is not None or has_to_be_checked(store.files, store.directory)
+    applied = redo.apply(store, links, journals, sync=sync)
+    if not applied.synced:
+        return links
+    if failure is not None and failure.synced_end < applied.end:
+        # The process whose sync failed had not synced yet what the process before it had left in the journal.
+        marker = msgspec.structs.replace(failure, synced_end=applied.end)
+        store.replace(names.FAILED, checkpoints.encode_json(marker), durable=True)
+        store.sync_names()
+    redo.tell_end(store, applied)
+    if not replicated and failure is None:
+        # Recovery would take a hole for a torn write, and cut off the acknowledged records behind it.
+        survey = Survey(store, config)
+        for found in survey.walk(survey.recovery_point):
+            if isinstance(found, Hole) and found.start < applied.end:
+                raise DamageError(store.path(str(found)), store.directory)
+    redo.remove(store, links)
+    return []
 
 
 def _settle(log: Log, log_start: int, failure: checkpoints.Failure | None) -> None:

@@ -27,6 +27,7 @@ from . import index as indexes
 from .compaction import finish_swap
 from .config import LogConfig
 from .epochs import EpochCache
+from .redo import Journals
 from .replay import Replayed, replay
 from .segment import Segment
 from .store import DamageError, Store, failed
@@ -53,6 +54,7 @@ class Recovered:
     cut_bytes: int = 0
     # The links to journals whose entries were applied, but not synced.
     links: Sequence[names.Link] = ()
+    journals: Journals = field(default_factory=Journals)
 
 
 @dataclass

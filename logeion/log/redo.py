@@ -10,18 +10,36 @@ damage find the hole, unless the segment has those bytes anyway (docs/replicatio
 
 from __future__ import annotations
 
+import errno
 import threading
 from collections import defaultdict
+from collections.abc import Sequence
+from itertools import pairwise
+from typing import NamedTuple
 
 from . import checkpoints, journal, names
 from .files import Files
-from .journal import Entry
+from .journal import ENTRY_BYTES, Entry
 from .store import Store, failed
 
 # So many journals are remembered. Most logs of a host have links to the last journal of one of its workers.
 REMEMBERED = 8
 # A journal is read in pieces of this size.
 PIECE_BYTES = 1024 * 1024
+BLOCK_BYTES = 4096
+
+
+def _read(files: Files, fd: int, size: int, at: int) -> bytes:
+    """Bytes of a journal, with zeros for the blocks that the disk cannot read: they count as damage."""
+    try:
+        return files.read_exactly(fd, size, at)
+    except OSError as error:
+        if error.errno != errno.EIO:
+            raise
+    if at % BLOCK_BYTES + size <= BLOCK_BYTES:
+        return bytes(size)
+    cuts = [at, *range(at - at % BLOCK_BYTES + BLOCK_BYTES, at + size, BLOCK_BYTES), at + size]
+    return b"".join(_read(files, fd, end - begin, begin) for begin, end in pairwise(cuts))
 
 
 class _Index:
@@ -29,20 +47,19 @@ class _Index:
 
     def __init__(self) -> None:
         self.places: defaultdict[int, dict[int, int]] = defaultdict(dict)
-        self._read_to = 0
+        # The last entry before which none is missing. The writer may have gone on from there, with other logs.
+        self._last = 0
 
     def read_on(self, files: Files, fd: int, mark: bytes) -> None:
-        """The writer may have gone on with other logs. The last entry may have been unfinished, and is read again."""
-        at, size = self._read_to, files.size(fd)
-        while at < size:
-            # An entry that begins in this piece ends within the next one.
-            data = files.read_exactly(fd, 2 * PIECE_BYTES, at)
+        expected, size = self._last, files.size(fd)
+        for at in range(self._last, size, PIECE_BYTES):
+            data = _read(files, fd, min(PIECE_BYTES + journal.HEADER_BYTES + ENTRY_BYTES, size - at), at)
             for link, place, length in journal.places(mark, data):
                 if place >= PIECE_BYTES:
                     break
                 self.places[link][at + place] = length
-                self._read_to = at + place
-            at += PIECE_BYTES
+                if at + place == expected:
+                    self._last, expected = expected, expected + length
 
 
 class Journals:
@@ -58,12 +75,12 @@ class Journals:
         files, fd = store.files, store.open_read(link.name)
         try:
             with self._lock:
-                index = self._indexes[link.mark] = self._indexes.pop(link.mark, None) or _Index()
+                index = self._indexes[link.mark] = self._indexes.pop(link.mark, _Index())
                 if len(self._indexes) > REMEMBERED:
                     del self._indexes[next(iter(self._indexes))]
                 index.read_on(files, fd, link.mark)
                 places = sorted(index.places[link.number].items())
-            return [journal.decode(files.read_exactly(fd, size, at)) for at, size in places]
+            return [journal.decode(_read(files, fd, size, at)) for at, size in places]
         except OSError as error:
             raise failed(error, "read", store.path(link.name)) from error
         finally:
@@ -75,50 +92,51 @@ def links_of(store: Store) -> list[names.Link]:
     return [link for entry in store.list() if (link := names.parse_link(entry.name))]
 
 
-def apply(store: Store, journals: Journals | None = None, *, at_once: bool) -> list[names.Link]:
-    """Write the entries into the segments. The caller has the lock. Raises ``StorageError``.
+class Applied(NamedTuple):
+    """``end`` is the offset after the last entry. ``synced``: the segments are on the device, so the links can go."""
 
-    ``at_once``: sync the segments, and remove the links. Otherwise that may be left to the log's first sync, and the
-    links that wait for it are returned.
-    """
-    links, journals = links_of(store), journals or Journals()
-    if not links:
-        return []
+    end: int
+    synced: bool
+
+
+def apply(store: Store, links: Sequence[names.Link], journals: Journals, *, sync: bool) -> Applied:
+    """Write the entries of these links into the segments. The caller has the lock. Raises ``StorageError``."""
     bases = [part.base for one in store.list() if (part := names.parse(one.name)) and part[1:] == (names.LOG, "")]
     # Only the last segment is safe from a compaction, which recovery may have to finish.
-    at_once = at_once or any([link.segment] != bases[-1:] for link in links)
+    sync = sync or any([link.segment] != bases[-1:] for link in links)
     end = 0
     for link in links:
-        if link.segment in bases:
-            found = journals.entries(store, link)
-            if None in found[:-1]:
-                store.warn(f"{store.path(link.name)} has damaged entries")
-            end = max(end, _write(store, link, [entry for entry in found if entry is not None], sync=at_once))
-    if not at_once:
-        return links
-    if end > (store.decoded(names.SYNCED_END, checkpoints.decode_synced_end) or 0):
-        store.replace(names.SYNCED_END, checkpoints.encode_synced_end(end), durable=True)
+        if link.segment not in bases:
+            continue
+        found = journals.entries(store, link)
+        if None in found:
+            store.warn(f"{store.path(link.name)} has torn or damaged entries")
+        entries = [entry for entry in found if entry is not None]
+        end = max([end, *(entry.end for entry in entries[-1:])])
+        name = names.stem(link.segment) + names.LOG
+        fd = store.open_write(name)
+        try:
+            for position, data in stretches(entries):
+                store.write(fd, name, [data], position)
+            if sync:
+                store.sync(fd, name)
+        finally:
+            store.files.close(fd)
+    return Applied(end, sync)
+
+
+def tell_end(store: Store, applied: Applied) -> None:
+    """Raise ``synced-end`` to the end of entries that are synced in their segments. Raises ``StorageError``."""
+    if applied.end > (store.decoded(names.SYNCED_END, checkpoints.decode_synced_end) or 0):
+        store.replace(names.SYNCED_END, checkpoints.encode_synced_end(applied.end), durable=True)
         store.sync_names()
+
+
+def remove(store: Store, links: Sequence[names.Link]) -> None:
+    """Remove these links for good. Raises ``StorageError``."""
     for link in links:
         store.unlink(link.name)
     store.sync_names()
-    return []
-
-
-def _write(store: Store, link: names.Link, entries: list[Entry], *, sync: bool) -> int:
-    """Returns the offset after the last entry."""
-    if not entries:
-        return 0
-    name = names.stem(link.segment) + names.LOG
-    fd = store.open_write(name)
-    try:
-        for position, data in stretches(entries):
-            store.write(fd, name, [data], position)
-        if sync:
-            store.sync(fd, name)
-    finally:
-        store.files.close(fd)
-    return entries[-1].end
 
 
 def stretches(entries: list[Entry]) -> list[tuple[int, bytearray]]:

@@ -292,7 +292,7 @@ class Verifier:
                     ProducerStates.decode_snapshot(self._log.store.read(name, 1 << 30) or b"")
                 except MalformedError as error:
                     self._problem(name, -1, str(error))
-            elif parts is None and entry.regular and names.looks_like_segment(name):
+            elif parts is None and entry.regular and names.looks_like_segment(name) and not names.is_known(name):
                 self._problem(name, -1, "a foreign file: the name is similar to a segment's, but not valid")
         if self._log._size(names.FAILED) >= 0:
             failure = checkpoints.decode_failure(self._log.store.read(names.FAILED, checkpoints.LIMIT) or b"")

@@ -21,7 +21,7 @@ _CRC_FROM = 21
 _BODY_FROM = 16
 # mark, crc | link, length, position, end
 _ENTRY = struct.Struct(">8sIIIqq")
-_LINK = re.compile(r"(\d{20})\.(\w{16})-(\d+)\.journal")
+_LINK = re.compile(r"(\d{20})\.log\.(\w{16})-(\d+)\.journal")
 
 
 class Batch(NamedTuple):

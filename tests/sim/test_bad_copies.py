@@ -20,10 +20,13 @@ from tests.sim.test_damage import Rotting
 
 
 def cut_power(stage, nodes=(1, 2, 3)):
-    """No watermark and no note of a sync has reached a disk."""
+    """No watermark and no note of a sync has reached a disk. The records are in the segments alone."""
     for node in nodes:
+        for name, file in stage.hosts[node].disk.names["/data/t-0"].items():
+            if name.endswith(names.LOG):
+                file.sync()
         files = stage.down(node, power=True).disk.names["/data/t-0"]
-        for name in (names.STATE, names.SYNCED_END):
+        for name in (names.STATE, names.SYNCED_END, *filter(names.parse_link, files)):
             files.pop(name, None)
 
 

@@ -65,10 +65,10 @@ class World:
         self.record(decision.records, granting=isinstance(request, m.GrantEpochs))
         return decision.reply
 
-    def without_transactions(self) -> World:
-        """As a cluster that an earlier release has founded."""
-        change = m.FeatureChange(name="transaction.version", level=0, upgrade=3)
-        assert isinstance(self.ask(m.UpdateFeatures(changes=[change])), m.Recorded)
+    def of_first_release(self) -> World:
+        """As a cluster that the first release has founded."""
+        changes = [m.FeatureChange(name=f"{name}.version", level=0, upgrade=3) for name in ("transaction", "journal")]
+        assert isinstance(self.ask(m.UpdateFeatures(changes=changes)), m.Recorded)
         return self
 
     # Nodes

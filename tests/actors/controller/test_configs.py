@@ -136,7 +136,7 @@ def test_what_an_older_node_would_not_obey_waits_until_it_is_upgraded(
 ) -> None:
     world = World(1)
     world.topic("t", [1])
-    world.without_transactions().register(2, features=FIRST)
+    world.of_first_release().register(2, features=FIRST)
     before = len(world.log)
     assert alter(world, resource, name, (key, value)) == 40 and len(world.log) == before
     if resource == "topic":
@@ -152,7 +152,7 @@ def test_what_an_older_node_would_not_obey_waits_until_it_is_upgraded(
 def test_what_an_older_node_knows_needs_no_level() -> None:
     world = World(1)
     world.topic("t", [1])
-    world.without_transactions().register(2, features=FIRST)
+    world.of_first_release().register(2, features=FIRST)
     assert alter(world, "topic", "t", ("retention.bytes", "-1"), ("cleanup.policy", "compact")) == 0
     assert alter(world, "broker", "", ("leader.replication.throttled.rate", "5")) == 0
     assert SETTINGS not in world.image.features
@@ -170,4 +170,4 @@ def test_an_older_node_is_let_in_again_once_nothing_needs_the_level() -> None:
     assert lower(2) == 95
     assert alter(world, "topic", "t", ("preallocate", None)) == 0
     assert lower(2) == 0
-    assert isinstance(world.without_transactions().register(2, features=FIRST), m.NodeRegistered)
+    assert isinstance(world.of_first_release().register(2, features=FIRST), m.NodeRegistered)

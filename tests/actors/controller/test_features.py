@@ -15,7 +15,7 @@ NAME = "metadata.version"
 @pytest.fixture
 def upgraded() -> World:
     """A cluster of an earlier release whose nodes have all been upgraded."""
-    world = World(0).without_transactions()
+    world = World(0).of_first_release()
     world.record(world.machine._apply([FeatureLevelSet(name=NAME, level=1)]))
     world.up(1)
     world.up(2)
@@ -29,7 +29,7 @@ def update(world: World, *changes: tuple[str, int] | tuple[str, int, int], valid
 
 
 def test_a_new_cluster_begins_at_the_newest_level_and_an_old_one_where_it_was() -> None:
-    assert World(0).image.features == {NAME: SUPPORTED[NAME][1], "transaction.version": 2}
+    assert World(0).image.features == {NAME: SUPPORTED[NAME][1], "transaction.version": 2, "journal.version": 1}
     image = MetadataImage()
     image.apply(ClusterCreated(cluster_id="old"))
     assert image.features == {NAME: 1} and image.metadata_version == 1
@@ -54,7 +54,7 @@ def test_a_level_is_finalised_once_every_node_supports_it(upgraded: World) -> No
 
 @pytest.mark.parametrize("features", [{NAME: [1, 1]}, {NAME: [3, 4]}, {}, {"other": [2, 2]}])
 def test_a_node_that_cannot_live_with_what_is_finalised_is_not_registered(features: dict[str, list[int]]) -> None:
-    world = World(1).without_transactions()
+    world = World(1).of_first_release()
     assert refused(world.register(2, features=features)) == 35
     assert 2 not in world.image.brokers
 

@@ -11,11 +11,11 @@ from hypothesis import strategies as st
 
 from logeion.actors.storage.journal_syncs import PAUSE_S
 from logeion.actors.storage.sync_pace import LATE_S
-from logeion.actors.storage.syncer import JOIN_AFTER
+from logeion.actors.storage.syncer import JOIN_AFTER, JOIN_PAUSE_S
 from logeion.log import journal, mending, names, redo
 from logeion.log.config import LogConfig
 from logeion.log.dump import dump
-from logeion.log.journal_links import ENTRY_BYTES
+from logeion.log.journal import ENTRY_BYTES
 from logeion.log.log import Log
 from logeion.log.store import DamageError, Store
 from logeion.log.verify import verify
@@ -153,6 +153,7 @@ def test_a_failed_sync_of_the_journal_fences_the_logs_of_that_turn_and_loses_not
     disk.crash_process()
     with pytest.raises(StorageError, match="a sync failed here"):
         reopen(disk, served[0])
+    disk.crash_host("lost", "kept")
     assert list(records_of(reopen(disk, served[0], accept_cut=True)).values())[JOINED:] == [b"acknowledged"]
 
 
@@ -324,10 +325,77 @@ def test_a_repair_sees_the_entries_and_knows_how_far_the_log_went(world):
     assert len(links(disk)) == 1
 
 
-def test_the_only_replica_says_that_its_journal_is_damaged(world):
+def test_the_only_replica_gives_up_a_damaged_entry_only_when_an_operator_says_so(world):
     disk, (first, _) = damaged(world)
+    for _ in range(2):
+        with pytest.raises(DamageError, match=f"offset {JOINED + 1}"):
+            reopen(disk, first)
+    mending.accept_loss(Store(disk, first.directory), first.log.config)
     log = reopen(disk, first)
-    assert log.end_offset == JOINED + 1 and "damaged entries" in log.warnings[0]
+    assert records_of(log)[JOINED] == b"before" and log.end_offset == JOINED + 3
+
+
+def test_a_block_of_the_journal_that_cannot_be_read_is_a_damaged_entry(world, monkeypatch):
+    first, second = joined(world, 2)
+    produce(world, [first], b"x" * 3 * redo.BLOCK_BYTES, times=2)
+    produce(world, [second], times=3)
+    disk = after_power_cut(world)
+    honest = disk.pread
+
+    def pread(fd, size, at):
+        if disk.descriptors[fd][1].endswith(".journal") and at <= redo.BLOCK_BYTES < at + size:
+            raise OSError(errno.EIO, "Input/output error")
+        return honest(fd, size, at)
+
+    monkeypatch.setattr(disk, "pread", pread)
+    assert reopen(disk, second).end_offset == JOINED + 3
+    with pytest.raises(DamageError, match=f"offset {JOINED}"):
+        reopen(disk, first)
+
+
+def test_a_cut_while_a_sync_of_the_segment_fails_keeps_what_the_journal_has(world):
+    (one,) = joined(world, 1)
+    produce(world, [one], b"acknowledged")
+    world.disk.fail("sync", ".log", errno.EIO)
+    one.produce(b"L" * ENTRY_BYTES)
+    world.system.loop.run()
+    world.system.pool.work()
+    # The loop has not heard of the failure yet, and never will.
+    one.log.truncate(JOINED + 1)
+    assert records_of(reopen(after_power_cut(world), one))[JOINED] == b"acknowledged"
+
+
+def test_accept_cut_keeps_what_the_journal_has_if_the_first_sync_after_a_move_fails(world):
+    (one,) = joined(world, 1)
+    produce(world, [one], times=5)
+    world.disk.crash_process()
+    world.disk.fail("sync", ".log", errno.EIO)
+    with pytest.raises(StorageError):
+        reopen(world.disk, one).sync()
+    world.disk.crash_host("kept", "kept")
+    assert reopen(world.disk, one, accept_cut=True).end_offset == JOINED + 5
+
+
+def test_a_turn_takes_no_more_than_the_journal_has_room_for(world):
+    world.disk.capacity = 40 << 20
+    served = joined(world, 40)
+    inode = world.disk.names[links(world.disk)[0]]
+    produce(world, served, bytes(60_000))
+    assert len(inode.data) == 3 * journal.STEP_BYTES
+    assert [one.ends[-1] for one in served] == [JOINED + 1] * 40
+
+
+def test_a_log_that_is_seldom_written_does_not_join(world):
+    one = Served(world, 0)
+    one.syncer.allow_journal(True)
+    for _ in range(2 * JOINED):
+        world.system.loop.pass_time(JOIN_PAUSE_S + 1)
+        produce(world, [one])
+        assert links(world.disk) == []
+
+
+def test_a_release_without_the_journal_takes_a_link_for_a_foreign_segment_and_refuses_the_log():
+    assert names.looks_like_segment(names.Link(0, bytes(8), 0).name)
 
 
 def test_a_damaged_entry_does_no_harm_if_the_segment_has_its_bytes(world):
