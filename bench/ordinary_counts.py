@@ -1,4 +1,4 @@
-"""Counts the Python calls and the system calls for each batch, in the gateway and the workers of one node.
+"""Counts the Python calls and the system calls for each batch, in the gateway and the workers of all nodes.
 
 `python -m bench.ordinary_counts` runs the load twice: with bench/call_meter in the node's processes, then under strace.
 All that these processes do is counted, also the fetches of the two groups. Functions written in C are not.
@@ -27,8 +27,8 @@ from bench.ordinary_steps import ready_steps
 from tests.cluster.actors import Processes
 from tests.cluster.broker import ANSWER_S, until
 from tests.cluster.cluster import PATIENT, Cluster, running_cluster
+from tests.cluster.histories import create_topic
 from tests.cluster.upgrade import check_out
-from tests.interop.wire_client import WireClient
 from tests.tools import ROOT
 
 # By the kind of process, and the name of what was called.
@@ -42,7 +42,8 @@ def watched(node: Cluster) -> dict[int, str]:
     """The processes on the way of a batch, and their kinds. A worker with one actor has the title of that actor."""
     processes = Processes()
     kinds = {actor.pid: actor.kind for actor in processes.actors(processes.below(node.root()))}
-    workers = {row["pid"]: "worker" for row in node.rows(1) if row["kind"] in ("partition", "coordinator")}
+    rows = [row for number in node.nodes for row in node.rows(number)]
+    workers = {row["pid"]: "worker" for row in rows if row["kind"] in ("partition", "replica", "coordinator")}
     return {pid: kind for pid, kind in (kinds | workers).items() if pid and kind in KINDS}
 
 
@@ -90,11 +91,10 @@ def system_calls(node: Cluster) -> Iterator[Counts]:
 
 
 @contextlib.contextmanager
-def ready_load(load: Load, bootstrap: str, seconds: float) -> Iterator[Callable[[], int]]:
+def ready_load(load: Load, node: Cluster, seconds: float) -> Iterator[Callable[[], int]]:
     """A function that makes the load and returns the number of its batches."""
-    with WireClient(bootstrap) as client:
-        client.create(load.topic, load.partitions)
-    with ready_clients(load, bootstrap, seconds) as clients:
+    create_topic(node.bootstrap, load.topic, load.partitions, len(node.nodes))
+    with ready_clients(load, node.bootstrap, seconds) as clients:
 
         def run() -> int:
             result = clients.run()
@@ -106,7 +106,13 @@ def ready_load(load: Load, bootstrap: str, seconds: float) -> Iterator[Callable[
 
 
 def count(
-    meter: Meter, folder: Path, flush: str, load: Load | None = None, seconds: float = 0.0, code: Path = ROOT
+    meter: Meter,
+    folder: Path,
+    flush: str,
+    load: Load | None = None,
+    seconds: float = 0.0,
+    code: Path = ROOT,
+    nodes: int = 1,
 ) -> dict[str, dict[str, float]]:
     """The calls for each batch on a new node, by kind of process and name, most first. No load means the steps."""
     paths = [code, Path(__file__).with_name("call_meter")] if meter is python_calls else [code]
@@ -118,8 +124,8 @@ def count(
         # Two workers would race each other with their answers.
         "LOGEION_NODE__WORKERS": "2" if load else "1",
     }
-    with running_cluster(folder, 1, environment=environment) as node:
-        ready = ready_load(load, node.bootstrap, seconds) if load else ready_steps(node.bootstrap)
+    with running_cluster(folder, nodes, environment=environment) as node:
+        ready = ready_load(load, node, seconds) if load else ready_steps(node.bootstrap)
         with ready as run, meter(node) as counts:
             batches = run()
     return {kind: {name: calls / batches for name, calls in counts[kind].most_common()} for kind in KINDS}
@@ -133,6 +139,7 @@ def of_product(calls: dict[str, float]) -> float:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--load", default="200", help="records a second (default 200), waiting or steps; also 200+480")
+    parser.add_argument("--nodes", type=int, default=1, help="with as many replicas; not for the steps")
     parser.add_argument("--flush", choices=("os", "ack"), default="ack")
     parser.add_argument("--seconds", type=float, default=10.0, help="of each of the two runs (default 10)")
     parser.add_argument("--earlier", metavar="COMMIT", help="count this commit instead of the working tree")
@@ -142,12 +149,14 @@ def main() -> None:
         load = None if options.load == "steps" else load_named(options.load)
     except ValueError as error:
         parser.error(f"--load: {error}")
+    if not load and options.nodes > 1:
+        parser.error("--nodes: the steps need one node")
     if load and (load.tls or load.librdkafka):
         parser.error("--load: of the variants, only 480 can be counted")
     with tempfile.TemporaryDirectory(prefix="logeion-bench-") as scratch:
         code = check_out(options.earlier, Path(scratch) / "earlier") if options.earlier else ROOT
         python, system = (
-            count(meter, Path(scratch) / meter.__name__, options.flush, load, options.seconds, code)
+            count(meter, Path(scratch) / meter.__name__, options.flush, load, options.seconds, code, options.nodes)
             for meter in (python_calls, system_calls)
         )
     columns = ["Python calls", "of the product", "system calls"]
