@@ -1,9 +1,9 @@
 """Compares Logeion with Apache Kafka and Tansu on this machine, in one run.
 
 `python -m bench.compare` measures the first table of docs/performance.md. It runs five rounds, each with all systems in
-turn, and reports medians. Each measurement has a new broker in a new folder and a new client process, and the volume is
-warmed first. A broker's CPU time is that of its whole process tree. For a short run:
-`--rounds 1 --mb 50 --warm-mb 0 --acks 200 --idle-seconds 5`.
+turn, and reports medians. Each round has a new broker in a new folder, which is warmed by both loads first. So is the
+volume. A broker's CPU time is that of its whole process tree. For a short run:
+`--rounds 1 --mb 50 --warm-mb 0 --acks 200 --warm-acks 0 --idle-seconds 5`.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ Figures = dict[str, float | None]
 def throughput(peer: Peer, folder: Path, records: int, warm_records: int, partitions: int) -> Figures:
     """Produces and then consumes the same records. Returns MB/s and the broker's CPU seconds for each gigabyte.
 
-    A smaller load on another topic runs first, because a JVM compiles code while it runs, and brokers in real use are
+    A load on another topic runs first, because a JVM compiles code while it runs, and brokers in real use are
     warm. The volume is warmed right before the measured produce. The host takes freed pages back within seconds, and
     the first write to such a page would be charged to the broker (Logeion: 0.8 CPU-s/GB warm, 1.7 cold).
     """
@@ -51,9 +51,11 @@ def throughput(peer: Peer, folder: Path, records: int, warm_records: int, partit
     return figures
 
 
-def one_at_a_time(peer: Peer, records: int) -> Figures:
+def one_at_a_time(peer: Peer, records: int, warm_records: int) -> Figures:
     with RawClient(peer.bootstrap) as client:
         client.create_topic("acks", 1)
+    if warm_records:
+        load.run("acks", peer.bootstrap, "acks", 1, warm_records)
     result = load.run("acks", peer.bootstrap, "acks", 1, records)
     return {"ack p50 ms": result["p50_ms"], "ack p99 ms": result["p99_ms"]}
 
@@ -81,9 +83,9 @@ def measure(system: System, folder: Path, options: argparse.Namespace) -> Figure
     megabyte = 1_000_000
     with system.start(folder / "load") as peer:
         records, warm_records = (size * megabyte // RECORD_BYTES for size in (options.mb, options.warm_mb))
+        # Small requests come first: they warm the JVM's way of a request far more than large batches do.
+        figures |= one_at_a_time(peer, options.acks, options.warm_acks)
         figures |= throughput(peer, folder, records, warm_records, options.partitions)
-    with system.start(folder / "acks") as peer:
-        figures |= one_at_a_time(peer, options.acks)
     return figures
 
 
@@ -124,9 +126,10 @@ def main() -> None:
     parser.add_argument("--before", help="another checkout of Logeion, which is measured too")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--mb", type=int, default=2000, help="megabytes of 1 KB records a round (default 2000)")
-    parser.add_argument("--warm-mb", type=int, default=300, help="megabytes that go first, unmeasured (default 300)")
+    parser.add_argument("--warm-mb", type=int, default=1500, help="megabytes that go first, unmeasured (default 1500)")
     parser.add_argument("--partitions", type=int, default=1)
     parser.add_argument("--acks", type=int, default=2000, help="records sent one at a time (default 2000)")
+    parser.add_argument("--warm-acks", type=int, default=20_000, help="that go first, unmeasured (default 20000)")
     parser.add_argument("--idle-seconds", type=float, default=60.0, help="0 leaves it out (default 60)")
     parser.add_argument("--folder", type=Path, default=None, help="where the brokers keep their data (default: TMPDIR)")
     options = parser.parse_args()
