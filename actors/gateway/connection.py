@@ -5,6 +5,8 @@ requests before it are answered, and later requests wait until it is answered, s
 own changes. Reading stops while too many requests or bytes are under way, or while the client does not read its
 responses.
 
+Responses leave at the end of the loop's turn (``turn_end``).
+
 A large request is decoded, handled and encoded in steps (``pace``). The requests behind it wait until it has started.
 """
 
@@ -64,56 +66,52 @@ FREED_AT_ONCE = 250_000
 FREEING_MAX = 4
 
 _GUARDED = guarded(HANDLERS)
+_RELEASED = Frame(memoryview(b""), None)
 
 
 class Exchange:
     """One request, and its response's place in the connection's order."""
 
-    __slots__ = ("_body", "_frame", "_on_sent", "connection", "done", "header", "on_closed", "request", "size", "small")
+    __slots__ = (
+        "_body",
+        "_on_sent",
+        "closed",
+        "connection",
+        "frame",
+        "header",
+        "on_closed",
+        "request",
+        "size",
+        "small",
+    )
 
-    def __init__(self, connection: Connection, header: RequestHeader, frame: Frame) -> None:
+    def __init__(self, connection: Connection, header: RequestHeader, frame: Frame, size: int) -> None:
         self.connection: Connection = connection
         self.header: RequestHeader = header
-        # The bytes of the request's frame.
-        self.size: int = len(frame.view)
+        # The request's frame, and its bytes. A reader that needs the frame beyond the answer retains it.
+        self.frame: Frame = frame
+        self.size: int = size
         self.request: Any = None
         # Whether the response is known to be so small that one step encodes it.
         self.small: bool = False
         # Called when the connection closes before the answer.
         self.on_closed: Callable[[], None] | None = None
-        self._frame: Frame | None = frame
-        self.done: bool = False
+        # Whether an answer is no longer needed: one was given, or the connection is closed.
+        self.closed: bool = False
         self._body: Any = None
         self._on_sent: Callable[[], None] | None = None
-
-    @property
-    def closed(self) -> bool:
-        """Whether an answer is no longer needed: one was given, or the connection is closed."""
-        return self.done or self.connection.closed
-
-    @property
-    def view(self) -> memoryview:
-        """The request's frame without its length; valid until the exchange is answered."""
-        assert self._frame is not None
-        return self._frame.view[PREFIX:]
-
-    @property
-    def frame(self) -> Frame:
-        """The request's frame, for a reader that retains it beyond the answer."""
-        assert self._frame is not None
-        return self._frame
 
     def answer(self, body: Any, on_sent: Callable[[], None] | None = None) -> None:
         """Send this response after all earlier ones; nothing is sent if the connection is closed.
 
         ``on_sent`` is always called, once the file ranges in ``body`` are no longer needed.
         """
-        if self.done or self.connection.closed:
+        if self.closed:
             if on_sent is not None:
                 on_sent()
             return
         self._body, self._on_sent = body, on_sent
-        self.done = True
+        self.closed, self.on_closed = True, None
         self.connection.answered(self, body)
 
     def drop(self) -> None:
@@ -147,16 +145,14 @@ class Exchange:
         """End this exchange because the connection has closed."""
         if self._on_sent is not None:
             self._on_sent()
-        elif not self.done and self.on_closed is not None:
+        elif self.on_closed is not None:
             self.on_closed()
         self.release()
 
     def release(self) -> None:
         """Release the request's bytes."""
-        frame, self._frame = self._frame, None
-        self.request = None
-        if frame is not None:
-            frame.release()
+        self.frame.release()
+        self.frame, self.request = _RELEASED, None
 
 
 class Connection:
@@ -199,7 +195,7 @@ class Connection:
         self._encoding: asyncio.Task[None] | None = None
         # Whether a large Produce or Fetch is being started. A client with acks=0 may have closed its end already.
         self._starting = False
-        self._pumping = False
+        self._load = gateway.load
         self._handlers = HANDLERS if gateway.access is None else _GUARDED
         # Made at the first request after the cluster has got a quota.
         self._throttle: Throttle | None = None
@@ -210,7 +206,7 @@ class Connection:
             measure=self._measure,
             on_frame=self._on_frame,
             on_closed=self._lost,
-            on_drained=self._pump,
+            on_drained=self._proceed,
             trusted=False,
         )
 
@@ -231,8 +227,9 @@ class Connection:
         return len(self._exchanges)
 
     def close(self, reason: str) -> None:
-        """End the connection now; ``reason`` is logged."""
+        """End the connection now, after the responses that are ready; ``reason`` is logged."""
         if not self.closed:
+            self._write_responses()
             self._stream.close(reason)
 
     def refuse(self, complaint: str) -> None:
@@ -242,11 +239,13 @@ class Connection:
 
     def _lost(self, reason: str) -> None:
         self.closed = True
-        self.gateway.load.forget(self._regulate)
+        self._load.forget(self._regulate)
         log.debug("connection %s of %s closed: %s", self.peer, self.client_id, reason)
         exchanges = list(self._exchanges)
         self._exchanges.clear()
         self._unstarted.clear()
+        for exchange in exchanges:
+            exchange.closed = True
         for exchange in exchanges:
             exchange.abandon()
         for task in filter(None, (self._task, self._encoding)):
@@ -274,8 +273,8 @@ class Connection:
         # The decoded request has views of the frame, so the frame is retained (a small one is copied) until the answer.
         frame.retain()
         size = len(frame.view)
-        self.gateway.load.add(size)
-        frame.on_end = partial(self.gateway.load.less, size)
+        self._load.add(size)
+        frame.on_end = partial(self._load.less, size)
         try:
             header = parse_header(frame.view[PREFIX:])
         except WireError as error:
@@ -286,42 +285,31 @@ class Connection:
         self.client_id = header.client_id
         if taps.on:
             trace_client("in", self.peer, header, size)
-        exchange = Exchange(self, header, frame)
+        exchange = Exchange(self, header, frame, size)
         self._exchanges.append(exchange)
         self._unstarted.append(exchange)
         self._in_flight += size
-        self._pump()
+        self._proceed()
+
+    def _proceed(self) -> None:
+        """Start every request whose turn it is."""
+        while self._unstarted and self._task is None and self._start_next():
+            pass
+        if not self.closed:
+            self._regulate()
 
     def _regulate(self) -> None:
         """Stop reading while too much is under way; otherwise read on."""
         busy = self._starting or self._in_flight > self._bytes_max or len(self._exchanges) >= self._requests_max
         if busy or self._stream.congested or (self._throttle is not None and self._throttle.paused):
             self._stream.pause_reading()
-        elif self.gateway.load.full:
+        elif self._load.full:
             self._stream.pause_reading()
-            self.gateway.load.wait(self._regulate)
+            self._load.wait(self._regulate)
         else:
             self._stream.resume_reading()
 
-    def _pump(self) -> None:
-        """Start every request whose turn it is, and send every response whose turn it is."""
-        if self._pumping:
-            return
-        self._pumping, exchanges = True, self._exchanges
-        try:
-            while not self.closed and exchanges:
-                if self._unstarted and self._start_next():
-                    continue
-                if not exchanges[0].done or self._encoding is not None or not self._send_next():
-                    break
-        finally:
-            self._pumping = False
-        if not self.closed:
-            self._regulate()
-
     def _start_next(self) -> bool:
-        if self._task is not None:
-            return False
         exchange = self._unstarted[0]
         handler = self._handlers.get(exchange.header.api_key)
         if type(handler) is not Direct and exchange is not self._exchanges[0]:
@@ -330,7 +318,7 @@ class Connection:
             self._throttle = None
             self._start(self._unstarted.popleft(), handler)
             return True
-        throttle = self._throttle = self._throttle or Throttle(self, self._pump)
+        throttle = self._throttle = self._throttle or Throttle(self, self._proceed)
         if not throttle.admits(exchange.header):
             return False
         throttle.timed(self._start, self._unstarted.popleft(), handler)
@@ -352,7 +340,7 @@ class Connection:
             self._refuse_request(header, f"{exchange.size} bytes; {COPIED_MAX} are allowed")
             return
         try:
-            request = exchange.request = decode_small_request(header, exchange.view, SMALL)
+            request = exchange.request = decode_small_request(header, exchange.frame.view[PREFIX:], SMALL)
         except WireError as error:
             self._refuse_request(header, error)
             return
@@ -376,8 +364,9 @@ class Connection:
     async def _run(self, exchange: Exchange, handler: Any) -> None:
         begin_pace()
         if exchange.request is None:
+            steps = decode_request_in_steps(exchange.header, exchange.frame.view[PREFIX:])
             try:
-                exchange.request = await self.timing(finished(decode_request_in_steps(exchange.header, exchange.view)))
+                exchange.request = await self.timing(finished(steps))
             except WireError as error:
                 self._refuse_request(exchange.header, error)
                 return
@@ -387,7 +376,7 @@ class Connection:
                 self._throttle.started(header, exchange.request, exchange.size)
             await self.timing(handler.in_steps(self.gateway, exchange, exchange.request))
             self._task, self._starting = None, False
-            self._pump()
+            self._proceed()
             return
         try:
             body = await self.timing(handler(self.gateway, self, header, exchange.request))
@@ -409,28 +398,39 @@ class Connection:
     # Out ------------------------------------------------------------------------------------------------------------
 
     def answered(self, exchange: Exchange, body: Any) -> None:
-        """This exchange has its answer: if it is the next in order, send it and the finished ones behind it."""
+        """This exchange has its answer. If it is the next in order, it is sent at the end of this turn."""
         if self._throttle is not None:
             self._throttle.answered(exchange.header, body)
-        if self._exchanges and self._exchanges[0] is exchange:
-            self._pump()
+        if self._exchanges[0] is exchange:
+            self.gateway.turn_end.send(self)
 
-    def _send_next(self) -> bool:
-        """Send the first response, which is known. False if it is not encoded yet."""
-        exchange = self._exchanges[0]
-        try:
-            if not exchange.small and not self._encode(exchange):
-                return False
-            buffers, on_sent = exchange.take() if self._throttle is None else self._throttle.timed(exchange.take)
-        except EncodeError as error:
-            self._cannot_answer(exchange.header, error)
-            return False
-        if taps.on and buffers:
-            trace_client("out", self.peer, exchange.header, sum(map(len, buffers)))
-        self._stream.write(buffers, on_sent)
-        if not self.closed:
+    def send(self) -> None:
+        """Send every response whose turn it is, and start the requests that have waited for that."""
+        self._write_responses()
+        self._proceed()
+
+    def _write_responses(self) -> None:
+        """Responses leave by one write, as far as none of them has file ranges."""
+        exchanges, throttle = self._exchanges, self._throttle
+        buffers: list[Buffer] = []
+        while exchanges and (exchange := exchanges[0]).closed and self._encoding is None:
+            try:
+                if not exchange.small and not self._encode(exchange):
+                    break
+                response, on_sent = exchange.take() if throttle is None else throttle.timed(exchange.take)
+            except EncodeError as error:
+                self._stream.write(buffers)
+                self._cannot_answer(exchange.header, error)
+                return
+            if taps.on and response:
+                trace_client("out", self.peer, exchange.header, sum(map(len, response)))
+            buffers += response
             self._finish(exchange)
-        return True
+            if on_sent is not None:
+                self._stream.write(buffers, on_sent)
+                buffers = []
+        if buffers:
+            self._stream.write(buffers)
 
     def _encode(self, exchange: Exchange) -> bool:
         """Whether one step has encoded the response. If not, a task does the other steps."""
@@ -451,12 +451,12 @@ class Connection:
             self._cannot_answer(header, error)
             return
         self._encoding = None
-        self._pump()
+        self.send()
 
     def _cannot_answer(self, header: RequestHeader, error: EncodeError) -> None:
         """An answer that is too large or does not fit its version ends only this connection, not the gateway."""
         log.error("no answer to API %d version %d: %s", header.api_key, header.api_version, error)
-        self.close("the answer cannot be encoded")
+        self._stream.close("the answer cannot be encoded")
 
     def _finish(self, exchange: Exchange) -> None:
         self._exchanges.popleft()

@@ -132,7 +132,7 @@ class FetchCall:
         if not self._woken:
             self._woken = True
             if self.gateway.parked_fetches.leave(self):
-                self.gateway.timers.soon(self)
+                self.gateway.turn_end.retry(self)
 
     def _get_up(self) -> None:
         for bed in self.beds:
@@ -200,7 +200,7 @@ class FetchCall:
         for topic, results in reading.counted:
             count_fetch(self.gateway.traffic[topic.topic_id], results)
         self.visit.settle(reading.response, self.gateway.now_ms())
-        self.exchange.answer(reading.response, reading.release)
+        self.exchange.answer(reading.response, reading.release if reading.slices else None)
 
     def _ask(self, links: list[Link]) -> None:
         """Ask these leaders for their state, then try again."""
@@ -243,7 +243,7 @@ class FetchCall:
 
     def _park(self) -> None:
         if self._woken:
-            self.gateway.timers.soon(self)
+            self.gateway.turn_end.retry(self)
         else:
             self.gateway.parked_fetches.park(self, self.deadline_ms)
             self.gateway.timers.arm(self.deadline_ms)

@@ -14,22 +14,21 @@ class Load:
 
     def __init__(self, limit: int = LOAD_MAX) -> None:
         self.bytes: int = 0
+        # Whether connections must stop reading; ``wait`` tells them when they may read on.
+        self.full: bool = False
         self._limit = limit
         self._waiting: dict[Callable[[], None], None] = {}
-
-    @property
-    def full(self) -> bool:
-        """Whether connections must stop reading; ``wait`` tells them when they may read on."""
-        return self.bytes >= self._limit
 
     def add(self, size: int) -> None:
         """Count the bytes of a new request."""
         self.bytes += size
+        self.full = self.bytes >= self._limit
 
     def less(self, size: int) -> None:
         """A request's bytes were released."""
         self.bytes -= size
-        if self._waiting and not self.full:
+        if self.full and self.bytes < self._limit:
+            self.full = False
             waiting, self._waiting = self._waiting, {}
             for resume in waiting:
                 resume()

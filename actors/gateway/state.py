@@ -44,6 +44,7 @@ from .requests import most_named
 from .sources import Sources
 from .timers import Timers
 from .transactions import Transactions
+from .turn_end import TurnEnd
 from .waiters import ANYTHING, Waiters
 
 if TYPE_CHECKING:
@@ -104,6 +105,7 @@ class GatewayState:
         self.parked_fetches: ParkedFetches[FetchCall] = ParkedFetches()
         self.sessions: Sessions = Sessions(self.system.chance.randrange, largest=most_named(config))
         self.timers: Timers = Timers(self, loop)
+        self.turn_end: TurnEnd = TurnEnd(loop)
         self.load: Load = Load()
         # By topic id.
         self.traffic: dict[str, Traffic] = defaultdict(Traffic)
@@ -393,6 +395,7 @@ class GatewayState:
     def close(self) -> None:
         """End timers and threads, and close all files and lanes."""
         self.timers.close()
+        self.turn_end.close()
         self._ending.close()
         self.freeing.close()
         if self._aging is not None:

@@ -6,7 +6,6 @@ import asyncio
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from .fetch import FetchCall
     from .links import Link
     from .state import GatewayState
 
@@ -20,18 +19,6 @@ class Timers:
         self._handle: asyncio.TimerHandle | None = None
         self._at = 0
         self._holding: dict[Link, None] = {}
-        self._woken: list[FetchCall] = []
-
-    def soon(self, call: FetchCall) -> None:
-        """Try this fetch again after this turn of the loop, which may bring further records for it."""
-        if not self._woken:
-            self._loop.call_soon(self._attempt)
-        self._woken.append(call)
-
-    def _attempt(self) -> None:
-        woken, self._woken = self._woken, []
-        for call in woken:
-            call.attempt()
 
     def holds(self, link: Link, deadline_ms: int) -> None:
         """This link holds a batch that expires at this time; 0 does nothing."""
@@ -66,7 +53,6 @@ class Timers:
 
     def close(self) -> None:
         """Cancel the timer."""
-        self._woken.clear()
         if self._handle is not None:
             self._handle.cancel()
             self._handle = None

@@ -109,7 +109,8 @@ class FrameStream:
         self._out: deque[Buffer | Callable[[], None]] = deque()
         # Bytes that wait to leave.
         self.waiting: int = 0
-        self._choked = False
+        # Whether more waits than the high water mark; ``on_drained`` tells when that is over.
+        self.congested: bool = False
         self._broken = False
         # Reading is wanted by the user, and not held up by the intake.
         self._wanted = False
@@ -263,11 +264,6 @@ class FrameStream:
 
     # Out
 
-    @property
-    def congested(self) -> bool:
-        """Whether more waits than the high water mark; ``on_drained`` tells when that is over."""
-        return self._choked
-
     def write(self, buffers: Iterable[Buffer], on_sent: Callable[[], None] | None = None) -> None:
         """Send these buffers in order; ``on_sent`` when the kernel has the last byte, or the stream closes."""
         if self.closed:
@@ -297,7 +293,7 @@ class FrameStream:
         if not self._writing:
             self._flush()
         if self.waiting > self._high:
-            self._choked = True
+            self.congested = True
 
     def read_files(self) -> None:
         """Read the file ranges that wait: from now on their files may be closed."""
@@ -349,8 +345,8 @@ class FrameStream:
         elif self._writing:
             self._writing = False
             self.loop.remove_writer(self._fd)
-        if self._choked and self.waiting <= self._low:
-            self._choked = False
+        if self.congested and self.waiting <= self._low:
+            self.congested = False
             if self._on_drained is not None:
                 self._on_drained()
 
