@@ -101,7 +101,7 @@ def decode_request(header: RequestHeader, frame: bytes | bytearray | memoryview)
 
 
 def encode_response(header: RequestHeader, body: Struct) -> list[Buffer]:
-    """The whole frame that answers this request, length included, as an iovec; records are not copied into a buffer.
+    """The whole frame that answers this request, length included, as an iovec; large records are not copied.
 
     Fields that the version does not have are left out. Raises EncodeError.
     """
@@ -211,11 +211,10 @@ def _decode(decoder: Decoder, frame: bytes | bytearray | memoryview, at: int) ->
     """The message, and the position in the frame at which it ends."""
     end = len(frame)
     try:
-        body, at = decoder(memoryview(frame), at, end)
+        decoded: tuple[Struct, int] = decoder(memoryview(frame), at, end)
     except _UNREADABLE as cause:
         raise _unreadable(cause, end) from cause
-    assert isinstance(body, Struct)
-    return body, at
+    return decoded
 
 
 def _unreadable(cause: Exception, size: int) -> MalformedError | TruncatedError:

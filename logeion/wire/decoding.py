@@ -190,6 +190,8 @@ class _Writer:
         self.source.indent()
         line(f"{name} = None" if nullable else f"null({label}, p)")
         self.source.dedent()
+        if kind == "string":
+            line(f"elif not {size}: {name} = ''")
         line("else:")
         self.source.indent()
         line(f"{stop} = p + {size}")
@@ -224,6 +226,7 @@ class _Writer:
         self.source.indent()
         line(f"{name} = None" if field.nullable else f"null({label}, p)")
         self.source.dedent()
+        line(f"elif not {count}: {name} = []")
         line("else:")
         self.source.indent()
         smallest = size_min(field, self.version, self.flexible)

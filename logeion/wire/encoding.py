@@ -2,13 +2,15 @@
 
 The compiled function is ``encode(message, buffer: bytearray, out: list) -> bytearray``. It appends to the buffer and
 returns the buffer to continue with. At a field with records it puts the buffer into ``out``, then the records without
-copying them, and begins a new buffer. Adjacent fields of fixed size become one ``pack``.
+copying them, and begins a new buffer. Only a few ``bytes`` of records are copied like any other field. Adjacent fields
+of fixed size become one ``pack``.
 """
 
 from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Generator
+from functools import lru_cache
 from typing import Any, NoReturn
 
 import msgspec
@@ -21,6 +23,8 @@ from .source import Source
 from .varints import uvarint
 
 STEP_BYTES = 4_096
+# To copy so many bytes costs less than to send a further piece.
+COPIED_MAX = 16_384
 
 Encoder = Callable[[Any, bytearray, list[Buffer]], bytearray]
 
@@ -52,6 +56,7 @@ def _compile(message: type[Struct], version: int, flexible: bool, *, steps: bool
     return source.build("(o, b, out)")
 
 
+@lru_cache(maxsize=1_024)
 def _uuid(text: str) -> bytes:
     value = bytes.fromhex(text)
     if len(value) != 16:
@@ -132,6 +137,8 @@ class _Writer:
         if field.struct is not None:
             if nullable:
                 self.nullable_struct(field, value)
+            elif value.isidentifier():
+                self.struct(field.struct, value)
             else:
                 name = self.source.fresh("o")
                 self.source.line(f"{name} = {value}")
@@ -148,9 +155,18 @@ class _Writer:
         if not self.flexible:
             self.fixed(layout, size)
             return
+        before = list(self.pending)
+        self.source.line(f"if {size} < 127:")
+        self.source.indent()
+        self.fixed("B", f"{size} + 1")
         self.flush()
-        self.source.line(f"if {size} < 127: {self.buffer}.append({size} + 1)")
-        self.source.line(f"else: {self.buffer} += uvarint({size} + 1)")
+        self.source.dedent()
+        self.source.line("else:")
+        self.source.indent()
+        self.pending = before
+        self.flush()
+        self.source.line(f"{self.buffer} += uvarint({size} + 1)")
+        self.source.dedent()
 
     def sized(self, kind: str, value: str, label: str, nullable: bool) -> None:
         line = self.source.line
@@ -172,9 +188,11 @@ class _Writer:
         self.length("h" if kind == "string" else "i", size)
         self.flush()
         if kind == "records":
+            line(f"if type({name}) is bytes and {size} <= {COPIED_MAX}: {self.buffer} += {name}")
+            line(f"elif {size} > 0:")
             if self.steps:
-                line(f"if {size} > 0: s -= len(b)")
-            line(f"if {size} > 0: {self.buffer} = put_records(out, {self.buffer}, {name})")
+                line("    s -= len(b)")
+            line(f"    {self.buffer} = put_records(out, {self.buffer}, {name})")
         else:
             line(f"{self.buffer} += {name}")
 
@@ -224,11 +242,10 @@ class _Writer:
         for field in tagged:
             line(f"{names[field.name]} = {value}.{field.name}")
         differs = {field.name: self.differs(field, names[field.name]) for field in tagged}
-        count = self.source.fresh("t")
-        line(f"{count} = " + " + ".join(f"({test})" for test in differs.values()))
-        line(f"{self.buffer}.append({count})")
-        line(f"if {count}:")
+        line(f"if not ({' or '.join(differs.values())}): {self.buffer}.append(0)")
+        line("else:")
         self.source.indent()
+        line(f"{self.buffer}.append(" + " + ".join(f"({test})" for test in differs.values()) + ")")
         outer, inner = self.buffer, self.source.fresh("c")
         for field in tagged:
             line(f"if {differs[field.name]}:")

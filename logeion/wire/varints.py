@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import struct
+
 from .error_base import MalformedError, TruncatedError
 
 # The most tagged fields of one struct. Kafka's own structs have fewer than ten.
 TAGS_MAX = 1_024
+
+_TWO_BYTES = struct.Struct("BB").pack
 
 
 def uvarint(value: int) -> bytes:
@@ -14,6 +18,8 @@ def uvarint(value: int) -> bytes:
     >>> uvarint(300).hex()
     'ac02'
     """
+    if 127 < value < 16_384:
+        return _TWO_BYTES(value & 127 | 128, value >> 7)
     out = bytearray()
     while value > 127:
         out.append(value & 127 | 128)
