@@ -1,7 +1,7 @@
 """Fetch (1): the newest batches come from memory, others from segment files by ``sendfile``; at the end a fetch waits.
 
-Each attempt reads all that was committed when it began, as a rule without a request to the leader (``sources``). A
-fetch that finds too little sleeps at its sources until ``min_bytes`` are there or ``max_wait_ms`` is over. An offset
+Each attempt reads all that was committed when the fetch came, as a rule without a request to the leader (``sources``).
+A fetch that finds too little sleeps at its sources until ``min_bytes`` are there or ``max_wait_ms`` is over. An offset
 beyond the known end is refused only after the leader has said how far its log reaches.
 
 A client that gets no records takes the high watermark for the end of the acknowledged records. So the response carries
@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine, Generator
+from functools import partial
 from typing import TYPE_CHECKING
 
 from logeion.log.view import ByteRange, LogView
@@ -86,15 +87,14 @@ class FetchCall:
     __slots__ = (
         "_asked",
         "_certain",
-        "_cold_done",
         "_confirming",
+        "_listened",
         "_woken",
         "beds",
         "began",
         "by_id",
         "deadline_ms",
         "exchange",
-        "fresh",
         "gateway",
         "heard",
         "patient",
@@ -108,22 +108,21 @@ class FetchCall:
         self.request: FetchRequest = request
         self.visit: Visit = visit
         self.began: float = gateway.loop.time()
-        self.deadline_ms: int = int(self.began * 1000) + min(max(request.max_wait_ms, 0), LONGEST_MS)
+        wait_ms = request.max_wait_ms if request.max_wait_ms > 0 else 0
+        self.deadline_ms: int = int(self.began * 1000) + (wait_ms if wait_ms < LONGEST_MS else LONGEST_MS)
         self.by_id: bool = exchange.header.api_version >= IDS_SINCE
         # Whether the client would wait for records.
         self.patient: bool = request.max_wait_ms > 0 and request.min_bytes > 0
-        # Partitions whose leader has told its state since this call began; ``heard`` also has those whose leader was
-        # asked and did not answer.
-        self.fresh: set[Key] = set()
-        self.heard: set[Key] = set()
+        # The partitions whose leader this call has asked for its state, and whether the leader has answered.
+        self.heard: dict[Key, bool] = {}
         # The sleepers of the sources at which this call waits.
         self.beds: list[Bed] = []
         # Whether a source has changed since the last attempt began.
         self._woken = False
+        self._listened = False
         self._asked = 0
         # Whether this node was confirmed to lead; None until this call has asked.
         self._certain: bool | None = None
-        self._cold_done = False
         exchange.on_closed = self._end
         visit.attend(self.wake)
 
@@ -143,7 +142,6 @@ class FetchCall:
         self._get_up()
         self.gateway.parked_fetches.leave(self)
         self.visit.attend(None)
-        self.exchange.on_closed = None
 
     # One attempt ----------------------------------------------------------------------------------------------------
 
@@ -158,8 +156,12 @@ class FetchCall:
 
     def _begin(self, final: bool) -> _Reading:
         gateway = self.gateway
-        self._get_up()
-        gateway.sources.listen()
+        if self.beds:
+            self._get_up()
+        # What is committed while the fetch waits comes by a notice, which wakes it.
+        if final or not self._listened:
+            self._listened = True
+            gateway.sources.listen()
         # A partition that a session leaves out keeps the end that the client knows. So this node must be sure to lead.
         certain = gateway.confirmation.since(self.began)
         self.visit.renew(gateway.image.version if certain else -1)
@@ -170,7 +172,8 @@ class FetchCall:
         enough = reading.failed or reading.size >= self.request.min_bytes or self.visit.empty
         enough = enough or len(reading.slices) == SLICES_MAX
         if not enough and not final and self.gateway.now_ms() < self.deadline_ms:
-            reading.release()
+            if reading.slices:
+                reading.release()
             if not self._find_out(reading):
                 self._park()
             return
@@ -180,15 +183,14 @@ class FetchCall:
             reading.release()
             self._be_certain(PROMPT_S, final=final)
             return
-        self._end()
+        if self.beds:
+            self._get_up()
+        self.visit.attend(None)
         self._send_warm(reading)
 
     def _send_warm(self, reading: _Reading) -> None:
-        if reading.slices and not self._cold_done:
-            self._cold_done = True
-            if not self.gateway.cold.warm(reading.slices, lambda: self._send(reading)):
-                return
-        self._send(reading)
+        if not reading.slices or self.gateway.cold.warm(reading.slices, partial(self._send, reading)):
+            self._send(reading)
 
     def _send(self, reading: _Reading) -> None:
         if self.exchange.closed:
@@ -223,18 +225,23 @@ class FetchCall:
         """Ask what this attempt could not be sure of; False if there is nothing to ask, and its result is final."""
         if reading.unsure:
             self._ask(reading.unsure)
-        elif reading.doubtful and self._certain is None:
+        elif (reading.beyond or reading.ends) and self._certain is None and self._is_doubtful(reading):
             left_s = (self.deadline_ms - self.gateway.now_ms()) / 1000
             self._be_certain(max(left_s, SHORTEST_CONFIRM_S))
         else:
             return False
         return True
 
+    def _is_doubtful(self, reading: _Reading) -> bool:
+        """Whether it must be confirmed now that this node leads.
+
+        A fetch that waits for records can do without: the confirmation that it began will be there before its answer.
+        """
+        return reading.beyond or not (self.patient or self.gateway.confirmation.since(self.began))
+
     def _told(self, key: Key) -> Callable[[bool], None]:
         def told(answered: bool) -> None:
-            self.heard.add(key)
-            if answered:
-                self.fresh.add(key)
+            self.heard[key] = answered or self.heard.get(key, False)
             self._asked -= 1
             if not self._asked:
                 self.attempt()
@@ -324,7 +331,7 @@ class _Reading:
         self.beyond = False
         # Partitions whose leader must be asked before the answer may be "no records" or "offset out of range".
         self.unsure: list[Link] = []
-        # Results that tell the client that there are no more records.
+        # Results that tell the client that there are no more records, although this node was not ``certain``.
         self.ends: list[PartitionData] = []
         self.counted: list[tuple[Topic, list[PartitionData]]] = []
         self.response = FetchResponse(responses=[])
@@ -332,43 +339,43 @@ class _Reading:
     def read(self) -> Generator[None, None, None]:
         """Fill the response. Yields before each topic and each partition."""
         call = self.call
-        gateway, by_id = call.gateway, call.by_id
-        room = min(max(call.request.max_bytes, 0), RESPONSE_MAX)
+        gateway = call.gateway
         for name, partitions in call.visit.topics:
             yield
-            topic = gateway.image.topic_by_id(name) if by_id else gateway.image.topic(name)
-            denial = None
-            if gateway.access is not None and (topic is not None or not by_id):
-                denial = gateway.access.denial(call.exchange.connection, READ, TOPIC, topic.name if topic else name)
             results: list[PartitionData] = []
-            answer = FetchableTopicResponse(partitions=results)
-            if by_id:
-                answer.topic_id = name
+            if call.by_id:
+                topic, answer = (
+                    gateway.image.topics.get(name),
+                    FetchableTopicResponse(topic_id=name, partitions=results),
+                )
             else:
-                answer.topic = name
+                topic, answer = gateway.image.topic(name), FetchableTopicResponse(topic=name, partitions=results)
             self.response.responses.append(answer)
+            objection = None if topic is not None and gateway.access is None else self._objection(name, topic)
             if topic is not None:
                 self.counted.append((topic, results))
             for asked in partitions:
                 yield
                 result = PartitionData(partition_index=asked.partition, high_watermark=-1)
                 try:
-                    if denial is not None:
-                        self._refuse(result, denial, topic)
-                    elif not self._read(name, topic, asked, result, room - self.size):
+                    if objection is not None:
+                        self._refuse(result, objection, topic)
+                    elif topic is not None and not self._read(name, topic, asked, result):
                         continue
                 except KafkaError as error:
                     self._refuse(result, error, topic)
                 results.append(result)
 
-    @property
-    def doubtful(self) -> bool:
-        """Whether it must be confirmed now that this node leads.
-
-        A fetch that waits for records can do without: the confirmation that it began will be there before its answer.
-        """
-        call = self.call
-        return self.beyond or (bool(self.ends) and not call.patient and not call.gateway.confirmation.since(call.began))
+    def _objection(self, name: str, topic: Topic | None) -> KafkaError | None:
+        """The error for all partitions of the topic that the client calls so."""
+        call, access = self.call, self.call.gateway.access
+        if topic is None and call.by_id:
+            return UnknownTopicIdError("no topic has this id")
+        if access is not None and (
+            denial := access.denial(call.exchange.connection, READ, TOPIC, topic.name if topic else name)
+        ):
+            return denial
+        return UnknownTopicOrPartitionError("there is no such topic") if topic is None else None
 
     def _refuse(self, result: PartitionData, error: KafkaError, topic: Topic | None) -> None:
         self.failed = True
@@ -377,26 +384,22 @@ class _Reading:
             gateway, local = self.call.gateway, self.call.exchange.connection.local
             tell_leader(gateway, local, topic.partitions.get(result.partition_index), result, self.response)
 
-    def _read(self, name: str, topic: Topic | None, asked: FetchPartition, result: PartitionData, room: int) -> bool:
+    def _read(self, name: str, topic: Topic, asked: FetchPartition, result: PartitionData) -> bool:
         """Fill in the result. False: the partition sleeps in its session, and is no part of the response."""
         call = self.call
-        gateway = call.gateway
-        if topic is None:
-            if call.by_id:
-                raise UnknownTopicIdError("no topic has this id")
-            raise UnknownTopicOrPartitionError("there is no such topic")
-        # The image may have changed since ``topic`` was found.
-        partition = gateway.image.partition(topic.topic_id, asked.partition)
-        if partition is None or partition.leader != gateway.node:
-            code = gateway.leader_code(topic.topic_id, asked.partition)
+        link = call.gateway.led(topic, asked.partition)
+        if link is None:
+            code = call.gateway.leader_code(topic.topic_id, asked.partition)
             raise for_code(code)(f"partition {topic.name}-{asked.partition}")
-        link, epoch = gateway.link(topic, asked.partition), partition.leader_epoch
-        if asked.current_leader_epoch != epoch and (error := check_client_epoch(asked.current_leader_epoch, epoch)):
+        epoch = link.led_epoch
+        if asked.current_leader_epoch not in (epoch, -1) and (
+            error := check_client_epoch(asked.current_leader_epoch, epoch)
+        ):
             raise error
         if link.offline is not None:
             raise link.offline
         source = link.source
-        sure = source.current or source.look() or link.key in call.fresh
+        sure = source.current or source.look() or call.heard.get(link.key, False)
         if not sure:
             # Also if other partitions have records enough, so that this attempt asks no leader: the next fetch knows.
             link.need()
@@ -406,7 +409,7 @@ class _Reading:
             self._wait_at(source)
             if link.reachable and link.key not in call.heard and not self.final:
                 self.unsure.append(link)
-            elif gateway.now_ms() >= call.deadline_ms:
+            elif call.gateway.now_ms() >= call.deadline_ms:
                 raise NotLeaderOrFollowerError("the partition's leader is not ready yet")
             return True
         high_watermark, offset = state.high_watermark, asked.fetch_offset
@@ -415,23 +418,23 @@ class _Reading:
         # A new leader does not know yet how far the one before it had acknowledged records (KIP-207).
         knows_end = sure and state.epoch >= epoch and high_watermark >= state.epoch_start
         if offset < high_watermark:
-            self._take(source, state, asked, result, room)
+            self._take(source, state, asked, result)
         elif offset > high_watermark or not sure:
             self._find_none(link, state, offset, sure)
         elif source.current and knows_end and self.certain and call.visit.sleeps(name, result, source.sleepers):
             return False
         self._wait_at(source)
         if not result.records:
-            if knows_end:
-                self.ends.append(result)
-            else:
+            if not knows_end:
                 result.high_watermark = result.last_stable_offset = -1
+            elif not self.certain:
+                self.ends.append(result)
         return True
 
     def _wait_at(self, source: Source) -> None:
-        """Have the call woken by the next change of this source."""
+        """Have the call woken by the next change of this source, unless it has enough records to be answered."""
         call = self.call
-        if call.patient:
+        if call.patient and self.size < call.request.min_bytes:
             source.sleepers[call] = None
             call.beds.append(source.sleepers)
         if not source.watched and (call.patient or call.visit.session_size):
@@ -440,23 +443,24 @@ class _Reading:
     def _find_none(self, link: Link, state: Advanced, offset: int, sure: bool) -> None:
         """No record is known at this offset: have the leader asked first, or raise OffsetOutOfRangeError."""
         gateway = self.call.gateway
-        if offset > state.end and link.key in self.call.fresh and link.lane is not None:
+        if offset > state.end and self.call.heard.get(link.key) and link.lane is not None:
             if gateway.confirmation.confirmed:
                 raise OffsetOutOfRangeError(f"offset {offset} is beyond the log's end {state.end}")
             self.beyond = True
         elif link.reachable and link.key not in self.call.heard and (offset > state.end or not sure):
             self.unsure.append(link)
 
-    def _take(self, source: Source, state: Advanced, asked: FetchPartition, result: PartitionData, room: int) -> None:
+    def _take(self, source: Source, state: Advanced, asked: FetchPartition, result: PartitionData) -> None:
         """Put the records from an offset below the high watermark into the result, as far as they fit."""
         offset = asked.fetch_offset
         if offset < state.log_start:
             raise OffsetOutOfRangeError(f"offset {offset} is before the log's start {state.log_start}")
         # The first batch of a response is sent whatever its size; otherwise a large one could never be read (KIP-74).
-        limit = min(asked.partition_max_bytes, room)
+        request = self.call.request
+        limit = min(asked.partition_max_bytes, request.max_bytes - self.size, RESPONSE_MAX - self.size)
         if (limit <= 0 and self.size) or len(self.slices) == SLICES_MAX:
             return
-        committed = self.call.request.isolation_level == READ_COMMITTED
+        committed = request.isolation_level == READ_COMMITTED
         if self.size < FROM_MEMORY_MAX and not (committed and state.last_abort >= offset):
             end = state.last_stable if committed else state.high_watermark
             if records := source.tail.read(state.epoch, offset, end, limit):

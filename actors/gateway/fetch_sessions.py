@@ -80,6 +80,7 @@ class Session:
         "parts",
         "used_ms",
         "version",
+        "visit",
     )
 
     def __init__(self, number: int, by_id: bool, now_ms: int) -> None:
@@ -95,7 +96,8 @@ class Session:
         # The version of the metadata by which the sleeping partitions were judged.
         self.version: int = -1
         self.ended: bool = False
-        # Tells the fetch that is under way of a partition that has woken.
+        # The newest fetch, and what tells it of a partition that has woken.
+        self.visit: Visit | None = None
         self.on_due: Callable[[None], None] | None = None
 
     def wake(self, place: Place, /) -> None:
@@ -119,7 +121,7 @@ class Session:
 class Visit:
     """One fetch: ``topics`` are the partitions to read, and ``settle`` fits the response to the session, if any."""
 
-    __slots__ = ("_by_id", "_epoch", "_opens", "_session", "_sessions", "empty", "session_size", "topics")
+    __slots__ = ("_by_id", "_number", "_opens", "_session", "_sessions", "empty", "session_size", "topics")
 
     def __init__(
         self,
@@ -136,19 +138,23 @@ class Visit:
         self._opens = opens
         self._session = session
         self.session_size: int = len(session.parts) if session is not None else 0
-        self._epoch = session.epoch if session is not None else 0
+        self._number = session.number if session is not None else NONE
         # Whether the fetch has no partition at all.
         self.empty: bool = not topics and session is None
 
+    def overtaken(self) -> None:
+        """A newer request continues the session, so the client has given up the connection of this one."""
+        self._session = None
+
     def attend(self, on_due: Callable[[None], None] | None) -> None:
         """Call ``on_due`` whenever a partition of the session wakes; None ends that."""
-        if self._session is not None and self._session.epoch == self._epoch:
+        if self._session is not None:
             self._session.on_due = on_due
 
     def renew(self, version: int) -> None:
         """Bring ``topics`` up to date for an attempt. No partition sleeps past a ``version`` of the metadata, or -1."""
         session = self._session
-        if session is not None and session.epoch == self._epoch:
+        if session is not None:
             if version != session.version or version < 0:
                 session.wake_all()
                 session.version = version
@@ -157,7 +163,7 @@ class Visit:
     def sleeps(self, name: str, result: PartitionData, bed: Bed) -> bool:
         """Let this partition of a session sleep, if the client knows this result without records already."""
         session = self._session
-        if session is None or session.epoch != self._epoch or session.ended:
+        if session is None or session.ended:
             return False
         place = (name, result.partition_index)
         part = session.due[place]
@@ -176,14 +182,12 @@ class Visit:
             response.session_id = self._sessions.open(self._by_id, self._told(response), now_ms)
             return
         session = self._session
+        response.session_id = self._number
         if session is None:
+            if self._number:
+                response.responses, response.error_code = [], InvalidFetchSessionEpochError.code
             return
-        response.session_id = session.number
-        if session.epoch != self._epoch:
-            # A newer request has continued the session, so the client has given up the connection of this one.
-            response.responses, response.error_code = [], InvalidFetchSessionEpochError.code
-            return
-        due = session.due
+        due, told = session.due, []
         for topic, (name, _) in zip(response.responses, self.topics, strict=True):
             kept = []
             for result in topic.partitions:
@@ -195,8 +199,10 @@ class Visit:
                         # The next fetch reads the other partitions first.
                         del due[place]
                         due[place] = part
-            topic.partitions = kept
-        response.responses = [topic for topic in response.responses if topic.partitions]
+            if kept:
+                topic.partitions = kept
+                told.append(topic)
+        response.responses = told
 
     def _told(self, response: FetchResponse) -> dict[Place, Part]:
         parts: dict[Place, Part] = {}
@@ -274,7 +280,10 @@ class Sessions:
         session.epoch = session.epoch + 1 if session.epoch < HIGHEST else 1
         session.used_ms = now_ms
         self._sessions.move_to_end(session.number)
-        return Visit(self, [], by_id, session=session)
+        if session.visit is not None:
+            session.visit.overtaken()
+        session.visit = Visit(self, [], by_id, session=session)
+        return session.visit
 
     def _change(self, session: Session, request: FetchRequest) -> None:
         for topic in request.topics:
@@ -338,7 +347,7 @@ class Sessions:
         if session is not None:
             self.partitions -= len(session.parts)
             # A fetch that is under way goes on without sleeping partitions.
-            session.ended = True
+            session.ended, session.visit = True, None
             session.wake_all()
 
 

@@ -51,6 +51,9 @@ class Link:
         self.gateway = gateway
         self.key: Key = (topic_id, partition)
         self.epoch: int = -1
+        # The version of the image that last named this host as the leader, and the epoch that it named.
+        self.led_at: int = -1
+        self.led_epoch: int = -1
         self.lane: Lane | None = None
         self.source: Source = Source(self, view)
         self.held_batches: HeldBatches[Part] = HeldBatches()

@@ -291,6 +291,17 @@ class GatewayState:
             found = self.links[key] = Link(self, topic.topic_id, partition, view)
         return found
 
+    def led(self, topic: Topic, partition: int) -> Link | None:
+        """The link of a partition that this host leads by the image; None if ``leader_code`` has an error for it."""
+        link = self.links.get((topic.topic_id, partition))
+        if link is None or link.led_at != self.image.version:
+            state = self.image.partition(topic.topic_id, partition)
+            if state is None or state.leader != self.node:
+                return None
+            link = self.link(topic, partition)
+            link.led_at, link.led_epoch = self.image.version, state.leader_epoch
+        return link
+
     def partition_offline(self, topic_id: str, partition: int, cause: str, code: int) -> None:
         """Node has given this partition up; ``cause`` says why."""
         topic = self.image.topic_by_id(topic_id)

@@ -37,7 +37,8 @@ class Tail:
         if first < 0 or epoch != self.epoch or end > self.end or offset >= end:
             return b""
         found = self.batches[first:] if end == self.end else self.batches[first : bisect_left(bases, end)]
-        return b"".join(found) if sum(map(len, found)) <= min(limit, READ_MAX) else b""
+        size = sum(map(len, found))
+        return b"".join(found) if size <= limit and size <= READ_MAX else b""
 
     def drop(self, count: int) -> None:
         """Forget the oldest batches."""
