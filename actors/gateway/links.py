@@ -246,12 +246,13 @@ class Link:
         if lane is None:
             return  # it closed while an earlier batch was sent, and ``disconnected`` has dealt with all of them
         part = held.work
-        if held.acks and part.call.exchange.closed:
+        call = part.call
+        if held.acks and call.exchange.closed:
             self.held_batches.withdraw(held)
             part.failed(NotLeaderOrFollowerError("the client went away before a leader served"))
             return
-        from_zero = part.call.verification is not None and part.call.verification.from_zero
-        message = Append(epoch=epoch, acks=held.acks, timeout_ms=part.timeout_ms, from_zero=from_zero)
+        from_zero = call.verification is not None and call.verification.from_zero
+        message = Append(epoch=epoch, acks=held.acks, timeout_ms=call.timeout_ms, from_zero=from_zero)
         suspicion = self.gateway.suspicion
         # With acks=all a late answer may be due to followers, so the leader is probed before it is suspected to hang.
         # A leader on another host is watched by that host's Node.
@@ -262,15 +263,15 @@ class Link:
             self._on_append(held, lane, reply)
 
         # The lane sends from the request's frame, which must last until then even if the client disconnects.
-        frame = part.call.frame
+        frame = call.frame
         frame.retain()
-        timeout_s = part.timeout_ms / 1000 + SLACK_S
+        timeout_s = call.timeout_ms / 1000 + SLACK_S
         lane.call(message, (part.records,), on_reply=on_reply, timeout_s=timeout_s, on_sent=frame.release)
 
     def _on_append(self, held: Held[Part], lane: Lane, reply: Message | LaneError) -> None:
-        if isinstance(reply, LaneClosed) or lane is not (self.lane or (self._forward and self._forward.lane)):
+        if type(reply) is LaneClosed or lane is not (self.lane or (self._forward and self._forward.lane)):
             return  # the method that dealt with the lane's end has held or failed all its batches, in order
-        if isinstance(reply, RefusedError) and reply.code == NotLeaderOrFollowerError.code:
+        if type(reply) is RefusedError and reply.code == NotLeaderOrFollowerError.code:
             if not self.held_batches.not_leader(held, self.gateway.now_ms()):
                 held.work.failed(NotLeaderOrFollowerError(reply.reason))
             self.gateway.timers.holds(self, held.until_ms)

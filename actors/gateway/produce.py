@@ -21,7 +21,7 @@ from logeion.wire.apis import (
     ProduceResponse,
     TopicProduceResponse,
 )
-from logeion.wire.batch import claims_transaction
+from logeion.wire.batch import HEADER_SIZE, claims_transaction
 from logeion.wire.errors import (
     InvalidRecordError,
     InvalidRequiredAcksError,
@@ -43,7 +43,6 @@ from .lane_errors import PARTITION, as_kafka
 from .links import Link
 from .pace import paced
 from .requests import Deadline, told
-from .traffic import COUNT
 from .verification import Verification
 
 if TYPE_CHECKING:
@@ -59,9 +58,8 @@ IDS_SINCE = 13
 # or a disk, and as many again are sent.
 WINDOW, STUCK_S = 64, 0.1
 
-# Producer id, producer epoch and base sequence of a batch.
-_PRODUCER = struct.Struct(">qhi").unpack_from
-_PRODUCER_AT, _PRODUCER_END = 43, 57
+# The end of a batch's header: producer id, producer epoch, base sequence and the number of records.
+_HEADER_END = struct.Struct(">43xqhiI").unpack_from
 
 
 class Sender(msgspec.Struct, frozen=True, gc=False):
@@ -71,14 +69,6 @@ class Sender(msgspec.Struct, frozen=True, gc=False):
     sequence: int
 
 
-def _sender(topic: str, index: int, records: bytes | memoryview) -> Sender | None:
-    """The sender of this batch; None if it has no producer id or is too short to be a batch."""
-    if len(records) < _PRODUCER_END:
-        return None
-    producer, epoch, sequence = _PRODUCER(records, _PRODUCER_AT)
-    return Sender(((topic, index), producer, epoch), sequence) if producer >= 0 else None
-
-
 class Part(msgspec.Struct, eq=False):
     """One partition's batch, and its part of the response."""
 
@@ -86,7 +76,6 @@ class Part(msgspec.Struct, eq=False):
     link: Link
     records: bytes | memoryview
     response: PartitionProduceResponse
-    timeout_ms: int
     sender: Sender | None
     # The batch's records and bytes are counted at once: its bytes may be gone when the leader answers.
     count: int
@@ -119,14 +108,27 @@ class ProduceCall:
     ``remaining`` starts at 1, for the handler: otherwise a part that fails at once could end the request too early.
     """
 
-    __slots__ = ("acks", "exchange", "frame", "gateway", "progress", "remaining", "response", "verification")
+    __slots__ = (
+        "acks",
+        "exchange",
+        "frame",
+        "gateway",
+        "hold_ms",
+        "progress",
+        "remaining",
+        "response",
+        "timeout_ms",
+        "verification",
+    )
 
-    def __init__(self, gateway: GatewayState, exchange: Exchange, acks: int) -> None:
+    def __init__(self, gateway: GatewayState, exchange: Exchange, request: ProduceRequest) -> None:
         self.gateway: GatewayState = gateway
         self.exchange: Exchange = exchange
-        self.acks: int = acks
+        self.acks: int = request.acks
+        self.timeout_ms: int = max(request.timeout_ms, 0)
+        self.hold_ms: int = min(self.timeout_ms // 3, gateway.failover_wait_ms)
         self.frame: Frame = exchange.frame
-        if not acks:
+        if not request.acks:
             # Such a client may close its connection at once, and its batches are appended all the same.
             self.frame.retain()
         self.remaining: int = 1
@@ -135,6 +137,34 @@ class ProduceCall:
         self.response: ProduceResponse = ProduceResponse(responses=[])
         # None for a request without a transactional id.
         self.verification: Verification | None = None
+
+    def pass_on(
+        self,
+        topic: Topic,
+        records: bytes | memoryview,
+        count: int,
+        sender: Sender | None,
+        response: PartitionProduceResponse,
+    ) -> KafkaError | None:
+        """Give this batch to its partition's link, or return the reason why not."""
+        gateway, index = self.gateway, response.index
+        link = gateway.led(topic, index)
+        if link is None:
+            return for_code(gateway.leader_code(topic.topic_id, index))(f"partition {topic.name}-{index}")
+        if not records:
+            return InvalidRecordError("no record batch: a Produce carries exactly one for each partition")
+        if sender is not None:
+            if gateway.refusals.behind(sender.producer, sender.sequence):
+                return NotLeaderOrFollowerError("a batch before this one was refused: send that one first")
+            if claims_transaction(records):
+                if self.verification is None:
+                    return TransactionalIdAuthorizationFailedError("a transactional batch needs a transactional id")
+                if sender.sequence == 0:
+                    self.verification.expect(sender.producer[1:], (topic.name, index))
+        self.remaining += 1
+        part = Part(self, link, records, response, sender, count, len(records))
+        link.submit(Held(part, sender is not None, self.acks, self.hold_ms))
+        return None
 
     def part_done(self) -> None:
         self.remaining -= 1
@@ -176,25 +206,27 @@ class ProduceCall:
             tell_leader(self.gateway, self.exchange.connection.local, partition, response, self.response)
 
 
-def _objection(gateway: GatewayState, topic: Topic | None, by_id: bool, index: int, acks: int) -> KafkaError | None:
-    """The error if nothing can be appended to this partition through this gateway; None if it can."""
-    if acks not in (-1, 0, 1):
-        return InvalidRequiredAcksError(f"acks must be -1 (all), 0 or 1, not {acks}")
+def _objection(call: ProduceCall, name: str, topic: Topic | None, by_id: bool) -> KafkaError | None:
+    """The error for all batches of a topic; None if they may be appended."""
+    access = call.gateway.access
+    if access is not None and (topic is not None or not by_id):
+        denial = access.denial(call.exchange.connection, WRITE, TOPIC, name if topic is None else topic.name)
+        if denial is not None:
+            return denial
+    if call.acks not in (-1, 0, 1):
+        return InvalidRequiredAcksError(f"acks must be -1 (all), 0 or 1, not {call.acks}")
     if topic is None:
         return (
             UnknownTopicIdError("no topic has this id")
             if by_id
             else UnknownTopicOrPartitionError("there is no such topic")
         )
-    if topic.internal:
-        return InvalidTopicError(f"{topic.name} is internal: clients may not write to it")
-    code = gateway.leader_code(topic.topic_id, index)
-    return for_code(code)(f"partition {topic.name}-{index}") if code else None
+    return InvalidTopicError(f"{topic.name} is internal: clients may not write to it") if topic.internal else None
 
 
 def produce(gateway: GatewayState, exchange: Exchange, request: ProduceRequest) -> None:
     """Handler of a small Produce."""
-    call = ProduceCall(gateway, exchange, request.acks)
+    call = ProduceCall(gateway, exchange, request)
     for _ in _submit(call, request):
         pass
     call.part_done()
@@ -205,7 +237,7 @@ async def produce_in_steps(gateway: GatewayState, exchange: Exchange, request: P
 
     A request that is too slow for its time-out sends more batches at once.
     """
-    call = ProduceCall(gateway, exchange, request.acks)
+    call = ProduceCall(gateway, exchange, request)
     progress = call.progress = asyncio.Event()
     window, due = WINDOW, gateway.loop.time()
     try:
@@ -227,21 +259,17 @@ async def produce_in_steps(gateway: GatewayState, exchange: Exchange, request: P
 def _submit(call: ProduceCall, request: ProduceRequest) -> Iterator[None]:
     """Send each batch to its leader, or refuse it. Yields before each topic and each batch."""
     gateway, exchange = call.gateway, call.exchange
-    acks, timeout_ms = request.acks, max(request.timeout_ms, 0)
-    hold_ms = min(timeout_ms // 3, gateway.failover_wait_ms)
     if request.transactional_id:
         call.verification = Verification(gateway, request.transactional_id, exchange.header.api_version)
     by_id = exchange.header.api_version >= IDS_SINCE
-    access, id_denial = gateway.access, None
-    if access is not None and request.transactional_id is not None:
-        id_denial = access.denial(exchange.connection, WRITE, TRANSACTIONAL_ID, request.transactional_id)
+    id_denial = None
+    if gateway.access is not None and request.transactional_id is not None:
+        id_denial = gateway.access.denial(exchange.connection, WRITE, TRANSACTIONAL_ID, request.transactional_id)
     for asked in request.topic_data:
         yield
-        image = gateway.image
-        topic = image.topic_by_id(asked.topic_id) if by_id else image.topic(asked.name)
-        denial = id_denial
-        if access is not None and denial is None and (topic is not None or not by_id):
-            denial = access.denial(exchange.connection, WRITE, TOPIC, asked.name if topic is None else topic.name)
+        name = asked.topic_id if by_id else asked.name
+        topic = gateway.image.topics.get(name) if by_id else gateway.image.topic(name)
+        objection = id_denial or _objection(call, name, topic, by_id)
         responses: list[PartitionProduceResponse] = []
         call.response.responses.append(
             TopicProduceResponse(name=asked.name, topic_id=asked.topic_id, partition_responses=responses)
@@ -250,25 +278,13 @@ def _submit(call: ProduceCall, request: ProduceRequest) -> Iterator[None]:
             yield
             response = PartitionProduceResponse(index=data.index)
             responses.append(response)
-            records = data.records
-            error = denial or _objection(gateway, topic, by_id, data.index, acks)
-            if error is None and not records:
-                error = InvalidRecordError("no record batch: a Produce carries exactly one for each partition")
-            sender = _sender(asked.topic_id if by_id else asked.name, data.index, records) if records else None
-            if error is None and sender is not None and gateway.refusals.behind(sender.producer, sender.sequence):
-                error = NotLeaderOrFollowerError("a batch before this one was refused: send that one first")
-            if error is not None or topic is None or not records:
-                assert error is not None
+            records, sender, count = data.records or b"", None, 0
+            if len(records) >= HEADER_SIZE:
+                producer, epoch, sequence, count = _HEADER_END(records)
+                if producer >= 0:
+                    sender = Sender(((name, data.index), producer, epoch), sequence)
+            error = objection
+            if error is None and topic is not None:
+                error = call.pass_on(topic, records, count, sender, response)
+            if error is not None:
                 call.refused(topic, response, error, sender)
-                continue
-            if sender is not None and claims_transaction(records):
-                if call.verification is None:
-                    error = TransactionalIdAuthorizationFailedError("a transactional batch needs a transactional id")
-                    call.refused(topic, response, error, sender)
-                    continue
-                if sender.sequence == 0:
-                    call.verification.expect(sender.producer[1:], (topic.name, data.index))
-            link = gateway.link(topic, data.index)
-            part = Part(call, link, records, response, timeout_ms, sender, int.from_bytes(records[COUNT]), len(records))
-            call.remaining += 1
-            link.submit(Held(part, sender is not None, acks, hold_ms))

@@ -7,7 +7,6 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from logeion.wire.apis import PartitionData
-from logeion.wire.batch import HEADER_SIZE
 
 from ..messages import DescribeLogs, LogsDescribed, Traffic
 from ..runtime.usage import usage
@@ -15,9 +14,6 @@ from ..runtime.usage import usage
 if TYPE_CHECKING:
     from .connection import Connection
     from .state import GatewayState
-
-# Where a batch's header has the number of its records.
-COUNT = slice(HEADER_SIZE - 4, HEADER_SIZE)
 
 
 def count_fetch(traffic: Traffic, results: list[PartitionData]) -> None:

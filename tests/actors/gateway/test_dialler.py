@@ -291,13 +291,13 @@ class Part:
     """A batch whose answers the test reads."""
 
     records, count = b"a batch", 1
-    timeout_ms = 5_000
     sender = None
 
     def __init__(self) -> None:
         self.answers: list[object] = []
         frame = SimpleNamespace(retain=lambda: None, release=lambda: None)
-        self.call = SimpleNamespace(exchange=SimpleNamespace(closed=False), frame=frame, verification=None)
+        exchange = SimpleNamespace(closed=False)
+        self.call = SimpleNamespace(exchange=exchange, frame=frame, timeout_ms=5_000, verification=None)
         self.replied = self.failed = self.answers.append
 
 
