@@ -36,9 +36,9 @@ class NextBundle:
             if len(payload) > 1:
                 return False
             (piece,) = payload
-            if isinstance(piece, FileRange) or (size := len(piece)) > PART_MAX:
+            if (size := len(piece)) > PART_MAX or type(piece) is FileRange:
                 return False
-            self.payload += piece
+            self.payload += piece  # type: ignore[arg-type]  # not a FileRange
         self.parts.append((number, message, size))
         return True
 

@@ -87,25 +87,24 @@ class Calls:
         while number in calls:
             number = number % OWN_REQUEST_MAX + 1
         self._number = number
-        size, now = sum(map(len, payload)), lane.loop.time()
-        deadline = now + timeout_s
-        if deadline < self._look_at:
-            self._arm(min(deadline, now + FIRST_LOOK_S))
-        if not queue and self._fits(size) and self._carrier.bundle(self._at, number, message, payload):
-            calls[number] = _Call(on_reply, size, deadline, True)
-            self._flight += size
-            self._requests += 1
+        now = lane.loop.time()
+        call = _Call(on_reply, sum(map(len, payload)), now + timeout_s)
+        if call.deadline < self._look_at:
+            self._arm(min(call.deadline, now + FIRST_LOOK_S))
+        if not queue and self._fits(call.size) and self._carrier.bundle(self._at, number, message, payload):
+            calls[number] = call
+            self._count(call)
             if on_sent is not None:
                 on_sent()
             return number
-        buffers, size = pack(self._at << LANE_SHIFT | number, message, payload)
-        if size > HEADER_MAX and (refusal := too_large(buffers)):
+        buffers, call.size = pack(self._at << LANE_SHIFT | number, message, payload)
+        if call.size > HEADER_MAX and (refusal := too_large(buffers)):
             if on_sent is not None:
                 on_sent()
             lane.loop.call_soon(on_reply, RefusedError(refusal.code, refusal.reason))
             return 0
-        call = calls[number] = _Call(on_reply, size, deadline)
-        if not queue and self._fits(size):
+        calls[number] = call
+        if not queue and self._fits(call.size):
             self._send(call, buffers, on_sent)
             return number
         if queue is None:
@@ -123,7 +122,7 @@ class Calls:
         call = self._pop(number)
         if call is None:
             return
-        if isinstance(message, Refused):
+        if type(message) is Refused:
             call.on_reply(RefusedError(message.code, message.reason, message.leader_epoch, message.records))
         else:
             call.on_reply(message)
@@ -145,10 +144,14 @@ class Calls:
             return False
         return self._flight == 0 or self._flight + size <= BYTES_MAX
 
-    def _send(self, call: _Call, buffers: list[Buffer], on_sent: OnSent | None) -> None:
+    def _count(self, call: _Call) -> None:
+        """This request is in flight from now on."""
         call.sent = True
         self._flight += call.size
         self._requests += 1
+
+    def _send(self, call: _Call, buffers: list[Buffer], on_sent: OnSent | None) -> None:
+        self._count(call)
         self._carrier.send(self._at, buffers, call.size, on_sent)
 
     def _pop(self, number: int) -> _Call | None:

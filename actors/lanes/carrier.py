@@ -245,10 +245,11 @@ class Carrier:
             return
         at, alone = 0, frame.alone and len(bundle.parts) == 1
         ends = {part[0] & LANE_MAX: part for part in bundle.parts if part[2]} if payload else {}
+        empty = Frame(payload[:0], None, alone)
         for part in bundle.parts:
             number, message, size = part
             if (lane := self._lanes.get(number & LANE_MAX)) is not None:
-                piece = Frame(payload[at : at + size], None, alone, ends.get(number & LANE_MAX) is part)
+                piece = Frame(payload[at : at + size], None, alone, ends[number & LANE_MAX] is part) if size else empty
                 lane.heard(number & ANSWER | number >> LANE_SHIFT & LANE_MAX, message, piece)
             at += size
 
