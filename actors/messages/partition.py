@@ -15,8 +15,7 @@ def leader_socket(topic_id: str, partition: int) -> str:
 class Append(Message, frozen=True, kw_only=True):
     """Gateway to Partition: append the payload, one record batch, in this epoch; ``acks`` is -1, 0 or 1.
 
-    ``verified``: the Gateway has already checked the batch's header, length and CRC. A ``writer`` is refused unless its
-    ``incarnation`` is the one that last sent ``OpenWriter``.
+    A ``writer`` is refused unless its ``incarnation`` is the one that last sent ``OpenWriter``.
 
     ``enlisted_at`` is an offset that the log had reached before the TransactionCoordinator confirmed this partition. A
     batch opens a transaction only if its producer has no marker from that offset on (KIP-890). ``from_zero``: each
@@ -26,7 +25,6 @@ class Append(Message, frozen=True, kw_only=True):
     epoch: int
     acks: int
     timeout_ms: int
-    verified: bool = False
     writer: str = ""
     incarnation: int = 0
     enlisted_at: int = -1

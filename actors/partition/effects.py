@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Hashable
+from typing import final
 
 import msgspec
 
@@ -38,22 +39,26 @@ class Written(msgspec.Struct, frozen=True, gc=False):
     differs: bool = False
 
 
+@final
 class Write(msgspec.Struct, frozen=True):
     """Append these batches, in this order, with one write; then call ``written`` with one result for each."""
 
     batches: list[Mail]
 
 
+@final
 class Sync(msgspec.Struct, frozen=True, gc=False):
     """Make all that is written durable, then call ``synced``; no other sync is asked for until then."""
 
 
+@final
 class Commit(msgspec.Struct, frozen=True, gc=False):
     """Record this new high watermark."""
 
     high_watermark: int
 
 
+@final
 class Answer(msgspec.Struct, frozen=True):
     """Reply to this ticket."""
 
@@ -74,6 +79,7 @@ class Notify(msgspec.Struct, frozen=True):
     ticket: Ticket
 
 
+@final
 class SendLog(msgspec.Struct, frozen=True):
     """Send ``message`` to a follower, with whole batches of the log from ``offset`` on.
 

@@ -7,18 +7,17 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable
-from typing import cast
 
 from logeion.log.admission import inspect, needs_inspection
 from logeion.log.log import Log
 from logeion.log.steps import Steps
-from logeion.wire.batch import read_header
-from logeion.wire.errors import CorruptMessageError, KafkaError, NotEnoughReplicasError, StorageError
+from logeion.wire.batch import BatchHeader
+from logeion.wire.errors import KafkaError, NotEnoughReplicasError, StorageError
 
 from ..runtime.pacer import Line
 from ..runtime.system import System
 from .effects import Mail
-from .writer import Batch, checked
+from .writer import Batch
 
 # The most batches and bytes of producers that wait. A Gateway sends less, unless its requests time out.
 WAITING_MAX, BYTES_MAX = 10_000, 128 * 1024 * 1024
@@ -28,7 +27,11 @@ class Inspections:
     """Gives one leader's batches to ``accept``, in order. Most batches need no inspection, and pass at once."""
 
     def __init__(
-        self, log: Log, system: System, accept: Callable[[Mail], None], refuse: Callable[[Mail, KafkaError], None]
+        self,
+        log: Log,
+        system: System,
+        accept: Callable[[Mail, Batch], None],
+        refuse: Callable[[Mail, KafkaError], None],
     ) -> None:
         self._log = log
         self._system = system
@@ -37,21 +40,23 @@ class Inspections:
         self._line: Line | None = None
         self._bytes = 0
 
-    def take(self, mail: Mail, view: memoryview) -> None:
+    def take(self, mail: Mail, batch: Batch) -> None:
         """Take a batch that has just come."""
-        if self._log.resting:
+        log, header = self._log, batch.header
+        if log.resting:
             self._wake()
-        line = self._line
-        if (line is None or not line.jobs) and not self._is_needed(view):
-            self._accept(mail)
+        # The writer refuses a batch that has failed its check.
+        needed = isinstance(header, BatchHeader) and needs_inspection(header, log.config, self._system.now_ms())
+        if not needed and (self._line is None or not self._line.jobs):
+            self._accept(mail, batch)
             return
         line = self._made_line()
         if not mail.writer and (line.jobs >= WAITING_MAX or self._bytes >= BYTES_MAX):
             # With this code producers send the batch again.
             self._refuse(mail, NotEnoughReplicasError("too many batches wait for the check of their records"))
         else:
-            self._bytes += len(view)
-            line.add(self._inspect(mail, view))
+            self._bytes += len(batch.frame.view)
+            line.add(self._inspect(mail, batch))
 
     def then(self, call: Callable[[], None]) -> None:
         """Make this call once all earlier batches are accepted."""
@@ -83,20 +88,14 @@ class Inspections:
         with contextlib.suppress(StorageError):
             self._log.check_usable()
 
-    def _is_needed(self, view: memoryview) -> bool:
+    def _inspect(self, mail: Mail, batch: Batch) -> Steps[None]:
+        view = batch.frame.view
         try:
-            return needs_inspection(read_header(view), self._log.config, self._system.now_ms())
-        except CorruptMessageError:
-            return False  # the writer refuses the batch
-
-    def _inspect(self, mail: Mail, view: memoryview) -> Steps[None]:
-        batch, config = cast(Batch, mail.batch), self._log.config
-        try:
-            header = checked(mail, view, config.max_message_bytes)
-            batch.inspected = yield from inspect(view, header, config, self._system.now_ms())
+            if isinstance(batch.header, BatchHeader):
+                batch.inspected = yield from inspect(view, batch.header, self._log.config, self._system.now_ms())
         except KafkaError as error:
             # The traceback and the cause would keep the decompressed records in memory.
             error.__cause__ = error.__context__ = None
             batch.inspected = error.with_traceback(None)
         self._bytes -= len(view)
-        self._accept(mail)
+        self._accept(mail, batch)

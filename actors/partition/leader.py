@@ -7,7 +7,7 @@ import logging
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from functools import cached_property, partial
 from pathlib import Path
-from typing import cast
+from typing import assert_never
 
 from msgspec.structs import replace
 
@@ -87,7 +87,7 @@ from .inspections import Inspections
 from .machine import ACKS_ALL, Machine
 from .publisher import Publisher
 from .verification import Mailbox, Verification
-from .writer import Batch, Writer, as_kafka
+from .writer import Batch, Writer, as_kafka, checked
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -229,9 +229,10 @@ class LeaderService:
         if type(message) is Append:
             frame.retain()
             deadline = self.loop.time() + message.timeout_ms / 1000
-            batch = Batch(frame, message.enlisted_at, message.from_zero)
+            header = checked(frame.view, self.log.config.max_message_bytes, message.writer)
+            batch = Batch(frame, header, message.enlisted_at, message.from_zero)
             mail = Mail(ticket, message.epoch, message.acks, deadline, batch, message.writer, message.incarnation)
-            self._inspections.take(mail, frame.view)
+            self._inspections.take(mail, batch)
         elif type(message) is Persisted:
             self._run(self.machine.persisted(lane, message, self.loop.time()))
         elif type(message) is FetchLog:
@@ -271,8 +272,8 @@ class LeaderService:
         if isinstance(error, StorageError) and not is_full(error):
             self._fatal(error)
 
-    def _accept(self, mail: Mail) -> None:
-        frame = cast(Batch, mail.batch).frame
+    def _accept(self, mail: Mail, batch: Batch) -> None:
+        frame = batch.frame
         if claims_transaction(frame.view) and self.machine.check_epoch(mail.epoch) is None:
             self._verifying().take_batch(mail)
         elif frame.last and not mail.writer:
@@ -484,7 +485,7 @@ class LeaderService:
             else:
                 self._carry_out_rare(effect)
 
-    def _carry_out_rare(self, effect: Effect) -> None:
+    def _carry_out_rare(self, effect: Notify | Refuse | Tell | Drop | ProposeIsr | GiveUp | Resigned) -> None:
         match effect:
             case Notify():
                 _reply(effect.ticket, self._state())
@@ -502,7 +503,7 @@ class LeaderService:
             case Resigned():
                 log.info("%s resigns: epoch %d is over", self.name, self.machine.epoch)
             case _:
-                raise AssertionError(f"a leader has no effect {effect}")
+                assert_never(effect)
 
     def _write(self, mail: list[Mail]) -> None:
         settled, broken = self.writer.write(mail, self._now_ms())
@@ -563,8 +564,8 @@ class LeaderService:
 
 def _reply(ticket: Ticket, message: Message) -> None:
     """Answer the request of this ticket, which is a lane and the request's number."""
-    lane, request = cast("tuple[Lane, int]", ticket)
-    lane.reply(request, message)
+    asked: tuple[Lane, int] = ticket  # type: ignore[assignment]  # the machine has only handed it back
+    asked[0].reply(asked[1], message)
 
 
 def _lane(lane: Hashable) -> Lane:

@@ -37,6 +37,8 @@ class Batch(msgspec.Struct):
     """One received batch: its frame is given back once it is written or refused. See ``Append``."""
 
     frame: Frame
+    # What ``checked`` has found.
+    header: BatchHeader | KafkaError
     enlisted_at: int = -1
     from_zero: bool = False
     # The result of its inspection; None if the batch needed none.
@@ -115,17 +117,19 @@ class Writer:
     def write(self, mail: Sequence[Mail], now_ms: int) -> tuple[list[Written | KafkaError], StorageError | None]:
         """Append these batches. Returns what became of each, and the error after which this replica must end."""
         log = self._log
-        limit = log.config.max_message_bytes
+        # None stands for a batch that goes to the log.
         results: list[Written | KafkaError | None] = []
         batches: list[tuple[Data, BatchHeader]] = []
         view: Data
         room = self._room.glance().for_producers
         for item in mail:
-            batch, inspected = item.batch, None
+            batch = item.batch
             try:
                 if type(batch) is Batch:
-                    view = batch.frame.view
-                    header = checked(item, view, limit)
+                    view, header = batch.frame.view, batch.header
+                    if not isinstance(header, BatchHeader):
+                        results.append(header)
+                        continue
                     if room <= 0:
                         self._check_room(item, header)
                     room -= len(view)
@@ -133,10 +137,11 @@ class Writer:
                         self._check_order(header)
                     if header.attributes & TRANSACTIONAL:
                         self._check_transactional(header, batch)
-                    if isinstance(batch.inspected, KafkaError):
-                        results.append(batch.inspected)
+                    inspected = batch.inspected or Inspected(view, header)
+                    if not isinstance(inspected, Inspected):
+                        results.append(inspected)
                         continue
-                    inspected = batch.inspected
+                    batches.append(inspected)
                 else:
                     assert isinstance(batch, WriteMarker)
                     original = self.transactions.check_marker(batch)
@@ -144,36 +149,35 @@ class Writer:
                         results.append(Written(original, original))
                         continue
                     view, header = _control_batch(batch, now_ms)
+                    batches.append((view, header))
             except KafkaError as error:
                 results.append(error)
                 continue
             results.append(None)
-            batches.append(inspected or (view, header))
             self._new_batches += 1
             self._new_bytes += len(view)
-        infos = iter(log.append_many(batches, epoch=self._epoch, now_ms=now_ms)) if batches else iter(())
+        infos = iter(log.append_many(batches, epoch=self._epoch, now_ms=now_ms) if batches else ())
         broken: StorageError | None = None
         settled: list[Written | KafkaError] = []
-        for item, result in zip(mail, results, strict=True):
+        for at, item in enumerate(mail):
+            batch, result = item.batch, results[at]
             if result is None:
                 info = next(infos)
                 if isinstance(info, AppendInfo):
-                    was_inspected = type(item.batch) is Batch and item.batch.inspected is not None
-                    differs = info.duplicate or info.changed or was_inspected
-                    settled.append(Written(info.first_offset, info.last_offset, info.append_time_ms, differs))
-                    if type(item.batch) is WriteMarker:
-                        self.transactions.note_marker(item.batch, info.first_offset)
-                    continue
-                if isinstance(info, StorageError) and (log.failed is not None or not is_full(info)):
-                    broken = info
-                elif isinstance(info, StorageError):
-                    self._remember(item)
-                    self._on_full()
-                result = as_kafka(info)
+                    differs = info.duplicate or info.changed or (type(batch) is Batch and batch.inspected is not None)
+                    result = Written(info.first_offset, info.last_offset, info.append_time_ms, differs)
+                    if type(batch) is WriteMarker:
+                        self.transactions.note_marker(batch, info.first_offset)
+                else:
+                    if isinstance(info, StorageError) and (log.failed is not None or not is_full(info)):
+                        broken = info
+                    elif isinstance(info, StorageError):
+                        self._remember(item)
+                        self._on_full()
+                    result = as_kafka(info)
             settled.append(result)
-        for item in mail:
-            if type(item.batch) is Batch:
-                item.batch.frame.release()
+            if type(batch) is Batch:
+                batch.frame.release()
         return settled, broken
 
     def _check_transactional(self, header: BatchHeader, batch: Batch) -> None:
@@ -182,12 +186,13 @@ class Writer:
             raise error
 
 
-def checked(mail: Mail, view: memoryview, limit: int) -> BatchHeader:
-    """``check_produced`` for this mail's batch. A group writes a transaction's offsets without a sequence."""
-    if not mail.writer:
-        return check_produced(view, limit)
-    header = check_produced(view, limit, sequenced=False)
-    return msgspec.structs.replace(header, base_sequence=-1) if header.is_transactional else header
+def checked(view: memoryview, limit: int, writer: str) -> BatchHeader | KafkaError:
+    """What ``check_produced`` returns or raises. A group writes a transaction's offsets without a sequence."""
+    try:
+        header = check_produced(view, limit, sequenced=not writer)
+    except KafkaError as error:
+        return error.with_traceback(None)
+    return msgspec.structs.replace(header, base_sequence=-1) if writer and header.is_transactional else header
 
 
 def _control_batch(marker: WriteMarker, now_ms: int) -> tuple[bytes, BatchHeader]:

@@ -156,7 +156,7 @@ def iter_headers(view: Bytes, at: int = 0) -> Iterator[tuple[int, BatchHeader]]:
 
 def verify_crc(view: Bytes, header: BatchHeader, at: int = 0) -> None:
     """Check a batch's CRC. Raises CorruptMessageError if it is wrong or the batch is incomplete."""
-    size = header.size
+    size = LENGTH_OVERHEAD + header.length
     if len(view) - at < size:
         raise CorruptMessageError(f"batch cut short: {len(view) - at} of {size} bytes")
     crc = _crc32c(memoryview(view)[at + CRC_FROM : at + size])
@@ -180,7 +180,7 @@ def check_produced(view: Bytes, max_size: int, *, sequenced: bool = True) -> Bat
     if size == 0:
         raise InvalidRecordError("no record batch: a Produce has exactly one batch for each partition")
     header = read_header(view)
-    claimed = header.size
+    claimed = LENGTH_OVERHEAD + header.length
     if claimed > max_size:
         raise MessageTooLargeError(f"batch of {claimed} bytes; the topic takes at most {max_size} (max.message.bytes)")
     if claimed > size:
