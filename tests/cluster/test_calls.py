@@ -11,7 +11,7 @@ from bench.ordinary_counts import count, of_product, python_calls
 
 # For a batch that is written once and read by two groups. With flush=os, because how many batches share a sync depends
 # on the disk.
-CEILINGS = {"gateway": 310, "worker": 124}
+CEILINGS = {"gateway": 252, "worker": 117}
 
 
 def test_a_small_batch_takes_no_more_python_calls_than_its_ceiling(tmp_path: Path) -> None:
