@@ -207,6 +207,7 @@ class Connection:
             on_frame=self._on_frame,
             on_closed=self._lost,
             on_drained=self._proceed,
+            on_last=self._last,
             trusted=False,
         )
 
@@ -236,6 +237,12 @@ class Connection:
         """End the connection now, for a reason that the operator should see."""
         self.complaint = complaint
         self.close(complaint)
+
+    def _last(self) -> None:
+        """The client has sent all. The end of this turn would come too late for the responses that are ready, and for
+        a Produce with acks=0 behind them."""
+        self.send()
+        self._write_responses()
 
     def _lost(self, reason: str) -> None:
         self.closed = True

@@ -62,7 +62,8 @@ class FrameStream:
 
     All callbacks come from the loop and may close the stream; their exceptions are not caught here. ``on_frame(frame)``
     for each frame; ``on_closed(reason)`` once, never from within ``write``; ``on_drained()`` when what waits to leave
-    has fallen below ``low_water`` after it was above ``high_water`` (see ``congested``).
+    has fallen below ``low_water`` after it was above ``high_water`` (see ``congested``); ``on_last()`` when no
+    further frame will come, while the stream can still write.
     """
 
     # Whether ``write`` may give its buffers straight to the socket.
@@ -78,6 +79,7 @@ class FrameStream:
         on_frame: Callable[[Frame], None],
         on_closed: Callable[[str], None],
         on_drained: Callable[[], None] | None = None,
+        on_last: Callable[[], None] | None = None,
         trusted: bool = True,
         first_bytes: int = FIRST_BYTES,
         high_water: int = 8 * 1024 * 1024,
@@ -97,6 +99,7 @@ class FrameStream:
         self._on_frame = on_frame
         self._on_closed = on_closed
         self._on_drained = on_drained
+        self._on_last = on_last
         self._high, self._low = high_water, low_water
         self._first_bytes = max(first_bytes, header_size)
         # The unfinished frame: its buffer, what of it has arrived, its size (or the prefix's, while that is unknown).
@@ -179,7 +182,7 @@ class FrameStream:
                 self.close(f"{error.strerror or error}")
                 return
             if count == 0:
-                self.close("the peer closed the connection")
+                self._end("the peer closed the connection")
                 return
             budget -= count
             try:
@@ -191,11 +194,16 @@ class FrameStream:
                     self._have += count
                     self._grown(part)
             except FrameError as error:
-                self.close(str(error))
+                self._end(str(error))
                 return
             if count < len(room) or self.frames - frames > (TURN_FRAMES if self.trusted else 0):
                 break
         self.last_read = self.loop.time()
+
+    def _end(self, reason: str) -> None:
+        if self._on_last is not None:
+            self._on_last()
+        self.close(reason)
 
     def _split(self, data: memoryview) -> None:
         """Hand over the whole frames in ``data`` (scratch) and keep the beginning of the next frame."""

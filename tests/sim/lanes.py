@@ -205,6 +205,7 @@ class SimStream:
         on_frame: Callable[[Frame], None],
         on_closed: Callable[[str], None],
         on_drained: Callable[[], None],
+        on_last: Callable[[], None],
         trusted: bool,
     ) -> None:
         self.frames = 0
@@ -262,8 +263,10 @@ class SimStream:
                 self._loop.call_soon(self.close, str(error))
                 return
             self._out.popleft()
-            if data:
-                self._port.tell(BYTES, data)
+            while data:
+                size = 4 + int.from_bytes(data[:4])
+                self._port.tell(BYTES, data[:size])
+                data = data[size:]
             if on_sent is not None:
                 on_sent()
 

@@ -1,0 +1,33 @@
+"""A client's connection over a real socket."""
+
+import asyncio
+import socket
+import struct
+
+from logeion.actors.config import Config
+from logeion.actors.gateway.connection import Connection
+from logeion.actors.gateway.state import GatewayState
+
+PRODUCE, API_VERSIONS = 0, 18
+
+
+def request(key, version, correlation, body=b""):
+    frame = struct.pack(">hhih", key, version, correlation, 0) + body
+    return len(frame).to_bytes(4) + frame
+
+
+def test_requests_that_the_end_of_the_client_follows_at_once_are_started_and_answered(tmp_path):
+    async def serve(ours, peer):
+        gateway = GatewayState(node=1, config=Config(), data_dir=tmp_path, loop=asyncio.get_running_loop())
+        closed = asyncio.Event()
+        Connection(gateway, ours, peer, lambda _: closed.set())
+        await asyncio.wait_for(closed.wait(), 30)
+        gateway.close()
+
+    with socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(server.getsockname()) as client:
+        # The Produce has no topics. It waits for the answer to the request before it.
+        client.sendall(request(API_VERSIONS, 0, 1) + request(PRODUCE, 3, 2, struct.pack(">hhii", -1, 1, 1000, 0)))
+        client.shutdown(socket.SHUT_WR)
+        asyncio.run(serve(*server.accept()))
+        with client.makefile("rb") as answers:
+            assert [answers.read(int.from_bytes(answers.read(4)))[:4] for _ in range(2)] == [b"\0\0\0\1", b"\0\0\0\2"]
