@@ -393,11 +393,7 @@ class Log:
 
     def void_entries(self) -> None:
         """Make sure that no start applies an entry of this log again, before it is cut. Raises ``StorageError``."""
-        try:
-            self.links.void()
-        except StorageError as error:
-            self.note_sync_failed(error)
-            raise
+        self.links.void()
         self.durability.stored_end = self.synced_end
 
     def sync(self) -> int:

@@ -109,12 +109,15 @@ def _apply_journal(
         store.replace(names.FAILED, checkpoints.encode_json(marker), durable=True)
         store.sync_names()
     redo.tell_end(store, applied)
-    if not replicated and failure is None:
+    if not replicated:
         # Recovery would take a hole for a torn write, and cut off the acknowledged records behind it.
         survey = Survey(store, config)
-        for found in survey.walk(survey.recovery_point):
-            if isinstance(found, Hole) and found.start < applied.end:
-                raise DamageError(store.path(str(found)), store.directory)
+        holes = (one for one in survey.walk(survey.recovery_point) if isinstance(one, Hole) and one.start < applied.end)
+        if (hole := next(holes, None)) is not None:
+            if failure is None:
+                raise DamageError(store.path(str(hole)), store.directory)
+            # An operator has asked for a cut, but could not know of this one. The journal has the records behind it.
+            store.keep([link.name for link in links], store.directory + names.CUT)
     redo.remove(store, links)
     return []
 
@@ -131,7 +134,9 @@ def _settle(log: Log, log_start: int, failure: checkpoints.Failure | None) -> No
     if log_start > log.end_offset:
         truncation.reset(log, log_start)
     if failure is not None:
-        if failure.synced_end < log.end_offset:
+        # A power cut may have torn the marker. All that a start then finds has come from the device.
+        torn = not failure.boot_id and log.after_host_crash
+        if failure.synced_end < log.end_offset and not torn:
             truncation.truncate(log, max(failure.synced_end, log.start_offset))
         log.sync()
         store.unlink(names.FAILED)

@@ -376,6 +376,29 @@ def test_accept_cut_keeps_what_the_journal_has_if_the_first_sync_after_a_move_fa
     assert reopen(world.disk, one, accept_cut=True).end_offset == JOINED + 5
 
 
+def test_accept_cut_keeps_the_journal_aside_if_a_damaged_entry_costs_the_records_behind_it(world):
+    (one,) = joined(world, 1)
+    for value in (b"damaged", b"behind"):
+        produce(world, [one], value)
+    world.disk.fail("sync", ".journal", errno.EIO)
+    produce(world, [one])
+    world.disk.crash_host("lost", "kept")
+    flip(world.disk, b"damaged")
+    assert reopen(world.disk, one, accept_cut=True).end_offset == JOINED
+    (kept,) = links(world.disk)
+    assert kept.startswith(one.directory + names.CUT) and b"behind" in world.disk.names[kept].data
+
+
+def test_accept_cut_keeps_all_that_the_device_has_if_a_power_cut_has_torn_the_marker(world):
+    (one,) = joined(world, 1)
+    produce(world, [one])
+    produce(world, [one], b"L" * ENTRY_BYTES, times=2)
+    world.disk.fail("sync", ".log", errno.EIO)
+    produce(world, [one], b"L" * ENTRY_BYTES)
+    world.disk.crash_host("lost", "kept")
+    assert reopen(world.disk, one, accept_cut=True).end_offset == JOINED + 3
+
+
 def test_a_turn_takes_no_more_than_the_journal_has_room_for(world):
     world.disk.capacity = 40 << 20
     served = joined(world, 40)
