@@ -11,6 +11,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+import psutil
 import pytest
 
 from logeion.testing import Kafka
@@ -35,6 +36,11 @@ def test_nodes_find_no_more_than_a_mac_has() -> None:
     assert "a Mac has no /proc" in done.stderr
 
 
+def has_stopped(pid: int) -> bool:
+    threads = psutil.Process(pid).threads()
+    return all(psutil.Process(thread.id).status() == psutil.STATUS_STOPPED for thread in threads)
+
+
 def test_one_node_keeps_every_record_whatever_is_killed(tmp_path: Path) -> None:
     victims = ("partition", "gateway", "node", "controller", "supervisor", "admin")
     with running_cluster(tmp_path, 1, environment=AS_ON_A_MAC) as cluster:
@@ -49,7 +55,10 @@ def test_one_node_keeps_every_record_whatever_is_killed(tmp_path: Path) -> None:
         cluster.wait_healthy()
         kafka.close()
         assert cluster.process is not None
-        os.kill(cluster.actor("controller").pid, signal.SIGSTOP)
+        controller = cluster.actor("controller").pid
+        os.kill(controller, signal.SIGSTOP)
+        # The signal takes effect only when the process next runs.
+        until(lambda: has_stopped(controller), READY_S, "a stopped controller")
         cluster.process.kill()
         cluster.process.wait()
         cluster.must_be_gone()
