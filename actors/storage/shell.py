@@ -225,7 +225,7 @@ class LogShell(Shell, Generic[S]):
                 if self.serving.log.links.spent:
                     # A clean stop leaves no journal behind.
                     await self._sync_beside(self.serving.log)
-                    self.serving.log.leave_journal()
+                    self.serving.log.links.give_up()
                 return  # Node syncs all such logs at once, and the next start reads them quickly without a mark
             if self.syncs is not None and self.serving.log.config.flush != "ack":
                 await self._sync_beside(self.serving.log)

@@ -72,7 +72,6 @@ class LogSyncer:
         self._may_join = False
         self._small_syncs = 0
         self._waits_for_journal = False
-        self._generation = 0
 
     @property
     def runs(self) -> bool:
@@ -100,7 +99,7 @@ class LogSyncer:
             self._again = True
         elif self._drained is not None or self._waits_for_journal or (self._waits is not None and self._waits.urgent):
             pass  # a sync that has not begun covers this, too
-        elif self._log.fits_journal:
+        elif self._log.links.fits:
             self._add_entry()
         elif crowded or batches > INLINE_BATCHES or size > self._inline_bytes or not self._syncs.may_sync_in_loop():
             self._add(urgent=True)
@@ -201,7 +200,7 @@ class LogSyncer:
             return partial(self._fatal, error)
         answer = self._answer() if urgent else _nothing
         self._asked |= again
-        if again and self._log.fits_journal:
+        if again and self._log.links.fits:
             self._add_entry()
         elif again:
             self._add(urgent=True)
@@ -227,18 +226,18 @@ class LogSyncer:
         """See ``journal_syncs.Member``."""
         if not self._waits_for_journal:
             return None
-        if not self._log.fits_journal:
+        if not self._log.links.fits:
             self._add(urgent=True)
             return None
         log = self._log
         self._waits_for_journal, self._runs, self._began = False, True, self._loop.time()
-        self._prepared_size, self._generation = log.size, log.generation
-        return log.journal_entry()
+        self._prepared_size = log.size
+        return log.links.entry(log.end_offset)
 
     def entry_synced(self, entry: Entry, error: StorageError | None) -> Callable[[], None]:
         """See ``journal_syncs.Member``."""
         if error is None:
-            self._log.note_journalled(entry, self._generation)
+            self._log.links.note_synced(entry)
         return self._as_actor(self._go_on(error, urgent=True))
 
     def entry_unwritten(self) -> None:
@@ -248,7 +247,7 @@ class LogSyncer:
 
     def journal_ended(self) -> None:
         """See ``journal_syncs.Member``."""
-        self._log.leave_journal()
+        self._log.links.give_up()
         if self._runs or self._log.failed is not None:
             return  # a later sync removes the link
         if self._waits_for_journal or self._log.links.spent:

@@ -80,6 +80,10 @@ class Durability:
         self.synced_end = max(self.synced_end, end)
         self.note_held(end)
 
+    def note_all_stored(self) -> None:
+        """The segments on the device have all that the journal had."""
+        self.stored_end = self.synced_end
+
     def note_synced(self, end: int, *, sealed: bool) -> None:
         """The segments are synced up to ``end``, ``sealed``: closed segments too. Raises ``StorageError``."""
         self.stored_end = max(self.stored_end, end)

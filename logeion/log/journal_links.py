@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
+
+from logeion.wire.errors import StorageError
 
 from . import names, redo
+from .durability import Durability
 from .files import Data
 from .journal import ENTRY_BYTES, Entry, Journal
-from .store import Store, failed
+from .recovery import Recovered
+from .segments import Segments
+from .store import failed
 
 
 class JournalLinks:
@@ -16,10 +21,12 @@ class JournalLinks:
     ``spent`` has the offset up to which each of them may have entries.
     """
 
-    def __init__(self, store: Store, found: Iterable[names.Link], end: int, journals: redo.Journals) -> None:
-        self._store = store
-        self._journals = journals
-        self.spent: dict[names.Link, int] = dict.fromkeys(found, end)
+    def __init__(self, segments: Segments, durability: Durability, found: Recovered) -> None:
+        self._store = segments.store
+        self._segments = segments
+        self._durability = durability
+        self._journals = found.journals
+        self.spent: dict[names.Link, int] = dict.fromkeys(found.links, found.next_offset)
         self.journal: Journal | None = None
         self._link: names.Link | None = None
         # The offset after the last entry of that link.
@@ -28,6 +35,8 @@ class JournalLinks:
         self._appended: list[bytes] = []
         self._offset = -1
         self._position = self._size = 0
+        # The generation of the segments when the last entry was made.
+        self._generation = 0
 
     @property
     def all(self) -> list[names.Link]:
@@ -47,6 +56,14 @@ class JournalLinks:
             self._link = self.journal = None
             self.begin(-1, 0)
 
+    def give_up(self) -> None:
+        """Write no further entries. The link stays until the segment is synced, or if it cannot be removed."""
+        self.leave()
+        try:
+            self.remove_spent(self._durability.stored_end)
+        except StorageError as error:
+            self._store.warn(str(error))
+
     def remove_spent(self, stored_end: int) -> None:
         """Remove the links whose entries all lie below this offset, up to which the segments are on the device.
 
@@ -64,9 +81,10 @@ class JournalLinks:
             del self.spent[link]
 
     def void(self) -> None:
-        """Bring all entries to the device in their segments, and remove the links for good. Raises ``StorageError``.
+        """Before a cut: bring all entries to the device in their segments, and remove the links for good.
 
         The entries are written again: a sync that runs in a thread may have failed, and left their pages as clean.
+        Raises ``StorageError``.
         """
         self.leave()
         if self.spent:
@@ -74,6 +92,7 @@ class JournalLinks:
         # Also without a link: an earlier process may have removed one, and a power cut would bring it back.
         redo.remove(self._store, list(self.spent))
         self.spent.clear()
+        self._durability.note_all_stored()
 
     # Entries
 
@@ -88,14 +107,24 @@ class JournalLinks:
         if self._size <= ENTRY_BYTES:
             self._appended.append(b"".join(buffers))
 
-    def follows(self, synced_end: int) -> bool:
-        """Whether an entry can hold all that was appended after this offset."""
-        return self._link is not None and self._offset == synced_end and 0 < self._size <= ENTRY_BYTES
+    @property
+    def fits(self) -> bool:
+        """Whether one entry would make the whole log durable."""
+        durability = self._durability
+        follows = self._link is not None and self._offset == durability.synced_end and 0 < self._size <= ENTRY_BYTES
+        return follows and not (
+            self._store.names_dirty or self._segments.unsynced or durability.doubt or durability.failed
+        )
 
     def entry(self, end: int) -> Entry:
-        """The entry for all that was appended, up to this offset. ``follows`` must hold."""
+        """The entry for all that was appended, up to this offset. ``fits`` must hold."""
         assert self._link is not None
         entry = Entry(self._link.number, self._position, end, b"".join(self._appended))
-        self._end = end
+        self._end, self._generation = end, self._segments.generation
         self.begin(end, self._position + self._size)
         return entry
+
+    def note_synced(self, entry: Entry) -> None:
+        """The journal has the last entry on the device. That does not count if the log was cut meanwhile."""
+        if self._generation == self._segments.generation and self._durability.failed is None:
+            self._durability.note_durable(entry.end)

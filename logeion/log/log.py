@@ -28,7 +28,6 @@ from .config import LogConfig
 from .durability import Durability
 from .epochs import EpochCache
 from .files import Data, Files
-from .journal import Entry
 from .journal_links import JournalLinks
 from .opening import open_log
 from .produced_append import AppendInfo, append_produced
@@ -71,7 +70,7 @@ class Log:
             end=found.next_offset,
             told_end=found.told_end,
         )
-        self.links: JournalLinks = JournalLinks(store, found.links, found.next_offset, found.journals)
+        self.links: JournalLinks = JournalLinks(self.segment_files, self.durability, found)
         self.end_offset: int = found.next_offset
         self.start_offset: int = min(found.log_start, found.next_offset)
         state = found.state
@@ -361,40 +360,8 @@ class Log:
         self.segment_files.note_synced(handle.sealed)
         self._unsynced_records = self.end_offset - max(self.synced_end, handle.end)
         self.durability.note_synced(handle.end, sealed=bool(handle.sealed))
-        if self.links.spent:
-            self.links.remove_spent(self.durability.stored_end)
+        self.links.remove_spent(self.durability.stored_end)
         return self.synced_end
-
-    @property
-    def fits_journal(self) -> bool:
-        """Whether one entry in the journal would make the whole log durable."""
-        durability = self.durability
-        return self.links.follows(durability.synced_end) and not (
-            self.store.names_dirty or self.segment_files.unsynced or durability.doubt or durability.failed
-        )
-
-    def journal_entry(self) -> Entry:
-        """What takes the place of ``sync_handle`` if the log ``fits_journal``. ``note_journalled`` follows its sync."""
-        return self.links.entry(self.end_offset)
-
-    def note_journalled(self, entry: Entry, generation: int) -> None:
-        """The journal has this entry on the device. ``generation`` is that of the log when the entry was made."""
-        if generation == self.segment_files.generation and self.durability.failed is None:
-            self._unsynced_records = self.end_offset - entry.end
-            self.durability.note_durable(entry.end)
-
-    def leave_journal(self) -> None:
-        """Write no further entries. The link stays until the segment is synced, or if it cannot be removed."""
-        self.links.leave()
-        try:
-            self.links.remove_spent(self.durability.stored_end)
-        except StorageError as error:
-            self.store.warn(str(error))
-
-    def void_entries(self) -> None:
-        """Make sure that no start applies an entry of this log again, before it is cut. Raises ``StorageError``."""
-        self.links.void()
-        self.durability.stored_end = self.synced_end
 
     def sync(self) -> int:
         """Sync everything here and now; returns the synced end. Raises ``StorageError``, which is final."""
@@ -433,7 +400,7 @@ class Log:
         used, self._used = self._used, False
         if used:
             return False
-        self.leave_journal()
+        self.links.give_up()
         if not resting.may_rest(self):
             return False
         self.active.close()
@@ -583,7 +550,7 @@ class Log:
             self.durability.confirm_no_doubt()
             self.segment_files.outdate()
         if config.flush != "ack":
-            self.leave_journal()
+            self.links.give_up()
         self.config = config
 
     # Small files -----------------------------------------------------------------------------------------------------

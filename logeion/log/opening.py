@@ -150,7 +150,7 @@ def _settle(log: Log, log_start: int, failure: checkpoints.Failure | None) -> No
         store.unlink(names.CLEAN_SHUTDOWN)
     if had_marker or failure is not None or log.after_host_crash:
         store.sync_names()
-    log.leave_journal()
+    log.links.give_up()
     log.durability.cut(log.end_offset)
     log.durability.raise_told_end()
     log.write_state()

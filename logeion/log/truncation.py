@@ -37,7 +37,7 @@ def truncate(log: Log, offset: int) -> None:
     if end <= log.start_offset:
         reset(log, log.start_offset)
         return
-    log.void_entries()
+    log.links.void()
     log.durability.lower_told_end(end)
     if end < log.durability.recovery_point:
         # New records will take the place of those that are removed, and they are not on the device yet.
@@ -68,7 +68,7 @@ def truncate(log: Log, offset: int) -> None:
 def reset(log: Log, offset: int) -> None:
     """See ``Log.reset``. The new log start is written first: a crash then ends in the same empty log (KAFKA-9491)."""
     log.check_usable()
-    log.void_entries()
+    log.links.void()
     log.durability.lower_told_end(offset)
     if offset < log.start_offset:
         # The state is lowered first. Otherwise, after a crash in between, a start would find the old, higher log start

@@ -448,7 +448,7 @@ def link_not_synced(patch: pytest.MonkeyPatch) -> None:
 
 def entries_outlive_a_cut(patch: pytest.MonkeyPatch) -> None:
     """A truncation leaves the entries of the removed records in force."""
-    patch.setattr(Log, "void_entries", lambda self: self.links.leave())
+    patch.setattr(JournalLinks, "void", JournalLinks.leave)
 
 
 # Gateways

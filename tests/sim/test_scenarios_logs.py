@@ -456,6 +456,7 @@ def test_only_the_leader_is_read_from() -> None:
         gateway.config = Config(node=NodeSection(rack="here"))
         gateway.advertised = lambda local: ("host", 9092)
         gateway.leader_code = partial(GatewayState.leader_code, gateway)
+        gateway.links, gateway.led = {}, partial(GatewayState.led, gateway)
         gateway.link = lambda topic, partition: served.append(node) or (_ for _ in ()).throw(UnknownServerError("led"))
         asked = FetchPartition(partition=0, fetch_offset=0, partition_max_bytes=1_000)
         call: Any = SimpleNamespace(

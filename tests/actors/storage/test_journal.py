@@ -233,7 +233,7 @@ def test_a_link_that_a_power_cut_would_bring_back_is_gone_for_good_before_a_cut(
     (one,) = joined(world, 1)
     produce(world, [one], b"removed")
     one.log.sync()
-    one.log.leave_journal()
+    one.log.links.give_up()
     end = JOINED if cut is Log.truncate else 0
     before = world.disk.steps
     cut(one.log, end)
@@ -261,10 +261,10 @@ def test_a_link_that_cannot_be_removed_keeps_compaction_off_its_segment(world):
     one.log.roll()
     world.disk.fail("unlink", ".journal", errno.EIO, times=99)
     produce(world, [one])
-    one.log.leave_journal()
+    one.log.links.give_up()
     assert one.log.compact(NOW) == 0
     world.disk.heal()
-    one.log.leave_journal()
+    one.log.links.give_up()
     assert one.log.compact(NOW) > 0
 
 
