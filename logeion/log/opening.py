@@ -100,7 +100,7 @@ def _apply_journal(
     if not links:
         return []
     sync = failure is not None or has_to_be_checked(store.files, store.directory)
-    applied = redo.apply(store, links, journals, sync=sync)
+    applied = redo.apply(store, links, journals, sync=sync, whole=failure is None)
     if not applied.synced:
         return links
     if failure is not None and failure.synced_end < applied.end:

@@ -20,7 +20,7 @@ from typing import NamedTuple
 from . import checkpoints, journal, names
 from .files import Files
 from .journal import ENTRY_BYTES, Entry
-from .store import Store, failed
+from .store import DamageError, Store, failed
 
 # So many journals are remembered. Most logs of a host have links to the last journal of one of its workers.
 REMEMBERED = 8
@@ -99,16 +99,19 @@ class Applied(NamedTuple):
     synced: bool
 
 
-def apply(store: Store, links: Sequence[names.Link], journals: Journals, *, sync: bool) -> Applied:
-    """Write the entries of these links into the segments. The caller has the lock. Raises ``StorageError``."""
-    bases = [part.base for one in store.list() if (part := names.parse(one.name)) and part[1:] == (names.LOG, "")]
+def apply(store: Store, links: Sequence[names.Link], journals: Journals, *, sync: bool, whole: bool = False) -> Applied:
+    """Write the entries of these links into the segments. The caller has the lock. Raises ``StorageError``.
+
+    ``whole``: raise ``DamageError`` for an entry behind its segment's end. It would hide that the segment is cut short.
+    """
+    sizes = {one.name: one.size for one in store.list()}
+    bases = [part.base for part in map(names.parse, sizes) if part and part[1:] == (names.LOG, "")]
     # Only the last segment is safe from a compaction, which recovery may have to finish.
     sync = sync or any([link.segment] != bases[-1:] for link in links)
     end = 0
-    for link in links:
-        if link.segment not in bases:
-            continue
-        found = journals.entries(store, link)
+    readable = [(link, journals.entries(store, link)) for link in links if link.segment in bases]
+    # A segment has two links while its log changes journals. The older entries come first.
+    for link, found in sorted(readable, key=lambda pair: next((one.position for one in pair[1] if one), 0)):
         if None in found:
             store.warn(f"{store.path(link.name)} has torn or damaged entries")
         entries = [entry for entry in found if entry is not None]
@@ -117,7 +120,10 @@ def apply(store: Store, links: Sequence[names.Link], journals: Journals, *, sync
         fd = store.open_write(name)
         try:
             for position, data in stretches(entries):
-                store.write(fd, name, [data], position)
+                if whole and position > sizes[name]:
+                    path = store.path(name)
+                    raise DamageError(f"{path} lacks the bytes from {sizes[name]} to {position}", path)
+                sizes[name] = max(sizes[name], position + store.write(fd, name, [data], position))
             if sync:
                 store.sync(fd, name)
         finally:

@@ -312,8 +312,30 @@ def test_a_damaged_entry_is_damage_of_its_replica_and_of_no_other(world):
     disk, (first, second) = damaged(world)
     assert reopen(disk, second, replicated=True).end_offset == JOINED + 3
     for _ in range(2):
-        with pytest.raises(DamageError, match=f"offset {JOINED + 1}"):
+        with pytest.raises(DamageError, match="lacks the bytes"):
             reopen(disk, first, replicated=True)
+
+
+@pytest.mark.parametrize("replicated", [False, True])
+def test_a_damaged_entry_is_found_if_the_segment_has_its_size_but_not_its_bytes(world, replicated):
+    (one,) = joined(world, 1)
+    for value in (b"damaged", b"behind"):
+        produce(world, [one], value)
+    world.disk.crash_host("zeroed", "kept")
+    flip(world.disk, b"damaged")
+    for _ in range(2):
+        with pytest.raises(DamageError, match=f"offset {JOINED}"):
+            reopen(world.disk, one, replicated=replicated)
+
+
+def test_entries_do_not_hide_that_a_segment_was_cut_short_without_a_reboot(world):
+    (one,) = joined(world, 1)
+    produce(world, [one], bytes(5_000), times=3)
+    world.disk.crash_process()
+    world.disk.names[f"{one.directory}/{names.stem(0)}.log"].cut(100)
+    for _ in range(2):
+        with pytest.raises(DamageError, match="lacks the bytes from 100"):
+            reopen(world.disk, one, replicated=True)
 
 
 def test_a_repair_sees_the_entries_and_knows_how_far_the_log_went(world):
@@ -328,7 +350,7 @@ def test_a_repair_sees_the_entries_and_knows_how_far_the_log_went(world):
 def test_the_only_replica_gives_up_a_damaged_entry_only_when_an_operator_says_so(world):
     disk, (first, _) = damaged(world)
     for _ in range(2):
-        with pytest.raises(DamageError, match=f"offset {JOINED + 1}"):
+        with pytest.raises(DamageError, match="lacks the bytes"):
             reopen(disk, first)
     mending.accept_loss(Store(disk, first.directory), first.log.config)
     log = reopen(disk, first)
@@ -349,7 +371,7 @@ def test_a_block_of_the_journal_that_cannot_be_read_is_a_damaged_entry(world, mo
 
     monkeypatch.setattr(disk, "pread", pread)
     assert reopen(disk, second).end_offset == JOINED + 3
-    with pytest.raises(DamageError, match=f"offset {JOINED}"):
+    with pytest.raises(DamageError, match="lacks the bytes"):
         reopen(disk, first)
 
 
