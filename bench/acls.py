@@ -20,10 +20,10 @@ from types import SimpleNamespace
 import logeion
 from bench import report
 from bench.processes import tree
-from logeion.actors import security_metadata as stored
-from logeion.actors.authorizer import Authorizer
-from logeion.actors.config import AclsSection
 from logeion.actors.gateway.access.rights import TOPIC, WRITE, Access
+from logeion.actors.metadata import security as stored
+from logeion.actors.rules.authorizer import Authorizer
+from logeion.actors.settings.config import AclsSection
 from logeion.client.acls import fields_of
 from tests.cluster.broker import running_broker
 from tests.interop.wire_client import WireClient

@@ -20,14 +20,13 @@ from pathlib import Path
 
 from bench import report
 from logeion.actors import messages as m
-from logeion.actors.config import Config, LimitsSection
 from logeion.actors.controller.entries import pack_records, pack_snapshot, read_records, unpack_records
 from logeion.actors.controller.machine import ControllerMachine, Request
 from logeion.actors.controller.topics import Defaults
-from logeion.actors.features import SUPPORTED
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.gateway.topics_metadata import _described as described
-from logeion.actors.metadata import MetadataImage, MetadataRecord
+from logeion.actors.metadata.features import SUPPORTED
+from logeion.actors.metadata.image import MetadataImage, MetadataRecord
 from logeion.actors.node.events import (
     AnyEvent,
     Ask,
@@ -46,6 +45,7 @@ from logeion.actors.node.events import (
     Stop,
 )
 from logeion.actors.node.machine import NodeMachine
+from logeion.actors.settings.config import Config, LimitsSection
 
 NODE = 1
 GATEWAY = m.Hello(actor="gateway/1", kind="gateway", node=NODE, pid=9)

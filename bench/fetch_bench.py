@@ -14,10 +14,10 @@ import tempfile
 import time
 from pathlib import Path
 
-from logeion.actors.config import Config
 from logeion.actors.gateway.fetch import fetch
 from logeion.actors.gateway.state import GatewayState
-from logeion.actors.metadata import TopicCreated
+from logeion.actors.metadata.image import TopicCreated
+from logeion.actors.settings.config import Config
 from logeion.actors.storage.leader_state import StateFile
 from logeion.log.files import Files
 from logeion.wire.apis import FetchPartition, FetchRequest, FetchTopic

@@ -20,7 +20,7 @@ from pathlib import Path
 from bench import report
 from bench.load import quantile
 from bench.processes import pss_bytes
-from logeion.actors.config import parse_address
+from logeion.actors.settings.config import parse_address
 from logeion.host import raise_descriptor_limit
 from tests.authentication.secured import Secrets, SecuredClient, addresses_of, secured_broker
 from tests.cluster.broker import Broker

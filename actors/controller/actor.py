@@ -24,7 +24,7 @@ from ..messages import (
     UnregisterNode,
 )
 from ..messages.quorum import AppendEntries, Elapsed, InstallSnapshot, LeaderGone, Resign, Restarted, Told
-from ..metadata import MetadataImage
+from ..metadata.image import MetadataImage
 from ..runtime.shell import ActorBase, Shell
 from ..storage import identity
 from . import machine, voters

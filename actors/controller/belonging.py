@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from ..messages import Message, Subscribe
 from ..messages.quorum import AppendEntries, AskVote, InstallSnapshot
-from ..metadata import ClusterCreated
+from ..metadata.image import ClusterCreated
 from . import history
 from .entries import unpack_records
 from .history import History

@@ -13,7 +13,7 @@ from typing import Literal
 from logeion.wire.errors import BrokerIdNotRegisteredError
 
 from ..messages import RegisterNode, ReplicasDown
-from ..metadata import BrokerChanged, BrokerRegistered, MetadataImage, MetadataRecord, PartitionChanged
+from ..metadata.image import BrokerChanged, BrokerRegistered, MetadataImage, MetadataRecord, PartitionChanged
 from . import elections
 from .elections import RulesByTopic
 

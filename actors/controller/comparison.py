@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from ..metadata import LogEnd
+from ..metadata.image import LogEnd
 
 Rank = tuple[bool, int, int, int]
 

@@ -21,8 +21,8 @@ from logeion.wire.errors import (
 )
 
 from ..messages import AlterConfigs, ConfigChange
-from ..metadata import CORDONED, THROTTLED, ConfigChanged, MetadataImage, MetadataRecord, PartitionChanged, Topic
-from ..resources import BROKER, CLIENT_METRICS, GROUP, LOGGER, LOSSES, TABLES, TOPIC
+from ..metadata.image import CORDONED, THROTTLED, ConfigChanged, MetadataImage, MetadataRecord, PartitionChanged, Topic
+from ..settings.resources import BROKER, CLIENT_METRICS, GROUP, LOGGER, LOSSES, TABLES, TOPIC
 from . import elections, features, losses
 
 MIN_ISR, UNCLEAN = "min.insync.replicas", "unclean.leader.election.enable"

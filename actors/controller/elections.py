@@ -14,8 +14,8 @@ from typing import Literal, NamedTuple
 
 from msgspec.structs import replace
 
-from ..features import LOG_REPORTS, all_support
-from ..metadata import LogEnd, MetadataImage, PartitionChanged
+from ..metadata.features import LOG_REPORTS, all_support
+from ..metadata.image import LogEnd, MetadataImage, PartitionChanged
 from . import comparison
 
 NOBODY = -1

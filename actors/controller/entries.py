@@ -20,7 +20,7 @@ from logeion.wire.errors import ConfigError, CorruptMessageError
 from logeion.wire.records import Record, batch_records, build_batch
 
 from ..messages.quorum import Entry, VoterId
-from ..metadata import MetadataRecord
+from ..metadata.image import MetadataRecord
 
 _STAMP = struct.Struct(">qii")
 # Kafka's control records: version, type.

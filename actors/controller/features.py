@@ -17,10 +17,10 @@ from logeion.wire.errors import (
     UnsupportedVersionError,
 )
 
-from ..features import SECURITY, SETTINGS, SUPPORTED, TRANSACTION_VERSION, named, supports
 from ..messages import FeatureChange, UpdateFeatures
-from ..metadata import METADATA_VERSION, ConfigChanged, FeatureLevelSet, MetadataImage, MetadataRecord
-from ..resources import BROKER, FIRST_OF_BROKERS, TABLES, TOPIC
+from ..metadata.features import SECURITY, SETTINGS, SUPPORTED, TRANSACTION_VERSION, named, supports
+from ..metadata.image import METADATA_VERSION, ConfigChanged, FeatureLevelSet, MetadataImage, MetadataRecord
+from ..settings.resources import BROKER, FIRST_OF_BROKERS, TABLES, TOPIC
 
 UPGRADE, SAFE_DOWNGRADE, UNSAFE_DOWNGRADE = 1, 2, 3
 

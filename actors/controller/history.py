@@ -11,7 +11,7 @@ from functools import lru_cache
 
 import msgspec
 
-from ..metadata import HISTORY, ConfigChanged, MetadataImage
+from ..metadata.image import HISTORY, ConfigChanged, MetadataImage
 
 # A fork is seen until one side has had so many further leaders.
 PARTS_MAX = 128

@@ -13,7 +13,7 @@ from logeion.wire.errors import (
 )
 
 from ..messages import AlterPartition
-from ..metadata import MetadataImage, PartitionChanged
+from ..metadata.image import MetadataImage, PartitionChanged
 from . import elections
 
 

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from logeion.wire.errors import InvalidRequestError
 
 from ..messages import AlterConfigs, ReplicasDown
-from ..metadata import LOSS, ConfigChanged, MetadataImage, MetadataRecord, PartitionChanged
+from ..metadata.image import LOSS, ConfigChanged, MetadataImage, MetadataRecord, PartitionChanged
 
 
 def _note(image: MetadataImage, subject: str, text: str) -> list[MetadataRecord]:

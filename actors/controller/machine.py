@@ -22,7 +22,6 @@ from logeion.wire.errors import (
     StaleBrokerEpochError,
 )
 
-from ..features import JOURNAL, LOG_REPORTS, SUPPORTED, TRANSACTION_VERSION, all_support
 from ..messages import (
     AclsDeleted,
     AllocateProducerIds,
@@ -57,7 +56,8 @@ from ..messages import (
     UnregisterNode,
     UpdateFeatures,
 )
-from ..metadata import (
+from ..metadata.features import JOURNAL, LOG_REPORTS, SUPPORTED, TRANSACTION_VERSION, all_support
+from ..metadata.image import (
     METADATA_VERSION,
     BrokerRegistered,
     ClusterCreated,
@@ -67,7 +67,7 @@ from ..metadata import (
     ProducerIdsReserved,
     TopicCreated,
 )
-from ..security_metadata import AclChanged
+from ..metadata.security import AclChanged
 from . import brokers, configs, elections, features, history, isr, losses, reassignments, security, topics, voters
 from .sessions import Sessions
 

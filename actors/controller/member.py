@@ -46,7 +46,7 @@ from ..messages.quorum import (
     Snapshot,
     VoterId,
 )
-from ..metadata import BrokerRegistered, MetadataImage, MetadataRecord
+from ..metadata.image import BrokerRegistered, MetadataImage, MetadataRecord
 from . import voters
 from .entries import Commit, read_records, unpack_records
 from .events import (

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from ..lanes.lane import Lane, LaneError, OnClosed, OnMessage
 from ..lanes.metadata_lane import MetadataLane
 from ..messages import Committed
-from ..metadata import MetadataImage
+from ..metadata.image import MetadataImage
 from .peers import Dial
 
 FIRST_RETRY_S, LAST_RETRY_S = 0.05, 1.0

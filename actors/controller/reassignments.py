@@ -20,7 +20,7 @@ from logeion.wire.errors import (
 )
 
 from ..messages import PartitionToReassign
-from ..metadata import MetadataImage, PartitionChanged
+from ..metadata.image import MetadataImage, PartitionChanged
 from . import elections
 from .elections import Assignment, Rules, RulesByTopic
 from .topics import check_not_cordoned

@@ -14,7 +14,7 @@ import msgspec
 
 from logeion.wire.errors import ConfigError
 
-from ..metadata import ConfigChanged, Key, MetadataImage, PartitionChanged, ProducerIdsReserved, TopicCreated
+from ..metadata.image import ConfigChanged, Key, MetadataImage, PartitionChanged, ProducerIdsReserved, TopicCreated
 from . import brokers, voters
 from .elections import NOBODY
 

@@ -10,10 +10,10 @@ from collections.abc import Sequence
 from logeion.wire.acls import Permission
 from logeion.wire.errors import PolicyViolationError, ResourceNotFoundError
 
-from ..authorizer import AclFilter
-from ..features import SECURITY, check_security
-from ..metadata import FeatureLevelSet, MetadataImage, MetadataRecord
-from ..security_metadata import Acl, AclChanged, CredentialChanged, SecurityRecord, size_of
+from ..metadata.features import SECURITY, check_security
+from ..metadata.image import FeatureLevelSet, MetadataImage, MetadataRecord
+from ..metadata.security import Acl, AclChanged, CredentialChanged, SecurityRecord, size_of
+from ..rules.authorizer import AclFilter
 
 # The most bytes of all these records, about 100,000 ACLs. A snapshot must fit into one message of 16 MiB.
 BYTES_MAX = 8 * 1024 * 1024

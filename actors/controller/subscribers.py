@@ -11,7 +11,7 @@ import msgspec
 from ..lanes.lane import Lane
 from ..lanes.metadata_lane import pack_records
 from ..messages import Committed
-from ..metadata import MetadataRecord
+from ..metadata.image import MetadataRecord
 from .entries import Commit
 
 log: logging.Logger = logging.getLogger(__name__)

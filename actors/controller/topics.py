@@ -21,7 +21,7 @@ from logeion.wire.errors import (
 )
 
 from ..messages import GrowTopic, TopicToCreate
-from ..metadata import (
+from ..metadata.image import (
     ConfigChanged,
     MetadataImage,
     MetadataRecord,
@@ -29,7 +29,7 @@ from ..metadata import (
     TopicCreated,
     TopicDeleted,
 )
-from ..topic_names import INTERNAL_TOPICS, REPLICAS, check_name
+from ..rules.topic_names import INTERNAL_TOPICS, REPLICAS, check_name
 from . import features
 from .configs import GroupLimits, checked
 from .placement import place

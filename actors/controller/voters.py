@@ -16,7 +16,7 @@ import msgspec
 
 from logeion.log.files import Files
 
-from ..metadata import ADDRESS, QUORUM, ConfigChanged, MetadataImage
+from ..metadata.image import ADDRESS, QUORUM, ConfigChanged, MetadataImage
 
 log: logging.Logger = logging.getLogger(__name__)
 

@@ -10,9 +10,6 @@ from functools import partial
 from logeion.log.steps import aside
 from logeion.wire.errors import RequestTimedOutError, UnknownServerError
 
-from ..config import Config
-from ..exit_codes import EXIT_IDLE
-from ..features import GROUP_VERSION, MIGRATING, all_support
 from ..lanes.lane import Lane, LaneListener, socket_path
 from ..lanes.stream import Frame
 from ..messages import (
@@ -28,13 +25,16 @@ from ..messages import (
     WriterOpened,
     leader_socket,
 )
+from ..messages.exit_codes import EXIT_IDLE
 from ..messages.groups import IDLE, KAFKA_FORMAT, UPKEEP
-from ..offsets_topic import coordinator_socket, index_socket
+from ..metadata.features import GROUP_VERSION, MIGRATING, all_support
+from ..rules.offsets_topic import coordinator_socket, index_socket
 from ..runtime.companion import START_S, CompanionShell
 from ..runtime.pacer import Line
 from ..runtime.shell import ActorSpec
 from ..runtime.system import System
 from ..runtime.topics import Topics
+from ..settings.config import Config
 from .consumer import ConsumerGroup
 from .group_service import GroupService
 from .index_service import IndexService

@@ -13,7 +13,6 @@ import msgspec
 
 from logeion.wire import errors
 
-from ..embedded import subscribed_topics
 from ..messages import (
     DescribedMember,
     GroupAnswered,
@@ -29,6 +28,7 @@ from ..messages import (
     LeavingMember,
     SyncGroup,
 )
+from ..rules.consumer_protocol import subscribed_topics
 from .records import ClassicValue, GroupKey, GroupRecord, SavedMember
 from .step import Now, Settings, Step, Token
 

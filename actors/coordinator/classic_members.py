@@ -13,7 +13,6 @@ from collections.abc import Mapping
 
 from logeion.wire import errors
 
-from ..embedded import PROTOCOL_TYPE, Subscription, by_id, by_name, read_subscription, write_assignment
 from ..messages import (
     GroupAnswered,
     GroupJoined,
@@ -25,6 +24,7 @@ from ..messages import (
     LeavingMember,
     SyncGroup,
 )
+from ..rules.consumer_protocol import PROTOCOL_TYPE, Subscription, by_id, by_name, read_subscription, write_assignment
 from .consumer import ConsumerGroup
 from .members import Member
 from .step import Now, Step, Token

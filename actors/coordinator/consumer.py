@@ -21,7 +21,7 @@ from ..messages import (
     OffsetToCommit,
     TopicPartitions,
 )
-from ..patterns import Patterns, compiled
+from ..rules.topic_patterns import Patterns, compiled
 from .assignors import ASSIGNORS, DEFAULT, Partitions
 from .members import Member, as_lists, as_set
 from .records import ConsumerValue, GroupKey, GroupRecord, MemberKey, MemberValue

@@ -19,7 +19,6 @@ from logeion.log.view import Descriptors, LogView
 from logeion.wire.batch import BatchHeader
 from logeion.wire.errors import InvalidRequestError, KafkaError, NotCoordinatorError
 
-from ..features import writes_kafka_format
 from ..lanes.lane import Lane, LaneError
 from ..lanes.stream import Frame
 from ..messages import (
@@ -38,6 +37,7 @@ from ..messages import (
     UseKafkaFormat,
 )
 from ..messages.groups import KAFKA_FORMAT
+from ..metadata.features import writes_kafka_format
 from ..runtime.pacer import Line
 from ..runtime.topics import Topics
 from ..storage.tail import Tail

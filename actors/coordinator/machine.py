@@ -36,7 +36,7 @@ from ..messages import (
     OffsetsFetched,
     SyncGroup,
 )
-from ..patterns import Patterns
+from ..rules.topic_patterns import Patterns
 from . import classic_members, migration
 from .classic import ClassicGroup
 from .classic import State as ClassicState

@@ -9,8 +9,15 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from ..embedded import PROTOCOL_TYPE, by_id, by_name, read_assignment, read_subscription, write_assignment
 from ..messages import JoinGroup
+from ..rules.consumer_protocol import (
+    PROTOCOL_TYPE,
+    by_id,
+    by_name,
+    read_assignment,
+    read_subscription,
+    write_assignment,
+)
 from .classic import ClassicGroup
 from .classic import Member as ClassicMember
 from .consumer import ConsumerGroup

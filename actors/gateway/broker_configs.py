@@ -13,14 +13,14 @@ import msgspec
 
 from logeion.log.config import BROKER_NAMES, TOPIC_CONFIGS
 
-from ..config import Config, advertised, show_address
-from ..resources import BROKER_CONFIGS
-from ..topic_names import REPLICAS
+from ..rules.topic_names import REPLICAS
+from ..settings.config import Config, advertised, show_address
+from ..settings.resources import BROKER_CONFIGS
 from .brokers import own_endpoint
 from .config_rows import TYPES, Layer, Row, Source, broker_layers, default_layers
 
 if TYPE_CHECKING:
-    from ..metadata import MetadataImage
+    from ..metadata.image import MetadataImage
     from .state import GatewayState
 
 ADMIN_LISTENER = "logeion.admin.listener"

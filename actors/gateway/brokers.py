@@ -9,7 +9,7 @@ from logeion.wire.apis import LeaderIdAndEpoch, NodeEndpoint
 if TYPE_CHECKING:
     from logeion.wire.apis import FetchResponse, PartitionData, PartitionProduceResponse, ProduceResponse
 
-    from ..metadata import PartitionChanged
+    from ..metadata.image import PartitionChanged
     from .state import GatewayState
 
 

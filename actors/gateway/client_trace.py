@@ -5,10 +5,10 @@ from __future__ import annotations
 from logeion.wire.apis import APIS
 from logeion.wire.codec import RequestHeader
 
-from ..config import show_address
 from ..lanes.lane import introduction
 from ..lanes.taps import taps
 from ..lanes.traces import TEXT_MAX
+from ..settings.config import show_address
 
 
 def trace_client(kind: str, peer: tuple[str, int], header: RequestHeader, size: int) -> None:

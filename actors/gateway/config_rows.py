@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from logeion.log.config import TOPIC_CONFIGS, TopicConfig
 
-from ..log_levels import effective
-from ..resources import CLIENT_METRICS, CLIENT_METRICS_CONFIGS, GROUP, GROUP_CONFIGS, LOGGER, LOGGER_CONFIGS
+from ..settings.log_levels import effective
+from ..settings.resources import CLIENT_METRICS, CLIENT_METRICS_CONFIGS, GROUP, GROUP_CONFIGS, LOGGER, LOGGER_CONFIGS
 
 if TYPE_CHECKING:
-    from ..config import GroupsSection
-    from ..metadata import MetadataImage
+    from ..metadata.image import MetadataImage
+    from ..settings.config import GroupsSection
 
 
 class Source(IntEnum):

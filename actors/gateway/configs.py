@@ -39,8 +39,8 @@ from logeion.wire.errors import (
 )
 
 from .. import messages as m
-from .. import resources
-from ..topic_names import check_name
+from ..rules.topic_names import check_name
+from ..settings import resources
 from .broker_configs import broker_rows, brokers_rows
 from .config_rows import VALUE_MAX, Row, client_metrics_rows, group_rows, logger_rows, loss_rows, topic_rows
 from .pace import counted, paced
@@ -49,7 +49,7 @@ from .requests import Deadline, ask_through, most_named, told, until_applied
 if TYPE_CHECKING:
     from logeion.wire.codec import RequestHeader
 
-    from ..metadata import Topic
+    from ..metadata.image import Topic
     from .connection import Connection
     from .state import GatewayState
 

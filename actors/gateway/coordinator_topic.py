@@ -17,12 +17,12 @@ from logeion.wire.errors import (
 )
 
 from .. import messages as m
-from ..offsets_topic import partition_of
+from ..rules.offsets_topic import partition_of
 from .brokers import alive
 from .requests import Deadline, ask_controller, until_applied, until_running
 
 if TYPE_CHECKING:
-    from ..metadata import Key, Topic
+    from ..metadata.image import Key, Topic
     from .state import GatewayState
 
 log: logging.Logger = logging.getLogger(__name__)

@@ -17,7 +17,7 @@ from logeion.wire.errors import (
     TransactionalIdAuthorizationFailedError,
 )
 
-from ..config import show_address
+from ..settings.config import show_address
 from .brokers import endpoints
 from .pace import paced
 from .requests import Deadline, told

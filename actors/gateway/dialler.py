@@ -30,9 +30,9 @@ from ..messages import (
     WatchEnded,
     leader_socket,
 )
-from ..metadata import Key, MetadataRecord, PartitionChanged
+from ..metadata.image import Key, MetadataRecord, PartitionChanged
+from ..metadata.security import SecurityRecord
 from ..runtime.pacer import Line
-from ..security_metadata import SecurityRecord
 from .requests import PIECE
 from .state import GatewayState
 from .verification import verify

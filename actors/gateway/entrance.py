@@ -28,7 +28,7 @@ from logeion.wire.errors import LogeionError, WireError
 
 from ..lanes.new_connection import NewConnection
 from ..lanes.tls import cause_of, listener_context
-from ..listeners import ANONYMOUS, Listener
+from ..settings.listeners import ANONYMOUS, Listener
 from .identities import Identities
 from .sasl_session import AUTHENTICATE, HANDSHAKE, MESSAGE_MAX, REFUSAL_DELAY_S, SaslSession
 from .strangers import TLS, recognise

@@ -54,7 +54,7 @@ from .sources import Source
 from .traffic import count_fetch
 
 if TYPE_CHECKING:
-    from ..metadata import Key, Topic
+    from ..metadata.image import Key, Topic
     from .connection import Exchange
     from .state import GatewayState
 

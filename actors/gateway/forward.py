@@ -21,7 +21,7 @@ from ..messages import AnyMessage, VerifyTransaction, leader_socket
 from .verification import verify
 
 if TYPE_CHECKING:
-    from ..metadata import BrokerRegistered
+    from ..metadata.image import BrokerRegistered
     from .links import Link
     from .state import GatewayState
 

@@ -48,7 +48,7 @@ from .requests import Deadline, each_once, most_named
 if TYPE_CHECKING:
     from logeion.wire.codec import RequestHeader
 
-    from ..metadata import Topic
+    from ..metadata.image import Topic
     from .connection import Connection
     from .state import GatewayState
 

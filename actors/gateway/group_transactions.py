@@ -20,7 +20,7 @@ from logeion.wire.errors import (
 )
 
 from .. import messages as m
-from ..offsets_topic import OFFSETS_TOPIC
+from ..rules.offsets_topic import OFFSETS_TOPIC
 from .group_offsets import COMMIT_S, TIMEOUT_S, Commit
 from .pace import paced
 from .requests import Deadline, ask_partition
@@ -28,7 +28,7 @@ from .requests import Deadline, ask_partition
 if TYPE_CHECKING:
     from logeion.wire.codec import RequestHeader
 
-    from ..metadata import Key
+    from ..metadata.image import Key
     from .connection import Connection
     from .state import GatewayState
 

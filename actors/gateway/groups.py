@@ -21,13 +21,13 @@ from logeion.wire.errors import (
 
 from .. import messages as m
 from ..lanes.lane import Lane, LaneClosed, LaneError, RefusedError, socket_path
-from ..offsets_topic import OFFSETS_TOPIC, coordinator_socket, index_socket
+from ..rules.offsets_topic import OFFSETS_TOPIC, coordinator_socket, index_socket
 from .coordinator_topic import CoordinatorTopic
 from .lane_errors import COORDINATOR, as_kafka, checked
 from .requests import Deadline, each
 
 if TYPE_CHECKING:
-    from ..metadata import Key
+    from ..metadata.image import Key
     from .state import GatewayState
 
 log: logging.Logger = logging.getLogger(__name__)

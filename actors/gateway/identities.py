@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING
 from logeion.wire.errors import ConfigError
 from logeion.wire.sasl import OAUTHBEARER
 
-from ..config import Config
 from ..lanes.tls import listener_context
-from ..listeners import Listener
+from ..settings.config import Config
+from ..settings.listeners import Listener
 from .passwords import Passwords
 from .subjects import Rule, parse_rules
 

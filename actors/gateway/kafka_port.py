@@ -7,9 +7,9 @@ import socket
 from collections import Counter
 from typing import TYPE_CHECKING
 
-from ..config import show_address
-from ..listeners import Listener
-from ..resources import ip_of, limits_by_address
+from ..settings.config import show_address
+from ..settings.listeners import Listener
+from ..settings.resources import ip_of, limits_by_address
 from .connection import Connection
 from .strangers import Said
 

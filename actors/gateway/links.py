@@ -26,7 +26,7 @@ from .held_batches import Held, HeldBatches
 from .sources import Source
 
 if TYPE_CHECKING:
-    from ..metadata import Key, PartitionChanged
+    from ..metadata.image import Key, PartitionChanged
     from .produce import Part
     from .state import GatewayState
 

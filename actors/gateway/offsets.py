@@ -32,7 +32,7 @@ from .requests import Deadline, ask_partition, each
 if TYPE_CHECKING:
     from logeion.wire.codec import RequestHeader
 
-    from ..metadata import Topic
+    from ..metadata.image import Topic
     from .connection import Connection
     from .state import GatewayState
 

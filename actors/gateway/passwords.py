@@ -14,7 +14,7 @@ from logeion.wire.errors import ConfigError
 from ..lanes.watched import Watched, read_file
 
 if TYPE_CHECKING:
-    from ..metadata import MetadataImage
+    from ..metadata.image import MetadataImage
 
 
 class Account(NamedTuple):

@@ -47,8 +47,8 @@ from .verification import Verification
 
 if TYPE_CHECKING:
     from ..lanes.stream import Frame
-    from ..metadata import Topic
-    from ..refusals import Producer
+    from ..metadata.image import Topic
+    from ..rules.refused_batches import Producer
     from .connection import Exchange
     from .state import GatewayState
 

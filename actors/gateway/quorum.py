@@ -36,7 +36,7 @@ from logeion.wire.errors import (
 )
 
 from .. import messages as m
-from ..features import ours
+from ..metadata.features import ours
 from .pace import paced
 from .requests import Deadline, ask_controller, ask_through, told, until_applied
 

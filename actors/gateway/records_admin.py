@@ -35,7 +35,7 @@ from .requests import Deadline, ask_partition, each
 if TYPE_CHECKING:
     from logeion.wire.codec import RequestHeader
 
-    from ..metadata import PartitionChanged, Topic
+    from ..metadata.image import PartitionChanged, Topic
     from .connection import Connection
     from .state import GatewayState
 

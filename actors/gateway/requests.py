@@ -22,7 +22,7 @@ from .lane_errors import CONTROLLER, PARTITION, REPLICA, as_kafka, checked
 from .pace import paced
 
 if TYPE_CHECKING:
-    from ..config import Config
+    from ..settings.config import Config
     from .state import GatewayState
 
 Reply = TypeVar("Reply", bound=m.Message)

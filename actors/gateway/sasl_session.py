@@ -15,7 +15,7 @@ from logeion.wire.errors import IllegalSaslStateError, SaslAuthenticationFailedE
 from logeion.wire.scram import ScramServer
 
 if TYPE_CHECKING:
-    from ..listeners import Listener
+    from ..settings.listeners import Listener
     from .identities import Identities
     from .passwords import Account
     from .state import GatewayState

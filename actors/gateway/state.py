@@ -21,14 +21,14 @@ from logeion.wire.errors import (
     for_code,
 )
 
-from ..config import parse_address
 from ..lanes.lane import socket_path
 from ..lanes.suspicion import Suspicion
 from ..messages import AnyMessage, DescribeLog, FindEpochEnd, FindOffset, Message, Traffic
-from ..metadata import Key, MetadataImage, MetadataRecord, PartitionChanged, Topic, TopicDeleted
-from ..refusals import AGE_S, Refusals
+from ..metadata.image import Key, MetadataImage, MetadataRecord, PartitionChanged, Topic, TopicDeleted
+from ..rules.refused_batches import AGE_S, Refusals
 from ..runtime.pacer import Line
 from ..runtime.system import System
+from ..settings.config import parse_address
 from ..storage.cold import ColdReads
 from .access.quotas import Buckets
 from .access.rights import Access
@@ -48,9 +48,9 @@ from .turn_end import TurnEnd
 from .waiters import ANYTHING, Waiters
 
 if TYPE_CHECKING:
-    from ..config import Config
     from ..lanes.lane import Lane
-    from ..refusals import Producer
+    from ..rules.refused_batches import Producer
+    from ..settings.config import Config
     from .fetch import FetchCall
 
 log: logging.Logger = logging.getLogger(__name__)

@@ -25,7 +25,7 @@ from logeion.wire.errors import ConfigError, SaslAuthenticationFailedError
 
 from ..lanes.tls import load_authorities
 from ..lanes.watched import FILE_MAX, Watched, read_file
-from ..listeners import SaslSection
+from ..settings.listeners import SaslSection
 
 log: logging.Logger = logging.getLogger(__name__)
 

@@ -31,7 +31,7 @@ from logeion.wire.errors import (
 )
 
 from .. import messages as m
-from ..topic_names import INTERNAL_TOPICS, check_name
+from ..rules.topic_names import INTERNAL_TOPICS, check_name
 from .access.rights import CLUSTER, DESCRIBE, EVERYTHING, NOT_ASKED, TOPIC, Rights
 from .brokers import alive, controller_among, endpoints
 from .pace import finished, in_order, paced
@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from logeion.wire.buffers import Buffer
     from logeion.wire.codec import RequestHeader
 
-    from ..metadata import Topic
+    from ..metadata.image import Topic
     from .connection import Connection
     from .state import GatewayState
 

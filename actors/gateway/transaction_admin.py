@@ -32,8 +32,8 @@ from logeion.wire.errors import (
 )
 
 from .. import messages as m
-from ..patterns import compiled
-from ..transactions_topic import STATE_NAMES, TRANSACTIONS_TOPIC
+from ..rules.topic_patterns import compiled
+from ..rules.transactions_topic import STATE_NAMES, TRANSACTIONS_TOPIC
 from .pace import counted, paced
 from .requests import Deadline, ask_partition, each
 

@@ -25,9 +25,9 @@ from logeion.wire.errors import (
 )
 
 from .. import messages as m
-from ..features import EPOCH_PER_TRANSACTION
-from ..offsets_topic import partition_of
-from ..transactions_topic import LAST_EPOCH, TRANSACTIONS_TOPIC
+from ..metadata.features import EPOCH_PER_TRANSACTION
+from ..rules.offsets_topic import partition_of
+from ..rules.transactions_topic import LAST_EPOCH, TRANSACTIONS_TOPIC
 from .pace import paced
 from .producer_ids import code_for, new_producer_id
 from .requests import Deadline, each

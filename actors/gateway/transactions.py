@@ -21,11 +21,11 @@ from logeion.wire.errors import (
 )
 
 from .. import messages as m
-from ..features import EPOCH_PER_TRANSACTION, TRANSACTION_VERSION
 from ..lanes.lane import LaneClosed, LaneError, OnReply
-from ..offsets_topic import partition_of
+from ..metadata.features import EPOCH_PER_TRANSACTION, TRANSACTION_VERSION
+from ..rules.offsets_topic import partition_of
+from ..rules.transactions_topic import TRANSACTIONS_TOPIC, transactions_socket
 from ..runtime.leader_lanes import LeaderLanes
-from ..transactions_topic import TRANSACTIONS_TOPIC, transactions_socket
 from .coordinator_topic import CoordinatorTopic
 from .lane_errors import COORDINATOR, as_kafka, checked
 from .requests import Deadline

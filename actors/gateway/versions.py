@@ -22,7 +22,7 @@ from logeion.wire.apis import (
 )
 from logeion.wire.errors import InvalidRequestError
 
-from ..features import LOG_REPORTS, kafkas
+from ..metadata.features import LOG_REPORTS, kafkas
 
 if TYPE_CHECKING:
     from logeion.wire.codec import RequestHeader

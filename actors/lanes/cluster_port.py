@@ -24,8 +24,8 @@ from pathlib import Path
 from logeion.host import notice_lost_peer
 from logeion.wire.errors import ConfigError
 
-from ..config import Config, show_address
 from ..messages import LEADER_SOCKETS
+from ..settings.config import Config, show_address
 from . import handshake
 from .cluster_tls import MARK, ClusterTls
 from .handover import connect_inbox, send_socket

@@ -12,7 +12,7 @@ import asyncio
 import hmac
 from concurrent.futures import Executor
 
-from ..config import Config
+from ..settings.config import Config
 from .handshake import HandshakeError, key_of
 from .new_connection import NewConnection
 from .tls import cluster_context

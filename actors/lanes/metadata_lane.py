@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 import msgspec
 
 from ..messages import AnyMessage, Committed, Subscribe
-from ..metadata import MetadataImage, MetadataRecord
+from ..metadata.image import MetadataImage, MetadataRecord
 from .kept_lane import FIRST_S, Dial, KeptLane
 from .lane import Lane, LaneError
 from .stream import Frame

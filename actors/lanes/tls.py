@@ -11,8 +11,8 @@ from logeion.addresses import canonical
 from logeion.trust import new_context
 from logeion.wire.errors import ConfigError
 
-from ..config import Config
-from ..listeners import Listener
+from ..settings.config import Config
+from ..settings.listeners import Listener
 from . import pem
 from .watched import Watched, read_file
 

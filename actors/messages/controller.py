@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from ..metadata import LogEnd, MetadataRecord
+from ..metadata.image import LogEnd, MetadataRecord
 from .base import Message
 
 

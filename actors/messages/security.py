@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from ..authorizer import AclFilter
-from ..security_metadata import Acl, SecurityRecord
+from ..metadata.security import Acl, SecurityRecord
+from ..rules.authorizer import AclFilter
 from .base import Message
 
 

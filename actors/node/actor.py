@@ -16,19 +16,19 @@ from logeion.console.view import ActorRow, ClusterRow, Metric
 from logeion.host import allowance
 from logeion.wire.errors import InvalidRequestError, NotControllerError
 
-from .. import log_levels
 from .. import messages as m
-from ..config import advertised, parse_address
-from ..features import OFFERED
 from ..lanes.cluster_port import HostPort
 from ..lanes.kept_lane import raise_errors
 from ..lanes.lane import Lane, socket_path
 from ..lanes.port_file import PortFile
 from ..lanes.stream import Frame
 from ..lanes.tls import http_context
-from ..metadata import MetadataImage
-from ..resources import LOGGER
+from ..metadata.features import OFFERED
+from ..metadata.image import MetadataImage
 from ..runtime.shell import ActorBase, Shell
+from ..settings import log_levels
+from ..settings.config import advertised, parse_address
+from ..settings.resources import LOGGER
 from ..storage import identity
 from . import cleanliness
 from .controller_lane import ControllerLane

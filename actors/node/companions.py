@@ -14,11 +14,11 @@ from collections.abc import Iterable
 from typing import Protocol
 
 from .. import messages as m
-from ..features import writes_kafka_format
 from ..messages.groups import IDLE, KAFKA_FORMAT, UPKEEP
-from ..metadata import Key, MetadataImage
-from ..offsets_topic import OFFSETS_TOPIC
-from ..transactions_topic import TRANSACTIONS_TOPIC
+from ..metadata.features import writes_kafka_format
+from ..metadata.image import Key, MetadataImage
+from ..rules.offsets_topic import OFFSETS_TOPIC
+from ..rules.transactions_topic import TRANSACTIONS_TOPIC
 from .adoption import Processes
 from .events import AnyEffect, Start, ToGateways
 from .local import Backoff, Process

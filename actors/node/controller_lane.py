@@ -13,7 +13,7 @@ from .. import messages as m
 from ..lanes.lane import Lane, LaneClosed, LaneError, LaneTimeout, OnReply, RefusedError, socket_path
 from ..lanes.metadata_lane import MetadataLane
 from ..lanes.suspicion import Suspicion
-from ..metadata import MetadataImage
+from ..metadata.image import MetadataImage
 from ..runtime.system import System
 from .events import AnyEvent, Beat, BeatAnswered, BeatFailed, DownFailed, GrantFailed, Stale, Suspected
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from .. import messages as m
-from ..metadata import Key
+from ..metadata.image import Key
 from .grants import TOGETHER_MAX
 
 # What is reported of a replica. The gravest report counts.

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable
 from logeion.console.metrics import counter, gauge, of_partition
 from logeion.console.view import ClusterRow, Metric, NodeRow, PartitionRow
 
-from ..metadata import MetadataImage, MetadataRecord, PartitionChanged
+from ..metadata.image import MetadataImage, MetadataRecord, PartitionChanged
 
 
 class Figures:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from .. import messages as m
-from ..metadata import ConfigChanged, Key, MetadataRecord, PartitionChanged, TopicDeleted
+from ..metadata.image import ConfigChanged, Key, MetadataRecord, PartitionChanged, TopicDeleted
 from .local import LEADER
 
 if TYPE_CHECKING:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from .. import messages as m
-from ..metadata import MetadataImage
+from ..metadata.image import MetadataImage
 
 
 def hand_over(image: MetadataImage, node: int, broker_epoch: int | None, full: m.DiskFull) -> m.ReplicasDown | None:

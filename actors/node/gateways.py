@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Protocol
 
 from .. import messages as m
-from ..metadata import Key, MetadataImage
+from ..metadata.image import Key, MetadataImage
 from .events import AnyEffect, Bound, Register, ToGateways
 from .local import LEADER, Local
 

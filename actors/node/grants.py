@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from .. import messages as m
-from ..metadata import Key
+from ..metadata.image import Key
 
 # The most partitions of one request: what is granted must fit into one entry of the metadata log.
 TOGETHER_MAX = 10_000

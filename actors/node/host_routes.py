@@ -10,7 +10,7 @@ from logeion.console.access import Need
 from logeion.console.host_facts import host_facts
 from logeion.console.routes import Call, Route
 
-from ..config import Config
+from ..settings.config import Config
 
 
 def host_routes(config: Config) -> list[Route]:

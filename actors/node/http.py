@@ -14,8 +14,8 @@ import ssl
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from ..config import show_address
 from ..lanes.bind import bind
+from ..settings.config import show_address
 from .https import HttpsDoor
 
 if TYPE_CHECKING:

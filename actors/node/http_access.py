@@ -12,8 +12,8 @@ from logeion.console import tokens
 from logeion.console.access import Guard, host_in
 from logeion.wire.errors import ConfigError
 
-from ..config import Config, is_any, parse_address, show_address
 from ..lanes.cluster_port import load_secret
+from ..settings.config import Config, is_any, parse_address, show_address
 
 log: logging.Logger = logging.getLogger(__name__)
 

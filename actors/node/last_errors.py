@@ -7,7 +7,7 @@ from collections import OrderedDict, deque
 from logeion.console.steering import Line
 
 from .. import messages as m
-from ..exit_codes import EXIT_IDLE, EXIT_LOST, EXIT_MOVED
+from ..messages.exit_codes import EXIT_IDLE, EXIT_LOST, EXIT_MOVED
 
 ACTORS_MAX, LINES_MAX = 10_000, 200
 # An error explains an exit that follows within this time.

@@ -18,8 +18,8 @@ from typing import assert_never
 from logeion.wire.errors import CorruptMessageError, KafkaStorageError, NotControllerError, StaleBrokerEpochError
 
 from .. import messages as m
-from ..exit_codes import EXIT_DAMAGED, EXIT_MOVED, EXIT_STORAGE
-from ..metadata import Key, MetadataImage, PartitionChanged
+from ..messages.exit_codes import EXIT_DAMAGED, EXIT_MOVED, EXIT_STORAGE
+from ..metadata.image import Key, MetadataImage, PartitionChanged
 from .adoption import MANAGED, Processes
 from .beats import Beats
 from .companions import KIND as COMPANION

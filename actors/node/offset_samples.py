@@ -13,7 +13,7 @@ from logeion.console.metrics import of_partition, quoted
 from logeion.console.view import Metric, Sample
 
 from ..messages import GroupPositions, LogEnds
-from ..metadata import MetadataImage
+from ..metadata.image import MetadataImage
 
 
 class Offsets(msgspec.Struct, kw_only=True):

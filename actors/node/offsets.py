@@ -17,8 +17,8 @@ from logeion.wire.errors import InvalidRequestError
 from .. import messages as m
 from ..lanes.lane import Lane, LaneError
 from ..lanes.stream import Frame
-from ..metadata import Key, PartitionChanged
-from ..offsets_topic import OFFSETS_TOPIC, index_socket
+from ..metadata.image import Key, PartitionChanged
+from ..rules.offsets_topic import OFFSETS_TOPIC, index_socket
 from .monitor.peers import Peers
 from .offset_samples import Offsets
 

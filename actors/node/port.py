@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from ..config import ClusterSection
 from ..lanes.bind import bind
 from ..lanes.cluster_port import HostPort
 from ..lanes.lane import Lane, socket_path
 from ..lanes.stream import Frame
 from ..messages import LEADERS, AnyMessage, FindLeaders, LeadersFound, WantedLeader
 from ..runtime.system import System
+from ..settings.config import ClusterSection
 from .machine import NodeMachine
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Protocol
 
-from ..metadata import Key, MetadataImage, PartitionChanged
+from ..metadata.image import Key, MetadataImage, PartitionChanged
 from .local import Local
 
 # How long the announcement of a start waits for comparisons of logs. A damaged replica may never report its log.

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from ..metadata import Key, MetadataImage
+from ..metadata.image import Key, MetadataImage
 from .deadlines import Deadlines
 from .events import AnyEffect, RemoveDirectory
 from .local import OFFLINE_RETRY_S, Local, Process

@@ -7,8 +7,8 @@ from collections.abc import Iterable
 import msgspec
 
 from .. import messages as m
-from ..features import JOURNAL, LOG_REPORTS, all_support
-from ..metadata import (
+from ..metadata.features import JOURNAL, LOG_REPORTS, all_support
+from ..metadata.image import (
     LOSS,
     BrokerChanged,
     BrokerRegistered,

@@ -10,7 +10,7 @@ from collections import OrderedDict
 from typing import Protocol
 
 from ..messages import LogReport
-from ..metadata import Key, MetadataImage
+from ..metadata.image import Key, MetadataImage
 from .adoption import Processes
 from .downs import Downs
 from .events import AnyEffect, Ask, DownFailed, GrantFailed, Start

@@ -18,7 +18,7 @@ from logeion.wire.errors import StorageError
 
 from ..lanes.kept_lane import raise_errors
 from ..messages import Committed
-from ..metadata import Key, TopicDeleted
+from ..metadata.image import Key, TopicDeleted
 from ..runtime.system import System
 from . import directories
 from .events import AnyEvent, DirectoryRemoved, RemoveDirectory, Stray

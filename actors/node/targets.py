@@ -25,7 +25,7 @@ from logeion.console.steering import (
     Target,
 )
 
-from ..metadata import MetadataImage, PartitionChanged
+from ..metadata.image import MetadataImage, PartitionChanged
 
 NODE_OF, WORKER_OF = "node-of:", "worker-of:"
 LISTS = "`logeion tree` lists the nodes and their actors"

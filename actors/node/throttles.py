@@ -6,7 +6,7 @@ from collections import Counter
 
 import msgspec
 
-from ..metadata import MetadataImage, PartitionChanged, Topic
+from ..metadata.image import MetadataImage, PartitionChanged, Topic
 
 FOLLOWERS, FOLLOWER_RATE = "follower.replication.throttled.replicas", "follower.replication.throttled.rate"
 LEADERS, LEADER_RATE = "leader.replication.throttled.replicas", "leader.replication.throttled.rate"

@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Protocol
 
 from .. import messages as m
-from ..metadata import Key, MetadataImage, MetadataRecord
+from ..metadata.image import Key, MetadataImage, MetadataRecord
 from .adoption import Processes
 from .events import AnyEffect, Tell
 from .local import Local, Process

@@ -12,7 +12,7 @@ from collections.abc import Callable
 import msgspec
 
 from .. import messages as m
-from ..exit_codes import EXIT_MOVED
+from ..messages.exit_codes import EXIT_MOVED
 from .adoption import MANAGED, Processes
 from .balance import Balance
 from .companions import KIND as COMPANION

@@ -9,13 +9,13 @@ from typing import Any
 
 from logeion.wire.errors import ConfigError
 
-from ..exit_codes import EXIT_MOVED
 from ..lanes.kept_lane import raise_errors
 from ..lanes.lane import Lane, LaneError, RefusedError, socket_path
 from ..messages import AlterPartition, AnyMessage, DescribeLog, DiskFull, PartitionAltered, leader_socket
+from ..messages.exit_codes import EXIT_MOVED
+from ..rules.topic_names import INTERNAL_TOPICS
 from ..storage.openings import Openings
 from ..storage.shell import LogShell
-from ..topic_names import INTERNAL_TOPICS
 from .early import EarlyMessages
 from .leader import LeaderService, OnAltered
 from .moving import settle

@@ -27,7 +27,7 @@ from logeion.wire.markers import build_marker
 
 from ..lanes.stream import Frame
 from ..messages import WriteMarker
-from ..refusals import Refusals
+from ..rules.refused_batches import Refusals
 from ..storage.room import Room
 from .effects import Mail, Refuse, Written
 from .transactions import Transactions

@@ -6,9 +6,9 @@ from pathlib import Path
 
 from ..lanes.lane import Lane, OnClosed, OnMessage, socket_path
 from ..messages import LogReport, WantedLeader
+from ..rules.topic_names import INTERNAL_TOPICS
 from ..storage import identity
 from ..storage.shell import LogShell
-from ..topic_names import INTERNAL_TOPICS
 from .finder import Finder, name_of
 from .follower import FollowerService
 

@@ -16,7 +16,6 @@ from logeion.log.log import Log
 from logeion.log.store import is_full
 from logeion.wire.errors import CorruptMessageError, InvalidRequestError, StorageError, WireError
 
-from ..config import ReplicaSection
 from ..lanes.kept_lane import raise_errors
 from ..lanes.lane import Lane, LaneError, OnClosed, OnMessage
 from ..lanes.stream import Frame
@@ -36,6 +35,7 @@ from ..messages import (
     Watermark,
 )
 from ..runtime.system import System
+from ..settings.config import ReplicaSection
 from ..storage.shared_syncs import SharedSyncs
 from ..storage.syncer import LogSyncer
 from ..storage.upkeep import Alarm, Upkeep

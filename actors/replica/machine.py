@@ -23,7 +23,7 @@ from logeion.log.epochs import EpochCache
 from logeion.wire.errors import OffsetOutOfRangeError
 
 from ..messages import FetchLog, FetchStands, LogFetched, LogReport, Peer, Persisted, Slice, Watermark
-from ..metadata import LogEnd
+from ..metadata.image import LogEnd
 
 # The pause between two dials, and before a refused fetch is repeated. The pause is REDIAL_S for the first second, in
 # which a leader should come up on a live host. Then the pause doubles each time, up to REDIAL_MAX_S.

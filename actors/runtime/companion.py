@@ -9,11 +9,11 @@ from typing import Any, NoReturn
 
 from logeion.wire.errors import FencedLeaderEpochError, NotLeaderOrFollowerError
 
-from ..exit_codes import EXIT_LOST
 from ..lanes.kept_lane import reach
 from ..lanes.lane import Lane, LaneClosed, LaneError, LaneListener, OnMessage, RefusedError, socket_path
 from ..lanes.suspicion import Suspicion
 from ..messages import Message
+from ..messages.exit_codes import EXIT_LOST
 from .shell import Shell
 
 log: logging.Logger = logging.getLogger(__name__)

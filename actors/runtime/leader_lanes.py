@@ -14,7 +14,7 @@ from ..lanes.kept_lane import raise_errors
 from ..lanes.lane import Lane, LaneBusy, LaneClosed, LaneError, OnReply, socket_path
 from ..lanes.suspicion import Suspicion
 from ..messages import AnyMessage, Message, Ping
-from ..metadata import Key, MetadataImage, PartitionChanged
+from ..metadata.image import Key, MetadataImage, PartitionChanged
 from .pacer import Line
 from .system import System
 

@@ -19,8 +19,8 @@ import msgspec
 
 from logeion.host import short_name
 
-from ..config import Config
 from ..lanes.handover import bind_path
+from ..settings.config import Config
 
 log: logging.Logger = logging.getLogger(__name__)
 

@@ -12,8 +12,8 @@ import msgspec
 from logeion.console.steering import Line
 
 from ..messages import ErrorLogged
-from ..recent import Recent
 from .actor_loop import current_actor
+from .recent import Recent
 
 LINES_MAX, TEXT_MAX, SUMMARY_MAX = 1_000, 4_000, 300
 # The text of an exception may quote bytes of a record or of a key. The quote may be cut short.

@@ -13,10 +13,10 @@ from collections.abc import Callable
 from concurrent.futures import Executor, ThreadPoolExecutor
 from typing import NoReturn
 
-from ..config import Config
-from ..exit_codes import EXIT_CRASH
 from ..lanes.exchange import Exchange
 from ..messages import Message
+from ..messages.exit_codes import EXIT_CRASH
+from ..settings.config import Config
 from .actor_loop import ActorExit, ActorLoop
 from .own_files import OwnFiles
 from .pacer import Pacer

@@ -30,9 +30,6 @@ from thespian.actors import ActorAddress, ThespianWatch, WatchMessage
 from logeion import host
 from logeion.wire.errors import ConfigError, StorageError
 
-from .. import log_levels
-from ..config import Config
-from ..exit_codes import EXIT_CONFIG, EXIT_CRASH
 from ..lanes.cluster_tls import ClusterTls
 from ..lanes.exchange import Exchange
 from ..lanes.kept_lane import KeptLane
@@ -52,6 +49,9 @@ from ..messages import (
     StateChanged,
     Work,
 )
+from ..messages.exit_codes import EXIT_CONFIG, EXIT_CRASH
+from ..settings import log_levels
+from ..settings.config import Config
 from .attendant import Asked, Attendant, crash
 from .collector import Collector
 from .supervisor_lane import SupervisorEnd

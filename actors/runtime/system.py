@@ -16,7 +16,6 @@ from typing import ClassVar, NoReturn
 from logeion.host import activity, parent_start, set_title
 from logeion.log.files import Files
 
-from ..config import Config
 from ..lanes import cluster_port
 from ..lanes.cluster_tls import ClusterTls
 from ..lanes.exchange import Exchange
@@ -24,6 +23,7 @@ from ..lanes.handshake import key_of
 from ..lanes.lane import Lane, LaneListener, OnClosed, OnLane, OnMessage, dial, lane_over
 from ..lanes.stream import FrameStream
 from ..lanes.tls_stream import stream_over
+from ..settings.config import Config
 from .large_files import LargeFiles
 from .pacer import Pacer
 

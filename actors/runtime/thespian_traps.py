@@ -43,12 +43,12 @@ from thespian.actors import Actor  # noqa: E402
 
 from logeion import host  # noqa: E402
 
-from ..exit_codes import EXIT_ORPHAN  # noqa: E402
+from ..messages.exit_codes import EXIT_ORPHAN  # noqa: E402
 from .actor_loop import current_actor  # noqa: E402
 from .outlets import Outlet, missing_lines  # noqa: E402
 
 if TYPE_CHECKING:
-    from ..config import LogSection
+    from ..settings.config import LogSection
 
 FAULT_SIGNALS = (signal.SIGSEGV, signal.SIGBUS, signal.SIGFPE, signal.SIGILL)
 

@@ -16,12 +16,12 @@ from pathlib import Path
 from logeion.log.steps import Steps
 from logeion.wire.acls import Operation, ResourceType
 
-from ..authorizer import Authorizer
-from ..config import AclsSection
 from ..lanes.lane import Lane, LaneError, socket_path
 from ..lanes.metadata_lane import MetadataLane, records_of
 from ..messages import AnyMessage, Committed, DescribeQuorum, QuorumDescribed
-from ..metadata import MetadataImage
+from ..metadata.image import MetadataImage
+from ..rules.authorizer import Authorizer
+from ..settings.config import AclsSection
 from .pacer import Line
 from .system import System
 

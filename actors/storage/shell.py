@@ -18,8 +18,8 @@ from logeion.log.opening import has_to_be_checked
 from logeion.log.store import DamageError, Store
 from logeion.wire.errors import CorruptMessageError, KafkaStorageError, StorageError
 
-from ..exit_codes import EXIT_CRASH, EXIT_DAMAGED, EXIT_STORAGE
 from ..messages import AnyMessage, Configure, Slice, StateChanged
+from ..messages.exit_codes import EXIT_CRASH, EXIT_DAMAGED, EXIT_STORAGE
 from ..runtime.shell import TRANSIENT, Shell
 from .open_logs import OpenLogs
 from .rounds import Rounds

@@ -15,12 +15,12 @@ from logeion.wire.records import Record, build_batch
 from .. import messages as m
 from ..lanes.lane import Lane, LaneError, LaneListener, socket_path
 from ..lanes.stream import Frame
+from ..rules.transactions_topic import transactions_socket
 from ..runtime.companion import START_S, CompanionShell
 from ..runtime.leader_lanes import LeaderLanes
 from ..runtime.pacer import Line
 from ..runtime.topics import Topics
 from ..storage.tail import Tail
-from ..transactions_topic import transactions_socket
 from . import records
 from .machine import Answer, TransactionMachine
 from .markers import Markers

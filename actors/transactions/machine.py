@@ -25,8 +25,8 @@ from logeion.wire.errors import (
 )
 
 from .. import messages as m
-from ..config import TransactionsSection
-from ..transactions_topic import STATE_NAMES
+from ..rules.transactions_topic import STATE_NAMES
+from ..settings.config import TransactionsSection
 from . import states
 from .states import ONGOING, PREPARED, Request, Transaction
 

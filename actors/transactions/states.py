@@ -18,9 +18,9 @@ from logeion.wire.errors import (
     ProducerFencedError,
 )
 
-from ..features import EPOCH_PER_TRANSACTION
 from ..messages import EndTransaction, Enlist, InitProducer, NamedPartition
-from ..transactions_topic import LAST_EPOCH, STATE_NAMES
+from ..metadata.features import EPOCH_PER_TRANSACTION
+from ..rules.transactions_topic import LAST_EPOCH, STATE_NAMES
 
 EMPTY, ONGOING, PREPARE_COMMIT, PREPARE_ABORT, COMPLETE_COMMIT, COMPLETE_ABORT = range(6)
 PREPARED = (PREPARE_COMMIT, PREPARE_ABORT)

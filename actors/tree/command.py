@@ -25,10 +25,9 @@ from logeion import host
 from logeion.console import probe, tokens
 from logeion.wire.errors import ConfigError
 
-from ..config import Config, advertised
-from ..exit_codes import EXIT_FAILED
 from ..lanes.lane import socket_path
 from ..lanes.tls import flaws
+from ..messages.exit_codes import EXIT_FAILED
 from ..node.http_access import console_address, shared_token, with_token
 from ..runtime import outages, outlets, reserve, signals
 from ..runtime.processes import end_descendants, reap
@@ -36,6 +35,7 @@ from ..runtime.shell import FAILURE, ActorSpec
 from ..runtime.supervisor_lane import LIFE
 from ..runtime.thespian_traps import forget_system, keep_open, own_logging
 from ..runtime.thespian_traps import install as install_traps
+from ..settings.config import Config, advertised
 from . import generation
 from .claim import Claim, StartError, check_usable, claim, clear_run, erase
 from .options import Options, check_cluster, check_guarded, check_kind, check_tie, held_by, located, settings

@@ -10,8 +10,8 @@ from collections.abc import Callable, Mapping
 from logeion.log.steps import Steps
 
 from ..messages import WorkerBusy
+from ..rules.topic_names import INTERNAL_TOPICS
 from ..runtime.resident import Resident
-from ..topic_names import INTERNAL_TOPICS
 
 PERIOD_S = 2.0
 # A smaller share of a core is not reported.

@@ -12,7 +12,7 @@ import msgspec
 from logeion.addresses import canonical, is_host, is_loopback
 from logeion.wire.errors import ConfigError
 
-from ..config import Config, Loaded, is_any, load
+from ..settings.config import Config, Loaded, is_any, load
 from .claim import META, NODES, StartError, unusable
 from .secured import check_hosts
 

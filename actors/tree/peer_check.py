@@ -11,17 +11,17 @@ from pathlib import Path
 
 from logeion.wire.errors import UnsupportedVersionError
 
-from ..config import Config, show_address
 from ..controller import history
 from ..controller.features import check_registration
 from ..controller.history import History
 from ..controller.history_file import HistoryFile
-from ..features import OFFERED
 from ..lanes.cluster_port import NOT_ACCEPTED, connect_host
 from ..lanes.lane import Lane, LaneError, lane_over
 from ..messages import AnyMessage, Committed, Hello, Subscribe
-from ..metadata import MetadataImage
+from ..metadata.features import OFFERED
+from ..metadata.image import MetadataImage
 from ..runtime.system import System
+from ..settings.config import Config, show_address
 from ..storage import identity
 from .claim import StartError
 

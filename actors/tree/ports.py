@@ -16,9 +16,9 @@ import msgspec
 from logeion.host import first_outgoing_port, mark_port
 from logeion.wire.errors import ConfigError
 
-from ..config import Config
 from ..lanes.bind import bind
-from ..listeners import Listener
+from ..settings.config import Config
+from ..settings.listeners import Listener
 
 # The ports for port 0 ("any") lie below those that the kernel gives to outgoing connections. So no outgoing connection
 # can take such a port while its listener restarts.

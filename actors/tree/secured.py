@@ -10,10 +10,10 @@ from typing import get_args
 
 from logeion.wire.errors import ConfigError
 
-from ..config import Config, is_any, parse_address
 from ..lanes.cluster_port import load_secret
 from ..lanes.tls import cluster_context, http_context, lacks_name
-from ..listeners import Listener, SecurityProtocol
+from ..settings.config import Config, is_any, parse_address
+from ..settings.listeners import Listener, SecurityProtocol
 
 
 def check_listeners(config: Config) -> None:

@@ -26,11 +26,11 @@ import msgspec
 from logeion import host
 from logeion.wire.errors import ConfigError
 
-from ..config import Config, parse_address, show_address
-from ..exit_codes import EXIT_FAILED
+from ..messages.exit_codes import EXIT_FAILED
 from ..runtime import outlets
 from ..runtime.processes import end_descendants, reap
 from ..runtime.thespian_traps import keep_open, own_logging
+from ..settings.config import Config, parse_address, show_address
 from .claim import NODES, Claim, StartError, claim, erase
 from .command import (
     STOP_MAX_S,

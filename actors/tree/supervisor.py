@@ -21,9 +21,6 @@ from thespian.actors import ActorAddress, ChildActorExited, ThespianWatch, Wakeu
 
 from logeion import host
 
-from .. import log_levels
-from ..config import Config
-from ..exit_codes import EXIT_CONFIG, EXIT_CRASH, EXIT_INTENSITY
 from ..messages import (
     ActorEntry,
     ActorExited,
@@ -36,10 +33,13 @@ from ..messages import (
     StartActor,
     StopActor,
 )
+from ..messages.exit_codes import EXIT_CONFIG, EXIT_CRASH, EXIT_INTENSITY
 from ..runtime.shell import FAILURE, ActorBase, ActorSpec
 from ..runtime.supervisor_lane import Life, NodeEnd
 from ..runtime.thespian_traps import create_child, inherited, own_logging, restore_fault_signals
 from ..runtime.thespian_types import Actor
+from ..settings import log_levels
+from ..settings.config import Config
 from .hangs import look
 from .restarts import Policy, Restarts
 from .spare import KIND as SPARE

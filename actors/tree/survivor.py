@@ -13,7 +13,6 @@ from logeion.log import names
 from logeion.log.files import Files
 from logeion.log.walk import Walk
 
-from ..config import Config
 from ..controller.entries import pack_snapshot, read_records, unpack_records
 from ..controller.raft.effects import SaveSnapshot, SaveVote
 from ..controller.raft.log import RaftLog
@@ -21,8 +20,9 @@ from ..controller.raft.state import Stored
 from ..controller.recovery import EPOCH_LEAP, ID_LEAP, Copy, Report
 from ..controller.storage import DIRECTORY, VoterStorage
 from ..messages.quorum import Snapshot
-from ..metadata import MetadataImage
+from ..metadata.image import MetadataImage
 from ..node.directories import Found, partitions
+from ..settings.config import Config
 from ..storage import identity
 from . import generation
 from .claim import StartError, claim

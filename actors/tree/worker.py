@@ -17,7 +17,6 @@ from typing import Any
 import msgspec
 
 from ..coordinator.actor import CoordinatorShell
-from ..exit_codes import EXIT_CRASH, EXIT_LOST, EXIT_MOVED
 from ..messages import (
     ActorEntry,
     ActorExited,
@@ -30,9 +29,11 @@ from ..messages import (
     StopActor,
     Work,
 )
+from ..messages.exit_codes import EXIT_CRASH, EXIT_LOST, EXIT_MOVED
 from ..partition.actor import PartitionShell
 from ..replica.actor import ReplicaShell
 from ..replica.finder import Finder
+from ..rules.transactions_topic import TRANSACTIONS_TOPIC
 from ..runtime.attendant import crash
 from ..runtime.collector import note_ended
 from ..runtime.pacer import Line
@@ -44,7 +45,6 @@ from ..storage.rounds import Rounds
 from ..storage.shared_syncs import SharedSyncs
 from ..storage.shell import LogShell
 from ..transactions.actor import TransactionShell
-from ..transactions_topic import TRANSACTIONS_TOPIC
 from . import log_figures
 from .load_meter import LoadMeter
 

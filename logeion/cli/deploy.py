@@ -12,7 +12,7 @@ from string import Template
 
 import click
 
-from logeion.actors.config import is_any, show_address
+from logeion.actors.settings.config import is_any, show_address
 from logeion.addresses import canonical, ip_of, is_host
 
 from .common import CliError, file_errors

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Literal, NamedTuple
 
-from logeion.actors.features import ON_DEMAND
+from logeion.actors.metadata.features import ON_DEMAND
 from logeion.addresses import is_loopback
 from logeion.client.health import Health
 from logeion.client.operations import Feature, NodeState

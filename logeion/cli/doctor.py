@@ -11,7 +11,7 @@ from pathlib import Path
 import click
 import msgspec
 
-from logeion.actors.config import Config, load
+from logeion.actors.settings.config import Config, load
 from logeion.client.cluster import Cluster
 from logeion.client.operations import Feature, Operations
 from logeion.console.host_facts import HostFacts, host_facts

@@ -9,8 +9,8 @@ from random import Random
 import msgspec
 import pytest
 
-from logeion.actors.authorizer import AclFilter, Authorizer
-from logeion.actors.security_metadata import Acl, AclChanged, SecurityImage
+from logeion.actors.metadata.security import Acl, AclChanged, SecurityImage
+from logeion.actors.rules.authorizer import AclFilter, Authorizer
 from tests.interop.peers import KAFKA_LIBS, java_program
 from tests.tools import EVERY_CASE, require_file, require_tool
 

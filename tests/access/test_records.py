@@ -5,13 +5,12 @@ from __future__ import annotations
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.authorizer import AclFilter, Authorizer
 from logeion.actors.controller import security
 from logeion.actors.controller.entries import pack_snapshot, read_records
-from logeion.actors.features import SECURITY, SUPPORTED
 from logeion.actors.gateway.access import quotas
-from logeion.actors.metadata import MetadataImage
-from logeion.actors.security_metadata import (
+from logeion.actors.metadata.features import SECURITY, SUPPORTED
+from logeion.actors.metadata.image import MetadataImage
+from logeion.actors.metadata.security import (
     Acl,
     AclChanged,
     CredentialChanged,
@@ -20,6 +19,7 @@ from logeion.actors.security_metadata import (
     SecurityImage,
     SecurityRecord,
 )
+from logeion.actors.rules.authorizer import AclFilter, Authorizer
 from tests.actors.controller.controller_world import World
 
 ACL = Acl(2, 3, "orders", "User:ada", "*", 3, 3)

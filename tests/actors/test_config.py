@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from logeion.actors.config import Config, keys, load, parse_address, show_address
+from logeion.actors.settings.config import Config, keys, load, parse_address, show_address
 from logeion.cli.config import config as command
 from logeion.errors import ConfigError
 

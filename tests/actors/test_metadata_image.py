@@ -6,7 +6,7 @@ import hypothesis.strategies as st
 import msgspec
 from hypothesis import given, settings
 
-from logeion.actors.metadata import (
+from logeion.actors.metadata.image import (
     BrokerChanged,
     BrokerRegistered,
     ClusterCreated,

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from logeion.actors import patterns
-from logeion.actors.patterns import Patterns, compiled
+from logeion.actors.rules import topic_patterns
+from logeion.actors.rules.topic_patterns import Patterns, compiled
 from logeion.wire import errors
 from tests.actors.coordinator.test_machine import TOPIC_ID, Driver, beat
 
@@ -55,7 +55,7 @@ def test_a_topic_is_matched_once_however_often_the_group_looks(monkeypatch: pyte
             looked.append(name)
             return True
 
-    monkeypatch.setattr(patterns, "compiled", lambda pattern: Counting())
+    monkeypatch.setattr(topic_patterns, "compiled", lambda pattern: Counting())
     seen = Patterns()
     names = [f"t{n}" for n in range(100)]
     for _ in range(5):

@@ -6,16 +6,16 @@ import itertools
 
 import pytest
 
-from logeion.actors import log_levels
 from logeion.actors import messages as m
-from logeion.actors.config import GroupsSection
 from logeion.actors.controller import elections
 from logeion.actors.controller.entries import pack_records, unpack_records
 from logeion.actors.coordinator.step import Settings, settings_for
 from logeion.actors.gateway.config_rows import client_metrics_rows, group_rows, logger_rows, topic_rows
-from logeion.actors.metadata import MetadataImage
+from logeion.actors.metadata.image import MetadataImage
 from logeion.actors.node import throttles
-from logeion.actors.resources import BROKER, CLIENT_METRICS, GROUP, LOGGER, TABLES, TOPIC
+from logeion.actors.settings import log_levels
+from logeion.actors.settings.config import GroupsSection
+from logeion.actors.settings.resources import BROKER, CLIENT_METRICS, GROUP, LOGGER, TABLES, TOPIC
 from logeion.log.config import LogConfig
 from tests.actors.controller.controller_world import World
 

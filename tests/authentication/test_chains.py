@@ -13,11 +13,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from logeion.actors.config import is_any
 from logeion.actors.gateway.tokens import _trusting
 from logeion.actors.lanes import lookups, pem, watched
 from logeion.actors.lanes.bind import local_address
 from logeion.actors.lanes.tls import cluster_context, flaws, listener_context
+from logeion.actors.settings.config import is_any
 from logeion.actors.tree.secured import doubts
 from logeion.addresses import canonical, is_host, is_loopback
 from logeion.client.security import security_of

@@ -11,11 +11,11 @@ from pathlib import Path
 
 import pytest
 
-from logeion.actors.config import ClusterSection, Config
 from logeion.actors.lanes.new_connection import NewConnection
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.lanes.tls import cluster_context
 from logeion.actors.lanes.tls_stream import stream_over
+from logeion.actors.settings.config import ClusterSection, Config
 from logeion.certificates import files_of
 from logeion.wire.buffers import Buffer, FileRange
 from tests.actors.lanes.exchange_world import until

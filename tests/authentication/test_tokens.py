@@ -23,7 +23,7 @@ from msgspec.structs import replace
 
 from logeion.actors.gateway import tokens
 from logeion.actors.gateway.tokens import Tokens, key_id, parse_keys, verify
-from logeion.actors.listeners import SaslSection
+from logeion.actors.settings.listeners import SaslSection
 from logeion.certificates import files_of
 from logeion.wire.errors import ConfigError, SaslAuthenticationFailedError
 from tests.authentication.secured import AUDIENCE, ISSUER, Secrets, Signer

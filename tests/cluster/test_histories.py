@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from logeion.actors.controller.entries import pack_records
-from logeion.actors.metadata import PartitionChanged, TopicCreated
+from logeion.actors.metadata.image import PartitionChanged, TopicCreated
 from logeion.wire.records import Record, build_batch
 from tests.checker.history import Op
 from tests.checker.judge import judge_ops

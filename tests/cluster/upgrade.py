@@ -20,7 +20,7 @@ from typing import cast
 
 import msgspec
 
-from logeion.actors.features import SUPPORTED
+from logeion.actors.metadata.features import SUPPORTED
 from tests.checker.report import report
 from tests.cluster.broker import until
 from tests.cluster.cluster import Cluster, View, view_at
@@ -54,7 +54,7 @@ def check_out(commit: str, folder: Path) -> Path:
     folder.mkdir()
     archive = subprocess.check_output(["git", "archive", commit, "logeion", "actors", "client"], cwd=ROOT)
     subprocess.run(["tar", "-x"], input=archive, cwd=folder, check=True)
-    where = "import logeion.actors.config as it; print(it.__file__)"
+    where = "import logeion.actors as it; print(it.__file__)"
     imported = subprocess.check_output([sys.executable, "-c", where], cwd=folder, text=True)
     assert imported.startswith(str(folder)), f"the earlier release would import {imported}"
     return folder

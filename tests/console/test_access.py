@@ -10,9 +10,9 @@ import httpx
 import pytest
 from msgspec.structs import replace
 
-from logeion.actors.config import load
 from logeion.actors.lanes.port_file import PortFile
 from logeion.actors.node.http_access import open_guard
+from logeion.actors.settings.config import load
 from logeion.console import tokens
 from logeion.console.access import Guard, Need
 from logeion.console.app import console

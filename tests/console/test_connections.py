@@ -14,10 +14,10 @@ from starlette.applications import Starlette
 from starlette.responses import Response, StreamingResponse
 from starlette.routing import Route
 
-from logeion.actors.config import Config, HttpSection
 from logeion.actors.lanes.tls import http_context
 from logeion.actors.node import http_connections, http_routes
 from logeion.actors.node.http import AdminPort
+from logeion.actors.settings.config import Config, HttpSection
 from tests.actors.lanes.exchange_world import until
 from tests.authentication.secured import Secrets
 

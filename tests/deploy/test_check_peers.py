@@ -14,7 +14,7 @@ import pytest
 from logeion.actors.controller import history_file
 from logeion.actors.controller.belonging import Seen
 from logeion.actors.controller.history import History
-from logeion.actors.features import METADATA_VERSION, OFFERED
+from logeion.actors.metadata.features import METADATA_VERSION, OFFERED
 from logeion.actors.storage import identity
 from logeion.actors.tree import command
 from tests.cluster.served import Served, served

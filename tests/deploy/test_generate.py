@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from logeion.actors.config import advertised, load
+from logeion.actors.settings.config import advertised, load
 from tests.deploy.commands import run
 
 

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from logeion import TopicPartition, connect
 from logeion.actors.controller.recovery import Copy, Report, first_voter, rewrite
 from logeion.actors.controller.storage import DIRECTORY
-from logeion.actors.metadata import MetadataImage, PartitionChanged, TopicCreated
+from logeion.actors.metadata.image import MetadataImage, PartitionChanged, TopicCreated
 from logeion.cli.main import cli
 from logeion.errors import ConfigError
 from tests.client.transactions import committed

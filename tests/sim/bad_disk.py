@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from logeion.actors.metadata import PartitionChanged
+from logeion.actors.metadata.image import PartitionChanged
 from tests.sim.cluster_judge import Judge, Key, Truth
 from tests.sim.configs import DATA
 from tests.sim.disk import HostDisk, Inode

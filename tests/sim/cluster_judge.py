@@ -12,9 +12,15 @@ from bisect import bisect_left
 from typing import TYPE_CHECKING
 
 from logeion.actors.messages import Appended, PartitionAltered
-from logeion.actors.metadata import BrokerRegistered, MetadataImage, MetadataRecord, PartitionChanged, TopicDeleted
-from logeion.actors.metadata import Key as Key
-from logeion.actors.offsets_topic import OFFSETS_TOPIC
+from logeion.actors.metadata.image import (
+    BrokerRegistered,
+    MetadataImage,
+    MetadataRecord,
+    PartitionChanged,
+    TopicDeleted,
+)
+from logeion.actors.metadata.image import Key as Key
+from logeion.actors.rules.offsets_topic import OFFSETS_TOPIC
 from tests.sim.configs import DATA
 from tests.sim.engine import Violated
 from tests.sim.logview import Batch, LogView

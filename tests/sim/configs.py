@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from logeion.actors.config import (
+from logeion.actors.settings.config import (
     ClusterSection,
     Config,
     ControllerSection,

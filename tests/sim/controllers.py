@@ -19,7 +19,7 @@ from tests.sim.system import SimSystem
 
 if TYPE_CHECKING:
     from logeion.actors.controller.events import Acts
-    from logeion.actors.metadata import MetadataImage
+    from logeion.actors.metadata.image import MetadataImage
     from logeion.actors.runtime.shell import Shell
     from tests.sim.cluster_judge import Judge
     from tests.sim.simulated_hosts import Host

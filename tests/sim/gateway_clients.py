@@ -33,7 +33,7 @@ from tests.sim.lanes import BYTES
 from tests.sim.network import Port
 
 if TYPE_CHECKING:
-    from logeion.actors.metadata import PartitionChanged
+    from logeion.actors.metadata.image import PartitionChanged
     from tests.sim.cluster_judge import Key, Truth
     from tests.sim.world import World
 

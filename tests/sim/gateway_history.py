@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from logeion.actors.metadata import Key as Key
+from logeion.actors.metadata.image import Key as Key
 from tests.checker.history import Op
 from tests.checker.judge import judge_ops
 from tests.checker.verdict import Config

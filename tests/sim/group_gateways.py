@@ -15,7 +15,7 @@ from logeion.actors import messages as m
 from logeion.actors.gateway.group_membership import ANSWER_S
 from logeion.actors.gateway.group_offsets import TIMEOUT_S
 from logeion.actors.gateway.requests import Deadline
-from logeion.actors.offsets_topic import OFFSETS_TOPIC
+from logeion.actors.rules.offsets_topic import OFFSETS_TOPIC
 from logeion.wire.errors import KafkaError
 from tests.sim.gateways import GatewayProcess
 

@@ -21,8 +21,8 @@ from logeion.actors.coordinator.records import (
     OffsetValue,
 )
 from logeion.actors.coordinator.stored import Stored, assemble, key_of
-from logeion.actors.embedded import read_assignment
-from logeion.actors.offsets_topic import OFFSETS_TOPIC
+from logeion.actors.rules.consumer_protocol import read_assignment
+from logeion.actors.rules.offsets_topic import OFFSETS_TOPIC
 from logeion.wire.batch import read_header
 from logeion.wire.records import batch_records
 from tests.sim.engine import Violated

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from logeion.actors import messages as m
 from logeion.actors.gateway.groups import OFFSETS_CONFIGS
-from logeion.actors.offsets_topic import OFFSETS_TOPIC
+from logeion.actors.rules.offsets_topic import OFFSETS_TOPIC
 from tests.sim.clients import RETRY_S, Client
 from tests.sim.configs import PACE
 from tests.sim.coordinators import CoordinatorProcess

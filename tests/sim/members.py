@@ -11,13 +11,6 @@ from typing import Protocol
 
 import msgspec
 
-from logeion.actors.embedded import (
-    Subscription,
-    read_assignment,
-    read_subscription,
-    write_assignment,
-    write_subscription,
-)
 from logeion.actors.messages import (
     CommitOffsets,
     ConsumerHeartbeat,
@@ -37,6 +30,13 @@ from logeion.actors.messages import (
     OffsetToCommit,
     SyncGroup,
     TopicPartitions,
+)
+from logeion.actors.rules.consumer_protocol import (
+    Subscription,
+    read_assignment,
+    read_subscription,
+    write_assignment,
+    write_subscription,
 )
 from logeion.wire import errors
 

@@ -14,7 +14,13 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from logeion.actors.messages import Appended
-from logeion.actors.metadata import BrokerChanged, BrokerRegistered, MetadataImage, MetadataRecord, PartitionChanged
+from logeion.actors.metadata.image import (
+    BrokerChanged,
+    BrokerRegistered,
+    MetadataImage,
+    MetadataRecord,
+    PartitionChanged,
+)
 from tests.sim.cluster_judge import Judge, Key, Truth
 from tests.sim.engine import Stuck, Violated
 from tests.sim.logview import Batch, LogView

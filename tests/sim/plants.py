@@ -28,7 +28,7 @@ from logeion.actors.gateway.sources import Source
 from logeion.actors.gateway.tails import Tail
 from logeion.actors.lanes.lane import LaneClosed
 from logeion.actors.lanes.metadata_lane import MetadataLane
-from logeion.actors.metadata import MetadataImage, PartitionChanged
+from logeion.actors.metadata.image import MetadataImage, PartitionChanged
 from logeion.actors.node.local import LEADER
 from logeion.actors.node.starts import Starts
 from logeion.actors.partition.effects import Answer, Effect, Mail, Written

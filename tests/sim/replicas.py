@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from logeion.actors import messages as m
-from logeion.actors.exit_codes import EXIT_STORAGE
+from logeion.actors.messages.exit_codes import EXIT_STORAGE
 from logeion.actors.partition.actor import PartitionShell
 from logeion.actors.partition.machine import Machine
 from logeion.actors.replica.actor import ReplicaShell

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, NoReturn
 
-from logeion.actors.exit_codes import EXIT_CRASH
 from logeion.actors.lanes.lane import LaneError
 from logeion.actors.messages import Hello
+from logeion.actors.messages.exit_codes import EXIT_CRASH
 from logeion.actors.runtime.shell import ActorSpec, Shell
 from logeion.wire.errors import KafkaError, StorageError
 from tests.sim.configs import DATA

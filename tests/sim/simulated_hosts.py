@@ -6,9 +6,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from logeion.actors import messages as m
-from logeion.actors.config import Config
-from logeion.actors.exit_codes import EXIT_STORAGE
+from logeion.actors.messages.exit_codes import EXIT_STORAGE
 from logeion.actors.runtime.shell import ActorSpec
+from logeion.actors.settings.config import Config
 from logeion.actors.storage import identity
 from tests.sim.configs import DATA, config_of
 from tests.sim.disk import HostDisk, ProcessFiles

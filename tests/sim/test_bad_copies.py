@@ -7,7 +7,7 @@ from itertools import permutations
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.metadata import LOSS, ConfigChanged
+from logeion.actors.metadata.image import LOSS, ConfigChanged
 from logeion.actors.node.slices import Dirty
 from logeion.actors.partition.replication import Replication
 from logeion.log import names

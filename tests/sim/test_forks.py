@@ -7,7 +7,7 @@ import pytest
 from logeion.actors.controller import history
 from logeion.actors.controller.belonging import Belonging, Seen
 from logeion.actors.messages import Subscribe
-from logeion.actors.metadata import MetadataImage
+from logeion.actors.metadata.image import MetadataImage
 from tests.sim.bad_disk import restore, snapshot
 from tests.sim.quorum_judge import DIRECTORY
 from tests.sim.test_damage import Rotting

@@ -9,8 +9,8 @@ import pytest
 from logeion.actors.coordinator import migration
 from logeion.actors.coordinator.machine import GroupMachine
 from logeion.actors.coordinator.offsets import Offsets
-from logeion.actors.embedded import Assignment, Subscription
 from logeion.actors.messages import Message
+from logeion.actors.rules.consumer_protocol import Assignment, Subscription
 from logeion.wire import errors
 from tests.sim.group_world import PROTOCOLS, Violated, World, run_seed
 

@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.config import Config, NodeSection
 from logeion.actors.gateway.fetch import _Reading
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.partition.effects import Tell
 from logeion.actors.replica.machine import Effect, Hangup
+from logeion.actors.settings.config import Config, NodeSection
 from logeion.wire.apis import FetchPartition, FetchRequest, PartitionData
 from logeion.wire.errors import NotLeaderOrFollowerError, OffsetOutOfRangeError, UnknownServerError
 from tests.actors.gateway.gateway_world import Client

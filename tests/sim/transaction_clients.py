@@ -10,8 +10,8 @@ from collections import deque
 from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any
 
-from logeion.actors.offsets_topic import OFFSETS_TOPIC
-from logeion.actors.transactions_topic import TRANSACTIONS_TOPIC
+from logeion.actors.rules.offsets_topic import OFFSETS_TOPIC
+from logeion.actors.rules.transactions_topic import TRANSACTIONS_TOPIC
 from logeion.wire import apis
 from logeion.wire.codec import decode_response, encode_request
 from logeion.wire.errors import for_code

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from logeion.actors.messages import WriteMarker
-from logeion.actors.transactions_topic import TRANSACTIONS_TOPIC
+from logeion.actors.rules.transactions_topic import TRANSACTIONS_TOPIC
 from logeion.wire.records import Record, read_records
 from tests.sim.configs import DATA
 from tests.sim.engine import Violated

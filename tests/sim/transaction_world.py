@@ -13,9 +13,9 @@ import sys
 from typing import TYPE_CHECKING, Any
 
 from logeion.actors import messages as m
-from logeion.actors.offsets_topic import OFFSETS_TOPIC
+from logeion.actors.rules.offsets_topic import OFFSETS_TOPIC
+from logeion.actors.rules.transactions_topic import TRANSACTIONS_TOPIC
 from logeion.actors.transactions.actor import TransactionShell
-from logeion.actors.transactions_topic import TRANSACTIONS_TOPIC
 from tests.sim.cluster_world import CALM_S, ClusterWorld, Crashed, main
 from tests.sim.coordinators import CoordinatorProcess
 from tests.sim.replicas import PartitionProcess

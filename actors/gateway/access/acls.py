@@ -10,8 +10,8 @@ from logeion.wire.acls import CLUSTER_NAME, Operation, PatternType, Permission, 
 from logeion.wire.errors import InvalidRequestError, KafkaError, SecurityDisabledError
 
 from ... import messages as m
-from ...authorizer import AclFilter
-from ...security_metadata import Acl, AclChanged, SecurityRecord
+from ...metadata.security import Acl, AclChanged, SecurityRecord
+from ...rules.authorizer import AclFilter
 from ..pace import in_order, paced
 from . import cluster_refusals
 from .changes import alter_each, check_count, check_name, commit

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, TypeVar
 from logeion.wire.errors import InvalidRequestError, KafkaError, PolicyViolationError
 
 from ... import messages as m
-from ...features import check_security
-from ...security_metadata import SecurityRecord
+from ...metadata.features import check_security
+from ...metadata.security import SecurityRecord
 from ..pace import paced
 from ..requests import Deadline, ask_through, told, until_applied
 

@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Hashable, Iterator, Mapping
 
-from ...resources import ip_of
-from ...security_metadata import Entity
+from ...metadata.security import Entity
+from ...settings.resources import ip_of
 
 USER, CLIENT_ID, IP = "user", "client-id", "ip"
 PRODUCE_RATE, FETCH_RATE = "producer_byte_rate", "consumer_byte_rate"

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 from logeion.wire import apis
 from logeion.wire.errors import InvalidRequestError, KafkaError, UnsupportedVersionError
 
-from ...resources import ip_of
-from ...security_metadata import Entity, QuotaChanged, SecurityRecord
+from ...metadata.security import Entity, QuotaChanged, SecurityRecord
+from ...settings.resources import ip_of
 from ..pace import counted, paced
 from .changes import alter_each, check_name
 from .guards import failed

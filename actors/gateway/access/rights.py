@@ -10,12 +10,12 @@ from logeion.wire import errors
 from logeion.wire.acls import CLUSTER_NAME, Operation, ResourceType
 from logeion.wire.errors import KafkaError
 
-from ...authorizer import Authorizer
+from ...rules.authorizer import Authorizer
 from ..strangers import Said
 
 if TYPE_CHECKING:
-    from ...config import AclsSection
-    from ...security_metadata import SecurityImage
+    from ...metadata.security import SecurityImage
+    from ...settings.config import AclsSection
     from ..connection import Connection
 
 log: logging.Logger = logging.getLogger(__name__)

@@ -18,7 +18,7 @@ from logeion.wire.errors import (
 )
 from logeion.wire.scram import HASHES, ITERATIONS_MAX, ITERATIONS_MIN, MECHANISMS, credential
 
-from ...security_metadata import CredentialChanged, ScramCredential, SecurityRecord
+from ...metadata.security import CredentialChanged, ScramCredential, SecurityRecord
 from ..pace import counted, in_order, paced
 from .changes import alter_each, check_name
 from .guards import failed

@@ -15,10 +15,10 @@ import msgspec
 from logeion.console.shapes import Event, Level
 
 from ... import messages as m
-from ... import metadata as md
-from ...exit_codes import EXIT_LOST, EXIT_MOVED
-from ...recent import Recent
-from ...security_metadata import AclChanged, CredentialChanged, QuotaChanged
+from ...messages.exit_codes import EXIT_LOST, EXIT_MOVED
+from ...metadata import image as md
+from ...metadata.security import AclChanged, CredentialChanged, QuotaChanged
+from ...runtime.recent import Recent
 
 # The events that are kept of each kind. So a storm of one kind does not push out its cause.
 KEPT = 500

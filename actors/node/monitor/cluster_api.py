@@ -15,7 +15,7 @@ from logeion.console.turns import Recent, mapped, next_turn
 from logeion.console.view import ClusterRow, PartitionRow
 
 from ... import messages as m
-from ...metadata import Key, PartitionChanged, Topic
+from ...metadata.image import Key, PartitionChanged, Topic
 from ..figures import cluster_row
 from .queries import Limit, Listing, Named, Number, Query, Text, topic_named
 from .service import Monitor

@@ -12,10 +12,10 @@ from logeion.console.routes import Call, HttpError, Route
 from logeion.console.turns import Recent, mapped, next_turn
 
 from ... import messages as m
-from ...embedded import read_assignment
 from ...lanes.lane import LaneError
-from ...metadata import Key, MetadataImage
-from ...offsets_topic import OFFSETS_TOPIC, index_socket, partition_of
+from ...metadata.image import Key, MetadataImage
+from ...rules.consumer_protocol import read_assignment
+from ...rules.offsets_topic import OFFSETS_TOPIC, index_socket, partition_of
 from ..offset_samples import lag
 from .queries import Listing, Named
 from .service import Monitor

@@ -17,8 +17,8 @@ from logeion.console.turns import next_turn
 from logeion.console.view import Metric, Sample
 
 from ... import messages as m
-from ...config import Config
 from ...runtime.usage import usage
+from ...settings.config import Config
 from ..inspector import Inspector
 from .chronicle import GAPS, Chronicle
 from .service import Monitor

@@ -10,10 +10,10 @@ from typing import TypeVar
 
 from logeion.console.turns import retrieve
 
-from ...features import SETTINGS, supports
 from ...lanes.lane import Lane, LaneError, socket_path
 from ...messages import Message
-from ...metadata import MetadataImage
+from ...metadata.features import SETTINGS, supports
+from ...metadata.image import MetadataImage
 from ...runtime.system import System
 
 log: logging.Logger = logging.getLogger(__name__)

@@ -10,7 +10,7 @@ from msgspec import Meta
 
 from logeion.console.routes import HttpError
 
-from ...metadata import MetadataImage, Topic
+from ...metadata.image import MetadataImage, Topic
 
 LAST = 10**18 - 1
 Number = Annotated[int, Meta(ge=0, le=LAST)]

@@ -15,7 +15,7 @@ from logeion.console.shapes import Search
 
 from ... import messages as m
 from ...lanes.lane import LaneError
-from ...metadata import Topic
+from ...metadata.image import Topic
 from .queries import LAST, Number, Query, Text, topic_named
 from .service import Monitor
 

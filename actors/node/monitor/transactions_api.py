@@ -9,9 +9,9 @@ from logeion.console.routes import Call, Route
 from logeion.console.turns import Recent, next_turn
 
 from ... import messages as m
-from ...config import Config
-from ...metadata import Key, PartitionChanged
-from ...transactions_topic import TRANSACTIONS_TOPIC, transactions_socket
+from ...metadata.image import Key, PartitionChanged
+from ...rules.transactions_topic import TRANSACTIONS_TOPIC, transactions_socket
+from ...settings.config import Config
 from .queries import Listing
 from .service import Monitor
 

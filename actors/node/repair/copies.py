@@ -12,7 +12,7 @@ from logeion.log.scrub import Scrub
 from logeion.log.store import Store
 from logeion.log.survey import Survey
 
-from ...metadata import Key
+from ...metadata.image import Key
 from ...runtime.system import System
 from ..machine import NodeMachine
 

@@ -12,8 +12,8 @@ from logeion.log.survey import Hole, Survey
 from logeion.wire.errors import StorageError
 
 from ... import messages as m
-from ...features import SETTINGS, supports
 from ...lanes.lane import LaneError
+from ...metadata.features import SETTINGS, supports
 from ...runtime.shell import TRANSIENT
 from ..events import Mend, Mended
 from ..monitor.peers import Peers

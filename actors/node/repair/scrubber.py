@@ -10,8 +10,8 @@ from collections.abc import Callable
 from logeion.log import checkpoints, names
 from logeion.wire.errors import StorageError
 
-from ...config import ScrubSection
-from ...metadata import Key
+from ...metadata.image import Key
+from ...settings.config import ScrubSection
 from ..events import Damaged
 from .copies import Copies, Copy
 

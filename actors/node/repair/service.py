@@ -17,7 +17,7 @@ from ... import messages as m
 from ...lanes.kept_lane import raise_errors
 from ...lanes.lane import Lane
 from ...lanes.stream import Frame
-from ...metadata import Key
+from ...metadata.image import Key
 from ...runtime.shell import Shell
 from ..events import AnyEvent, Mend, Mended
 from ..monitor.service import Monitor

@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
-from logeion.actors.offsets_topic import OFFSETS_TOPIC, partition_of
+from logeion.actors.rules.offsets_topic import OFFSETS_TOPIC, partition_of
 from logeion.client.positions import TopicPartition
 
 from ..common import NOT_FOUND, UNHEALTHY, USAGE, CliError

@@ -12,8 +12,8 @@ from itertools import count
 from logeion.actors import messages as m
 from logeion.actors.controller.machine import ControllerMachine, Request, Settings
 from logeion.actors.controller.topics import Defaults
-from logeion.actors.features import SUPPORTED
-from logeion.actors.metadata import BrokerChanged, MetadataImage, MetadataRecord, PartitionChanged
+from logeion.actors.metadata.features import SUPPORTED
+from logeion.actors.metadata.image import BrokerChanged, MetadataImage, MetadataRecord, PartitionChanged
 
 BEAT_S = 0.1
 

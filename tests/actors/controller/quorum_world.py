@@ -15,16 +15,16 @@ from unittest import mock
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.config import ClusterSection, Config, ControllerSection, StorageSection
 from logeion.actors.controller.actor import ControllerShell
-from logeion.actors.features import SUPPORTED
 from logeion.actors.lanes import door, handover
 from logeion.actors.lanes import lane as lanes
 from logeion.actors.lanes.cluster_port import HostPort
 from logeion.actors.lanes.lane import Lane, LaneError, RefusedError, dial, socket_path
 from logeion.actors.lanes.stream import Frame
-from logeion.actors.metadata import MetadataImage
+from logeion.actors.metadata.features import SUPPORTED
+from logeion.actors.metadata.image import MetadataImage
 from logeion.actors.runtime.shell import ActorSpec
+from logeion.actors.settings.config import ClusterSection, Config, ControllerSection, StorageSection
 from logeion.wire.errors import DuplicateVoterError, VoterNotFoundError
 from tests import waiting_clock
 

@@ -7,7 +7,7 @@ import pytest
 from logeion.actors import messages as m
 from logeion.actors.controller.machine import ControllerMachine, Settings
 from logeion.actors.controller.topics import Defaults
-from logeion.actors.metadata import (
+from logeion.actors.metadata.image import (
     BrokerChanged,
     BrokerRegistered,
     ClusterCreated,
@@ -15,7 +15,7 @@ from logeion.actors.metadata import (
     MetadataRecord,
     PartitionChanged,
 )
-from logeion.actors.metadata import TopicCreated as Created
+from logeion.actors.metadata.image import TopicCreated as Created
 from tests.actors.controller.controller_world import World, refused, statuses
 from tests.operations import operations
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.features import SETTINGS, SUPPORTED
-from logeion.actors.metadata import METADATA_VERSION, MetadataImage
+from logeion.actors.metadata.features import SETTINGS, SUPPORTED
+from logeion.actors.metadata.image import METADATA_VERSION, MetadataImage
 from tests.actors.controller.controller_world import World, refused
 
 FIRST = {METADATA_VERSION: SUPPORTED[METADATA_VERSION]}

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from logeion.actors.controller.entries import UnknownRecordError, pack_records, read_records, unpack_records
-from logeion.actors.metadata import FeatureLevelSet, TopicDeleted
+from logeion.actors.metadata.image import FeatureLevelSet, TopicDeleted
 from logeion.wire.batch import MAGIC_AT
 from logeion.wire.errors import ConfigError, CorruptMessageError
 from logeion.wire.records import Record, build_batch

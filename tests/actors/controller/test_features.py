@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.features import SUPPORTED
-from logeion.actors.metadata import ClusterCreated, FeatureLevelSet, MetadataImage
+from logeion.actors.metadata.features import SUPPORTED
+from logeion.actors.metadata.image import ClusterCreated, FeatureLevelSet, MetadataImage
 from tests.actors.controller.controller_world import World, refused
 
 NAME = "metadata.version"

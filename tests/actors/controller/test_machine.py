@@ -10,8 +10,8 @@ from logeion.actors import messages as m
 from logeion.actors.controller.machine import NODES_AWAITED_S, ControllerMachine, Request
 from logeion.actors.controller.placement import place
 from logeion.actors.controller.topics import Defaults
-from logeion.actors.features import SUPPORTED
-from logeion.actors.metadata import BrokerRegistered, MetadataImage, MetadataRecord, PartitionChanged
+from logeion.actors.metadata.features import SUPPORTED
+from logeion.actors.metadata.image import BrokerRegistered, MetadataImage, MetadataRecord, PartitionChanged
 
 
 class Cluster:

@@ -17,7 +17,6 @@ from logeion.actors.controller.member import Member, Surroundings
 from logeion.actors.controller.raft.effects import Send
 from logeion.actors.controller.raft.state import Settings, Stored
 from logeion.actors.controller.topics import Defaults
-from logeion.actors.features import SUPPORTED
 from logeion.actors.messages.quorum import (
     AddVoter,
     AppendEntries,
@@ -27,7 +26,8 @@ from logeion.actors.messages.quorum import (
     RemoveVoter,
     Snapshot,
 )
-from logeion.actors.metadata import BrokerRegistered, MetadataImage, MetadataRecord, ProducerIdsReserved
+from logeion.actors.metadata.features import SUPPORTED
+from logeion.actors.metadata.image import BrokerRegistered, MetadataImage, MetadataRecord, ProducerIdsReserved
 from logeion.wire.errors import DuplicateVoterError, RequestTimedOutError, VoterNotFoundError
 
 VOTERS = (1, 2, 3)

@@ -12,7 +12,7 @@ from hypothesis.stateful import RuleBasedStateMachine, precondition, rule
 
 from logeion.actors import messages as m
 from logeion.actors.controller.machine import ControllerMachine, Settings
-from logeion.actors.metadata import PartitionChanged
+from logeion.actors.metadata.image import PartitionChanged
 from tests.actors.controller.controller_world import World, where
 
 NODES = st.integers(1, 4)

@@ -13,7 +13,7 @@ from logeion.actors.controller.entries import Commit
 from logeion.actors.controller.subscribers import Subscribers
 from logeion.actors.lanes.lane import Lane
 from logeion.actors.lanes.metadata_lane import records_of
-from logeion.actors.metadata import MetadataImage, ProducerIdsReserved
+from logeion.actors.metadata.image import MetadataImage, ProducerIdsReserved
 
 
 class Follower:

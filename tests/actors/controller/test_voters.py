@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from logeion.actors.controller import voters
-from logeion.actors.metadata import BrokerRegistered, ConfigChanged, MetadataImage
+from logeion.actors.metadata.image import BrokerRegistered, ConfigChanged, MetadataImage
 
 
 def image_of(*nodes: int) -> MetadataImage:

@@ -8,12 +8,6 @@ import pytest
 
 from logeion.actors.coordinator.classic import ClassicGroup
 from logeion.actors.coordinator.consumer import ConsumerGroup
-from logeion.actors.embedded import (
-    Subscription,
-    read_assignment,
-    write_assignment,
-    write_subscription,
-)
 from logeion.actors.messages import (
     DescribeGroup,
     FetchOffsets,
@@ -22,6 +16,12 @@ from logeion.actors.messages import (
     LeaveGroup,
     LeavingMember,
     SyncGroup,
+)
+from logeion.actors.rules.consumer_protocol import (
+    Subscription,
+    read_assignment,
+    write_assignment,
+    write_subscription,
 )
 from logeion.wire import errors
 from tests.actors.coordinator.test_machine import Driver, beat, commit, given

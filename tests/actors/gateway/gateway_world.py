@@ -10,13 +10,12 @@ from types import SimpleNamespace
 from typing import Any
 
 from logeion.actors import messages as m
-from logeion.actors.config import Config, NodeSection
 from logeion.actors.gateway.answers import Answers
 from logeion.actors.gateway.groups import Groups
 from logeion.actors.gateway.producer_ids import ProducerIds
 from logeion.actors.gateway.transactions import Transactions
 from logeion.actors.lanes.lane import RefusedError
-from logeion.actors.metadata import (
+from logeion.actors.metadata.image import (
     BrokerChanged,
     BrokerRegistered,
     ClusterCreated,
@@ -26,6 +25,7 @@ from logeion.actors.metadata import (
     PartitionChanged,
     TopicCreated,
 )
+from logeion.actors.settings.config import Config, NodeSection
 from logeion.wire.apis import Struct
 from tests.actors.wire_oracle import answered, received
 

@@ -8,7 +8,6 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
 
-from logeion.actors.config import Config, NodeSection
 from logeion.actors.gateway.dialler import Dialler
 from logeion.actors.gateway.fetch import fetch
 from logeion.actors.gateway.produce import produce
@@ -18,9 +17,10 @@ from logeion.actors.lanes import exchange as processes
 from logeion.actors.lanes.buffers import Frame
 from logeion.actors.lanes.lane import socket_path
 from logeion.actors.messages import Hello, PartitionRunning, leader_socket
-from logeion.actors.metadata import MetadataRecord, TopicCreated
+from logeion.actors.metadata.image import MetadataRecord, TopicCreated
 from logeion.actors.partition.leader import LeaderService
 from logeion.actors.runtime.system import System
+from logeion.actors.settings.config import Config, NodeSection
 from logeion.log.config import LogConfig
 from logeion.log.files import Files
 from logeion.log.log import Log

@@ -7,7 +7,6 @@ from typing import Any
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.config import Config
 from logeion.actors.gateway.cluster import describe_cluster, describe_log_dirs
 from logeion.actors.gateway.coordinators import find_coordinator
 from logeion.actors.gateway.producer_ids import init_producer_id
@@ -15,7 +14,8 @@ from logeion.actors.gateway.records_admin import delete_records, offset_for_lead
 from logeion.actors.gateway.requests import TOGETHER, each
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.lanes.lane import LaneClosed, RefusedError
-from logeion.actors.metadata import BrokerChanged, ConfigChanged
+from logeion.actors.metadata.image import BrokerChanged, ConfigChanged
+from logeion.actors.settings.config import Config
 from logeion.wire.apis import (
     DeleteRecordsPartition,
     DeleteRecordsRequest,

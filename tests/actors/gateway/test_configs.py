@@ -5,15 +5,15 @@ from typing import Any
 
 import pytest
 
-from logeion.actors.config import Config, StorageSection
 from logeion.actors.gateway.configs import (
     alter_configs,
     describe_configs,
     incremental_alter_configs,
     list_config_resources,
 )
-from logeion.actors.metadata import ConfigChanged
-from logeion.actors.resources import BROKER_CONFIGS
+from logeion.actors.metadata.image import ConfigChanged
+from logeion.actors.settings.config import Config, StorageSection
+from logeion.actors.settings.resources import BROKER_CONFIGS
 from logeion.log.config import TOPIC_CONFIGS
 from logeion.wire.apis import (
     AlterableConfig,

@@ -7,10 +7,10 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 from logeion.actors import messages as m
-from logeion.actors.config import ClusterSection, Config, ControllerSection
 from logeion.actors.gateway.fetch import fetch
 from logeion.actors.gateway.offsets import list_offsets
 from logeion.actors.gateway.state import GatewayState
+from logeion.actors.settings.config import ClusterSection, Config, ControllerSection
 from logeion.wire.apis import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from tests import waiting_clock
 from tests.actors.gateway.gateway_world import ORDERS, RECORDS, World, partition

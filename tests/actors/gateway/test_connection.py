@@ -4,9 +4,9 @@ import asyncio
 import socket
 import struct
 
-from logeion.actors.config import Config
 from logeion.actors.gateway.connection import Connection
 from logeion.actors.gateway.state import GatewayState
+from logeion.actors.settings.config import Config
 
 PRODUCE, API_VERSIONS = 0, 18
 

@@ -12,7 +12,6 @@ from typing import Any
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.config import Config
 from logeion.actors.gateway.dialler import Dialler
 from logeion.actors.gateway.fetch import fetch
 from logeion.actors.gateway.held_batches import Held
@@ -34,6 +33,7 @@ from logeion.actors.messages import (
     Ping,
     Refused,
 )
+from logeion.actors.settings.config import Config
 from logeion.actors.storage.leader_state import StateFile
 from logeion.log.files import Files
 from logeion.wire.errors import CoordinatorLoadInProgressError, KafkaError

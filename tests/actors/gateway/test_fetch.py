@@ -8,12 +8,12 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-from logeion.actors.config import Config
 from logeion.actors.gateway.fetch import fetch
 from logeion.actors.gateway.held_batches import Held
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.lanes.lane import LaneClosed, LaneError, LaneTimeout
 from logeion.actors.messages import Advanced, Message, Watch
+from logeion.actors.settings.config import Config
 from logeion.wire.apis import FetchPartition, FetchRequest, FetchResponse, FetchTopic
 from logeion.wire.codec import RequestHeader
 from logeion.wire.errors import KafkaError

@@ -10,12 +10,12 @@ from typing import Any
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.config import ClusterSection, Config
 from logeion.actors.gateway import coordinator_topic
 from logeion.actors.gateway.requests import Deadline
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.lanes.lane import LaneClosed, RefusedError
-from logeion.actors.offsets_topic import OFFSETS_TOPIC
+from logeion.actors.rules.offsets_topic import OFFSETS_TOPIC
+from logeion.actors.settings.config import ClusterSection, Config
 from logeion.wire.errors import CoordinatorNotAvailableError
 from tests.actors.gateway.gateway_world import INTERNAL, RECORDS, partition
 

@@ -15,7 +15,6 @@ from typing import Any
 import msgspec
 import pytest
 
-from logeion.actors.config import ClusterSection, Config, GatewaySection
 from logeion.actors.gateway.connection import Connection
 from logeion.actors.gateway.dialler import Dialler
 from logeion.actors.gateway.held_batches import Held, HeldBatches
@@ -23,7 +22,8 @@ from logeion.actors.gateway.state import GatewayState
 from logeion.actors.lanes.cluster_port import HostPort
 from logeion.actors.lanes.lane import Lane, LaneListener, introduce, socket_path
 from logeion.actors.messages import Advanced, AnyMessage, Append, Appended, Hello, PartitionRunning, Refused, Watch
-from logeion.actors.metadata import BrokerChanged, BrokerRegistered
+from logeion.actors.metadata.image import BrokerChanged, BrokerRegistered
+from logeion.actors.settings.config import ClusterSection, Config, GatewaySection
 from logeion.wire.apis import (
     FetchPartition,
     FetchRequest,

@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from logeion.actors.config import Config
 from logeion.actors.gateway.links import Link
 from logeion.actors.gateway.state import GatewayState
-from logeion.actors.metadata import TopicCreated, TopicDeleted
+from logeion.actors.metadata.image import TopicCreated, TopicDeleted
+from logeion.actors.settings.config import Config
 from logeion.actors.storage.leader_state import StateFile
 from logeion.log.files import Files
 from tests.actors.gateway.gateway_world import ORDERS, RECORDS, partition

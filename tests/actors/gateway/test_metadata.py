@@ -7,10 +7,10 @@ import msgspec
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.config import Config, TopicsSection
 from logeion.actors.gateway.answers import ENTRIES, Answers
 from logeion.actors.gateway.topics_metadata import describe_topic_partitions, metadata
-from logeion.actors.metadata import BrokerChanged, TopicCreated
+from logeion.actors.metadata.image import BrokerChanged, TopicCreated
+from logeion.actors.settings.config import Config, TopicsSection
 from logeion.wire.apis import (
     Cursor,
     DescribeTopicPartitionsRequest,

@@ -13,12 +13,12 @@ from unittest.mock import AsyncMock
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.config import AclsSection, Config
 from logeion.actors.gateway import pace, requests
 from logeion.actors.gateway.access.rules import DIRECT, guarded
 from logeion.actors.gateway.dispatch import HANDLERS
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.lanes.lane import RefusedError
+from logeion.actors.settings.config import AclsSection, Config
 from logeion.wire.apis import APIS, Api, OffsetFetchRequest, OffsetFetchRequestTopic
 from logeion.wire.codec import RequestHeader
 from logeion.wire.errors import NotCoordinatorError

@@ -17,7 +17,7 @@ from logeion.actors.gateway.quorum import (
     update_features,
 )
 from logeion.actors.lanes.lane import RefusedError
-from logeion.actors.metadata import BrokerRegistered
+from logeion.actors.metadata.image import BrokerRegistered
 from logeion.wire.apis import (
     AddRaftVoterRequest,
     DescribeQuorumRequest,

@@ -9,11 +9,11 @@ from typing import Any
 from unittest.mock import Mock
 
 from logeion.actors import messages as m
-from logeion.actors.config import Config
 from logeion.actors.gateway.produce import WINDOW, produce_in_steps
 from logeion.actors.gateway.records_admin import TRIMS, delete_records
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.lanes.lane import LaneTimeout
+from logeion.actors.settings.config import Config
 from logeion.wire import apis
 from tests.actors.gateway.gateway_world import RECORDS
 from tests.actors.partition.test_leader import running

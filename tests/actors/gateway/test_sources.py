@@ -11,9 +11,9 @@ import pytest
 from logeion.actors.gateway import fetch, tails
 from logeion.actors.gateway.tails import BATCH_MAX
 from logeion.actors.messages import PartitionRunning, TrimLog
-from logeion.actors.metadata import TopicDeleted
+from logeion.actors.metadata.image import TopicDeleted
+from logeion.actors.metadata.security import Acl, AclChanged
 from logeion.actors.partition import publisher
-from logeion.actors.security_metadata import Acl, AclChanged
 from logeion.actors.storage import bell
 from logeion.wire.errors import (
     NotLeaderOrFollowerError,

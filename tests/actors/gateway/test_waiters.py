@@ -7,10 +7,10 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
-from logeion.actors.config import Config
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.gateway.waiters import Waiters
-from logeion.actors.metadata import Key, MetadataRecord, TopicCreated, TopicDeleted
+from logeion.actors.metadata.image import Key, MetadataRecord, TopicCreated, TopicDeleted
+from logeion.actors.settings.config import Config
 from tests.actors.gateway.gateway_world import partition
 from tests.operations import operations
 

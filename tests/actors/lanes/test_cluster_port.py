@@ -14,7 +14,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from logeion.actors.config import ClusterSection, Config
 from logeion.actors.lanes import cluster_port, handshake
 from logeion.actors.lanes import lane as lanes
 from logeion.actors.lanes.cluster_port import HostPort, dial_host, load_secret
@@ -22,6 +21,7 @@ from logeion.actors.lanes.handover import WELCOME_MAX, connect_inbox
 from logeion.actors.lanes.lane import Lane, LaneClosed, LaneError, LaneListener, LaneTimeout, introduce
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.messages import AnyMessage, Hello, Message, Ping, Pong, StateChanged
+from logeion.actors.settings.config import ClusterSection, Config
 from logeion.wire.buffers import Buffer
 from logeion.wire.errors import ConfigError
 from tests import waiting_clock

@@ -14,7 +14,6 @@ from pathlib import Path
 
 import pytest
 
-from logeion.actors.config import Config, GatewaySection
 from logeion.actors.gateway.connection import Connection
 from logeion.actors.gateway.dialler import Dialler
 from logeion.actors.gateway.state import GatewayState
@@ -22,6 +21,7 @@ from logeion.actors.lanes.buffers import Pool, pool
 from logeion.actors.lanes.lane import introduce, socket_path
 from logeion.actors.messages import Hello, PartitionRunning
 from logeion.actors.partition.leader import LeaderService
+from logeion.actors.settings.config import Config, GatewaySection
 from logeion.log.config import LogConfig
 from logeion.log.log import Log
 from logeion.wire.apis import PartitionProduceData, ProduceRequest, TopicProduceData

@@ -17,8 +17,8 @@ from logeion.actors import messages as m
 from logeion.actors.controller import brokers
 from logeion.actors.controller.machine import ControllerMachine, Request, Settings
 from logeion.actors.controller.topics import Defaults
-from logeion.actors.features import SUPPORTED
-from logeion.actors.metadata import MetadataImage, MetadataRecord
+from logeion.actors.metadata.features import SUPPORTED
+from logeion.actors.metadata.image import MetadataImage, MetadataRecord
 from logeion.actors.node.events import (
     AnyEffect,
     AnyEvent,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.features import SUPPORTED
+from logeion.actors.metadata.features import SUPPORTED
 from logeion.actors.node.beats import AGAIN_S, DETOUR_S, PATIENCE_S, Beats
 from logeion.actors.node.events import AnyEffect, Beat, DrainAsked, Drained, Elapsed, SendPing, Stop, Suspected
 from logeion.actors.node.pings import LATE_S, ROUTINE_S, SUSPECT_S

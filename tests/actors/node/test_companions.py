@@ -10,7 +10,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, 
 
 from logeion.actors import messages as m
 from logeion.actors.node.events import Stop, Wanted
-from logeion.actors.offsets_topic import OFFSETS_TOPIC, coordinator_socket, partition_of
+from logeion.actors.rules.offsets_topic import OFFSETS_TOPIC, coordinator_socket, partition_of
 
 from .host_world import GATEWAY, Host
 

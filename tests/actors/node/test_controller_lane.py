@@ -11,7 +11,7 @@ import pytest
 from logeion.actors import messages as m
 from logeion.actors.lanes import suspicion
 from logeion.actors.lanes.lane import Lane, LaneListener, introduce, socket_path
-from logeion.actors.metadata import MetadataImage
+from logeion.actors.metadata.image import MetadataImage
 from logeion.actors.node.controller_lane import ControllerLane
 from logeion.actors.node.events import AnyEvent, Beat, Suspected
 from logeion.actors.runtime.system import System

@@ -4,7 +4,7 @@ import msgspec
 from prometheus_client.parser import text_string_to_metric_families
 
 from logeion.actors.messages import GroupPositions, LogEnds
-from logeion.actors.metadata import BrokerChanged, ConfigChanged, MetadataImage, PartitionChanged
+from logeion.actors.metadata.image import BrokerChanged, ConfigChanged, MetadataImage, PartitionChanged
 from logeion.actors.node.figures import Figures, cluster_metrics, cluster_row, node_metrics
 from logeion.actors.node.offset_samples import Offsets, offset_metrics
 from logeion.console.metrics import render

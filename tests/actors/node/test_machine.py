@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.metadata import ClusterCreated
+from logeion.actors.metadata.image import ClusterCreated
 from logeion.actors.node.events import Greeted, Parted, Reported, Start, Stop, Tell
 from logeion.actors.node.local import BACKOFF_MAX_S, FAILED_STARTS_MAX, OFFLINE_RETRY_S
 

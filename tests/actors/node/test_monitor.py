@@ -9,8 +9,8 @@ import pytest
 from msgspec.structs import replace
 
 from logeion.actors import messages as m
-from logeion.actors.exit_codes import EXIT_LOST
-from logeion.actors.metadata import ConfigChanged, MetadataImage, PartitionChanged, TopicCreated
+from logeion.actors.messages.exit_codes import EXIT_LOST
+from logeion.actors.metadata.image import ConfigChanged, MetadataImage, PartitionChanged, TopicCreated
 from logeion.actors.node.monitor import event_log
 from logeion.actors.node.monitor.chronicle import KEPT, Chronicle
 from logeion.actors.node.monitor.measured import Totals, event_metrics, log_metrics

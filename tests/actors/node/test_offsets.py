@@ -18,7 +18,7 @@ from logeion.actors.node import offsets as module
 from logeion.actors.node.monitor.peers import Peers
 from logeion.actors.node.offset_samples import Offsets
 from logeion.actors.node.offsets import OffsetsGathering
-from logeion.actors.offsets_topic import index_socket
+from logeion.actors.rules.offsets_topic import index_socket
 from logeion.actors.runtime.system import System
 from tests import waiting_clock
 from tests.actors.gateway.gateway_world import INTERNAL, ORDERS, World

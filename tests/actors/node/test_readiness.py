@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from logeion.actors.metadata import BrokerChanged, BrokerRegistered, MetadataImage, PartitionChanged, TopicCreated
+from logeion.actors.metadata.image import BrokerChanged, BrokerRegistered, MetadataImage, PartitionChanged, TopicCreated
 from logeion.actors.node.readiness import COMPARISONS_S, Readiness
 
 COMPARED = PartitionChanged(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.metadata import TopicDeleted
+from logeion.actors.metadata.image import TopicDeleted
 from logeion.actors.node.adoption import KILLED_S, START_S
 from logeion.actors.node.events import Parted, Stale, Stop, Stray
 from logeion.actors.node.local import OFFLINE_RETRY_S

@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import pytest
 
-from logeion.actors.metadata import (
+from logeion.actors.metadata.image import (
     BrokerChanged,
     BrokerRegistered,
     ConfigChanged,

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.exit_codes import EXIT_MOVED
+from logeion.actors.messages.exit_codes import EXIT_MOVED
 from logeion.actors.node.balance import FRESH_S
 from logeion.actors.node.events import Greeted, List, Parted, Reported, Start, Stop
 from logeion.actors.node.workers import EMPTY_S, StartWorker, ToMachine, ToSupervisor, ToWorker, Workers

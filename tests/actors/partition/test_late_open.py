@@ -10,12 +10,12 @@ from typing import Any
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.config import Config
-from logeion.actors.exit_codes import EXIT_STORAGE
 from logeion.actors.lanes.lane import Lane, dial, introduce, socket_path
+from logeion.actors.messages.exit_codes import EXIT_STORAGE
 from logeion.actors.partition.actor import PartitionShell
 from logeion.actors.runtime.shell import ActorSpec
 from logeion.actors.runtime.system import System
+from logeion.actors.settings.config import Config
 from logeion.actors.storage import openings
 from logeion.actors.storage.openings import Openings
 from tests.actors.partition.test_leader import batch

@@ -8,12 +8,12 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
 
-from logeion.actors.config import ReplicaSection
 from logeion.actors.lanes.lane import Lane, OnClosed, OnMessage, dial, introduce
 from logeion.actors.messages import AlterPartition, Append, Appended, Hello, PartitionAltered, Peer, Slice
 from logeion.actors.partition.leader import LeaderService, OnAltered
 from logeion.actors.replica.follower import FollowerService
 from logeion.actors.runtime.system import System
+from logeion.actors.settings.config import ReplicaSection
 from logeion.log.config import LogConfig
 from logeion.log.log import Log
 from logeion.wire.batch import iter_headers

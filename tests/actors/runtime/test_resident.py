@@ -16,18 +16,18 @@ from typing import Any
 
 import pytest
 
-from logeion.actors.config import Config
-from logeion.actors.exit_codes import EXIT_CRASH, EXIT_STORAGE
 from logeion.actors.lanes.exchange import Exchange
 from logeion.actors.lanes.lane import dial, introduce, socket_path
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.messages import Hello
+from logeion.actors.messages.exit_codes import EXIT_CRASH, EXIT_STORAGE
 from logeion.actors.runtime import resident as resident_module
 from logeion.actors.runtime.own_files import OwnFiles
 from logeion.actors.runtime.resident import KILLED, Resident
 from logeion.actors.runtime.shell import ActorSpec, Shell
 from logeion.actors.runtime.system import System
 from logeion.actors.runtime.thespian_traps import formatter
+from logeion.actors.settings.config import Config
 from logeion.actors.storage.shared_syncs import SharedSyncs
 from logeion.actors.storage.shell import LogShell
 from logeion.actors.storage.syncer import LogSyncer

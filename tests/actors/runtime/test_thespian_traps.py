@@ -23,7 +23,7 @@ import thespian.system.transport.TCPTransport as tcp
 import thespian.system.utilis as utilis
 from thespian.actors import ActorAddress, ActorExitRequest
 
-from logeion.actors.exit_codes import EXIT_ORPHAN
+from logeion.actors.messages.exit_codes import EXIT_ORPHAN
 from logeion.actors.runtime import seal, thespian_traps
 
 
@@ -137,7 +137,7 @@ def test_a_forked_process_keeps_only_what_it_should() -> None:
 
 def test_own_logging_returns_to_the_loggers_of_our_modules() -> None:
     """Thespian replaces the root and the manager; loggers made before that hang below the old root."""
-    from logeion.actors.config import LogSection
+    from logeion.actors.settings.config import LogSection
 
     old_root, old_manager, old_handlers, old_level = (
         logging.root, logging.Logger.manager, list(logging.root.handlers), logging.root.level,

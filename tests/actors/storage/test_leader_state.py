@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from logeion.actors.config import Config
 from logeion.actors.gateway.fetch import fetch
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.messages import Advanced
+from logeion.actors.settings.config import Config
 from logeion.actors.storage.leader_state import StateFile
 from logeion.log.files import Files
 from tests.actors.gateway.gateway_world import ORDERS, RECORDS

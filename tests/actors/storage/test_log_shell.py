@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 
-from logeion.actors.config import Config
 from logeion.actors.messages import Configure
 from logeion.actors.runtime.shell import ActorSpec
 from logeion.actors.runtime.system import System
+from logeion.actors.settings.config import Config
 from logeion.actors.storage.shared_syncs import SharedSyncs
 from logeion.actors.storage.shell import LogShell
 from logeion.actors.storage.syncer import LogSyncer

@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from logeion.actors.config import Config, NodeSection
 from logeion.actors.runtime import reserve
 from logeion.actors.runtime.system import System
+from logeion.actors.settings.config import Config, NodeSection
 from logeion.actors.storage.compaction import Compaction
 from logeion.actors.storage.room import Room
 from logeion.log.config import LogConfig

@@ -11,11 +11,11 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from logeion.actors import messages as m
-from logeion.actors.config import TransactionsSection
+from logeion.actors.rules.transactions_topic import LAST_EPOCH
+from logeion.actors.settings.config import TransactionsSection
 from logeion.actors.transactions import records, states
 from logeion.actors.transactions.machine import EXPIRING, PAGE, PARKED_MAX, PARKED_MS, Answer, Mark, TransactionMachine
 from logeion.actors.transactions.states import Transaction
-from logeion.actors.transactions_topic import LAST_EPOCH
 from logeion.wire.errors import WireError
 
 ID, SPARE, TIMEOUT_MS = 7, 8, 5_000

@@ -3,7 +3,7 @@
 from types import SimpleNamespace
 
 from logeion.actors.messages import WorkerBusy
-from logeion.actors.offsets_topic import OFFSETS_TOPIC
+from logeion.actors.rules.offsets_topic import OFFSETS_TOPIC
 from logeion.actors.tree import load_meter
 from logeion.log.steps import finish
 

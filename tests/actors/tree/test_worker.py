@@ -10,14 +10,14 @@ from typing import Any, ClassVar, NoReturn
 
 import pytest
 
-from logeion.actors.config import Config
-from logeion.actors.exit_codes import EXIT_LOST
 from logeion.actors.lanes.lane import RefusedError
 from logeion.actors.messages import ActorExited, ActorsListed, Message, StartActor, StopActor
+from logeion.actors.messages.exit_codes import EXIT_LOST
 from logeion.actors.runtime import resident as module
 from logeion.actors.runtime.companion import CompanionShell
 from logeion.actors.runtime.shell import ActorSpec, Shell
 from logeion.actors.runtime.system import System
+from logeion.actors.settings.config import Config
 from logeion.actors.tree.worker import SHELLS, WorkerShell
 
 

@@ -10,7 +10,7 @@ import msgspec
 
 from logeion.wire.acls import EVERY_USER, WILDCARD, Operation, PatternType, Permission, ResourceType
 
-from .security_metadata import Acl, SecurityImage
+from ..metadata.security import Acl, SecurityImage
 
 LITERAL, PREFIXED = PatternType.LITERAL, PatternType.PREFIXED
 

@@ -14,8 +14,8 @@ import msgspec
 
 from logeion.log.config import BROKER_NAMES, TOPIC_CONFIGS
 
-from .metadata_entry import MetadataEntry
-from .security_metadata import AclChanged, CredentialChanged, QuotaChanged, SecurityImage, SecurityRecord
+from .entry import MetadataEntry
+from .security import AclChanged, CredentialChanged, QuotaChanged, SecurityImage, SecurityRecord
 
 METADATA_VERSION = "metadata.version"
 CORDONED = "cordoned.log.dirs"

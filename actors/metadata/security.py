@@ -10,7 +10,7 @@ from typing import TypeVar
 
 import msgspec
 
-from .metadata_entry import MetadataEntry
+from .entry import MetadataEntry
 
 K = TypeVar("K")
 V = TypeVar("V")

@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 
 from logeion.wire.errors import UnsupportedVersionError
 
-from .metadata import METADATA_VERSION, MetadataImage
+from .image import METADATA_VERSION, MetadataImage
 
 # Levels of metadata.version: one node alone; several nodes that replicate.
 ALONE, REPLICATED = 1, 2

@@ -31,9 +31,9 @@ from logeion.log.config import (
     one_of,
 )
 
+from ..metadata.image import CORDONED
+from ..rules.topic_patterns import compiled
 from .log_levels import LEVELS, LOGGERS
-from .metadata import CORDONED
-from .patterns import compiled
 
 TOPIC, BROKER, LOGGER, GROUP, CLIENT_METRICS = "topic", "broker", "broker-logger", "group", "client-metrics"
 # The name of the "broker" whose keys are the unacknowledged losses of the cluster.
