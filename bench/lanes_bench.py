@@ -17,9 +17,9 @@ import time
 from pathlib import Path
 
 from bench.stream_bench import cpu, far_cpu, hello
-from logeion.actors.lanes.exchange import Exchange
 from logeion.actors.lanes.lane import Lane, LaneError, introduce, socket_path
 from logeion.actors.lanes.lane import dial as plain_dial
+from logeion.actors.lanes.lane_table import Exchange
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.messages import AnyMessage, Append, Appended, Done, Ping, Pong
 

@@ -23,7 +23,7 @@ from bench.load import quantile
 from bench.numbered import Numbered
 from bench.rawclient import RawClient, batch
 from logeion.log.names import RECOVERY_POINT
-from logeion.testing.disturb import disturb
+from logeion.testing.inject import disturb
 from tests.cluster.broker import until
 from tests.cluster.cluster import Cluster, running_cluster
 

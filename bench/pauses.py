@@ -18,7 +18,7 @@ from pathlib import Path
 from bench import report
 from bench.load import quantile
 from bench.numbered import Numbered
-from logeion.testing.disturb import disturb
+from logeion.testing.inject import disturb
 from tests.cluster.broker import until
 from tests.cluster.cluster import Cluster, running_cluster
 from tests.cluster.histories import create_topic

@@ -28,7 +28,7 @@ from ..metadata.image import MetadataImage
 from ..runtime.shell import ActorBase, Shell
 from ..storage import identity
 from . import machine, voters
-from .belonging import Belonging, Seen
+from .cluster_id import Belonging, Seen
 from .configs import GroupLimits
 from .entries import Commit, pack_records, pack_snapshot
 from .events import Acts, Ask, Asks, Compacted, Event, HostSeen, Learned, NotRelayed, Question, Relay, Relayed

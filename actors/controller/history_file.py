@@ -11,7 +11,7 @@ import msgspec
 
 from ..lanes.kept_lane import raise_errors
 from ..runtime.system import System
-from .belonging import Seen
+from .cluster_id import Seen
 
 log: logging.Logger = logging.getLogger(__name__)
 

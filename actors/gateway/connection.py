@@ -38,7 +38,7 @@ from logeion.wire.errors import EncodeError, KafkaError, UnknownApiError, Unknow
 from ..lanes.kept_lane import raise_errors
 from ..lanes.stream import Frame, FrameError
 from ..lanes.taps import taps
-from ..runtime.collector import note_ended
+from ..runtime.garbage import note_ended
 from ..settings.listeners import ANONYMOUS, Listener
 from .access.rules import guarded
 from .access.throttle import PRODUCE, Throttle

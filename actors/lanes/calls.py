@@ -13,9 +13,9 @@ import msgspec
 from logeion.wire.buffers import Buffer
 
 from ..messages import AnyMessage, Message, Refused
-from .carrier import Carrier
 from .errors import LaneBusy, LaneClosed, LaneError, LaneTimeout, RefusedError
 from .frames import HEADER_MAX, LANE_SHIFT, OWN_REQUEST_MAX, pack, too_large
+from .multiplexer import Carrier
 
 REQUESTS_MAX = 1024
 BYTES_MAX = 32 * 1024 * 1024

@@ -20,11 +20,11 @@ from logeion.host import same_user, short_name
 from logeion.wire.buffers import Buffer
 
 from ..messages import AnyMessage, Hello, Message
+from .acceptor import Door
 from .calls import Calls, OnReply, OnSent
-from .carrier import Carrier
-from .door import Door
 from .errors import LaneBusy, LaneClosed, LaneError, LaneTimeout, RefusedError
 from .frames import ANSWER, HEADER_MAX, LANE_SHIFT, PREFIX, measure, pack, too_large, unpack
+from .multiplexer import Carrier
 from .stream import Frame
 from .taps import taps
 

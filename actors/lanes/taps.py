@@ -11,7 +11,7 @@ from logeion.wire.buffers import Buffer
 
 from ..messages import STEERING, AnyMessage, AnySteeringMessage, Message
 from .frames import REQUEST_MAX
-from .hindrances import Hindrances
+from .network_faults import Hindrances
 from .stream import Frame
 from .traces import Trace
 

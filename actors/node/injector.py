@@ -16,8 +16,8 @@ from logeion.console.steering import HINDERING, HOST_VERBS, Fault, Target
 
 from .. import messages as m
 from ..lanes.lane import LaneError
-from ..runtime import outages, signals
-from ..runtime.attendant import crash
+from ..runtime import node_faults, signals
+from ..runtime.debug_requests import crash
 from .inspector import Inspector
 from .repair.flip import flip
 from .targets import last_copy
@@ -141,11 +141,11 @@ class Injector:
             await self._inspector.ask_all(m.Disturb(actor="", how="disconnect"))
             return
         try:
-            command = outages.reach_command(self._shell.spec.run_dir)
+            command = node_faults.reach_command(self._shell.spec.run_dir)
         except OSError as error:
             raise LaneError("the node is still starting, or is stopping") from error
-        outage = outages.Outage(paused=fault.verb == "pause", seconds=fault.seconds, key=key)
-        self._shell.loop.call_later(ANSWER_FIRST_S, outages.order, command, outage)
+        outage = node_faults.Outage(paused=fault.verb == "pause", seconds=fault.seconds, key=key)
+        self._shell.loop.call_later(ANSWER_FIRST_S, node_faults.order, command, outage)
         # This Node runs again only after the outage, however soon that ends.
         self._drop(fault, Target(self._node))
 
@@ -190,9 +190,9 @@ class Injector:
             if fault.verb not in HINDERING and Target(node) in fault.targets
         ]
         for place in away:
-            await asyncio.to_thread(outages.end, *place)
+            await asyncio.to_thread(node_faults.end, *place)
             # An outage that was ordered just now may not have begun.
-            self._shell.loop.call_later(AGAIN_S, self._shell.loop.run_in_executor, None, outages.end, *place)
+            self._shell.loop.call_later(AGAIN_S, self._shell.loop.run_in_executor, None, node_faults.end, *place)
 
     def _forget_pauses(self, target: Target) -> None:
         for fault in [one for one in self.active.values() if one.verb == "pause"]:

@@ -12,12 +12,12 @@ from msgspec.structs import asdict
 
 from logeion import host
 from logeion.console.steering import ActorDetail, Line, NodeTree
-from logeion.console.turns import next_turn
+from logeion.console.time_slices import next_turn
 from logeion.console.view import ActorRow
 
 from .. import messages as m
 from ..lanes.lane import Lane, LaneClosed, LaneError
-from ..runtime.attendant import Asked
+from ..runtime.debug_requests import Asked
 from ..runtime.recent_log import SUMMARY_MAX, without_bytes
 from ..runtime.shell import FAILURE
 from .events import Stop

@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Mapping
 from contextlib import suppress
 
-from logeion.console.turns import Recent
+from logeion.console.time_slices import Recent
 from logeion.wire.errors import InvalidRequestError
 
 from .. import messages as m

@@ -28,7 +28,7 @@ from .. import messages as m
 from ..lanes.kept_lane import raise_errors
 from ..lanes.lane import Lane, LaneError, RefusedError
 from ..lanes.stream import Frame
-from ..runtime import outages
+from ..runtime import node_faults
 from . import targets
 from .injector import ANSWER_FIRST_S, Injector
 from .inspector import Inspector
@@ -166,13 +166,13 @@ class NodeSteering:
 
     def _stop_here(self, order: NodeOrder) -> None:
         try:
-            command = outages.reach_command(self._shell.spec.run_dir)
+            command = node_faults.reach_command(self._shell.spec.run_dir)
         except OSError as error:
             raise HttpError(503, f"node {self._node} is still starting, or is stopping", "try again") from error
         if order.dry_run:
             command.close()
         else:
-            self._shell.loop.call_later(ANSWER_FIRST_S, outages.order, command, outages.Stop(order.restart))
+            self._shell.loop.call_later(ANSWER_FIRST_S, node_faults.order, command, node_faults.Stop(order.restart))
 
     # Between Nodes
 

@@ -11,9 +11,9 @@ import asyncio
 import contextlib
 import logging
 
-from ..lanes.carrier import Carrier
 from ..lanes.kept_lane import raise_errors
 from ..lanes.lane import Lane, LaneError, LaneTimeout, OnClosed, OnMessage
+from ..lanes.multiplexer import Carrier
 from ..messages import LEADERS, FindLeaders, LeadersFound, WantedLeader, leader_socket
 from ..runtime.system import System
 

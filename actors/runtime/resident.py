@@ -13,7 +13,7 @@ from collections.abc import Callable
 from concurrent.futures import Executor, ThreadPoolExecutor
 from typing import NoReturn
 
-from ..lanes.exchange import Exchange
+from ..lanes.lane_table import Exchange
 from ..messages import Message
 from ..messages.exit_codes import EXIT_CRASH
 from ..settings.config import Config

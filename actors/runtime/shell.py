@@ -31,9 +31,9 @@ from logeion import host
 from logeion.wire.errors import ConfigError, StorageError
 
 from ..lanes.cluster_tls import ClusterTls
-from ..lanes.exchange import Exchange
 from ..lanes.kept_lane import KeptLane
 from ..lanes.lane import Lane, introduce, socket_path
+from ..lanes.lane_table import Exchange
 from ..lanes.stream import Frame
 from ..messages import (
     AnyMessage,
@@ -52,8 +52,8 @@ from ..messages import (
 from ..messages.exit_codes import EXIT_CONFIG, EXIT_CRASH
 from ..settings import log_levels
 from ..settings.config import Config
-from .attendant import Asked, Attendant, crash
-from .collector import Collector
+from .debug_requests import Asked, Attendant, crash
+from .garbage import Collector
 from .supervisor_lane import SupervisorEnd
 from .system import System
 from .thespian_traps import own_logging, printable, restore_fault_signals

@@ -18,9 +18,9 @@ from logeion.log.files import Files
 
 from ..lanes import cluster_port
 from ..lanes.cluster_tls import ClusterTls
-from ..lanes.exchange import Exchange
 from ..lanes.handshake import key_of
 from ..lanes.lane import Lane, LaneListener, OnClosed, OnLane, OnMessage, dial, lane_over
+from ..lanes.lane_table import Exchange
 from ..lanes.stream import FrameStream
 from ..lanes.tls_stream import stream_over
 from ..settings.config import Config

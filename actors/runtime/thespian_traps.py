@@ -45,7 +45,7 @@ from logeion import host  # noqa: E402
 
 from ..messages.exit_codes import EXIT_ORPHAN  # noqa: E402
 from .actor_loop import current_actor  # noqa: E402
-from .outlets import Outlet, missing_lines  # noqa: E402
+from .stdio import Outlet, missing_lines  # noqa: E402
 
 if TYPE_CHECKING:
     from ..settings.config import LogSection

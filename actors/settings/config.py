@@ -53,7 +53,7 @@ class NodeSection(Section, frozen=True, kw_only=True):
     # Processes forked ahead for the next worker that has to start (see tree/spare.py), about 6 MB each; -1: one in a
     # cluster, none on a single node.
     spares: Annotated[int, Meta(ge=-1, le=64)] = -1
-    # A Node or Supervisor that gives no sign of life for this long is killed (see tree/vigil.py); 0: never.
+    # A Node or Supervisor that gives no sign of life for this long is killed (see tree/hang_detector.py); 0: never.
     hung_ms: Milliseconds = 2_000
 
 

@@ -18,8 +18,8 @@ from logeion.wire.errors import StorageError
 
 from ..runtime.system import System
 from .journal_syncs import JournalSyncs
+from .sync_order import Turn, Turns
 from .sync_pace import LATE_S, LOOP_S, LOOP_WAITS, SyncPace
-from .turns import Turn, Turns
 
 # How many turns may be under way. One is enough unless a sync hangs.
 TURNS = 4

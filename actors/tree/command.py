@@ -29,7 +29,7 @@ from ..lanes.lane import socket_path
 from ..lanes.tls import flaws
 from ..messages.exit_codes import EXIT_FAILED
 from ..node.http_access import console_address, shared_token, with_token
-from ..runtime import outages, outlets, reserve, signals
+from ..runtime import node_faults, reserve, signals, stdio
 from ..runtime.processes import end_descendants, reap
 from ..runtime.shell import FAILURE, ActorSpec
 from ..runtime.supervisor_lane import LIFE
@@ -38,12 +38,12 @@ from ..runtime.thespian_traps import install as install_traps
 from ..settings.config import Config, advertised
 from . import generation
 from .claim import Claim, StartError, check_usable, claim, clear_run, erase
+from .hang_detector import DISK_MAX_S
 from .options import Options, check_cluster, check_guarded, check_kind, check_tie, held_by, located, settings
 from .ports import Ports
 from .reloading import can_reload, reload
 from .restarts import Policy, Restarts
 from .secured import check_listeners, doubts
-from .vigil import DISK_MAX_S
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -76,7 +76,7 @@ def run(
 
     ``then`` gets the data directory and the details whenever a tree has become ready.
     """
-    outlets.install()
+    stdio.install()
     try:
         check_tie(options.tied_to_fd)
         config, directory = _checked_settings(options, defaults)
@@ -417,7 +417,7 @@ class Command:
             poll.register(descriptor, select.POLLIN)
         hung_s = self.config.node.hung_ms / 1000
         hangs = Hangs(self.directory / "run", self._supervisor, hung_s, poll, time.monotonic())
-        orders = outages.Orders(self.config, self.directory / "run", poll)
+        orders = node_faults.Orders(self.config, self.directory / "run", poll)
         try:
             while True:
                 events = poll.poll(min(hangs.wait_ms(time.monotonic()), 1000 * reserve.FILL_S))
@@ -426,7 +426,7 @@ class Command:
                 reap()
                 if self._stopped():
                     return ""
-                if isinstance(outage := orders.take(), outages.Stop):
+                if isinstance(outage := orders.take(), node_faults.Stop):
                     if outage.restart and reloads and not can_reload():
                         continue
                     log.info("an operator %s this node", "restarts" if outage.restart else "stops")
@@ -448,13 +448,13 @@ class Command:
             self._fill_at = time.monotonic() + reserve.FILL_S
             reserve.fill(str(self.directory), self.config.storage.reserve_bytes)
 
-    def _endure(self, outage: outages.Outage) -> None:
+    def _endure(self, outage: node_faults.Outage) -> None:
         """Keep the tree suspended, or dead, for as long as the fault lasts."""
         if outage.paused:
-            outages.endure(self.config, outage, lambda: signals.freeze(os.getpid()), self._stopped)
+            node_faults.endure(self.config, outage, lambda: signals.freeze(os.getpid()), self._stopped)
             signals.send(host.descendants([os.getpid()]), signal.SIGCONT)
         else:
-            outages.endure(self.config, outage, self._kill_tree, self._stopped)
+            node_faults.endure(self.config, outage, self._kill_tree, self._stopped)
 
     # Stopping
 

@@ -21,7 +21,7 @@ from ..lanes.lane import ANSWER, measure, pack, socket_path, unpack
 from ..lanes.stream import FrameError
 from ..messages import Hello, Ping, Pong
 from ..runtime.supervisor_lane import LIFE
-from .vigil import Look, Vigil
+from .hang_detector import Look, Vigil
 
 log: logging.Logger = logging.getLogger(__name__)
 

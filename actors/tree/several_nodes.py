@@ -27,7 +27,7 @@ from logeion import host
 from logeion.wire.errors import ConfigError
 
 from ..messages.exit_codes import EXIT_FAILED
-from ..runtime import outlets
+from ..runtime import stdio
 from ..runtime.processes import end_descendants, reap
 from ..runtime.thespian_traps import keep_open, own_logging
 from ..settings.config import Config, parse_address, show_address
@@ -71,7 +71,7 @@ class Known(msgspec.Struct, kw_only=True):
 
 def run(options: Options, count: int, announce: Announce, *, restart: bool = True) -> int:
     """Run ``count`` nodes until the command is told to stop; returns its exit code."""
-    outlets.install()
+    stdio.install()
     try:
         check_tie(options.tied_to_fd)
         base, directory = located(settings(options).config)

@@ -40,11 +40,11 @@ from ..runtime.thespian_traps import create_child, inherited, own_logging, resto
 from ..runtime.thespian_types import Actor
 from ..settings import log_levels
 from ..settings.config import Config
+from .hang_detector import Farewell
 from .hangs import look
 from .restarts import Policy, Restarts
 from .spare import KIND as SPARE
 from .spare import Spare
-from .vigil import Farewell
 
 log: logging.Logger = logging.getLogger("logeion.actors.supervisor")  # the name that its level is set by
 

@@ -34,8 +34,8 @@ from ..partition.actor import PartitionShell
 from ..replica.actor import ReplicaShell
 from ..replica.finder import Finder
 from ..rules.transactions_topic import TRANSACTIONS_TOPIC
-from ..runtime.attendant import crash
-from ..runtime.collector import note_ended
+from ..runtime.debug_requests import crash
+from ..runtime.garbage import note_ended
 from ..runtime.pacer import Line
 from ..runtime.resident import KILLED, Resident
 from ..runtime.shell import ActorBase, ActorSpec, Shell

@@ -11,11 +11,12 @@ from starlette.applications import Starlette
 from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response, StreamingResponse
 
+from logeion.console.time_slices import next_turn
+
 from .access import Guard, Need
 from .files import inline_script
 from .metrics import CONTENT_TYPE, pieces
 from .routes import Call, HttpError, Reply, Route
-from .turns import next_turn
 from .view import Metric, View
 
 Measure = Callable[[], Awaitable[list[Metric]]]

@@ -21,10 +21,10 @@ from logeion.client.errors import ClientError
 from logeion.client.metadata import Metadata, PartitionInfo
 from logeion.console.steering import HINDERING, HostVerb, NetworkVerb, Order
 from logeion.host import descendants, living
+from logeion.testing.inject import SHARED, How, disturb, steer
 from logeion.wire.apis import MetadataRequest, MetadataResponse
 from logeion.wire.errors import KafkaError
 
-from .disturb import SHARED, How, disturb, steer
 from .kafka import CLIENT_ID
 from .running import READY_S, BrokerError, Running, actors_at, temporary_folder
 

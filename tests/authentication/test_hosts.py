@@ -17,8 +17,8 @@ from confluent_kafka import Producer
 from logeion.actors.lanes import cluster_port, handshake
 from logeion.actors.lanes.cluster_port import HostPort, connect_host, has_ended
 from logeion.actors.lanes.cluster_tls import NO_SECRET, ClusterTls
-from logeion.actors.lanes.exchange import Exchange
 from logeion.actors.lanes.lane import LaneError, lane_over, socket_path
+from logeion.actors.lanes.lane_table import Exchange
 from logeion.actors.lanes.new_connection import NewConnection
 from logeion.actors.messages import Ping, Pong
 from logeion.actors.settings.config import ClusterSection, Config

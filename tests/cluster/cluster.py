@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from logeion.actors.runtime import signals
-from logeion.testing.disturb import SHARED, disturb
+from logeion.testing.inject import SHARED, disturb
 from logeion.wire.apis import MetadataRequest
 from logeion.wire.codec import decode_response, encode_request
 from logeion.wire.fields import Struct

@@ -14,7 +14,7 @@ from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from logeion.console.steering import Order, Verb
-from logeion.testing.disturb import disturb, steer
+from logeion.testing.inject import disturb, steer
 from tests.cluster.actors import Actor
 from tests.cluster.broker import until
 from tests.cluster.cluster import Cluster

@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from bench.rawclient import RawClient, batch
-from logeion.testing.disturb import disturb
+from logeion.testing.inject import disturb
 from tests.cluster.broker import until
 from tests.cluster.cluster import PATIENT, running_cluster
 from tests.cluster.histories import create_topic

@@ -22,7 +22,7 @@ from typing import Any
 import msgspec
 
 import logeion.aio
-from logeion.testing.disturb import disturb
+from logeion.testing.inject import disturb
 from tests.checker.history import Op
 from tests.checker.judge import judge_files
 from tests.cluster.cluster import ASK_S, Cluster, running_cluster

@@ -12,7 +12,7 @@ import msgspec
 import pytest
 
 from logeion.actors.controller import history_file
-from logeion.actors.controller.belonging import Seen
+from logeion.actors.controller.cluster_id import Seen
 from logeion.actors.controller.history import History
 from logeion.actors.metadata.features import METADATA_VERSION, OFFERED
 from logeion.actors.storage import identity

@@ -19,7 +19,7 @@ from typing import NoReturn
 import pytest
 from setproctitle import getproctitle
 
-from logeion.actors.lanes.exchange import Exchange
+from logeion.actors.lanes.lane_table import Exchange
 from logeion.host import portable
 from tests.host import test_twins
 from tests.tools import ROOT, missing

@@ -9,8 +9,8 @@ from concurrent.futures import Executor, Future
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
 
-from logeion.actors.lanes.carrier import HELLO_S
 from logeion.actors.lanes.lane import Lane, LaneClosed, LaneTimeout, OnClosed, OnLane, OnMessage
+from logeion.actors.lanes.multiplexer import HELLO_S
 from logeion.actors.runtime.system import System
 from tests.sim.lanes import SimLane, SimListener, SimStream
 from tests.sim.virtual_loop import AsyncProcess, Exited

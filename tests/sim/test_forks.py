@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from logeion.actors.controller import history
-from logeion.actors.controller.belonging import Belonging, Seen
+from logeion.actors.controller.cluster_id import Belonging, Seen
 from logeion.actors.messages import Subscribe
 from logeion.actors.metadata.image import MetadataImage
 from tests.sim.bad_disk import restore, snapshot

@@ -8,9 +8,9 @@ import time
 import pytest
 
 import logeion
-from logeion.actors.lanes.hindrances import delay_s, stall_s
+from logeion.actors.lanes.network_faults import delay_s, stall_s
 from logeion.actors.messages import Hello
-from logeion.actors.runtime.ailments import Ailments
+from logeion.actors.runtime.host_faults import Ailments
 from logeion.console.steering import Fault, Target
 from tests.steering.conftest import eventually
 

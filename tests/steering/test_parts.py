@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from prompt_toolkit.document import Document
 
 from logeion.actors import messages as m
-from logeion.actors.lanes import hindrances, traces
+from logeion.actors.lanes import network_faults, traces
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.lanes.taps import LEASE_S, Taps
 from logeion.actors.node import targets
@@ -83,7 +83,7 @@ class HeldLane:
 
     def __init__(self, verb):
         self.got, self.loop = [], Loop()
-        self.hindrances = hindrances.Hindrances(self.loop)
+        self.hindrances = network_faults.Hindrances(self.loop)
         self.hindrances.change([fault(verb, Target(1))])
 
     def arrive(self, data):
@@ -110,7 +110,7 @@ def test_delayed_messages_keep_their_order_and_their_bytes():
 
 @pytest.mark.parametrize(("seconds", "held_max", "lost"), [(1, 10_000, False), (3, 10_000, True), (1, 100, True)])
 def test_a_partition_loses_messages_only_with_their_lane(monkeypatch, seconds, held_max, lost):
-    monkeypatch.setattr(hindrances, "HELD_MAX", held_max)
+    monkeypatch.setattr(network_faults, "HELD_MAX", held_max)
     lane = HeldLane("partition")
     lane.arrive(b"a")
     lane.arrive(b"b")
@@ -135,7 +135,7 @@ def test_a_partition_loses_messages_only_with_their_lane(monkeypatch, seconds, h
     ],
 )
 def test_a_fault_hinders_only_the_lanes_of_its_targets(struck, peer, expected):
-    assert hindrances.delay_s([struck], LEADER, peer) == expected
+    assert network_faults.delay_s([struck], LEADER, peer) == expected
 
 
 def test_only_up_allows_faults_by_default():

@@ -11,7 +11,7 @@ import msgspec
 from logeion.console.access import Need
 from logeion.console.routes import Call, Route
 from logeion.console.shapes import Level
-from logeion.console.turns import Recent, mapped, next_turn
+from logeion.console.time_slices import Recent, mapped, next_turn
 from logeion.console.view import ClusterRow, PartitionRow
 
 from ... import messages as m

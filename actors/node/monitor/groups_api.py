@@ -9,7 +9,7 @@ import msgspec
 
 from logeion.console.access import Need
 from logeion.console.routes import Call, HttpError, Route
-from logeion.console.turns import Recent, mapped, next_turn
+from logeion.console.time_slices import Recent, mapped, next_turn
 
 from ... import messages as m
 from ...lanes.lane import LaneError

@@ -13,7 +13,7 @@ from itertools import accumulate
 from logeion import host
 from logeion.console.host_facts import valid_until
 from logeion.console.metrics import by_label, counter, gauge, of_partition, written
-from logeion.console.turns import next_turn
+from logeion.console.time_slices import next_turn
 from logeion.console.view import Metric, Sample
 
 from ... import messages as m

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TypeVar
 
-from logeion.console.turns import retrieve
+from logeion.console.time_slices import retrieve
 
 from ...lanes.lane import Lane, LaneError, socket_path
 from ...messages import Message

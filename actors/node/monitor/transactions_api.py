@@ -6,7 +6,7 @@ import asyncio
 
 from logeion.console.access import Need
 from logeion.console.routes import Call, Route
-from logeion.console.turns import Recent, next_turn
+from logeion.console.time_slices import Recent, next_turn
 
 from ... import messages as m
 from ...metadata.image import Key, PartitionChanged

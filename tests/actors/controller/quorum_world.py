@@ -16,7 +16,7 @@ import pytest
 
 from logeion.actors import messages as m
 from logeion.actors.controller.actor import ControllerShell
-from logeion.actors.lanes import door, handover
+from logeion.actors.lanes import acceptor, handover
 from logeion.actors.lanes import lane as lanes
 from logeion.actors.lanes.cluster_port import HostPort
 from logeion.actors.lanes.lane import Lane, LaneError, RefusedError, dial, socket_path
@@ -167,7 +167,7 @@ class Host:
         shell._next = lambda: None  # type: ignore[method-assign]
         assert shell.listener is not None
         # The sockets' names stay, as nobody removes them.
-        with mock.patch.object(door, "unbind_path"), mock.patch.object(handover, "unbind_path"):
+        with mock.patch.object(acceptor, "unbind_path"), mock.patch.object(handover, "unbind_path"):
             shell.listener.close()
         shell.peers.close()
         shell.stopping = True

@@ -13,7 +13,7 @@ from logeion.actors.gateway.fetch import fetch
 from logeion.actors.gateway.produce import produce
 from logeion.actors.gateway.sources import Source
 from logeion.actors.gateway.state import GatewayState
-from logeion.actors.lanes import exchange as processes
+from logeion.actors.lanes import lane_table as processes
 from logeion.actors.lanes.buffers import Frame
 from logeion.actors.lanes.lane import socket_path
 from logeion.actors.messages import Hello, PartitionRunning, leader_socket

@@ -10,12 +10,12 @@ from typing import Any
 
 from logeion.actors.lanes import frames
 from logeion.actors.lanes import lane as lanes
-from logeion.actors.lanes.exchange import Exchange
 from logeion.actors.lanes.lane import (
     Lane,
     introduce,
     socket_path,
 )
+from logeion.actors.lanes.lane_table import Exchange
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.messages import AnyMessage, Done, Hello, Ping, Pong, StateChanged
 from tests import waiting_clock

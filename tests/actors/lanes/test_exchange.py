@@ -11,9 +11,8 @@ from typing import Any, ClassVar
 
 import pytest
 
-from logeion.actors.lanes import carrier
+from logeion.actors.lanes import multiplexer
 from logeion.actors.lanes.blocking_lane import BlockingLane
-from logeion.actors.lanes.exchange import Exchange
 from logeion.actors.lanes.lane import (
     Lane,
     LaneClosed,
@@ -22,6 +21,7 @@ from logeion.actors.lanes.lane import (
     dial,
     socket_path,
 )
+from logeion.actors.lanes.lane_table import Exchange
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.messages import AnyMessage, Ping, Pong, StateChanged
 from tests.actors.lanes.exchange_world import Actor, World, hello, run, until
@@ -281,7 +281,7 @@ def test_who_gives_up_dialling_leaves_no_lane(tmp_path: Path) -> None:
 
 
 def test_a_listener_that_does_not_answer_is_given_up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(carrier, "HELLO_S", 0.05)
+    monkeypatch.setattr(multiplexer, "HELLO_S", 0.05)
 
     async def body(world: World) -> None:
         world.actor("partition")

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from logeion.actors.lanes import calls, carrier
+from logeion.actors.lanes import calls, multiplexer
 from logeion.actors.lanes.lane import (
     Lane,
     LaneClosed,
@@ -84,7 +84,7 @@ def test_a_small_request_passes_the_megabytes_of_other_lanes(tmp_path: Path) -> 
 @pytest.mark.parametrize("seed", range(6))
 def test_each_lane_is_heard_in_order_to_its_end(tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Frames of all sizes, more of them from within ``on_sent``, and lanes that close in the middle."""
-    monkeypatch.setattr(carrier, "CONGESTED", 1 << 40)
+    monkeypatch.setattr(multiplexer, "CONGESTED", 1 << 40)
 
     async def body(world: World) -> None:
         chance = random.Random(seed)
@@ -137,7 +137,7 @@ def test_each_lane_is_heard_in_order_to_its_end(tmp_path: Path, seed: int, monke
 
 
 def test_a_congested_lane_drops_what_waits_when_it_is_closed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(carrier, "CONGESTED", 5_000_000)
+    monkeypatch.setattr(multiplexer, "CONGESTED", 5_000_000)
 
     async def body(world: World) -> None:
         actor = world.actor("partition")

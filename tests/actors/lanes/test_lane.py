@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from logeion.actors.gateway.groups import Site
-from logeion.actors.lanes import calls, carrier
+from logeion.actors.lanes import calls, multiplexer
 from logeion.actors.lanes import lane as lanes
 from logeion.actors.lanes.blocking_lane import BlockingLane
 from logeion.actors.lanes.lane import (
@@ -252,7 +252,7 @@ def test_what_is_not_a_lanes_frame_closes_that_lane_only(tmp_path: Path, data: b
 
 
 def test_who_says_nothing_is_not_waited_for(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(carrier, "HELLO_S", 0.02)
+    monkeypatch.setattr(multiplexer, "HELLO_S", 0.02)
 
     async def body(server: Server, path: Path) -> None:
         with socket.socket(socket.AF_UNIX) as raw:

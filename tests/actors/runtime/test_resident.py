@@ -16,8 +16,8 @@ from typing import Any
 
 import pytest
 
-from logeion.actors.lanes.exchange import Exchange
 from logeion.actors.lanes.lane import dial, introduce, socket_path
+from logeion.actors.lanes.lane_table import Exchange
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.messages import Hello
 from logeion.actors.messages.exit_codes import EXIT_CRASH, EXIT_STORAGE

@@ -16,8 +16,8 @@ from pathlib import Path
 
 import pytest
 
-from logeion.actors.runtime import journal, outlets
-from logeion.actors.runtime.outlets import Outlet, put
+from logeion.actors.runtime import journald, stdio
+from logeion.actors.runtime.stdio import Outlet, put
 from logeion.host import linux, portable
 
 LINE = b"x" * 99 + b"\n"
@@ -55,7 +55,7 @@ def terminal() -> tuple[int, int]:
 @pytest.fixture(params=[linux, portable], ids=["linux", "portable"])
 def twin(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
     """Write by one of the twins."""
-    monkeypatch.setattr(outlets, "write_now", request.param.write_now)
+    monkeypatch.setattr(stdio, "write_now", request.param.write_now)
 
 
 @pytest.mark.usefixtures("twin")
@@ -104,7 +104,7 @@ def test_a_full_disk_is_no_error() -> None:
 @pytest.mark.usefixtures("twin")
 def test_a_slow_reader_gets_everything_in_order(monkeypatch: pytest.MonkeyPatch) -> None:
     """Slow, but always there within the time that is given to it."""
-    monkeypatch.setattr(outlets, "PATIENCE_S", 60.0)
+    monkeypatch.setattr(stdio, "PATIENCE_S", 60.0)
     reading, writing = os.pipe()
     wanted = b"".join(b"%d %s\n" % (number, b"y" * random.Random(number).randrange(3000)) for number in range(300))
     child = os.fork()
@@ -144,8 +144,8 @@ def test_another_users_pipe_is_not_waited_for_either() -> None:
 
 def test_a_journal_that_restarts_gets_the_lines_after_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """systemd says by JOURNAL_STREAM that a descriptor leads there."""
-    monkeypatch.setattr(journal, "PLACE", str(tmp_path / "stdout"))
-    monkeypatch.setattr(journal, "AGAIN_S", 0.0)
+    monkeypatch.setattr(journald, "PLACE", str(tmp_path / "stdout"))
+    monkeypatch.setattr(journald, "AGAIN_S", 0.0)
     ours, theirs = socket.socketpair()
     found = os.fstat(ours.fileno())
     monkeypatch.setenv("JOURNAL_STREAM", f"{found.st_dev}:{found.st_ino}")
@@ -162,7 +162,7 @@ def test_a_journal_that_restarts_gets_the_lines_after_it(tmp_path: Path, monkeyp
         accepted, _ = listener.accept()
         with accepted:
             said = accepted.recv(1000).decode()
-            assert said == journal.GREETING.decode() + outlets.missing_lines(1) + "\ntwo\nthree\n"
+            assert said == journald.GREETING.decode() + stdio.missing_lines(1) + "\ntwo\nthree\n"
             listener.settimeout(0.0)
             with pytest.raises(BlockingIOError):
                 listener.accept()
@@ -173,7 +173,7 @@ def test_another_socket_is_not_taken_for_the_journal(monkeypatch: pytest.MonkeyP
     monkeypatch.setenv("JOURNAL_STREAM", "1:1")
     ours, theirs = socket.socketpair()
     with ours, theirs:
-        assert journal.Journal.behind(ours.fileno()) is None
+        assert journald.Journal.behind(ours.fileno()) is None
 
 
 PROGRAM = """
@@ -205,5 +205,5 @@ def test_missing_lines_are_told_in_the_form_of_the_log(capfd: pytest.CaptureFixt
     program = PROGRAM.replace('print("to', 'sys.stderr.buffer._missing = 7; print("to')
     subprocess.run([sys.executable, "-c", program, "json"], timeout=20)
     lines = [json.loads(line) for line in capfd.readouterr().err.splitlines()]
-    assert [line["event"] for line in lines] == [outlets.missing_lines(7), "to stderr λ"]
+    assert [line["event"] for line in lines] == [stdio.missing_lines(7), "to stderr λ"]
     assert lines[0]["actor"] == "me" and lines[0]["level"] == "warning"

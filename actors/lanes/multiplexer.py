@@ -22,9 +22,9 @@ from ..messages import AnyMessage, Bundle, Hello, LaneEnded, Message, Refused
 from .bundles import BETWEEN_HOSTS, PARTS_MAX, PAYLOAD_MAX, WITHIN_HOST, NextBundle, is_whole
 from .errors import LaneClosed, LaneError
 from .frames import ANSWER, LANE_MAX, LANE_SHIFT, REQUEST_MAX, measure, pack, unpack
+from .send_order import Turns, Waiting
 from .stream import SOCKET_BUFFER, Frame
 from .tls_stream import stream_over
-from .turns import Turns, Waiting
 
 HELLO_S = 5.0
 # A lane with more unsent bytes than this is congested.

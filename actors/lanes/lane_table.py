@@ -19,11 +19,11 @@ from typing import Any
 from msgspec.structs import replace
 
 from ..messages import Hello
-from .carrier import Carrier, Dialled
+from .acceptor import Door
 from .cluster_tls import ClusterTls
-from .door import Door
 from .errors import LaneClosed, LaneError
 from .lane import Lane, LaneListener, OnClosed, OnLane, OnMessage, Opening, connect, introduction
+from .multiplexer import Carrier, Dialled
 
 
 class Exchange:

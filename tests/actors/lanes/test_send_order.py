@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 
-from logeion.actors.lanes.turns import Turns, Waiting
+from logeion.actors.lanes.send_order import Turns, Waiting
 
 
 def frame(name: str, size: int = 1) -> Waiting:

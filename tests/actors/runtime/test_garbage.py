@@ -12,8 +12,8 @@ import pytest
 from logeion.actors.lanes.lane import dial, introduce, socket_path
 from logeion.actors.messages import Hello, leader_socket
 from logeion.actors.partition.actor import PartitionShell
-from logeion.actors.runtime import collector
-from logeion.actors.runtime.collector import BLOCKS_MIN, Collector, note_ended
+from logeion.actors.runtime import garbage
+from logeion.actors.runtime.garbage import BLOCKS_MIN, Collector, note_ended
 from logeion.actors.tree.supervisor import actor_class
 from tests.actors.partition.test_leader import TOPIC, append, batch
 from tests.actors.runtime.test_resident import House
@@ -61,21 +61,21 @@ def test_an_old_cycle_is_freed_and_a_process_that_has_not_grown_is_left_alone():
 @pytest.mark.parametrize("cause", ["PUT_OFF_S", "PUT_OFF_BLOCKS"])
 def test_a_large_process_that_serves_puts_a_full_collection_off(monkeypatch, cause):
     # Only growth may take more than the share of the time.
-    monkeypatch.setattr(collector, "TIME_SHARE", float("inf") if cause == "PUT_OFF_S" else 1e-9)
+    monkeypatch.setattr(garbage, "TIME_SHARE", float("inf") if cause == "PUT_OFF_S" else 1e-9)
     _, look = started(serving=object())
-    kept = [[] for _ in range(2 * collector.LARGE_BLOCKS)]
+    kept = [[] for _ in range(2 * garbage.LARGE_BLOCKS)]
     before = full_collections()
     kept += [[] for _ in range(2_000_000)]
     look()
     assert full_collections() == before
-    monkeypatch.setattr(collector, cause, -1)
+    monkeypatch.setattr(garbage, cause, -1)
     look()
     assert full_collections() == before + 1
 
 
 def test_a_large_worker_frees_an_ended_leader_and_keeps_a_running_one(tmp_path, monkeypatch):
-    monkeypatch.setattr(collector, "LARGE_BLOCKS", float("-inf"))
-    monkeypatch.setattr(collector, "TURN_S", 60.0)
+    monkeypatch.setattr(garbage, "LARGE_BLOCKS", float("-inf"))
+    monkeypatch.setattr(garbage, "TURN_S", 60.0)
     monkeypatch.setattr(PartitionShell, "tells_node", False)
     introduce(Hello(actor="test", kind="gateway", node=1, pid=1))
     (tmp_path / "run").mkdir()
@@ -126,7 +126,7 @@ def test_no_struct_hides_a_way_back_to_its_actor_from_the_collector():
 
 
 def test_an_ended_object_may_hold_a_released_view_or_a_dead_proxy(monkeypatch):
-    monkeypatch.setattr(collector, "LARGE_BLOCKS", float("-inf"))
+    monkeypatch.setattr(garbage, "LARGE_BLOCKS", float("-inf"))
     _, look = started(serving=object())
     cycle = Cycle()
     cycle.parts = [cycle, memoryview(b"gone"), weakref.proxy(set())]
@@ -140,8 +140,8 @@ def test_an_ended_object_may_hold_a_released_view_or_a_dead_proxy(monkeypatch):
 
 
 def test_young_objects_do_not_pile_up_while_old_ones_are_freed(monkeypatch):
-    monkeypatch.setattr(collector, "LARGE_BLOCKS", float("-inf"))
-    old = [[] for _ in range(20 * collector.YOUNG)]
+    monkeypatch.setattr(garbage, "LARGE_BLOCKS", float("-inf"))
+    old = [[] for _ in range(20 * garbage.YOUNG)]
     loop, _ = started(serving=object())
     loop.is_closed.return_value = False
     gc.collect(1)
@@ -149,7 +149,7 @@ def test_young_objects_do_not_pile_up_while_old_ones_are_freed(monkeypatch):
     new = [old.pop() or [] for _ in range(len(old))]
     assert len(gc.get_objects(0)) > len(new) / 2, "Python itself starts no collection here"
     count(worked_s)
-    assert len(gc.get_objects(0)) < collector.YOUNG
-    assert loop.call_later.call_args.args[0] == collector.COUNT_S
+    assert len(gc.get_objects(0)) < garbage.YOUNG
+    assert loop.call_later.call_args.args[0] == garbage.COUNT_S
     count(float("inf"))
-    assert loop.call_later.call_args.args[0] == collector.IDLE_COUNT_S
+    assert loop.call_later.call_args.args[0] == garbage.IDLE_COUNT_S

@@ -21,7 +21,7 @@ from collections.abc import Callable
 
 from logeion.host import write_now
 
-from .journal import Journal
+from .journald import Journal
 
 # How long a write waits for a reader that has taken every line so far. After a dropped line, writes do not wait.
 PATIENCE_S = 0.1

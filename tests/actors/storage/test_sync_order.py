@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from logeion.actors.storage.turns import Turn, Turns
+from logeion.actors.storage.sync_order import Turn, Turns
 
 
 def rest(turn: Turn[str] | None) -> list[str]:

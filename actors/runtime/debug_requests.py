@@ -10,10 +10,10 @@ from logeion.console.steering import HOST_VERBS, Fault, Target
 from logeion.wire.errors import InvalidRequestError
 
 from .. import messages as m
-from ..lanes.hindrances import is_spared
 from ..lanes.lane import Lane
+from ..lanes.network_faults import is_spared
 from ..lanes.taps import taps
-from .ailments import Ailments
+from .host_faults import Ailments
 from .recent_log import RecentLog
 
 if TYPE_CHECKING:

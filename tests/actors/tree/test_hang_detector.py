@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from logeion.actors.tree.vigil import DISK_MAX_S, LOOK_S, PATIENCE, PING_S, Farewell, Look, Vigil
+from logeion.actors.tree.hang_detector import DISK_MAX_S, LOOK_S, PATIENCE, PING_S, Farewell, Look, Vigil
 
 HUNG_S = 2.0
 
