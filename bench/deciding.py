@@ -23,8 +23,8 @@ from logeion.actors import messages as m
 from logeion.actors.controller.entries import pack_records, pack_snapshot, read_records, unpack_records
 from logeion.actors.controller.machine import ControllerMachine, Request
 from logeion.actors.controller.topics import Defaults
+from logeion.actors.gateway.admin.topics_metadata import _described as described
 from logeion.actors.gateway.state import GatewayState
-from logeion.actors.gateway.topics_metadata import _described as described
 from logeion.actors.metadata.features import SUPPORTED
 from logeion.actors.metadata.image import MetadataImage, MetadataRecord
 from logeion.actors.node.events import (

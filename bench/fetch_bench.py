@@ -14,7 +14,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from logeion.actors.gateway.fetch import fetch
+from logeion.actors.gateway.records.fetch import fetch
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.metadata.image import TopicCreated
 from logeion.actors.settings.config import Config

@@ -27,10 +27,10 @@ from typing import Any
 from bench import report
 from bench.rawclient import RawClient, batch
 from logeion.actors.gateway.access.changes import ITEMS_MAX
-from logeion.actors.gateway.connection import COPIED_MAX
-from logeion.actors.gateway.group_membership import MOST_PROTOCOLS
-from logeion.actors.gateway.group_offsets import MOST_OFFSETS
-from logeion.actors.gateway.requests import NAMED_MIN
+from logeion.actors.gateway.core.requests import NAMED_MIN
+from logeion.actors.gateway.groups.membership import MOST_PROTOCOLS
+from logeion.actors.gateway.groups.offsets import MOST_OFFSETS
+from logeion.actors.gateway.port.connection import COPIED_MAX
 from logeion.wire import apis
 from logeion.wire.codec import ELEMENTS_MAX, decode_response, encode_request
 from logeion.wire.decoding import STRING_MAX

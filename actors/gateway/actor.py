@@ -11,9 +11,9 @@ from ..lanes.bind import bind
 from ..lanes.port_file import PortFile
 from ..messages import AnyMessage, DescribeLogs, ListenersBound, Message, PartitionRunning, PartitionStopped, Work
 from ..runtime.shell import ActorBase, Shell
-from . import traffic
 from .dialler import Dialler
-from .kafka_port import Port
+from .port.kafka_port import Port
+from .records import traffic
 from .state import GatewayState
 
 log: logging.Logger = logging.getLogger(__name__)

@@ -33,9 +33,9 @@ from ..messages import (
 from ..metadata.image import Key, MetadataRecord, PartitionChanged
 from ..metadata.security import SecurityRecord
 from ..runtime.pacer import Line
-from .requests import PIECE
+from .core.requests import PIECE
+from .records.verification import verify
 from .state import GatewayState
-from .verification import verify
 
 # The longest pauses between two attempts to dial. The one for the Controller is short, because clients wait for it; for
 # a partition, Node says when its leader runs.

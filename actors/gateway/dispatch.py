@@ -14,33 +14,33 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from .access.acls import create_acls, delete_acls, describe_acls
 from .access.quotas_admin import alter_client_quotas, describe_client_quotas
 from .access.users import alter_user_scram_credentials, describe_user_scram_credentials
-from .active_producers import describe_producers
-from .cluster import alter_replica_log_dirs, describe_cluster, describe_log_dirs
-from .configs import alter_configs, describe_configs, incremental_alter_configs, list_config_resources
-from .coordinators import find_coordinator
-from .fetch import fetch, fetch_in_steps
-from .group_admin import consumer_group_describe, delete_groups, describe_groups, list_groups
-from .group_membership import consumer_group_heartbeat, heartbeat, join_group, leave_group, sync_group
-from .group_offsets import offset_commit, offset_delete, offset_fetch
-from .group_transactions import txn_offset_commit
-from .leaders_admin import alter_partition_reassignments, elect_leaders, list_partition_reassignments
-from .offsets import list_offsets
-from .produce import produce, produce_in_steps
-from .producer_ids import init_producer_id
-from .quorum import add_raft_voter, describe_quorum, remove_raft_voter, unregister_broker, update_features
-from .records_admin import delete_records, offset_for_leader_epoch
-from .sasl_again import sasl_authenticate, sasl_handshake
-from .telemetry import get_telemetry_subscriptions, push_telemetry
-from .topics_admin import create_partitions, create_topics, delete_topics
-from .topics_metadata import describe_topic_partitions, metadata
-from .transaction_admin import describe_transactions, list_transactions, write_txn_markers
-from .transaction_steps import add_offsets_to_txn, add_partitions_to_txn, end_txn
-from .versions import api_versions
+from .admin.cluster import alter_replica_log_dirs, describe_cluster, describe_log_dirs
+from .admin.configs import alter_configs, describe_configs, incremental_alter_configs, list_config_resources
+from .admin.find_coordinator import find_coordinator
+from .admin.leaders import alter_partition_reassignments, elect_leaders, list_partition_reassignments
+from .admin.quorum import add_raft_voter, describe_quorum, remove_raft_voter, unregister_broker, update_features
+from .admin.topics import create_partitions, create_topics, delete_topics
+from .admin.topics_metadata import describe_topic_partitions, metadata
+from .groups.admin import consumer_group_describe, delete_groups, describe_groups, list_groups
+from .groups.membership import consumer_group_heartbeat, heartbeat, join_group, leave_group, sync_group
+from .groups.offsets import offset_commit, offset_delete, offset_fetch
+from .groups.transactional_offsets import txn_offset_commit
+from .port.reauthentication import sasl_authenticate, sasl_handshake
+from .port.telemetry import get_telemetry_subscriptions, push_telemetry
+from .port.versions import api_versions
+from .records.active_producers import describe_producers
+from .records.admin import delete_records, offset_for_leader_epoch
+from .records.fetch import fetch, fetch_in_steps
+from .records.list_offsets import list_offsets
+from .records.produce import produce, produce_in_steps
+from .transactions.admin import describe_transactions, list_transactions, write_txn_markers
+from .transactions.producer_ids import init_producer_id
+from .transactions.steps import add_offsets_to_txn, add_partitions_to_txn, end_txn
 
 if TYPE_CHECKING:
     from logeion.wire.codec import RequestHeader
 
-    from .connection import Connection, Exchange
+    from .port.connection import Connection, Exchange
     from .state import GatewayState
 
 # async def handle(gateway, connection, header, request) -> response body; None closes the connection. A KafkaError

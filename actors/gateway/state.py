@@ -32,26 +32,26 @@ from ..settings.config import parse_address
 from ..storage.cold import ColdReads
 from .access.quotas import Buckets
 from .access.rights import Access
-from .answers import Answers
-from .confirmation import Confirmation
-from .fetch_sessions import Sessions
-from .groups import Groups
-from .links import Link
-from .load import Load
-from .parked_fetches import ParkedFetches
-from .producer_ids import ProducerIds
-from .requests import most_named
-from .sources import Sources
-from .timers import Timers
-from .transactions import Transactions
-from .turn_end import TurnEnd
-from .waiters import ANYTHING, Waiters
+from .admin.metadata_cache import Answers
+from .core.confirmation import Confirmation
+from .core.load import Load
+from .core.requests import most_named
+from .core.waiters import ANYTHING, Waiters
+from .groups.routing import Groups
+from .records.fetch_sessions import Sessions
+from .records.links import Link
+from .records.parked_fetches import ParkedFetches
+from .records.sources import Sources
+from .records.timers import Timers
+from .records.turn_end import TurnEnd
+from .transactions.producer_ids import ProducerIds
+from .transactions.routing import Transactions
 
 if TYPE_CHECKING:
     from ..lanes.lane import Lane
     from ..rules.refused_batches import Producer
     from ..settings.config import Config
-    from .fetch import FetchCall
+    from .records.fetch import FetchCall
 
 log: logging.Logger = logging.getLogger(__name__)
 

@@ -28,7 +28,7 @@ def check_listeners(config: Config) -> None:
         except ConfigError as error:
             raise ConfigError(f"the listener {listener.label}: {error}") from error
     if config.listeners.secured:
-        from ..gateway.identities import Identities
+        from ..gateway.port.identities import Identities
 
         Identities(config)
     if config.http.cert_file:

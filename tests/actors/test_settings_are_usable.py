@@ -10,7 +10,7 @@ from logeion.actors import messages as m
 from logeion.actors.controller import elections
 from logeion.actors.controller.entries import pack_records, unpack_records
 from logeion.actors.coordinator.step import Settings, settings_for
-from logeion.actors.gateway.config_rows import client_metrics_rows, group_rows, logger_rows, topic_rows
+from logeion.actors.gateway.admin.config_rows import client_metrics_rows, group_rows, logger_rows, topic_rows
 from logeion.actors.metadata.image import MetadataImage
 from logeion.actors.node import throttles
 from logeion.actors.settings import log_levels

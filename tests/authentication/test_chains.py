@@ -13,7 +13,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from logeion.actors.gateway.tokens import _trusting
+from logeion.actors.gateway.port.tokens import _trusting
 from logeion.actors.lanes import lookups, pem, watched
 from logeion.actors.lanes.bind import local_address
 from logeion.actors.lanes.tls import cluster_context, flaws, listener_context

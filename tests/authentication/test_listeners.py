@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from logeion.actors.gateway.entrance import REQUESTS_MAX
+from logeion.actors.gateway.port.authentication import REQUESTS_MAX
 from logeion.actors.node.https import HANDSHAKES_MAX
 from logeion.certificates import LOOPBACK
 from logeion.wire.apis import (

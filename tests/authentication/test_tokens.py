@@ -21,8 +21,8 @@ from hypothesis import strategies as st
 from jwt.utils import base64url_encode
 from msgspec.structs import replace
 
-from logeion.actors.gateway import tokens
-from logeion.actors.gateway.tokens import Tokens, key_id, parse_keys, verify
+from logeion.actors.gateway.port import tokens
+from logeion.actors.gateway.port.tokens import Tokens, key_id, parse_keys, verify
 from logeion.actors.settings.listeners import SaslSection
 from logeion.certificates import files_of
 from logeion.wire.errors import ConfigError, SaslAuthenticationFailedError

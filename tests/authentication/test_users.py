@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from logeion.actors.gateway.passwords import Passwords, parse_users
-from logeion.actors.gateway.subjects import parse_rules, subject_of, user_of
+from logeion.actors.gateway.port.passwords import Passwords, parse_users
+from logeion.actors.gateway.port.subjects import parse_rules, subject_of, user_of
 from logeion.wire import scram
 from logeion.wire.errors import ConfigError
 from tests.authentication.secured import PASSWORDS, Secrets

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from logeion.actors.gateway.actor import GatewayShell
-from logeion.actors.gateway.connection import Connection
+from logeion.actors.gateway.port.connection import Connection
 from logeion.actors.gateway.state import GatewayState
 from tests.sim.lanes import SimSocket
 from tests.sim.network import Port

@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from logeion.actors import messages as m
-from logeion.actors.gateway.group_membership import ANSWER_S
-from logeion.actors.gateway.group_offsets import TIMEOUT_S
-from logeion.actors.gateway.requests import Deadline
+from logeion.actors.gateway.core.requests import Deadline
+from logeion.actors.gateway.groups.membership import ANSWER_S
+from logeion.actors.gateway.groups.offsets import TIMEOUT_S
 from logeion.actors.rules.offsets_topic import OFFSETS_TOPIC
 from logeion.wire.errors import KafkaError
 from tests.sim.gateways import GatewayProcess

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any
 
 from logeion.actors import messages as m
-from logeion.actors.gateway.groups import OFFSETS_CONFIGS
+from logeion.actors.gateway.groups.routing import OFFSETS_CONFIGS
 from logeion.actors.rules.offsets_topic import OFFSETS_TOPIC
 from tests.sim.clients import RETRY_S, Client
 from tests.sim.configs import PACE

@@ -19,13 +19,13 @@ from logeion.actors.controller.raft.machine import Raft
 from logeion.actors.controller.raft.state import Settings as RaftSettings
 from logeion.actors.controller.subscribers import Subscribers
 from logeion.actors.coordinator.classic import ClassicGroup
-from logeion.actors.gateway.answers import Answers
-from logeion.actors.gateway.confirmation import Confirmation
+from logeion.actors.gateway.admin.metadata_cache import Answers
+from logeion.actors.gateway.core.confirmation import Confirmation
 from logeion.actors.gateway.dialler import Dialler
-from logeion.actors.gateway.fetch_sessions import Session
-from logeion.actors.gateway.links import Link
-from logeion.actors.gateway.sources import Source
-from logeion.actors.gateway.tails import Tail
+from logeion.actors.gateway.records.fetch_sessions import Session
+from logeion.actors.gateway.records.links import Link
+from logeion.actors.gateway.records.sources import Source
+from logeion.actors.gateway.records.tails import Tail
 from logeion.actors.lanes.lane import LaneClosed
 from logeion.actors.lanes.metadata_lane import MetadataLane
 from logeion.actors.metadata.image import MetadataImage, PartitionChanged

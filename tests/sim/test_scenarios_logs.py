@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.gateway.fetch import _Reading
+from logeion.actors.gateway.records.fetch import _Reading
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.partition.effects import Tell
 from logeion.actors.replica.machine import Effect, Hangup

@@ -12,7 +12,7 @@ from logeion.wire.errors import InvalidRequestError, KafkaError, SecurityDisable
 from ... import messages as m
 from ...metadata.security import Acl, AclChanged, SecurityRecord
 from ...rules.authorizer import AclFilter
-from ..pace import in_order, paced
+from ..core.pace import in_order, paced
 from . import cluster_refusals
 from .changes import alter_each, check_count, check_name, commit
 from .guards import failed
@@ -20,7 +20,7 @@ from .guards import failed
 if TYPE_CHECKING:
     from logeion.wire.codec import RequestHeader
 
-    from ..connection import Connection
+    from ..port.connection import Connection
     from ..state import GatewayState
 
 

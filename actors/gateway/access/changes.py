@@ -10,8 +10,8 @@ from logeion.wire.errors import InvalidRequestError, KafkaError, PolicyViolation
 from ... import messages as m
 from ...metadata.features import check_security
 from ...metadata.security import SecurityRecord
-from ..pace import paced
-from ..requests import Deadline, ask_through, told, until_applied
+from ..core.pace import paced
+from ..core.requests import Deadline, ask_through, told, until_applied
 
 if TYPE_CHECKING:
     from ..state import GatewayState

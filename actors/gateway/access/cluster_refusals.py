@@ -5,7 +5,7 @@ from __future__ import annotations
 from logeion.wire import apis
 from logeion.wire.errors import KafkaError
 
-from ..pace import in_order, paced
+from ..core.pace import in_order, paced
 from .guards import failed
 
 

@@ -7,9 +7,9 @@ from typing import Any
 from logeion.wire import apis
 from logeion.wire.errors import KafkaError, UnknownTopicIdError
 
-from .. import coordinators
-from ..group_offsets import GROUPS_SINCE, IDS_SINCE
-from ..pace import paced
+from ..admin import find_coordinator as coordinators
+from ..core.pace import paced
+from ..groups.offsets import GROUPS_SINCE, IDS_SINCE
 from .guards import Call, Rule, each, failed, group, in_handler, named, whole
 from .rights import CLUSTER, CLUSTER_ACTION, DELETE, DESCRIBE, GROUP, READ, TOPIC, TRANSACTIONAL_ID
 

@@ -9,8 +9,8 @@ from logeion.wire.acls import Operation, ResourceType
 from logeion.wire.apis import APIS, Struct
 from logeion.wire.errors import KafkaError
 
-from ..pace import paced
-from ..requests import told
+from ..core.pace import paced
+from ..core.requests import told
 from .rights import CLUSTER, GROUP, TRANSACTIONAL_ID, Rights
 
 if TYPE_CHECKING:

@@ -10,7 +10,7 @@ from logeion.wire.errors import InvalidRequestError, KafkaError, UnsupportedVers
 
 from ...metadata.security import Entity, QuotaChanged, SecurityRecord
 from ...settings.resources import ip_of
-from ..pace import counted, paced
+from ..core.pace import counted, paced
 from .changes import alter_each, check_name
 from .guards import failed
 from .quotas import CLIENT_ID, CONNECTION_RATE, FETCH_RATE, IP, PRODUCE_RATE, REQUEST_TIME, USER
@@ -18,7 +18,7 @@ from .quotas import CLIENT_ID, CONNECTION_RATE, FETCH_RATE, IP, PRODUCE_RATE, RE
 if TYPE_CHECKING:
     from logeion.wire.codec import RequestHeader
 
-    from ..connection import Connection
+    from ..port.connection import Connection
     from ..state import GatewayState
 
 # How a component of a filter matches: one name, the default, or every entity of the type.

@@ -11,12 +11,12 @@ from logeion.wire.acls import CLUSTER_NAME, Operation, ResourceType
 from logeion.wire.errors import KafkaError
 
 from ...rules.authorizer import Authorizer
-from ..strangers import Said
+from ..port.wrong_protocol import Said
 
 if TYPE_CHECKING:
     from ...metadata.security import SecurityImage
     from ...settings.config import AclsSection
-    from ..connection import Connection
+    from ..port.connection import Connection
 
 log: logging.Logger = logging.getLogger(__name__)
 

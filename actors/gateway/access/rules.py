@@ -22,7 +22,7 @@ from .rights import ALTER, ALTER_CONFIGS, DESCRIBE, DESCRIBE_CONFIGS, READ, WRIT
 if TYPE_CHECKING:
     from logeion.wire.codec import RequestHeader
 
-    from ..connection import Connection
+    from ..port.connection import Connection
     from ..state import GatewayState
 
 # These handlers run without a task, and ask ``gateway.access`` themselves. Produce needs WRITE on each topic and on its

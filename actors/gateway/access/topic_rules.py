@@ -13,8 +13,8 @@ from logeion.wire.errors import (
     UnknownTopicOrPartitionError,
 )
 
-from .. import configs
-from ..pace import paced
+from ..admin import configs
+from ..core.pace import paced
 from .guards import Call, Rule, each, failed, named
 from .rights import ALTER, ALTER_CONFIGS, CLUSTER, CLUSTER_ACTION, DELETE, DESCRIBE, DESCRIBE_CONFIGS, GROUP, TOPIC
 

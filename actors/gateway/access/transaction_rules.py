@@ -7,7 +7,7 @@ from typing import Any
 from logeion.wire import apis
 from logeion.wire.errors import KafkaError, OperationNotAttemptedError
 
-from ..pace import paced
+from ..core.pace import paced
 from .guards import Call, Rule, cluster, each, failed, group, named, transactional_id, whole
 from .rights import ALTER, CLUSTER, CLUSTER_ACTION, DESCRIBE, IDEMPOTENT_WRITE, READ, TOPIC, TRANSACTIONAL_ID, WRITE
 

@@ -19,14 +19,14 @@ from logeion.wire.errors import (
 from logeion.wire.scram import HASHES, ITERATIONS_MAX, ITERATIONS_MIN, MECHANISMS, credential
 
 from ...metadata.security import CredentialChanged, ScramCredential, SecurityRecord
-from ..pace import counted, in_order, paced
+from ..core.pace import counted, in_order, paced
 from .changes import alter_each, check_name
 from .guards import failed
 
 if TYPE_CHECKING:
     from logeion.wire.codec import RequestHeader
 
-    from ..connection import Connection
+    from ..port.connection import Connection
     from ..state import GatewayState
 
 Alteration = apis.ScramCredentialDeletion | apis.ScramCredentialUpsertion

@@ -10,10 +10,10 @@ from types import SimpleNamespace
 from typing import Any
 
 from logeion.actors import messages as m
-from logeion.actors.gateway.answers import Answers
-from logeion.actors.gateway.groups import Groups
-from logeion.actors.gateway.producer_ids import ProducerIds
-from logeion.actors.gateway.transactions import Transactions
+from logeion.actors.gateway.admin.metadata_cache import Answers
+from logeion.actors.gateway.groups.routing import Groups
+from logeion.actors.gateway.transactions.producer_ids import ProducerIds
+from logeion.actors.gateway.transactions.routing import Transactions
 from logeion.actors.lanes.lane import RefusedError
 from logeion.actors.metadata.image import (
     BrokerChanged,

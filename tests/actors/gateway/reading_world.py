@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import Any
 
 from logeion.actors.gateway.dialler import Dialler
-from logeion.actors.gateway.fetch import fetch
-from logeion.actors.gateway.produce import produce
-from logeion.actors.gateway.sources import Source
+from logeion.actors.gateway.records.fetch import fetch
+from logeion.actors.gateway.records.produce import produce
+from logeion.actors.gateway.records.sources import Source
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.lanes import lane_table as processes
 from logeion.actors.lanes.buffers import Frame

@@ -7,12 +7,12 @@ from typing import Any
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.gateway.cluster import describe_cluster, describe_log_dirs
-from logeion.actors.gateway.coordinators import find_coordinator
-from logeion.actors.gateway.producer_ids import init_producer_id
-from logeion.actors.gateway.records_admin import delete_records, offset_for_leader_epoch
-from logeion.actors.gateway.requests import TOGETHER, each
+from logeion.actors.gateway.admin.cluster import describe_cluster, describe_log_dirs
+from logeion.actors.gateway.admin.find_coordinator import find_coordinator
+from logeion.actors.gateway.core.requests import TOGETHER, each
+from logeion.actors.gateway.records.admin import delete_records, offset_for_leader_epoch
 from logeion.actors.gateway.state import GatewayState
+from logeion.actors.gateway.transactions.producer_ids import init_producer_id
 from logeion.actors.lanes.lane import LaneClosed, RefusedError
 from logeion.actors.metadata.image import BrokerChanged, ConfigChanged
 from logeion.actors.settings.config import Config

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from logeion.actors.gateway.configs import (
+from logeion.actors.gateway.admin.configs import (
     alter_configs,
     describe_configs,
     incremental_alter_configs,

@@ -7,8 +7,8 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 from logeion.actors import messages as m
-from logeion.actors.gateway.fetch import fetch
-from logeion.actors.gateway.offsets import list_offsets
+from logeion.actors.gateway.records.fetch import fetch
+from logeion.actors.gateway.records.list_offsets import list_offsets
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.settings.config import ClusterSection, Config, ControllerSection
 from logeion.wire.apis import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic

@@ -4,7 +4,7 @@ import asyncio
 import socket
 import struct
 
-from logeion.actors.gateway.connection import Connection
+from logeion.actors.gateway.port.connection import Connection
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.settings.config import Config
 

@@ -12,11 +12,11 @@ from typing import Any
 import pytest
 
 from logeion.actors import messages as m
+from logeion.actors.gateway.core.requests import Deadline
 from logeion.actors.gateway.dialler import Dialler
-from logeion.actors.gateway.fetch import fetch
-from logeion.actors.gateway.held_batches import Held
-from logeion.actors.gateway.links import Link
-from logeion.actors.gateway.requests import Deadline
+from logeion.actors.gateway.records.fetch import fetch
+from logeion.actors.gateway.records.held_batches import Held
+from logeion.actors.gateway.records.links import Link
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.lanes import kept_lane
 from logeion.actors.lanes.lane import Lane, LaneListener, introduce, socket_path

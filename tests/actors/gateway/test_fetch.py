@@ -8,8 +8,8 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-from logeion.actors.gateway.fetch import fetch
-from logeion.actors.gateway.held_batches import Held
+from logeion.actors.gateway.records.fetch import fetch
+from logeion.actors.gateway.records.held_batches import Held
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.lanes.lane import LaneClosed, LaneError, LaneTimeout
 from logeion.actors.messages import Advanced, Message, Watch

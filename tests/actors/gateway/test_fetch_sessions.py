@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from logeion.actors.gateway.fetch_sessions import EVICTION_MS, HIGHEST, NAME_MAX, Bed, Sessions, Visit
+from logeion.actors.gateway.records.fetch_sessions import EVICTION_MS, HIGHEST, NAME_MAX, Bed, Sessions, Visit
 from logeion.wire.apis import (
     FetchableTopicResponse,
     FetchPartition,

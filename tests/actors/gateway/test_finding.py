@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.gateway import coordinator_topic
-from logeion.actors.gateway.requests import Deadline
+from logeion.actors.gateway.core import coordinator_topic
+from logeion.actors.gateway.core.requests import Deadline
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.lanes.lane import LaneClosed, RefusedError
 from logeion.actors.rules.offsets_topic import OFFSETS_TOPIC

@@ -15,9 +15,9 @@ from typing import Any
 import msgspec
 import pytest
 
-from logeion.actors.gateway.connection import Connection
 from logeion.actors.gateway.dialler import Dialler
-from logeion.actors.gateway.held_batches import Held, HeldBatches
+from logeion.actors.gateway.port.connection import Connection
+from logeion.actors.gateway.records.held_batches import Held, HeldBatches
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.lanes.cluster_port import HostPort
 from logeion.actors.lanes.lane import Lane, LaneListener, introduce, socket_path

@@ -12,21 +12,21 @@ import pytest
 from logeion.actors import messages as m
 from logeion.actors.coordinator.machine import GroupMachine
 from logeion.actors.coordinator.step import Now, Settings
-from logeion.actors.gateway.group_admin import (
+from logeion.actors.gateway.core.requests import Deadline
+from logeion.actors.gateway.groups.admin import (
     consumer_group_describe,
     delete_groups,
     describe_groups,
     list_groups,
 )
-from logeion.actors.gateway.group_membership import (
+from logeion.actors.gateway.groups.membership import (
     consumer_group_heartbeat,
     heartbeat,
     join_group,
     leave_group,
     sync_group,
 )
-from logeion.actors.gateway.group_offsets import offset_commit, offset_delete, offset_fetch
-from logeion.actors.gateway.requests import Deadline
+from logeion.actors.gateway.groups.offsets import offset_commit, offset_delete, offset_fetch
 from logeion.wire import errors
 from logeion.wire.apis import (
     ConsumerGroupDescribeRequest,

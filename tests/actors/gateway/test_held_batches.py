@@ -6,8 +6,8 @@ import asyncio
 from pathlib import Path
 from typing import Any
 
-from logeion.actors.gateway.held_batches import Held, HeldBatches
-from logeion.actors.gateway.produce import Sender
+from logeion.actors.gateway.records.held_batches import Held, HeldBatches
+from logeion.actors.gateway.records.produce import Sender
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.settings.config import Config
 from logeion.wire.errors import KafkaError

@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from logeion.actors.gateway.fetch import _last_gap
+from logeion.actors.gateway.records.fetch import _last_gap
 from logeion.log import gaps
 from logeion.log.files import Files
 from logeion.log.store import Store

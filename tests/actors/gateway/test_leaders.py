@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.gateway.leaders_admin import (
+from logeion.actors.gateway.admin.leaders import (
     alter_partition_reassignments,
     elect_leaders,
     list_partition_reassignments,

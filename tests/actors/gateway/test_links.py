@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from logeion.actors.gateway.links import Link
+from logeion.actors.gateway.records.links import Link
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.metadata.image import TopicCreated, TopicDeleted
 from logeion.actors.settings.config import Config

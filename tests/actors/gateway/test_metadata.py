@@ -7,8 +7,8 @@ import msgspec
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.gateway.answers import ENTRIES, Answers
-from logeion.actors.gateway.topics_metadata import describe_topic_partitions, metadata
+from logeion.actors.gateway.admin.metadata_cache import ENTRIES, Answers
+from logeion.actors.gateway.admin.topics_metadata import describe_topic_partitions, metadata
 from logeion.actors.metadata.image import BrokerChanged, TopicCreated
 from logeion.actors.settings.config import Config, TopicsSection
 from logeion.wire.apis import (

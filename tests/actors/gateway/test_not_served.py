@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-from logeion.actors.gateway import sasl_again, telemetry
 from logeion.actors.gateway.access import acls
-from logeion.actors.gateway.cluster import alter_replica_log_dirs
-from logeion.actors.gateway.strangers import HTTP, PROXY, TLS, Said, recognise
+from logeion.actors.gateway.admin.cluster import alter_replica_log_dirs
+from logeion.actors.gateway.port import reauthentication, telemetry
+from logeion.actors.gateway.port.wrong_protocol import HTTP, PROXY, TLS, Said, recognise
 from logeion.wire.apis import (
     ZERO_UUID,
     AclCreation,
@@ -38,10 +38,10 @@ def ask(handler: Any, key: int, version: int, request: Any, world: World | None 
 
 def test_a_sasl_client_learns_that_nobody_authenticates_here() -> None:
     for version in (0, 1):
-        ours = ask(sasl_again.sasl_handshake, 17, version, SaslHandshakeRequest(mechanism="PLAIN"))
+        ours = ask(reauthentication.sasl_handshake, 17, version, SaslHandshakeRequest(mechanism="PLAIN"))
         assert (ours.error_code, ours.mechanisms) == (34, [])
     for version in (0, 1, 2):
-        ours = ask(sasl_again.sasl_authenticate, 36, version, SaslAuthenticateRequest(auth_bytes=b"\0a\0b"))
+        ours = ask(reauthentication.sasl_authenticate, 36, version, SaslAuthenticateRequest(auth_bytes=b"\0a\0b"))
         assert ours.error_code == 34 and "PLAINTEXT" in ours.error_message
 
 

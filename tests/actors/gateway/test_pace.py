@@ -13,8 +13,8 @@ from unittest.mock import AsyncMock
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.gateway import pace, requests
 from logeion.actors.gateway.access.rules import DIRECT, guarded
+from logeion.actors.gateway.core import pace, requests
 from logeion.actors.gateway.dispatch import HANDLERS
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.lanes.lane import RefusedError

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from logeion.actors.gateway.parked_fetches import SLACK, ParkedFetches
+from logeion.actors.gateway.records.parked_fetches import SLACK, ParkedFetches
 
 
 def test_deadlines_come_in_order_and_only_when_they_are_due() -> None:

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.gateway.quorum import (
+from logeion.actors.gateway.admin.quorum import (
     add_raft_voter,
     describe_quorum,
     remove_raft_voter,

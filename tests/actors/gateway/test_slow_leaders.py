@@ -9,8 +9,8 @@ from typing import Any
 from unittest.mock import Mock
 
 from logeion.actors import messages as m
-from logeion.actors.gateway.produce import WINDOW, produce_in_steps
-from logeion.actors.gateway.records_admin import TRIMS, delete_records
+from logeion.actors.gateway.records.admin import TRIMS, delete_records
+from logeion.actors.gateway.records.produce import WINDOW, produce_in_steps
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.lanes.lane import LaneTimeout
 from logeion.actors.settings.config import Config

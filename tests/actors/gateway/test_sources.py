@@ -8,8 +8,8 @@ from unittest import mock
 
 import pytest
 
-from logeion.actors.gateway import fetch, tails
-from logeion.actors.gateway.tails import BATCH_MAX
+from logeion.actors.gateway.records import fetch, tails
+from logeion.actors.gateway.records.tails import BATCH_MAX
 from logeion.actors.messages import PartitionRunning, TrimLog
 from logeion.actors.metadata.image import TopicDeleted
 from logeion.actors.metadata.security import Acl, AclChanged

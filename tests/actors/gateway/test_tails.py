@@ -8,8 +8,8 @@ from unittest import mock
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from logeion.actors.gateway import tails as module
-from logeion.actors.gateway.tails import OVERHEAD, READ_MAX, Tail, Tails
+from logeion.actors.gateway.records import tails as module
+from logeion.actors.gateway.records.tails import OVERHEAD, READ_MAX, Tail, Tails
 
 ANY_SIZE = 1 << 30
 

@@ -9,8 +9,8 @@ import pytest
 from logeion.actors import messages as m
 from logeion.actors.controller.machine import ControllerMachine
 from logeion.actors.controller.topics import Defaults
-from logeion.actors.gateway.requests import Deadline, ask_through
-from logeion.actors.gateway.topics_admin import create_partitions, create_topics, delete_topics
+from logeion.actors.gateway.admin.topics import create_partitions, create_topics, delete_topics
+from logeion.actors.gateway.core.requests import Deadline, ask_through
 from logeion.actors.lanes.lane import LaneClosed, RefusedError
 from logeion.wire.apis import (
     CreatableReplicaAssignment,

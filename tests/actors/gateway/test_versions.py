@@ -3,7 +3,7 @@ from __future__ import annotations
 import pytest
 
 from logeion.actors.gateway.dispatch import HANDLERS
-from logeion.actors.gateway.versions import Features, advertised, answer
+from logeion.actors.gateway.port.versions import Features, advertised, answer
 from logeion.wire.apis import APIS, ApiVersionsRequest
 from tests.actors.wire_oracle import answered, received
 

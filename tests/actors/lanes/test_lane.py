@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from logeion.actors.gateway.groups import Site
+from logeion.actors.gateway.groups.routing import Site
 from logeion.actors.lanes import calls, multiplexer
 from logeion.actors.lanes import lane as lanes
 from logeion.actors.lanes.blocking_lane import BlockingLane

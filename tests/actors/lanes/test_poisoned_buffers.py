@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from logeion.actors.gateway.connection import Connection
 from logeion.actors.gateway.dialler import Dialler
+from logeion.actors.gateway.port.connection import Connection
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.lanes.buffers import Pool, pool
 from logeion.actors.lanes.lane import introduce, socket_path

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from logeion.actors.gateway.fetch import fetch
+from logeion.actors.gateway.records.fetch import fetch
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.messages import Advanced
 from logeion.actors.settings.config import Config

@@ -1,0 +1,341 @@
+"""The rows that DescribeConfigs shows of this broker: Logeion's settings, also under Kafka's names where one matches.
+
+Settings from the node's file, environment and flags are read-only. Those in ``BROKER_CONFIGS`` can be set while brokers
+run, for one broker or for all. No setting is a secret: the cluster's secret is in a file, and only that file's name is
+a setting.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from logeion.log.config import BROKER_NAMES, TOPIC_CONFIGS
+
+from ...rules.topic_names import REPLICAS
+from ...settings.config import Config, advertised, show_address
+from ...settings.resources import BROKER_CONFIGS
+from ..core.brokers import own_endpoint
+from .config_rows import TYPES, Layer, Row, Source, broker_layers, default_layers
+
+if TYPE_CHECKING:
+    from ...metadata.image import MetadataImage
+    from ..state import GatewayState
+
+ADMIN_LISTENER = "logeion.admin.listener"
+BROKER_EPOCH = "logeion.broker.epoch"
+
+
+def broker_rows(gateway: GatewayState, local: tuple[str, int]) -> list[Row]:
+    """All rows, by name. ``local`` is the address that the client connected to; by default it is the advertised one."""
+    mine = gateway.image.brokers.get(gateway.node)
+    rows = [
+        Row(
+            ADMIN_LISTENER,
+            [Layer(ADMIN_LISTENER, mine.admin if mine else "", Source.STATIC_BROKER)],
+            TYPES["string"],
+            "where this node's admin HTTP listens, host:port",
+            True,
+        ),
+        Row(
+            BROKER_EPOCH,
+            [Layer(BROKER_EPOCH, str(mine.broker_epoch if mine else -1), Source.STATIC_BROKER)],
+            TYPES["long"],
+            "the epoch of this node's registration, which grows with each start",
+            True,
+        ),
+    ]
+    rows += _own(gateway.config)
+    rows += _kafkas(gateway, local)
+    rows += _changeable(gateway)
+    return sorted(rows, key=lambda row: row.name)
+
+
+def brokers_rows(image: MetadataImage) -> list[Row]:
+    """Only the settings that were set for all brokers while they ran."""
+    return [
+        Row(key, [Layer(key, known.show(value), Source.BROKERS)], TYPES[known.type], known.doc)
+        for key, value in sorted(image.configs_of("broker", "").items())
+        if (known := BROKER_CONFIGS.get(key)) is not None
+    ]
+
+
+def _changeable(gateway: GatewayState) -> list[Row]:
+    """The settings that can be set while brokers run, with the values that they fall back on."""
+    image, limits = gateway.image, gateway.config.limits
+    own = {"max.connections": limits.connections, "max.connections.per.ip": limits.connections_per_address}
+    rows = []
+    for name, known in BROKER_CONFIGS.items():
+        if BROKER_NAMES.get(name) in TOPIC_CONFIGS:
+            layers = default_layers(image, BROKER_NAMES[name])
+        else:
+            layers = broker_layers(image, name, known)
+        if name in own:
+            layers.insert(-1, Layer(name, str(own[name]), Source.STATIC_BROKER))
+        rows.append(Row(name, layers, TYPES[known.type], known.doc))
+    return rows
+
+
+def _own(config: Config) -> list[Row]:
+    """Every setting as ``logeion.<section>.<key>``."""
+    rows = []
+    defaults = msgspec.to_builtins(Config())
+    for section, settings in msgspec.to_builtins(config).items():
+        for key, value in settings.items():
+            default = defaults[section][key]
+            layers = [Layer(f"logeion.{section}.{key}", _text(default), Source.DEFAULT)]
+            if value != default:
+                layers.insert(0, Layer(f"logeion.{section}.{key}", _text(value), Source.STATIC_BROKER))
+            doc = f"[{section}] {key} in the node's file, LOGEION_{section.upper()}__{key.upper()} in its environment"
+            rows.append(Row(layers[0].name, layers, _type(default), doc, True))
+    return rows
+
+
+def _kafkas(gateway: GatewayState, local: tuple[str, int]) -> list[Row]:
+    """Kafka's settings that have an equivalent here: name, type, value, Kafka's default and description."""
+    config = gateway.config
+    groups, controller, replica, limits = config.groups, config.controller, config.replica, config.limits
+    own = own_endpoint(gateway, local)
+    listeners, used = config.listeners.all(), config.listeners.at(local[1])
+    # The factor that a setting of 0 stands for at present: programs may read it here and create topics with it.
+    automatic = min(REPLICAS, max(1, len(gateway.image.brokers)))
+    least_beat, least_session = (
+        min(5_000, groups.consumer_heartbeat_interval_ms),
+        min(45_000, groups.consumer_session_timeout_ms),
+    )
+    settings: list[tuple[str, str, object, object, str]] = [
+        ("node.id", "int", config.node.id, None, "this broker's number"),
+        ("broker.id", "int", config.node.id, -1, "this broker's number"),
+        ("broker.rack", "string", config.node.rack, None, "the rack of this broker"),
+        ("log.dirs", "list", str(gateway.data_dir), None, "the directory of the partitions' files"),
+        ("log.dir", "list", str(gateway.data_dir), None, "the directory of the partitions' files"),
+        (
+            "advertised.listeners",
+            "list",
+            [
+                f"{one.label}://{show_address(own.host, own.port) if one is used else advertised(one)}"
+                for one in listeners
+            ],
+            None,
+            "the address at which clients reach this broker",
+        ),
+        ("controller.quorum.voters", "list", config.cluster.voters, [], "the first voters of the metadata quorum"),
+        ("num.partitions", "int", config.topics.partitions, 1, "partitions of a new topic, by default"),
+        (
+            "default.replication.factor",
+            "int",
+            config.topics.replication_factor or automatic,
+            1,
+            "replicas of each partition of a new topic, by default",
+        ),
+        (
+            "auto.create.topics.enable",
+            "boolean",
+            config.topics.auto_create,
+            True,
+            "whether a client's request for a missing topic creates it",
+        ),
+        ("delete.topic.enable", "boolean", True, True, "whether topics can be deleted"),
+        ("socket.request.max.bytes", "int", limits.frame_bytes, 104_857_600, "the largest request"),
+        ("connections.max.idle.ms", "long", limits.idle_ms, 600_000, "time after which an idle connection is closed"),
+        (
+            "group.min.session.timeout.ms",
+            "int",
+            groups.min_session_timeout_ms,
+            6_000,
+            "the shortest session timeout of a member",
+        ),
+        (
+            "group.max.session.timeout.ms",
+            "int",
+            groups.max_session_timeout_ms,
+            1_800_000,
+            "the longest session timeout of a member",
+        ),
+        ("group.max.size", "int", groups.max_size, 2**31 - 1, "the most members of a group"),
+        (
+            "group.initial.rebalance.delay.ms",
+            "int",
+            groups.initial_rebalance_delay_ms,
+            3_000,
+            "how long a new group waits for more members",
+        ),
+        (
+            "group.consumer.heartbeat.interval.ms",
+            "int",
+            groups.consumer_heartbeat_interval_ms,
+            5_000,
+            "time between two heartbeats of a member (KIP-848)",
+        ),
+        (
+            "group.consumer.min.heartbeat.interval.ms",
+            "int",
+            least_beat,
+            5_000,
+            "the shortest interval that a group may set",
+        ),
+        (
+            "group.consumer.max.heartbeat.interval.ms",
+            "int",
+            15_000,
+            15_000,
+            "the longest interval that a group may set",
+        ),
+        (
+            "group.consumer.session.timeout.ms",
+            "int",
+            groups.consumer_session_timeout_ms,
+            45_000,
+            "time without a heartbeat after which a member is removed (KIP-848)",
+        ),
+        (
+            "group.consumer.min.session.timeout.ms",
+            "int",
+            least_session,
+            45_000,
+            "the shortest timeout that a group may set",
+        ),
+        ("group.consumer.max.session.timeout.ms", "int", 60_000, 60_000, "the longest timeout that a group may set"),
+        (
+            "group.consumer.max.size",
+            "int",
+            groups.consumer_max_size,
+            2**31 - 1,
+            "the most members of a group (KIP-848)",
+        ),
+        (
+            "offset.metadata.max.bytes",
+            "int",
+            groups.offset_metadata_max_bytes,
+            4_096,
+            "the largest metadata text of a committed offset",
+        ),
+        (
+            "offsets.retention.minutes",
+            "int",
+            groups.offsets_retention_ms // 60_000,
+            10_080,
+            "how long the offsets of a group without members are kept",
+        ),
+        (
+            "offsets.topic.replication.factor",
+            "short",
+            groups.offsets_replication_factor or automatic,
+            3,
+            "replicas of each partition of __consumer_offsets, if the topic is created now",
+        ),
+        ("offsets.topic.num.partitions", "int", groups.offsets_partitions, 50, "partitions of __consumer_offsets"),
+        (
+            "transaction.state.log.replication.factor",
+            "short",
+            config.transactions.state_replication_factor or automatic,
+            3,
+            "replicas of each partition of __transaction_state, if the topic is created now",
+        ),
+        (
+            "transaction.state.log.num.partitions",
+            "int",
+            config.transactions.state_partitions,
+            50,
+            "partitions of __transaction_state",
+        ),
+        (
+            "transaction.state.log.min.isr",
+            "int",
+            config.transactions.state_min_isr,
+            2,
+            "min.insync.replicas of __transaction_state, if the topic is created now",
+        ),
+        (
+            "transaction.max.timeout.ms",
+            "int",
+            config.transactions.max_timeout_ms,
+            900_000,
+            "the longest time-out that a producer may give its transactions",
+        ),
+        (
+            "transactional.id.expiration.ms",
+            "int",
+            config.transactions.id_expiration_ms,
+            604_800_000,
+            "how long an unused transactional id is kept",
+        ),
+        (
+            "replica.lag.time.max.ms",
+            "long",
+            replica.lag_time_max_ms,
+            30_000,
+            "how long a follower may lag before it is removed from the ISR",
+        ),
+        (
+            "replica.fetch.wait.max.ms",
+            "int",
+            replica.fetch_wait_ms,
+            500,
+            "how long a follower's fetch may wait for new records",
+        ),
+        (
+            "replica.fetch.response.max.bytes",
+            "int",
+            replica.fetch_max_bytes,
+            10_485_760,
+            "the largest answer to a follower's fetch",
+        ),
+        (
+            "broker.heartbeat.interval.ms",
+            "int",
+            controller.heartbeat_ms,
+            2_000,
+            "time between two heartbeats of a node",
+        ),
+        (
+            "broker.session.timeout.ms",
+            "int",
+            controller.session_ms,
+            9_000,
+            "time without a heartbeat after which a node is fenced",
+        ),
+        (
+            "controller.quorum.election.timeout.ms",
+            "int",
+            controller.election_ms,
+            1_000,
+            "time without a controller after which the voters elect another",
+        ),
+        (
+            "auto.leader.rebalance.enable",
+            "boolean",
+            controller.rebalance_ms > 0,
+            True,
+            "whether leaders are moved back to the preferred replicas",
+        ),
+    ]
+    rows = []
+    for name, kind, value, default, doc in settings:
+        source = Source.DEFAULT if value == default else Source.STATIC_BROKER
+        rows.append(Row(name, [Layer(name, _text(value), source)], TYPES[kind], doc, True))
+    return rows
+
+
+def _text(value: object) -> str | None:
+    """A value as Kafka writes it."""
+    if value is None or isinstance(value, str):
+        return value
+    if isinstance(value, bool):
+        return "true" if value else "false"
+    if isinstance(value, list) and value and isinstance(value[0], dict):
+        return msgspec.json.encode(value).decode()
+    if isinstance(value, list):
+        return ",".join(map(str, value))
+    if isinstance(value, dict):
+        return ",".join(f"{key}={one}" for key, one in value.items())
+    return str(value)
+
+
+def _type(value: object) -> int:
+    if isinstance(value, bool):
+        return TYPES["boolean"]
+    if isinstance(value, int):
+        return TYPES["long" if value > 2**31 - 1 else "int"]
+    return TYPES["list" if isinstance(value, (list, dict)) else "string"]

@@ -1,0 +1,173 @@
+"""DescribeCluster (60), DescribeLogDirs (35) and AlterReplicaLogDirs (34)."""
+
+from __future__ import annotations
+
+import os
+from typing import TYPE_CHECKING
+
+from logeion.wire.apis import (
+    AlterReplicaLogDirPartitionResult,
+    AlterReplicaLogDirsRequest,
+    AlterReplicaLogDirsResponse,
+    AlterReplicaLogDirTopicResult,
+    DescribeClusterBroker,
+    DescribeClusterRequest,
+    DescribeClusterResponse,
+    DescribeLogDirsPartition,
+    DescribeLogDirsRequest,
+    DescribeLogDirsResponse,
+    DescribeLogDirsResult,
+    DescribeLogDirsTopic,
+)
+from logeion.wire.errors import (
+    KafkaError,
+    LogDirNotFoundError,
+    MismatchedEndpointTypeError,
+    ReplicaNotAvailableError,
+    UnknownTopicOrPartitionError,
+    UnsupportedEndpointTypeError,
+)
+
+from ... import messages as m
+from ..access.rights import CLUSTER, EVERYTHING, NOT_ASKED, Rights
+from ..core.brokers import controller_among, endpoints
+from ..core.pace import in_order, paced
+from ..core.requests import Deadline, ask_partition, ask_replica, each, told
+
+if TYPE_CHECKING:
+    from logeion.wire.codec import RequestHeader
+
+    from ..port.connection import Connection
+    from ..state import GatewayState
+
+BROKERS, CONTROLLERS = 1, 2
+
+# DescribeLogDirs carries no timeout; its clients wait 30 s or more.
+TIMEOUT_S = 10.0
+
+
+async def describe_cluster(
+    gateway: GatewayState,
+    connection: Connection,
+    header: RequestHeader,
+    request: DescribeClusterRequest,
+    rights: Rights = EVERYTHING,
+) -> DescribeClusterResponse:
+    """Handler of DescribeCluster; only brokers have a port that speaks Kafka (KIP-919)."""
+    if request.endpoint_type != BROKERS:
+        error: KafkaError
+        if request.endpoint_type == CONTROLLERS:
+            error = MismatchedEndpointTypeError(
+                "this is a broker's port; Logeion's controllers have no port for Kafka's protocol"
+            )
+        else:
+            error = UnsupportedEndpointTypeError(f"endpoint type {request.endpoint_type} is not known")
+        return DescribeClusterResponse(
+            error_code=error.code, error_message=told(error), endpoint_type=request.endpoint_type
+        )
+    fenced = gateway.image.fenced
+    brokers = [
+        DescribeClusterBroker(
+            broker_id=one.node, host=one.host, port=one.port, rack=one.rack, is_fenced=one.node in fenced
+        )
+        for one in endpoints(gateway, connection.local, fenced=request.include_fenced_brokers)
+    ]
+    return DescribeClusterResponse(
+        cluster_id=gateway.image.cluster_id,
+        controller_id=controller_among(gateway, endpoints(gateway, connection.local)),
+        brokers=brokers,
+        cluster_authorized_operations=(
+            rights.operations(CLUSTER) if request.include_cluster_authorized_operations else NOT_ASKED
+        ),
+    )
+
+
+async def describe_log_dirs(
+    gateway: GatewayState, connection: Connection, header: RequestHeader, request: DescribeLogDirsRequest
+) -> DescribeLogDirsResponse:
+    """Handler of DescribeLogDirs: this node's one data directory with the replicas asked for (null means all).
+
+    Partitions without a replica here are left out, as in Kafka, and so are those whose process does not answer.
+    """
+    image = gateway.image
+    wanted: list[tuple[str, str, int]] = []
+    if request.topics is None:
+        names = {topic.name: list(topic.partitions) async for topic in paced(list(image.topics.values()))}
+    else:
+        names = {}
+        async for asked in paced(request.topics):
+            names.setdefault(asked.topic, []).extend(asked.partitions)
+    async for name in paced(await in_order(names)):
+        topic = image.topic(name)
+        if topic is not None:
+            wanted += [
+                (name, topic.topic_id, partition)
+                async for partition in paced(sorted(set(names[name]) & topic.partitions.keys()))
+                if gateway.node in topic.partitions[partition].replicas
+            ]
+    deadline = Deadline(TIMEOUT_S)
+
+    async def describe(which: tuple[str, str, int]) -> m.LogDescribed | None:
+        _, topic_id, partition = which
+        try:
+            if gateway.leader_code(topic_id, partition):
+                return await ask_replica(gateway, topic_id, partition, m.DescribeLog(), m.LogDescribed, deadline)
+            return await ask_partition(
+                gateway, topic_id, partition, lambda _: m.DescribeLog(), m.LogDescribed, deadline
+            )
+        except KafkaError:
+            return None
+
+    figures = await each(wanted, describe)
+    topics: dict[str, DescribeLogDirsTopic] = {}
+    async for (name, _, partition), figure in paced(zip(wanted, figures, strict=True)):
+        if figure is not None:
+            entry = topics.setdefault(name, DescribeLogDirsTopic(name=name, partitions=[]))
+            lag = max(0, figure.high_watermark - figure.end)
+            entry.partitions.append(
+                DescribeLogDirsPartition(partition_index=partition, partition_size=figure.size, offset_lag=lag)
+            )
+    disk = os.statvfs(gateway.data_dir)
+    result = DescribeLogDirsResult(
+        log_dir=str(gateway.data_dir),
+        topics=list(topics.values()),
+        total_bytes=disk.f_blocks * disk.f_frsize,
+        usable_bytes=disk.f_bavail * disk.f_frsize,
+        is_cordoned=image.cordoned(gateway.node),
+    )
+    return DescribeLogDirsResponse(results=[result])
+
+
+async def alter_replica_log_dirs(
+    gateway: GatewayState, connection: Connection, header: RequestHeader, request: AlterReplicaLogDirsRequest
+) -> AlterReplicaLogDirsResponse:
+    """Handler of AlterReplicaLogDirs (KIP-113). A node has one data directory, so no replica can move to another."""
+    codes: dict[str, dict[int, int]] = {}
+    async for wanted in paced(request.dirs):
+        async for topic in paced(wanted.topics):
+            async for partition in paced(topic.partitions):
+                code = _placing_code(gateway, wanted.path, topic.name, partition)
+                codes.setdefault(topic.name, {})[partition] = code
+    return AlterReplicaLogDirsResponse(
+        results=[
+            AlterReplicaLogDirTopicResult(
+                topic_name=name,
+                partitions=[
+                    AlterReplicaLogDirPartitionResult(partition_index=partition, error_code=code)
+                    async for partition, code in paced(partitions.items())
+                ],
+            )
+            async for name, partitions in paced(codes.items())
+        ]
+    )
+
+
+def _placing_code(gateway: GatewayState, path: str, name: str, partition: int) -> int:
+    """The error code if this node has no replica of the partition in this directory; 0 if it has."""
+    if path != str(gateway.data_dir):
+        return LogDirNotFoundError.code
+    topic = gateway.image.topic(name)
+    state = topic.partitions.get(partition) if topic is not None else None
+    if state is None:
+        return UnknownTopicOrPartitionError.code
+    return 0 if gateway.node in state.replicas else ReplicaNotAvailableError.code

@@ -1,0 +1,136 @@
+"""The rows of DescribeConfigs, and Kafka's numbers for where a value comes from and what type it has."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from enum import IntEnum
+from typing import TYPE_CHECKING, NamedTuple
+
+from logeion.log.config import TOPIC_CONFIGS, TopicConfig
+
+from ...settings.log_levels import effective
+from ...settings.resources import CLIENT_METRICS, CLIENT_METRICS_CONFIGS, GROUP, GROUP_CONFIGS, LOGGER, LOGGER_CONFIGS
+
+if TYPE_CHECKING:
+    from ...metadata.image import MetadataImage
+    from ...settings.config import GroupsSection
+
+
+class Source(IntEnum):
+    """Where a value comes from."""
+
+    TOPIC = 1
+    BROKER = 2
+    BROKERS = 3
+    STATIC_BROKER = 4
+    DEFAULT = 5
+    LOGGER = 6
+    CLIENT_METRICS = 7
+    GROUP = 8
+
+
+TYPES = {"boolean": 1, "string": 2, "int": 3, "short": 4, "long": 5, "double": 6, "list": 7}
+
+
+# The most characters of a value: no key needs more, and old versions of DescribeConfigs could not show much more.
+VALUE_MAX = 4_096
+
+
+class Layer(NamedTuple):
+    """A key's value from one source, under the name that the key has there; "" if the default is no setting's value."""
+
+    name: str
+    value: str | None
+    source: Source
+
+
+class Row(NamedTuple):
+    """One key; the first of its ``layers`` is in force."""
+
+    name: str
+    layers: list[Layer]
+    type: int
+    doc: str
+    read_only: bool = False
+
+
+def broker_layers(image: MetadataImage, name: str, known: TopicConfig) -> list[Layer]:
+    """The values of a broker's setting, the one in force first: of this broker, of all brokers, the default."""
+    layers = [Layer(name, known.default, Source.DEFAULT)]
+    for source, broker in ((Source.BROKERS, ""), (Source.BROKER, str(image.node))):
+        values = image.configs_of("broker", broker)
+        if name in values:
+            layers.insert(0, Layer(name, known.show(values[name]), source))
+    return layers
+
+
+def topic_rows(image: MetadataImage, overrides: Mapping[str, str | None]) -> list[Row]:
+    """All keys of a topic: the topic's own value, otherwise the brokers' value, otherwise Kafka's default."""
+    rows = []
+    for key, known in sorted(TOPIC_CONFIGS.items()):
+        layers = default_layers(image, key) if known.broker or key in image.own_defaults else []
+        own = overrides.get(key)
+        if own is not None:
+            layers.insert(0, Layer(key, known.show(own), Source.TOPIC))
+        # Logeion's own keys are shown as read-only, though they can be set: tools that copy topics to Kafka skip those.
+        ours = key.startswith("logeion.")
+        rows.append(Row(key, layers or [Layer("", known.default, Source.DEFAULT)], TYPES[known.type], known.doc, ours))
+    return rows
+
+
+def default_layers(image: MetadataImage, key: str) -> list[Layer]:
+    """The broker's values for a topic's key, which hold unless the topic has its own."""
+    known = TOPIC_CONFIGS[key]
+    name = known.broker or key
+    layers = broker_layers(image, name, known)
+    if key in image.own_defaults:
+        layers.insert(-1, Layer(name, known.show(image.own_defaults[key]), Source.STATIC_BROKER))
+    return layers
+
+
+def group_rows(image: MetadataImage, name: str, settings: GroupsSection) -> list[Row]:
+    """All keys of a group, whether or not it exists, as in Kafka."""
+    own = image.configs_of(GROUP, name)
+    of_node = {
+        "consumer.heartbeat.interval.ms": str(settings.consumer_heartbeat_interval_ms),
+        "consumer.session.timeout.ms": str(settings.consumer_session_timeout_ms),
+    }
+    rows = []
+    for key, known in sorted(GROUP_CONFIGS.items()):
+        default = of_node.get(key, known.default)
+        source = Source.DEFAULT if default == known.default else Source.STATIC_BROKER
+        layers = [Layer(f"group.{key}", default, source)]
+        if key in own:
+            layers.insert(0, Layer(key, known.show(own[key]), Source.GROUP))
+        rows.append(Row(key, layers, TYPES[known.type], known.doc))
+    return rows
+
+
+def client_metrics_rows(image: MetadataImage, name: str) -> list[Row]:
+    """All keys of a subscription to client metrics (KIP-714), whether or not it exists, as in Kafka."""
+    own = image.configs_of(CLIENT_METRICS, name)
+    return [
+        Row(
+            key,
+            [
+                Layer(key, known.show(own[key]), Source.CLIENT_METRICS)
+                if key in own
+                else Layer("", known.default, Source.DEFAULT)
+            ],
+            TYPES[known.type],
+            known.doc,
+        )
+        for key, known in sorted(CLIENT_METRICS_CONFIGS.items())
+    ]
+
+
+def logger_rows(image: MetadataImage, configured: str) -> list[Row]:
+    """The log level of each part of this broker; ``configured`` is the node's setting log.level."""
+    levels = effective(configured, image.configs_of(LOGGER, str(image.node)))
+    return [Row(name, [Layer("", level, Source.LOGGER)], 0, LOGGER_CONFIGS[name].doc) for name, level in levels.items()]
+
+
+def loss_rows(image: MetadataImage) -> list[Row]:
+    """The unacknowledged losses of the cluster."""
+    doc = "delete this key to acknowledge the loss"
+    return [Row(key, [Layer(key, text, Source.BROKERS)], TYPES["string"], doc) for key, text in image.losses.items()]

@@ -1,0 +1,288 @@
+"""DescribeConfigs (32), AlterConfigs (33), IncrementalAlterConfigs (44) and ListConfigResources (74).
+
+The keys of topics, brokers, groups and client metrics are those of ``resources.TABLES``. A broker also shows these
+read-only rows:
+
+- the settings it was started with, under Logeion's names (``logeion.storage.flush``), and also under Kafka's names
+  where Kafka has a setting that means the same;
+- the address of its admin listener (``logeion.admin.listener``), where Logeion's command line finds it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING
+
+from logeion.wire.apis import (
+    AlterConfigsRequest,
+    AlterConfigsResourceResponse,
+    AlterConfigsResponse,
+    ConfigResource,
+    DescribeConfigsRequest,
+    DescribeConfigsResource,
+    DescribeConfigsResourceResult,
+    DescribeConfigsResponse,
+    DescribeConfigsResult,
+    DescribeConfigsSynonym,
+    IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResponse,
+    ListConfigResourcesRequest,
+    ListConfigResourcesResponse,
+)
+from logeion.wire.errors import (
+    InvalidConfigError,
+    InvalidRequestError,
+    KafkaError,
+    PolicyViolationError,
+    UnknownTopicOrPartitionError,
+    UnsupportedVersionError,
+)
+
+from ... import messages as m
+from ...rules.topic_names import check_name
+from ...settings import resources
+from ..core.pace import counted, paced
+from ..core.requests import Deadline, ask_through, most_named, told, until_applied
+from .broker_configs import broker_rows, brokers_rows
+from .config_rows import VALUE_MAX, Row, client_metrics_rows, group_rows, logger_rows, loss_rows, topic_rows
+
+if TYPE_CHECKING:
+    from logeion.wire.codec import RequestHeader
+
+    from ...metadata.image import Topic
+    from ..port.connection import Connection
+    from ..state import GatewayState
+
+# Kafka's numbers for kinds of resources, and the controller's names for them.
+TOPIC, BROKER, LOGGER, CLIENT_METRICS, GROUP = 2, 4, 8, 16, 32
+KINDS = {
+    TOPIC: resources.TOPIC,
+    BROKER: resources.BROKER,
+    LOGGER: resources.LOGGER,
+    CLIENT_METRICS: resources.CLIENT_METRICS,
+    GROUP: resources.GROUP,
+}
+
+# Kafka's numbers for the operations of IncrementalAlterConfigs, and the controller's names for them.
+SET, DELETE = 0, 1
+OPERATIONS = {SET: "set", DELETE: "delete", 2: "append", 3: "subtract"}
+
+# Requests for configuration carry no timeout; their clients wait 30 s or more.
+TIMEOUT_S = 15.0
+
+
+def _rows(gateway: GatewayState, connection: Connection, resource: DescribeConfigsResource) -> list[Row]:
+    image, name = gateway.image, resource.resource_name
+    match resource.resource_type:
+        case 2:
+            return topic_rows(image, image.configs_of(resources.TOPIC, _topic(gateway, name).name))
+        case 4 if not name:
+            return brokers_rows(image)
+        case 4 if name == resources.LOSSES:
+            return loss_rows(image)
+        case 4:
+            _check_broker(gateway, name)
+            return broker_rows(gateway, connection.local)
+        case 8:
+            _check_broker(gateway, name)
+            return logger_rows(image, gateway.config.log.level)
+        case 16 | 32 if not name:
+            raise InvalidRequestError("the resource's name is empty")
+        case 16:
+            return client_metrics_rows(image, name)
+        case 32:
+            return group_rows(image, name, gateway.config.groups)
+    raise _unserved(resource.resource_type)
+
+
+def _unserved(kind: int) -> KafkaError:
+    return InvalidRequestError(f"resources of the kind number {kind} have no configuration")
+
+
+def _topic(gateway: GatewayState, name: str) -> Topic:
+    check_name(name)
+    topic = gateway.image.topic(name)
+    if topic is None:
+        raise UnknownTopicOrPartitionError(f"there is no topic {name!r}")
+    return topic
+
+
+def _check_broker(gateway: GatewayState, name: str) -> None:
+    if not name.isascii() or not name.isdigit():
+        raise InvalidRequestError(f"the name of a broker must be its number, not {name!r}")
+    if name != str(gateway.node):
+        raise InvalidRequestError(f"ask broker {name} itself: this is broker {gateway.node}")
+
+
+def _check_count(gateway: GatewayState, named: int) -> None:
+    if named > (most := most_named(gateway.config)):
+        raise PolicyViolationError(f"{named} resources in one request, {most} are allowed: split it into several")
+
+
+def _result(row: Row, synonyms: bool, documentation: bool) -> DescribeConfigsResourceResult:
+    return DescribeConfigsResourceResult(
+        name=row.name,
+        value=row.layers[0].value,
+        read_only=row.read_only,
+        config_source=row.layers[0].source,
+        synonyms=[
+            DescribeConfigsSynonym(name=layer.name, value=layer.value, source=layer.source)
+            for layer in row.layers
+            if layer.name and layer.value is not None
+        ]
+        if synonyms
+        else [],
+        config_type=row.type,
+        documentation=row.doc if documentation else None,
+    )
+
+
+async def describe_configs(
+    gateway: GatewayState, connection: Connection, header: RequestHeader, request: DescribeConfigsRequest
+) -> DescribeConfigsResponse:
+    """Handler of DescribeConfigs: the named keys of each resource, or all keys (null or an empty list)."""
+    known: dict[tuple[object, ...], DescribeConfigsResourceResult] = {}
+
+    def shared(row: Row) -> DescribeConfigsResourceResult:
+        # Most rows are the same for all topics. A million objects would hold up the garbage collector.
+        key = (row.name, row.type, row.doc, row.read_only, *row.layers)
+        if key not in known:
+            known[key] = _result(row, request.include_synonyms, request.include_documentation)
+        return known[key]
+
+    results = []
+    async for resource in paced(request.resources):
+        result = DescribeConfigsResult(
+            error_message=None, resource_type=resource.resource_type, resource_name=resource.resource_name
+        )
+        try:
+            _check_count(gateway, len(request.resources))
+            keys = {key async for key in paced(resource.configuration_keys or ())}
+            result.configs = [
+                shared(row) for row in _rows(gateway, connection, resource) if not keys or row.name in keys
+            ]
+        except KafkaError as error:
+            result.error_code, result.error_message = error.code, told(error)
+        results.append(result)
+    return DescribeConfigsResponse(results=results)
+
+
+def _change(key: str, operation: int, value: str | None) -> m.ConfigChange:
+    """One change for the controller, which checks key and value."""
+    if operation not in OPERATIONS:
+        raise InvalidRequestError(f"{operation} is not an operation on a configuration")
+    if operation == DELETE:
+        return m.ConfigChange(key=key, operation="delete")
+    if value is None:
+        raise InvalidRequestError(f"{key}: the operation {OPERATIONS[operation]} needs a value")
+    if len(value) > VALUE_MAX:
+        raise InvalidConfigError(f"{key}: a value of {len(value)} characters; at most {VALUE_MAX} are allowed")
+    return m.ConfigChange(key=key, operation=OPERATIONS[operation], value=value)
+
+
+async def _alter(
+    gateway: GatewayState,
+    kind: int,
+    name: str,
+    changes: Iterable[tuple[str, int, str | None]],
+    *,
+    validate_only: bool,
+    replace: bool,
+    deadline: Deadline,
+) -> None:
+    """Alter one resource: all of the changes or none. Raises KafkaError."""
+    if kind not in KINDS:
+        raise _unserved(kind)
+    if kind == TOPIC:
+        if not name:
+            raise InvalidRequestError("the topic's name is empty; set the defaults of all topics on the brokers")
+        check_name(name)
+    message = m.AlterConfigs(
+        resource=KINDS[kind],
+        name=name,
+        changes=[_change(*change) async for change in paced(changes)],
+        validate_only=validate_only,
+        replace=replace,
+    )
+    reply, _ = await ask_through(gateway, message, m.ConfigsAltered, deadline)  # may safely be done twice
+    await until_applied(gateway, reply.committed, deadline)
+
+
+async def _alter_all(
+    gateway: GatewayState,
+    resources: Sequence[tuple[int, str, Iterable[tuple[str, int, str | None]]]],
+    *,
+    validate_only: bool,
+    replace: bool,
+) -> list[AlterConfigsResourceResponse]:
+    """One response for each resource (kind, name, changes); a resource listed twice is refused, as in Kafka."""
+    deadline = Deadline(TIMEOUT_S)
+    count = await counted(one[:2] for one in resources)
+    responses = []
+    async for kind, name, changes in paced(resources):
+        response = AlterConfigsResourceResponse(error_message=None, resource_type=kind, resource_name=name)
+        responses.append(response)
+        try:
+            _check_count(gateway, len(resources))
+            if count[kind, name] > 1:
+                raise InvalidRequestError("this resource is listed more than once in this request")
+            await _alter(gateway, kind, name, changes, validate_only=validate_only, replace=replace, deadline=deadline)
+        except KafkaError as error:
+            response.error_code, response.error_message = error.code, told(error)
+    return responses
+
+
+async def alter_configs(
+    gateway: GatewayState, connection: Connection, header: RequestHeader, request: AlterConfigsRequest
+) -> AlterConfigsResponse:
+    """Handler of AlterConfigs, the old form: named keys are set, all others go back to their defaults."""
+    resources = [
+        (
+            one.resource_type,
+            one.resource_name,
+            [
+                (config.name, DELETE if config.value is None else SET, config.value)
+                async for config in paced(one.configs)
+            ],
+        )
+        async for one in paced(request.resources)
+    ]
+    responses = await _alter_all(gateway, resources, validate_only=request.validate_only, replace=True)
+    return AlterConfigsResponse(responses=responses)
+
+
+async def incremental_alter_configs(
+    gateway: GatewayState, connection: Connection, header: RequestHeader, request: IncrementalAlterConfigsRequest
+) -> IncrementalAlterConfigsResponse:
+    """Handler of IncrementalAlterConfigs (KIP-339): set, delete, append and subtract; other keys stay as they are."""
+    resources = [
+        (
+            one.resource_type,
+            one.resource_name,
+            [(config.name, config.config_operation, config.value) async for config in paced(one.configs)],
+        )
+        async for one in paced(request.resources)
+    ]
+    responses = await _alter_all(gateway, resources, validate_only=request.validate_only, replace=False)
+    return IncrementalAlterConfigsResponse(responses=responses)
+
+
+async def list_config_resources(
+    gateway: GatewayState, connection: Connection, header: RequestHeader, request: ListConfigResourcesRequest
+) -> ListConfigResourcesResponse:
+    """Handler of ListConfigResources: all topics and brokers, and the groups and client metrics that have settings.
+
+    Version 0 lists only client metrics. From version 1 on, an empty list of kinds means every kind.
+    """
+    image = gateway.image
+    named: dict[int, list[str]] = {TOPIC: sorted(topic.name for topic in image.topics.values())}
+    named[BROKER] = named[LOGGER] = [str(node) for node in sorted(image.brokers)]
+    for kind in (CLIENT_METRICS, GROUP):
+        named[kind] = sorted(image.configured(KINDS[kind]))
+    wanted = ([CLIENT_METRICS] if header.api_version == 0 else request.resource_types) or list(named)
+    if not named.keys() >= set(wanted):
+        return ListConfigResourcesResponse(error_code=UnsupportedVersionError.code)
+    found = [(kind, name) for kind in sorted(set(wanted)) for name in named[kind]]
+    return ListConfigResourcesResponse(
+        config_resources=[ConfigResource(resource_name=name, resource_type=kind) async for kind, name in paced(found)]
+    )

@@ -1,0 +1,81 @@
+"""FindCoordinator (10): the node that coordinates a consumer group or a transactional id.
+
+Every version of librdkafka compresses with lz4 only for a broker that serves FindCoordinator; it takes that as the sign
+of a broker that knows lz4 frames.
+"""
+
+from __future__ import annotations
+
+import logging
+from typing import TYPE_CHECKING
+
+from logeion.wire.apis import Coordinator, FindCoordinatorRequest, FindCoordinatorResponse
+from logeion.wire.errors import (
+    CoordinatorNotAvailableError,
+    InvalidRequestError,
+    KafkaError,
+    TransactionalIdAuthorizationFailedError,
+)
+
+from ...settings.config import show_address
+from ..core.brokers import endpoints
+from ..core.pace import paced
+from ..core.requests import Deadline, told
+
+if TYPE_CHECKING:
+    from logeion.wire.codec import RequestHeader
+
+    from ..port.connection import Connection
+    from ..state import GatewayState
+
+log: logging.Logger = logging.getLogger(__name__)
+
+GROUP, TRANSACTION = 0, 1
+
+# The first version that asks for several keys at once (KIP-699).
+SEVERAL_SINCE = 4
+
+# Clients wait 30 s. The cluster's first FindCoordinator takes longer, because it creates the offsets topic.
+TIMEOUT_S = 10.0
+
+
+async def find_coordinator(
+    gateway: GatewayState, connection: Connection, header: RequestHeader, request: FindCoordinatorRequest
+) -> FindCoordinatorResponse:
+    """Handler of FindCoordinator."""
+    deadline = Deadline(TIMEOUT_S)
+    several = header.api_version >= SEVERAL_SINCE
+    keys = request.coordinator_keys if several else [request.key]
+    found = [await _find(gateway, connection, request.key_type, key, deadline) async for key in paced(keys)]
+    if several:
+        return FindCoordinatorResponse(coordinators=found)
+    one = found[0]
+    return FindCoordinatorResponse(
+        error_code=one.error_code,
+        error_message=one.error_message,
+        node_id=one.node_id,
+        host=one.host,
+        port=one.port,
+    )
+
+
+async def _find(
+    gateway: GatewayState, connection: Connection, key_type: int, key: str, deadline: Deadline
+) -> Coordinator:
+    try:
+        if key_type == GROUP:
+            node = await gateway.groups.find(key, deadline)
+        elif key_type == TRANSACTION:
+            gateway.transactions.check_enabled()
+            node = await gateway.transactions.find(key, deadline)
+        else:
+            raise InvalidRequestError(f"{key_type} is not a type of coordinator key")
+        one = next((end for end in endpoints(gateway, connection.local) if end.node == node), None)
+        if one is None:
+            raise CoordinatorNotAvailableError(f"node {node} has no listener {connection.listener.label}")
+    except KafkaError as error:
+        if isinstance(error, TransactionalIdAuthorizationFailedError):
+            # Logged here, because Java's client shows only the name of the error.
+            log.warning("client %r at %s: %s", connection.client_id, show_address(*connection.peer), error)
+        return Coordinator(key=key, node_id=-1, port=-1, error_code=error.code, error_message=told(error))
+    return Coordinator(key=key, node_id=node, host=one.host, port=one.port, error_message=None)

@@ -1,0 +1,165 @@
+"""ElectLeaders (43), AlterPartitionReassignments (45) and ListPartitionReassignments (46).
+
+The controller decides; the gateway waits until the change is visible on this node, so that the client's next request
+sees it. If the controller dies before it answers, the gateway sends the request again. If the second answer then says
+that there is nothing to do, the first request was carried out, and the client gets a success.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from logeion.wire.apis import (
+    AlterPartitionReassignmentsRequest,
+    AlterPartitionReassignmentsResponse,
+    ElectedPartition,
+    ElectLeadersRequest,
+    ElectLeadersResponse,
+    ListPartitionReassignmentsRequest,
+    ListPartitionReassignmentsResponse,
+    OngoingPartitionReassignment,
+    OngoingTopicReassignment,
+    ReassignablePartitionResponse,
+    ReassignableTopicResponse,
+    ReplicaElectionResult,
+)
+from logeion.wire.errors import (
+    ElectionNotNeededError,
+    InvalidRequestError,
+    KafkaError,
+    NoReassignmentInProgressError,
+)
+
+from ... import messages as m
+from ..core.pace import in_order, paced
+from ..core.requests import Deadline, ask_in_pieces, check_partitions, told
+
+if TYPE_CHECKING:
+    from logeion.wire.codec import RequestHeader
+
+    from ..port.connection import Connection
+    from ..state import GatewayState
+
+PREFERRED, UNCLEAN = 0, 1
+
+
+async def elect_leaders(
+    gateway: GatewayState, connection: Connection, header: RequestHeader, request: ElectLeadersRequest
+) -> ElectLeadersResponse:
+    """Handler of ElectLeaders (KIP-183, KIP-460). For "all partitions" the results name only those that needed it."""
+    asked = {
+        (topic.topic, index): None
+        async for topic in paced(request.topic_partitions or ())
+        async for index in paced(topic.partitions)
+    }
+    everything = request.topic_partitions is None
+    deadline = Deadline.of_request(request.timeout_ms)
+    try:
+        if request.election_type not in (PREFERRED, UNCLEAN):
+            raise InvalidRequestError(f"{request.election_type} is not a type of election")
+        check_partitions(gateway, len(asked))
+        partitions = [m.PartitionToElect(topic=name, partition=index) async for name, index in paced(asked)]
+        message = m.ElectLeaders(
+            partitions=None if everything else partitions, unclean=request.election_type == UNCLEAN
+        )
+        results, again = await _decided(gateway, message, deadline)
+    except KafkaError as error:
+        results = [
+            m.PartitionResult(topic=name, partition=index, code=error.code, reason=str(error))
+            async for name, index in paced(asked)
+        ]
+        return ElectLeadersResponse(error_code=error.code, replica_election_results=await _elected(results))
+    if again:
+        results = [_forgiven(one, ElectionNotNeededError.code) async for one in paced(results)]
+    if everything:
+        results = [one async for one in paced(results) if one.code != ElectionNotNeededError.code]
+    return ElectLeadersResponse(replica_election_results=await _elected(results))
+
+
+async def _elected(results: list[m.PartitionResult]) -> list[ReplicaElectionResult]:
+    topics: dict[str, ReplicaElectionResult] = {}
+    async for one in paced(results):
+        entry = topics.setdefault(one.topic, ReplicaElectionResult(topic=one.topic, partition_result=[]))
+        entry.partition_result.append(
+            ElectedPartition(partition_id=one.partition, error_code=one.code, error_message=told(one.reason))
+        )
+    return list(topics.values())
+
+
+async def alter_partition_reassignments(
+    gateway: GatewayState, connection: Connection, header: RequestHeader, request: AlterPartitionReassignmentsRequest
+) -> AlterPartitionReassignmentsResponse:
+    """Handler of AlterPartitionReassignments (KIP-455): new replicas for partitions; null cancels a reassignment."""
+    deadline = Deadline.of_request(request.timeout_ms)
+    allow = request.allow_replication_factor_change
+    wanted = [
+        m.PartitionToReassign(topic=topic.name, partition=one.partition_index, replicas=one.replicas)
+        async for topic in paced(request.topics)
+        async for one in paced(topic.partitions)
+    ]
+    try:
+        check_partitions(gateway, len(wanted))
+        if len({(one.topic, one.partition) async for one in paced(wanted)}) < len(wanted):
+            raise InvalidRequestError("a partition is listed more than once in this request")
+        message = m.ReassignPartitions(partitions=wanted, allow_factor_change=allow)
+        results, again = await _decided(gateway, message, deadline)
+    except KafkaError as error:
+        return AlterPartitionReassignmentsResponse(
+            allow_replication_factor_change=allow, error_code=error.code, error_message=told(error)
+        )
+    responses: dict[str, ReassignableTopicResponse] = {}
+    async for asked, one in paced(zip(wanted, results, strict=True)):
+        if again and asked.replicas is None:
+            one = _forgiven(one, NoReassignmentInProgressError.code)
+        entry = responses.setdefault(asked.topic, ReassignableTopicResponse(name=asked.topic, partitions=[]))
+        entry.partitions.append(
+            ReassignablePartitionResponse(
+                partition_index=asked.partition, error_code=one.code, error_message=told(one.reason)
+            )
+        )
+    return AlterPartitionReassignmentsResponse(
+        allow_replication_factor_change=allow, error_message=None, responses=list(responses.values())
+    )
+
+
+async def list_partition_reassignments(
+    gateway: GatewayState, connection: Connection, header: RequestHeader, request: ListPartitionReassignmentsRequest
+) -> ListPartitionReassignmentsResponse:
+    """Handler of ListPartitionReassignments: only partitions with a reassignment under way."""
+    image = gateway.image
+    if request.topics is None:
+        asked = {topic.name: list(topic.partitions) async for topic in paced(list(image.topics.values()))}
+    else:
+        asked = {topic.name: topic.partition_indexes async for topic in paced(request.topics)}
+    topics = []
+    async for name in paced(await in_order(asked)):
+        found = image.topic(name)
+        if found is None:
+            continue
+        partitions = [
+            OngoingPartitionReassignment(
+                partition_index=index,
+                replicas=state.replicas,
+                adding_replicas=state.adding,
+                removing_replicas=state.removing,
+            )
+            async for index in paced(sorted(set(asked[name]) & found.partitions.keys()))
+            if (state := found.partitions[index]).adding or state.removing
+        ]
+        if partitions:
+            topics.append(OngoingTopicReassignment(name=name, partitions=partitions))
+    return ListPartitionReassignmentsResponse(error_message=None, topics=topics)
+
+
+async def _decided(
+    gateway: GatewayState, message: m.Message, deadline: Deadline
+) -> tuple[list[m.PartitionResult], bool]:
+    reply, again = await ask_in_pieces(gateway, message, ["partitions"], m.PartitionsDecided, deadline)
+    return reply.results, again
+
+
+def _forgiven(result: m.PartitionResult, code: int) -> m.PartitionResult:
+    """The result as a success, if its code only says that the first of two equal requests was carried out."""
+    if result.code != code:
+        return result
+    return m.PartitionResult(topic=result.topic, partition=result.partition)

@@ -1,0 +1,262 @@
+"""CreateTopics (19), DeleteTopics (20) and CreatePartitions (37).
+
+The controller decides. The gateway waits until the change is visible on this node, so that clients read their own
+writes; for new partitions it also waits a little until their leaders run, so that the first Produce succeeds at once.
+
+If the controller dies before it answers, the gateway sends the request again. The answer to that may be an error like
+"already exists". If the image did not have the change before the request, the first attempt has made it, and the client
+gets a success.
+"""
+
+from __future__ import annotations
+
+from operator import attrgetter
+from typing import TYPE_CHECKING
+
+from logeion.wire.apis import (
+    ZERO_UUID,
+    CreatableTopic,
+    CreatableTopicConfigs,
+    CreatableTopicResult,
+    CreatePartitionsRequest,
+    CreatePartitionsResponse,
+    CreatePartitionsTopicResult,
+    CreateTopicsRequest,
+    CreateTopicsResponse,
+    DeletableTopicResult,
+    DeleteTopicsRequest,
+    DeleteTopicsResponse,
+)
+from logeion.wire.errors import (
+    InvalidConfigError,
+    InvalidReplicaAssignmentError,
+    InvalidRequestError,
+    KafkaError,
+    TopicAlreadyExistsError,
+    UnknownTopicIdError,
+    UnknownTopicOrPartitionError,
+)
+
+from ... import messages as m
+from ..core.pace import counted, paced
+from ..core.requests import Deadline, ask_in_pieces, check_count, told, until_running
+from .config_rows import VALUE_MAX, topic_rows
+
+if TYPE_CHECKING:
+    from logeion.wire.codec import RequestHeader
+
+    from ..port.connection import Connection
+    from ..state import GatewayState
+
+
+_GONE = (UnknownTopicOrPartitionError.code, UnknownTopicIdError.code)
+
+
+async def _creation(topic: CreatableTopic) -> m.TopicToCreate:
+    """One topic of the request in the controller's form; raises KafkaError if the topic contradicts itself."""
+    assignments: dict[int, list[int]] = {}
+    async for entry in paced(topic.assignments):
+        if entry.partition_index in assignments:
+            raise InvalidReplicaAssignmentError(f"partition {entry.partition_index} is assigned twice")
+        assignments[entry.partition_index] = list(entry.broker_ids)
+    if assignments and (topic.num_partitions != -1 or topic.replication_factor != -1):
+        raise InvalidRequestError("with a manual assignment the partition count and replication factor must be -1")
+    async for config in paced(topic.configs):
+        if config.value is not None and len(config.value) > VALUE_MAX:
+            raise InvalidConfigError(f"{config.name}: a value of {len(config.value)} characters is too long")
+    return m.TopicToCreate(
+        name=topic.name,
+        partitions=topic.num_partitions,
+        replication_factor=topic.replication_factor,
+        assignments=assignments,
+        configs={config.name: config.value async for config in paced(topic.configs)},
+    )
+
+
+class _Configurations:
+    """The whole configurations of new topics. Topics that a request configures alike share one."""
+
+    def __init__(self, gateway: GatewayState) -> None:
+        self._gateway = gateway
+        self._known: dict[frozenset[tuple[str, str | None]], list[CreatableTopicConfigs]] = {}
+
+    def of(self, topic: m.TopicToCreate) -> list[CreatableTopicConfigs]:
+        """That of this topic."""
+        given = frozenset(topic.configs.items())
+        found = self._known.get(given)
+        if found is None:
+            found = self._known[given] = [
+                CreatableTopicConfigs(name=row.name, value=row.layers[0].value, config_source=row.layers[0].source)
+                for row in topic_rows(self._gateway.image, topic.configs)
+            ]
+        return found
+
+
+def _created(topic: m.TopicToCreate, result: m.TopicResult, configurations: _Configurations) -> CreatableTopicResult:
+    """The controller's result in Kafka's form; from version 5 on it has the counts and the whole configuration."""
+    if result.code:
+        return CreatableTopicResult(
+            name=topic.name, error_code=result.code, error_message=told(result.reason), configs=None
+        )
+    return CreatableTopicResult(
+        name=topic.name,
+        topic_id=result.topic_id or ZERO_UUID,
+        error_message=None,
+        num_partitions=result.partitions,
+        replication_factor=result.replication_factor,
+        configs=configurations.of(topic),
+    )
+
+
+async def create_topics(
+    gateway: GatewayState, connection: Connection, header: RequestHeader, request: CreateTopicsRequest
+) -> CreateTopicsResponse:
+    """Handler of CreateTopics: one result for each name; a name that is listed twice is refused, as in Kafka."""
+    deadline = Deadline.of_request(request.timeout_ms)
+    results: dict[str, CreatableTopicResult] = {}
+    wanted: list[m.TopicToCreate] = []
+    count = await counted(map(attrgetter("name"), request.topics))
+    async for topic in paced(request.topics):
+        try:
+            check_count(gateway, len(count))
+            if count[topic.name] > 1:
+                raise InvalidRequestError(f"topic {topic.name!r} is listed more than once in this request")
+            wanted.append(await _creation(topic))
+        except KafkaError as error:
+            results[topic.name] = _refused_creation(topic.name, error)
+        else:
+            results[topic.name] = CreatableTopicResult(name=topic.name)  # keeps the order of the request
+    if wanted:
+        message = m.CreateTopics(topics=wanted, validate_only=request.validate_only)
+        absent = {topic.name async for topic in paced(wanted) if gateway.image.topic(topic.name) is None}
+        try:
+            reply, again = await ask_in_pieces(gateway, message, ["topics"], m.TopicsChanged, deadline)
+        except KafkaError as error:
+            results.update({topic.name: _refused_creation(topic.name, error) async for topic in paced(wanted)})
+        else:
+            configurations = _Configurations(gateway)
+            async for created, result in paced(zip(wanted, reply.results, strict=True)):
+                if again and result.code == TopicAlreadyExistsError.code and created.name in absent:
+                    result = _as_it_is(gateway, result)
+                results[created.name] = _created(created, result, configurations)
+            if not request.validate_only:
+                ids = [result.topic_id async for result in paced(reply.results) if not result.code]
+                await until_running(gateway, ids, deadline)
+    return CreateTopicsResponse(topics=list(results.values()))
+
+
+def _as_it_is(gateway: GatewayState, result: m.TopicResult) -> m.TopicResult:
+    """The result for a topic that this request's first attempt created, whose answer was lost with the controller."""
+    topic = gateway.image.topic(result.name)
+    if topic is None:
+        return result
+    return m.TopicResult(
+        name=topic.name,
+        topic_id=topic.topic_id,
+        partitions=len(topic.partitions),
+        replication_factor=len(topic.partitions[0].replicas),
+    )
+
+
+def _refused_creation(name: str, error: KafkaError) -> CreatableTopicResult:
+    return CreatableTopicResult(name=name, error_code=error.code, error_message=told(error), configs=None)
+
+
+async def delete_topics(
+    gateway: GatewayState, connection: Connection, header: RequestHeader, request: DeleteTopicsRequest
+) -> DeleteTopicsResponse:
+    """Handler of DeleteTopics: by name, from version 6 also by id; a topic listed twice is refused, as in Kafka."""
+    deadline = Deadline.of_request(request.timeout_ms)
+    asked: list[tuple[str | None, str]] = [(name, ZERO_UUID) async for name in paced(request.topic_names)]
+    asked += [(state.name, state.topic_id) async for state in paced(request.topics)]
+    count = await counted(asked)
+    responses = {
+        (name, topic_id): DeletableTopicResult(name=name or None, topic_id=topic_id)
+        async for name, topic_id in paced(asked)
+    }
+    by_name: list[DeletableTopicResult] = []
+    by_id: list[DeletableTopicResult] = []
+    async for (name, topic_id), response in paced(responses.items()):
+        if count[name, topic_id] > 1:
+            _fail(response, InvalidRequestError("this topic is listed more than once in this request"))
+        elif bool(name) == (topic_id != ZERO_UUID):
+            _fail(response, InvalidRequestError("give either the topic's name or its id"))
+        else:
+            (by_name if name else by_id).append(response)
+    going = by_name + by_id
+    if going:
+        message = m.DeleteTopics(
+            names=[one.name async for one in paced(by_name) if one.name],
+            topic_ids=[one.topic_id async for one in paced(by_id)],
+        )
+        present = [
+            gateway.image.topic(one.name) if one.name else gateway.image.topic_by_id(one.topic_id)
+            async for one in paced(going)
+        ]
+        try:
+            check_count(gateway, len(going))
+            reply, again = await ask_in_pieces(gateway, message, ["names", "topic_ids"], m.TopicsChanged, deadline)
+        except KafkaError as error:
+            async for response in paced(going):
+                _fail(response, error)
+        else:
+            async for response, result, topic in paced(zip(going, reply.results, present, strict=True)):
+                if again and topic is not None and result.code in _GONE:
+                    result = m.TopicResult(name=topic.name, topic_id=topic.topic_id)
+                response.error_code, response.error_message = result.code, told(result.reason)
+                response.name = result.name or response.name
+                response.topic_id = result.topic_id or response.topic_id
+    if header.api_version < 6:
+        async for response in paced(responses.values()):
+            response.name = response.name or ""
+    return DeleteTopicsResponse(responses=list(responses.values()))
+
+
+def _fail(response: DeletableTopicResult | CreatePartitionsTopicResult, error: KafkaError) -> None:
+    response.error_code, response.error_message = error.code, told(error)
+
+
+async def create_partitions(
+    gateway: GatewayState, connection: Connection, header: RequestHeader, request: CreatePartitionsRequest
+) -> CreatePartitionsResponse:
+    """Handler of CreatePartitions: sets new partition counts, with one result for each name."""
+    deadline = Deadline.of_request(request.timeout_ms)
+    count = await counted(map(attrgetter("name"), request.topics))
+    results: dict[str, CreatePartitionsTopicResult] = {}
+    growing: list[m.GrowTopic] = []
+    async for topic in paced(request.topics):
+        if topic.name in results:
+            continue
+        result = results[topic.name] = CreatePartitionsTopicResult(name=topic.name)
+        if count[topic.name] > 1:
+            _fail(result, InvalidRequestError("this topic is listed more than once in this request"))
+        else:
+            assignments = (
+                None if topic.assignments is None else [list(one.broker_ids) async for one in paced(topic.assignments)]
+            )
+            growing.append(m.GrowTopic(name=topic.name, count=topic.count, assignments=assignments))
+    if growing:
+        try:
+            check_count(gateway, len(growing))
+            message = m.CreatePartitions(topics=growing, validate_only=request.validate_only)
+            smaller = {grow.name async for grow in paced(growing) if _count(gateway, grow.name) < grow.count}
+            reply, again = await ask_in_pieces(gateway, message, ["topics"], m.TopicsChanged, deadline)
+        except KafkaError as error:
+            async for grow in paced(growing):
+                _fail(results[grow.name], error)
+        else:
+            async for grow, outcome in paced(zip(growing, reply.results, strict=True)):
+                if again and grow.name in smaller and _count(gateway, grow.name) == grow.count:
+                    continue  # grown by the first attempt, whose answer was lost with the controller
+                failed = results[grow.name]
+                failed.error_code, failed.error_message = outcome.code, told(outcome.reason)
+            if not request.validate_only:
+                await until_running(
+                    gateway, [one.topic_id async for one in paced(reply.results) if not one.code], deadline
+                )
+    return CreatePartitionsResponse(results=list(results.values()))
+
+
+def _count(gateway: GatewayState, name: str) -> int:
+    topic = gateway.image.topic(name)
+    return len(topic.partitions) if topic is not None else 0

@@ -1,0 +1,349 @@
+"""Metadata (3) and DescribeTopicPartitions (75): the topics, and the leaders of their partitions."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from logeion.wire.apis import (
+    ZERO_UUID,
+    Cursor,
+    DescribeTopicPartitionsRequest,
+    DescribeTopicPartitionsResponse,
+    DescribeTopicPartitionsResponsePartition,
+    DescribeTopicPartitionsResponseTopic,
+    MetadataRequest,
+    MetadataRequestTopic,
+    MetadataResponse,
+    MetadataResponseBroker,
+    MetadataResponsePartition,
+    MetadataResponseTopic,
+)
+from logeion.wire.codec import encode_response_in_steps
+from logeion.wire.errors import (
+    InvalidRequestError,
+    InvalidTopicError,
+    KafkaError,
+    LeaderNotAvailableError,
+    ListenerNotFoundError,
+    TopicAlreadyExistsError,
+    UnknownTopicIdError,
+    UnknownTopicOrPartitionError,
+)
+
+from ... import messages as m
+from ...rules.topic_names import INTERNAL_TOPICS, check_name
+from ..access.rights import CLUSTER, DESCRIBE, EVERYTHING, NOT_ASKED, TOPIC, Rights
+from ..core.brokers import alive, controller_among, endpoints
+from ..core.pace import finished, in_order, paced
+from ..core.requests import Deadline, ask_in_pieces, check_count, most_named, until_running
+
+if TYPE_CHECKING:
+    from logeion.wire.buffers import Buffer
+    from logeion.wire.codec import RequestHeader
+
+    from ...metadata.image import Topic
+    from ..port.connection import Connection
+    from ..state import GatewayState
+
+# Requests for metadata carry no timeout; their clients wait 30 s or more.
+CREATION_S = 10.0
+
+# The first version in which a request may name topics by id: versions 10 and 11 have the field, but it does not work.
+IDS_SINCE = 12
+
+# The first version whose clients know LISTENER_NOT_FOUND.
+LISTENER_ERROR_SINCE = 6
+
+# Kafka's limit on the partitions of one DescribeTopicPartitions answer (max.request.partition.size.limit).
+MOST_PARTITIONS = 2000
+
+
+def _code_for(name: str) -> int:
+    """The error code for a name without a topic: the name is invalid, or the topic is unknown."""
+    try:
+        check_name(name)
+    except InvalidTopicError as error:
+        return error.code
+    return UnknownTopicOrPartitionError.code
+
+
+def _creatable(name: str) -> bool:
+    return name not in INTERNAL_TOPICS and _code_for(name) == UnknownTopicOrPartitionError.code
+
+
+class PartitionLeader(NamedTuple):
+    """One partition as clients see it; while it has no leader, ``leader`` is -1 and there is an error code."""
+
+    error_code: int
+    leader: int
+    leader_epoch: int
+    replicas: list[int]
+    isr: list[int]
+    offline: list[int]
+    elr: list[int]
+    last_known: list[int]
+
+
+def leadership(gateway: GatewayState, topic: Topic, index: int) -> PartitionLeader:
+    """A partition's state from the image, corrected if this node's own leader process is offline.
+
+    A leader that is restarting still counts as the leader, because the gateway holds requests for it. One that will not
+    start again by itself (its log failed, say) does not.
+    """
+    partition = topic.partitions[index]
+    leader, code = partition.leader, 0
+    offline = [node for node in partition.replicas if not alive(gateway, node)]
+    if leader == gateway.node and gateway.offline(topic.topic_id, index):
+        offline.append(gateway.node)
+    if leader < 0 or leader in offline:
+        leader, code = -1, LeaderNotAvailableError.code
+    return PartitionLeader(
+        code,
+        leader,
+        partition.leader_epoch,
+        partition.replicas,
+        partition.isr,
+        offline,
+        list(partition.elr),
+        list(partition.last_known),
+    )
+
+
+async def _described(gateway: GatewayState, topic: Topic) -> MetadataResponseTopic:
+    partitions = []
+    async for index in paced(sorted(topic.partitions)):
+        now = leadership(gateway, topic, index)
+        partitions.append(
+            MetadataResponsePartition(
+                error_code=now.error_code,
+                partition_index=index,
+                leader_id=now.leader,
+                leader_epoch=now.leader_epoch,
+                replica_nodes=now.replicas,
+                isr_nodes=now.isr,
+                offline_replicas=now.offline,
+            )
+        )
+    return MetadataResponseTopic(
+        name=topic.name,
+        topic_id=topic.topic_id,
+        is_internal=topic.internal,
+        partitions=partitions,
+    )
+
+
+def _missing(asked: MetadataRequestTopic, version: int) -> MetadataResponseTopic:
+    """The response's entry for a topic that does not exist, with its error code."""
+    by_id = asked.topic_id != ZERO_UUID
+    if version >= IDS_SINCE and by_id:
+        return MetadataResponseTopic(error_code=UnknownTopicIdError.code, name=None, topic_id=asked.topic_id)
+    code = InvalidRequestError.code if by_id or asked.name is None else _code_for(asked.name)
+    return MetadataResponseTopic(error_code=code, name=asked.name or "")
+
+
+async def _create(gateway: GatewayState, names: list[str]) -> dict[str, int]:
+    """Create these topics with the default settings; returns the error codes of those that could not be created.
+
+    A topic that another client has created meanwhile counts as created; its leaders are waited for too.
+    """
+    deadline = Deadline(CREATION_S)
+    failed: dict[str, int] = {}
+    try:
+        check_count(gateway, len(names))
+        message = m.CreateTopics(topics=[m.TopicToCreate(name=name) async for name in paced(names)])
+        reply, _ = await ask_in_pieces(gateway, message, ["topics"], m.TopicsChanged, deadline)
+    except KafkaError as error:
+        # For a temporary error use the code after which every client asks for metadata again.
+        return dict.fromkeys(names, LeaderNotAvailableError.code if error.retriable else error.code)
+    async for result in paced(reply.results):
+        if result.code and result.code != TopicAlreadyExistsError.code:
+            failed[result.name] = result.code
+    topics = [gateway.image.topic(name) async for name in paced(names)]
+    await until_running(gateway, [topic.topic_id async for topic in paced(topics) if topic], deadline)
+    return failed
+
+
+async def metadata(
+    gateway: GatewayState,
+    connection: Connection,
+    header: RequestHeader,
+    request: MetadataRequest,
+    rights: Rights = EVERYTHING,
+) -> list[Buffer]:
+    """Handler of Metadata: all topics (null; in version 0 an empty list), none, or those named by name or id."""
+    everything = request.topics is None or (header.api_version == 0 and not request.topics)
+    by_id = header.api_version >= IDS_SINCE
+    # A name beside an id does not count: one large topic could be asked for under many names.
+    asked = {
+        (one.topic_id, None if by_id and one.topic_id != ZERO_UUID else one.name): one
+        async for one in paced(request.topics or ())
+    }
+    failed: dict[str, int] = {}
+    if request.allow_auto_topic_creation and gateway.config.topics.auto_create:
+        absent = [
+            name
+            async for topic_id, name in paced(asked)
+            if name is not None and topic_id == ZERO_UUID and gateway.image.topic(name) is None and _creatable(name)
+        ]
+        async for name in paced(absent):
+            if error := rights.denial(DESCRIBE, TOPIC, name) or rights.creation_denial(name):
+                failed[name] = error.code
+        if len(absent) > len(failed):
+            failed |= await _create(gateway, [name async for name in paced(absent) if name not in failed])
+    question = (
+        header.api_version,
+        connection.local,
+        rights,
+        everything,
+        tuple(asked),
+        request.include_cluster_authorized_operations,
+        request.include_topic_authorized_operations,
+    )
+    shown, cached = gateway.shown, not failed and len(asked) <= most_named(gateway.config)
+    if cached:
+        known = gateway.answers.find(shown, question, header.correlation_id)
+        if known is not None:
+            return known
+    if everything:
+        topics = [await _described(gateway, topic) async for topic in paced(await _visible(gateway, rights))]
+    else:
+        topics = [
+            await _answer(gateway, one, header.api_version, rights, failed) async for one in paced(asked.values())
+        ]
+    async for entry in paced(topics if request.include_topic_authorized_operations else ()):
+        if entry.name and not entry.error_code:
+            entry.topic_authorized_operations = rights.operations(TOPIC, entry.name)
+    brokers = endpoints(gateway, connection.local)
+    if len(brokers) < len(gateway.image.brokers) or shown != gateway.shown:
+        await _hide_unreachable(topics, {one.node for one in brokers}, header.api_version)
+    response = MetadataResponse(
+        brokers=[
+            MetadataResponseBroker(node_id=one.node, host=one.host, port=one.port, rack=one.rack) for one in brokers
+        ],
+        cluster_id=gateway.image.cluster_id,
+        controller_id=controller_among(gateway, brokers),
+        topics=topics,
+        cluster_authorized_operations=(
+            rights.operations(CLUSTER) if request.include_cluster_authorized_operations else NOT_ASKED
+        ),
+    )
+    frame = await finished(encode_response_in_steps(header, response))
+    if cached and shown == gateway.shown:
+        gateway.answers.keep(shown, question, frame)
+    return frame
+
+
+async def _hide_unreachable(topics: list[MetadataResponseTopic], reachable: set[int], version: int) -> None:
+    """A leader that lacks the client's listener is no leader for that client."""
+    error = ListenerNotFoundError if version >= LISTENER_ERROR_SINCE else LeaderNotAvailableError
+    async for topic in paced(topics):
+        async for partition in paced(topic.partitions):
+            if partition.leader_id >= 0 and partition.leader_id not in reachable:
+                partition.leader_id, partition.error_code = -1, error.code
+
+
+async def _answer(
+    gateway: GatewayState, asked: MetadataRequestTopic, version: int, rights: Rights, failed: dict[str, int]
+) -> MetadataResponseTopic:
+    topic = _find(gateway, asked, version)
+    by_id = asked.topic_id != ZERO_UUID
+    name = topic.name if topic is not None else None if by_id else asked.name
+    if name is not None and (error := rights.denial(DESCRIBE, TOPIC, name)):
+        # The client learns neither the name for an id, nor the id for a name, nor whether a name exists.
+        return MetadataResponseTopic(error_code=error.code, name=None if by_id else name, topic_id=asked.topic_id)
+    if topic is not None:
+        return await _described(gateway, topic)
+    entry = _missing(asked, version)
+    if asked.name in failed:
+        entry.error_code = failed[asked.name]
+    return entry
+
+
+def _find(gateway: GatewayState, asked: MetadataRequestTopic, version: int) -> Topic | None:
+    if asked.topic_id != ZERO_UUID:
+        return gateway.image.topic_by_id(asked.topic_id) if version >= IDS_SINCE else None
+    return gateway.image.topic(asked.name) if asked.name is not None else None
+
+
+async def _visible(gateway: GatewayState, rights: Rights) -> list[Topic]:
+    """The topics that the client may describe, sorted by name."""
+    topics = [
+        topic
+        async for topic in paced(list(gateway.image.topics.values()))
+        if rights.allows(DESCRIBE, TOPIC, topic.name)
+    ]
+    return sorted(topics, key=lambda topic: topic.name)
+
+
+async def describe_topic_partitions(
+    gateway: GatewayState,
+    connection: Connection,
+    header: RequestHeader,
+    request: DescribeTopicPartitionsRequest,
+    rights: Rights = EVERYTHING,
+) -> DescribeTopicPartitionsResponse:
+    """Handler of DescribeTopicPartitions (KIP-966): topics in the order of their names, in pages.
+
+    An empty list means all topics. A page ends after ``response_partition_limit`` partitions, and ``next_cursor`` says
+    where the next page begins. With a cursor in the request, the page begins there.
+    """
+    cursor = request.cursor
+    if cursor is not None and cursor.partition_index < 0:
+        return DescribeTopicPartitionsResponse(
+            topics=[DescribeTopicPartitionsResponseTopic(error_code=InvalidRequestError.code, name=cursor.topic_name)]
+        )
+    every = not request.topics
+    names = (
+        [topic.name async for topic in paced(await _visible(gateway, rights))]
+        if every
+        else {topic.name async for topic in paced(request.topics)}
+    )
+    room = min(max(request.response_partition_limit, 1), MOST_PARTITIONS)
+    response = DescribeTopicPartitionsResponse()
+    async for name in paced(await in_order(names)):
+        first = 0
+        if cursor is not None:
+            if name < cursor.topic_name:
+                continue
+            if name == cursor.topic_name:
+                first = cursor.partition_index
+        if error := rights.denial(DESCRIBE, TOPIC, name):
+            response.topics.append(DescribeTopicPartitionsResponseTopic(error_code=error.code, name=name))
+            continue
+        topic = gateway.image.topic(name)
+        if topic is None:
+            response.topics.append(DescribeTopicPartitionsResponseTopic(error_code=_code_for(name), name=name))
+            continue
+        if not room:
+            response.next_cursor = Cursor(topic_name=name, partition_index=first)
+            break
+        left = [index async for index in paced(sorted(topic.partitions)) if index >= first]
+        response.topics.append(
+            DescribeTopicPartitionsResponseTopic(
+                name=name,
+                topic_id=topic.topic_id,
+                is_internal=topic.internal,
+                partitions=[_paged(gateway, topic, index) async for index in paced(left[:room])],
+                topic_authorized_operations=rights.operations(TOPIC, name),
+            )
+        )
+        if len(left) > room:
+            response.next_cursor = Cursor(topic_name=name, partition_index=left[room])
+            break
+        room -= len(left)
+    return response
+
+
+def _paged(gateway: GatewayState, topic: Topic, index: int) -> DescribeTopicPartitionsResponsePartition:
+    now = leadership(gateway, topic, index)
+    return DescribeTopicPartitionsResponsePartition(
+        error_code=now.error_code,
+        partition_index=index,
+        leader_id=now.leader,
+        leader_epoch=now.leader_epoch,
+        replica_nodes=now.replicas,
+        isr_nodes=now.isr,
+        eligible_leader_replicas=now.elr,
+        last_known_elr=now.last_known,
+        offline_replicas=now.offline,
+    )

@@ -1,0 +1,74 @@
+"""The brokers' addresses for clients, as seen from the connection that asks."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from logeion.wire.apis import LeaderIdAndEpoch, NodeEndpoint
+
+if TYPE_CHECKING:
+    from logeion.wire.apis import FetchResponse, PartitionData, PartitionProduceResponse, ProduceResponse
+
+    from ...metadata.image import PartitionChanged
+    from ..state import GatewayState
+
+
+class Endpoint(NamedTuple):
+    """One broker's address for clients."""
+
+    node: int
+    host: str
+    port: int
+    rack: str | None
+
+
+def own_endpoint(gateway: GatewayState, local: tuple[str, int]) -> Endpoint:
+    """This node's address for clients: the configured one, otherwise ``local``, to which the client connected."""
+    host, port = gateway.advertised(local)
+    # On a socket that is bound to ::, the address of an IPv4 connection begins with ::ffff:, which clients do not need.
+    return Endpoint(gateway.node, host.removeprefix("::ffff:"), port, gateway.config.node.rack)
+
+
+def endpoints(gateway: GatewayState, local: tuple[str, int], *, fenced: bool = False) -> list[Endpoint]:
+    """The brokers that clients may use, by number: all that have the listener at ``local``; fenced ones if ``fenced``.
+
+    This node is listed even before its registration is committed: it answers, so clients can reach it.
+    """
+    image, listener = gateway.image, gateway.config.listeners.at(local[1]).label
+    found = {
+        broker.node: Endpoint(broker.node, *address, broker.rack)
+        for broker in image.brokers.values()
+        if (fenced or broker.node not in image.fenced) and (address := broker.address(listener)) is not None
+    }
+    found[gateway.node] = own_endpoint(gateway, local)
+    return [found[node] for node in sorted(found)]
+
+
+def controller_among(gateway: GatewayState, brokers: list[Endpoint]) -> int:
+    """The node for administrative requests; this node if the quorum's leader lacks the client's listener."""
+    return gateway.controller_id if any(one.node == gateway.controller_id for one in brokers) else gateway.node
+
+
+def alive(gateway: GatewayState, node: int) -> bool:
+    """Whether clients may be sent to this node."""
+    return node == gateway.node or (node in gateway.image.brokers and node not in gateway.image.fenced)
+
+
+def tell_leader(
+    gateway: GatewayState,
+    local: tuple[str, int],
+    partition: PartitionChanged | None,
+    result: PartitionProduceResponse | PartitionData,
+    response: ProduceResponse | FetchResponse,
+) -> None:
+    """Add the present leader and its address to a NOT_LEADER_OR_FOLLOWER result (KIP-951); the client need not ask."""
+    if partition is None or partition.leader < 0 or partition.leader == gateway.node:
+        return
+    result.current_leader = LeaderIdAndEpoch(leader_id=partition.leader, leader_epoch=partition.leader_epoch)
+    if any(one.node_id == partition.leader for one in response.node_endpoints):
+        return
+    response.node_endpoints += [
+        NodeEndpoint(node_id=one.node, host=one.host, port=one.port, rack=one.rack)
+        for one in endpoints(gateway, local)
+        if one.node == partition.leader
+    ]

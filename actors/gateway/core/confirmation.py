@@ -1,0 +1,127 @@
+"""Confirmation that this node still leads what its metadata says, for answers that only the true leader may give.
+
+A host that was paused or cut off still acts as leader, while another node leads and acknowledges records. It would
+tell clients an old end of the log, and that there are no records beyond it. So the gateway asks the leader of the
+metadata quorum how far the metadata log is committed, and waits until its own image has applied as much.
+
+A confirmation holds for half a session timeout: no node is fenced, and so replaced, in less than a whole one. But a
+leader that is alive may be replaced at any time, by a drain or a reassignment. So a request that needs certainty asks a
+new question (``confirm`` with ``began``); only fetches rely on an earlier answer. A cluster of one node needs none of
+this.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING
+
+from logeion.wire.errors import KafkaError
+
+from ...lanes.lane import LaneError
+from ...messages import DescribeQuorum, QuorumDescribed
+
+if TYPE_CHECKING:
+    from ..state import GatewayState
+
+AGAIN_S = 0.05
+# Most confirmations take a few milliseconds. An answer that is otherwise ready waits no longer than this for one.
+PROMPT_S = 0.05
+# The time-out of one question; then the controller is asked again.
+ASK_S = 2.0
+CATCH_UP_S = 10.0
+
+
+class Confirmation:
+    """Asks one question at a time; all requests that need a confirmation wait for the same answer."""
+
+    def __init__(self, gateway: GatewayState) -> None:
+        self._gateway = gateway
+        self._alone = not gateway.config.cluster.voters
+        self._lease_s = gateway.config.controller.session_ms / 2000
+        self._until = 0.0
+        # When the last question that led to a confirmation was asked.
+        self._confirmed_at = -1.0
+        self._asked_at = -ASK_S
+        # Whether the last question was answered within PROMPT_S.
+        self._prompt = True
+        self._asking: asyncio.Task[bool] | None = None
+
+    @property
+    def confirmed(self) -> bool:
+        """Whether a confirmation holds at this moment."""
+        return self._alone or self._gateway.loop.time() < self._until
+
+    def since(self, began: float) -> bool:
+        """Whether a confirmation has held at some moment since ``began``."""
+        return self._alone or self._until >= began
+
+    def soon(self, began: float) -> bool:
+        """Whether no confirmation has held since ``began``, but one is likely within ``PROMPT_S``."""
+        if self.since(began):
+            return False
+        late = self._asking is not None and self._gateway.loop.time() > self._asked_at + PROMPT_S
+        return self._prompt and not late
+
+    def keep(self) -> None:
+        """Renew the confirmation before it runs out; the fetch that calls this does not wait for the answer."""
+        if self._alone or self._asking is not None:
+            return
+        now = self._gateway.loop.time()
+        if now > self._until - self._lease_s / 2 and now > self._asked_at + AGAIN_S:
+            self._ask_now(ASK_S)
+
+    def _ask_now(self, timeout_s: float) -> asyncio.Task[bool]:
+        self._asked_at = self._gateway.loop.time()
+        self._asking = self._gateway.loop.create_task(self._ask(timeout_s))
+        return self._asking
+
+    async def confirm(self, timeout_s: float, *, began: float | None = None) -> bool:
+        """Wait for a confirmation, one asked for after ``began`` if that is given; False if it takes too long."""
+        deadline = self._gateway.loop.time() + timeout_s
+        while not (self.confirmed if began is None else self._alone or self._confirmed_at >= began):
+            left = deadline - self._gateway.loop.time()
+            if left <= 0:
+                return False
+            asking = self._asking or self._ask_now(min(left, ASK_S))
+            await asyncio.wait([asking], timeout=left)
+            if asking.done() and (asking.cancelled() or not asking.result()):
+                await asyncio.sleep(AGAIN_S)
+        return True
+
+    async def catch_up(self) -> bool:
+        """Wait until the image has all that is committed, also on a single node; False after ``CATCH_UP_S``."""
+        deadline = self._gateway.loop.time() + CATCH_UP_S
+        while not await self._ask_now(ASK_S):
+            if self._gateway.loop.time() > deadline:
+                return False
+            await asyncio.sleep(AGAIN_S)
+        return True
+
+    async def _ask(self, timeout_s: float) -> bool:
+        """Ask one question; True if its answer is a confirmation."""
+        gateway, began = self._gateway, self._gateway.loop.time()
+        prompt = False
+        try:
+            quorum = await gateway.ask_controller(DescribeQuorum(), timeout_s)
+            if not isinstance(quorum, QuorumDescribed) or not self._leads(quorum):
+                return False
+            if not await gateway.wait_applied(quorum.committed, timeout_s):
+                return False
+            self._until, self._confirmed_at = began + self._lease_s, began
+            prompt = gateway.loop.time() <= began + PROMPT_S
+            return True
+        except (LaneError, KafkaError):
+            return False
+        finally:
+            self._asking, self._prompt = None, prompt
+
+    def _leads(self, quorum: QuorumDescribed) -> bool:
+        """Whether the answering controller heard from most voters just now; one that was paused itself has not."""
+        recent_ms = self._gateway.config.controller.election_ms
+        heard = sum(one.voter == quorum.leader or 0 <= one.contact_ms <= recent_ms for one in quorum.voters)
+        return 2 * heard > len(quorum.voters)
+
+    def close(self) -> None:
+        """Cancel the question under way."""
+        if self._asking is not None:
+            self._asking.cancel()

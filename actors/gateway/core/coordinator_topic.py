@@ -1,0 +1,140 @@
+"""An internal topic whose leaders are the coordinators of keys. A key is a group's id or a transactional id."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from typing import TYPE_CHECKING
+
+from logeion.wire.errors import (
+    CoordinatorNotAvailableError,
+    KafkaError,
+    NotControllerError,
+    NotCoordinatorError,
+    NotLeaderOrFollowerError,
+    TopicAlreadyExistsError,
+    for_code,
+)
+
+from ... import messages as m
+from ...rules.offsets_topic import partition_of
+from .brokers import alive
+from .requests import Deadline, ask_controller, until_applied, until_running
+
+if TYPE_CHECKING:
+    from ...metadata.image import Key, Topic
+    from ..state import GatewayState
+
+log: logging.Logger = logging.getLogger(__name__)
+
+# How long FindCoordinator waits while the key's partition has no leader, which is the case during a failover.
+LEADER_S = 5.0
+CREATION_S, CREATE_AGAIN_S = 10.0, 0.1
+
+
+class CoordinatorTopic:
+    """Creates the topic when it is first needed, and finds the partition and the node of a key."""
+
+    def __init__(
+        self, gateway: GatewayState, name: str, partitions: int, replicas: int, configs: dict[str, str | None]
+    ) -> None:
+        self._gateway = gateway
+        self._name = name
+        self._wanted = m.TopicToCreate(name=name, partitions=partitions, replication_factor=replicas, configs=configs)
+        self._creating: asyncio.Task[None] | None = None
+        # Why the topic is missing, for clients.
+        self._missing = f"{name} does not exist yet"
+
+    async def topic(self, deadline: Deadline) -> Topic:
+        """The topic, created when it is first needed. Raises ``KafkaError``."""
+        topic = self._gateway.image.topic(self._name)
+        if topic is None:
+            await asyncio.wait([self._begin_creating()], timeout=deadline.left)
+            topic = self._gateway.image.topic(self._name)
+        if topic is None:
+            raise CoordinatorNotAvailableError(self._missing)
+        return topic
+
+    def _begin_creating(self) -> asyncio.Task[None]:
+        if self._creating is None:
+            self._creating = self._gateway.loop.create_task(self._create())
+        return self._creating
+
+    async def _create(self) -> None:
+        gateway, deadline = self._gateway, Deadline(CREATION_S)
+        message = m.CreateTopics(topics=[self._wanted], internal=True)
+        try:
+            while True:
+                try:
+                    reply = await ask_controller(gateway, message, m.TopicsChanged, deadline)
+                    break
+                except (CoordinatorNotAvailableError, NotControllerError) as early:
+                    # The cluster or its controller is starting. An error would only make the client ask again.
+                    if deadline.left < CREATE_AGAIN_S:
+                        raise
+                    log.info("creating %s: %s", self._name, early)
+                await asyncio.sleep(CREATE_AGAIN_S)
+            code, reason = reply.results[0].code, reply.results[0].reason
+            if code not in (0, TopicAlreadyExistsError.code):
+                raise for_code(code)(reason)
+            await until_applied(gateway, reply.committed, deadline)
+            await until_running(gateway, [reply.results[0].topic_id], deadline)
+        except KafkaError as error:
+            before, self._missing = self._missing, f"{self._name} cannot be created: {error}"
+            if before != self._missing:
+                log.warning("%s", self._missing)
+        finally:
+            self._creating = None
+
+    async def home(self, key: str, deadline: Deadline) -> Key:
+        """The partition that holds this key; raises ``KafkaError`` unless this node leads it."""
+        topic = await self.topic(deadline)
+        return self._led(topic, partition_of(key, len(topic.partitions)))
+
+    async def find(self, key: str, deadline: Deadline) -> int:
+        """The node that coordinates this key; waits until there is one. Raises ``KafkaError``.
+
+        It waits because a refused client asks again only after a second or so, and a leader is mostly there sooner. But
+        librdkafka may lose a question that waits: it drops its first connection as soon as it knows the brokers, and
+        may take a second to ask again. So in a cluster of one node, which coordinates every key, the answer comes at
+        once, and the next request for the key waits until its partition runs.
+        """
+        gateway = self._gateway
+        topic = gateway.image.topic(self._name)
+        if not gateway.config.cluster.voters and (topic is None or self._leader(topic, key) == gateway.node):
+            if topic is None:
+                self._begin_creating()
+            return gateway.node
+        await self.topic(deadline)
+
+        def found() -> bool:
+            topic = gateway.image.topic(self._name)
+            return topic is not None and alive(gateway, self._leader(topic, key))
+
+        await gateway.wait_until(found, min(deadline.left, LEADER_S))
+        topic = await self.topic(deadline)
+        # Wait until the leader runs, because the client's next request follows at once. If the leader is not there in
+        # time, that request says so.
+        await until_running(gateway, [topic.topic_id], deadline)
+        return self.node_of(topic, key)
+
+    @staticmethod
+    def _leader(topic: Topic, key: str) -> int:
+        return topic.partitions[partition_of(key, len(topic.partitions))].leader
+
+    def node_of(self, topic: Topic, key: str) -> int:
+        """The node that coordinates this key: the leader of its partition."""
+        node = self._leader(topic, key)
+        if not alive(self._gateway, node):
+            number = partition_of(key, len(topic.partitions))
+            raise CoordinatorNotAvailableError(f"{self._name}-{number} has no leader")
+        return node
+
+    def _led(self, topic: Topic, partition: int) -> Key:
+        gateway = self._gateway
+        code = gateway.leader_code(topic.topic_id, partition)
+        if code == NotLeaderOrFollowerError.code:
+            raise NotCoordinatorError(f"{self._name}-{partition} is not led by node {gateway.node}")
+        if code or gateway.offline(topic.topic_id, partition):
+            raise CoordinatorNotAvailableError(f"{self._name}-{partition} has no leader")
+        return topic.topic_id, partition

@@ -1,0 +1,233 @@
+"""Requests to the Controller and to partitions on behalf of a client, with one deadline and with Kafka's errors."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from typing import TYPE_CHECKING, Any, TypeVar
+
+import msgspec
+
+from logeion.wire.errors import (
+    BrokerNotAvailableError,
+    NotControllerError,
+    PolicyViolationError,
+    ReplicaNotAvailableError,
+    RequestTimedOutError,
+)
+
+from ... import messages as m
+from ...lanes.lane import LaneError
+from .lane_errors import CONTROLLER, PARTITION, REPLICA, as_kafka, checked
+from .pace import paced
+
+if TYPE_CHECKING:
+    from ...settings.config import Config
+    from ..state import GatewayState
+
+Reply = TypeVar("Reply", bound=m.Message)
+Results = TypeVar("Results", m.TopicsChanged, m.PartitionsDecided)
+Item = TypeVar("Item")
+Result = TypeVar("Result")
+
+# The limits of a client's timeout: with a shorter one no write to a log could succeed, and a longer one is a mistake.
+SHORTEST_S, LONGEST_S = 1.0, 120.0
+
+# The most bytes of a message to the Controller, which handles one message of the whole cluster at a time.
+LARGEST = 4_194_304
+# The most topics or partitions in one message to the Controller. Each process applies their records in one step.
+PIECE = 250
+# Clients also name what does not exist, so a low limits.partitions does not lower ``most_named``.
+NAMED_MIN = 25_000
+
+# How long an answer may wait for the leaders of new partitions; a Produce that comes before they run is held.
+RUNNING_S = 5.0
+
+# The pause before a request is sent again after the controller went away.
+AGAIN_S = 0.05
+
+# The most lane requests that one client request has under way at once. It may need thousands; this many hide the round
+# trip.
+TOGETHER = 64
+
+
+# The most characters of an error message: it may quote the client's request, and old versions have room for 32,767
+# bytes.
+REASON_MAX = 1_000
+
+
+def told(reason: object) -> str | None:
+    """The text of an error for a response, cut to ``REASON_MAX``; None if it is empty."""
+    text = str(reason)
+    return (text if len(text) <= REASON_MAX else text[:REASON_MAX] + "…") or None
+
+
+class Deadline:
+    """A moment that all waits of one request share."""
+
+    def __init__(self, seconds: float) -> None:
+        self._clock = asyncio.get_running_loop().time
+        self._at = self._clock() + seconds
+
+    @classmethod
+    def of_request(cls, timeout_ms: int) -> Deadline:
+        """From a request's own ``timeout_ms``."""
+        return cls(min(max(timeout_ms / 1000, SHORTEST_S), LONGEST_S))
+
+    @property
+    def left(self) -> float:
+        """The seconds left, never negative."""
+        return max(0.0, self._at - self._clock())
+
+    def share(self, items: int) -> float:
+        """How long each item may hold back the next one, so that all begin in the first half of the time left."""
+        return self.left / 2 / max(items, 1)
+
+
+async def ask_controller(gateway: GatewayState, message: m.Message, expected: type[Reply], deadline: Deadline) -> Reply:
+    """The Controller's answer; raises KafkaError with the reason it gave, or RequestTimedOutError."""
+    _check_bytes(len(m.encode(message)))
+    try:
+        reply = await gateway.ask_controller(message, deadline.left)
+    except LaneError as error:
+        raise as_kafka(error, CONTROLLER) from error
+    return checked(reply, expected)
+
+
+def _check_bytes(size: int) -> None:
+    if size > LARGEST:
+        raise PolicyViolationError(f"the request is larger than {LARGEST} bytes: split it into several")
+
+
+def most_named(config: Config) -> int:
+    """The most partitions or resources of a request whose cost needs a limit: all that the cluster can have."""
+    return max(config.limits.partitions, NAMED_MIN)
+
+
+def check_count(gateway: GatewayState, topics: int) -> None:
+    """Raise PolicyViolationError for more topics in one request than the cluster could have."""
+    most = gateway.config.limits.partitions
+    if topics > most:
+        raise PolicyViolationError(f"{topics} topics in one request, {most} are allowed: split it into several")
+
+
+def check_partitions(gateway: GatewayState, partitions: int) -> None:
+    """Raise PolicyViolationError for more partitions in one request than the cluster could have."""
+    most = gateway.config.limits.partitions
+    if partitions > most:
+        raise PolicyViolationError(f"{partitions} partitions in one request, {most} are allowed: split it into several")
+
+
+async def ask_through(
+    gateway: GatewayState, message: m.Message, expected: type[Reply], deadline: Deadline
+) -> tuple[Reply, bool]:
+    """``ask_controller``, repeated if the controller dies before it answers; True: it may have been carried out twice.
+
+    In that case the caller must interpret an answer like "already exists": the lost first request may have caused it.
+
+    The request is also repeated while a starting cluster waits for its nodes; then nothing was carried out before.
+    """
+    again = False
+    while True:
+        try:
+            return await ask_controller(gateway, message, expected, deadline), again
+        except NotControllerError:
+            if deadline.left < AGAIN_S:
+                raise
+            again = True
+        except BrokerNotAvailableError:
+            if deadline.left < AGAIN_S:
+                raise
+        await asyncio.sleep(AGAIN_S)
+
+
+async def ask_in_pieces(
+    gateway: GatewayState, message: m.Message, lists: Sequence[str], expected: type[Results], deadline: Deadline
+) -> tuple[Results, bool]:
+    """``ask_through`` and ``until_applied`` for a message whose fields ``lists`` hold independent items.
+
+    Each piece has the whole time-out, because a client that does not wait still wants all items carried out.
+    """
+    empty: dict[str, list[Any]] = {name: [] for name in lists}
+    pieces = [
+        msgspec.structs.replace(message, **(empty | {name: getattr(message, name)[at : at + PIECE]}))
+        for name in lists
+        for at in range(0, len(getattr(message, name) or ()), PIECE)
+    ]
+    size = 0
+    async for piece in paced(pieces):
+        size += len(m.encode(piece))
+        _check_bytes(size)
+    results, again, seconds = [], False, max(deadline.left, SHORTEST_S)
+    for piece in pieces if len(pieces) > len(lists) else [message]:
+        deadline = Deadline(seconds)
+        reply, repeated = await ask_through(gateway, piece, expected, deadline)
+        await until_applied(gateway, reply.committed, deadline)
+        results += reply.results
+        again |= repeated
+    return expected(results=results, committed=reply.committed), again
+
+
+async def ask_partition(
+    gateway: GatewayState,
+    topic_id: str,
+    partition: int,
+    make: Callable[[int], m.Message],
+    expected: type[Reply],
+    deadline: Deadline,
+) -> Reply:
+    """The answer of this host's leader to ``make(leader_epoch)``; raises KafkaError."""
+    try:
+        reply = await gateway.ask_partition(topic_id, partition, make, deadline.left)
+    except LaneError as error:
+        raise as_kafka(error, PARTITION) from error
+    return checked(reply, expected)
+
+
+async def ask_replica(
+    gateway: GatewayState, topic_id: str, partition: int, message: m.Message, expected: type[Reply], deadline: Deadline
+) -> Reply:
+    """The answer of this host's follower of the partition; raises KafkaError."""
+    try:
+        reply = await gateway.ask_replica(topic_id, partition, message, deadline.left)
+    except LaneError as error:
+        raise as_kafka(error, REPLICA) from error
+    except OSError as error:
+        raise ReplicaNotAvailableError(f"no replica of the partition runs here: {error}") from error
+    return checked(reply, expected)
+
+
+async def until_applied(gateway: GatewayState, committed: int, deadline: Deadline) -> None:
+    """Wait until the image holds what was committed, so that a client reads its own writes.
+
+    Raises RequestTimedOutError.
+    """
+    if not await gateway.wait_applied(committed, deadline.left):
+        raise RequestTimedOutError("the change is committed but not yet visible on this node")
+
+
+async def until_running(gateway: GatewayState, topic_ids: Iterable[str], deadline: Deadline) -> bool:
+    """Wait until every leader of these topics that belongs on this node has run; False if that takes too long."""
+    return await gateway.wait_running(topic_ids, min(deadline.left, RUNNING_S))
+
+
+async def each(items: Sequence[Item], work: Callable[[Item], Awaitable[Result]]) -> list[Result]:
+    """Run ``work`` for every item, at most ``TOGETHER`` at once; the results are in the items' order."""
+    results: list[Any] = [None] * len(items)
+    rest = paced(enumerate(items))
+
+    async def worker() -> None:
+        async for at, item in rest:
+            results[at] = await work(item)
+
+    await asyncio.gather(*(worker() for _ in range(min(TOGETHER, len(items)))))
+    return results
+
+
+async def each_once(items: Sequence[Item], work: Callable[[Item], Awaitable[Result]]) -> list[Result]:
+    """``each`` for work that only reads. Equal items share one result, so a large result takes its memory once."""
+    keys = [msgspec.msgpack.encode(one) if isinstance(one, msgspec.Struct) else one async for one in paced(items)]
+    distinct = {key: item async for key, item in paced(zip(keys, items, strict=True))}
+    results = await each(list(distinct.values()), work)
+    found = {key: result async for key, result in paced(zip(distinct, results, strict=True))}
+    return [found[key] async for key in paced(keys)]

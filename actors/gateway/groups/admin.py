@@ -1,0 +1,202 @@
+"""DescribeGroups (15), ListGroups (16), DeleteGroups (42) and ConsumerGroupDescribe (69)."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from logeion.wire.apis import (
+    ConsumerGroupAssignment,
+    ConsumerGroupDescribedGroup,
+    ConsumerGroupDescribeRequest,
+    ConsumerGroupDescribeResponse,
+    ConsumerGroupMember,
+    ConsumerGroupTopicPartitions,
+    DeletableGroupResult,
+    DeleteGroupsRequest,
+    DeleteGroupsResponse,
+    DescribedGroup,
+    DescribedGroupMember,
+    DescribeGroupsRequest,
+    DescribeGroupsResponse,
+    ListedGroup,
+    ListGroupsRequest,
+    ListGroupsResponse,
+)
+from logeion.wire.errors import GroupIdNotFoundError, InvalidGroupIdError, KafkaError
+
+from ... import messages as m
+from ..access.rights import EVERYTHING, GROUP, NOT_ASKED, Rights
+from ..core.pace import paced
+from ..core.requests import Deadline, each, each_once
+
+if TYPE_CHECKING:
+    from logeion.wire.codec import RequestHeader
+
+    from ..port.connection import Connection
+    from ..state import GatewayState
+
+TIMEOUT_S = 15.0
+DELETE_S = 15.0
+
+# From this version on an unknown group is an error, not a dead group (KIP-1043).
+NOT_FOUND_SINCE = 6
+
+CLASSIC, CONSUMER = "classic", "consumer"
+CLASSIC_MEMBER, CONSUMER_MEMBER = 0, 1
+
+
+async def _describe(gateway: GatewayState, group: str, group_type: str, deadline: Deadline) -> m.GroupDescribed:
+    """The description of a group of this type; raises ``KafkaError`` if there is none."""
+    if not group:
+        raise InvalidGroupIdError("a group's id is empty")
+    message = m.DescribeGroup(group=group)
+    described = await gateway.groups.ask_reader(group, message, m.GroupDescribed, deadline)
+    if described.code:
+        raise GroupIdNotFoundError(f"there is no group {group!r}")
+    if described.group_type != group_type:
+        raise GroupIdNotFoundError(f"group {group!r} is not a {group_type} group")
+    return described
+
+
+async def describe_groups(
+    gateway: GatewayState,
+    connection: Connection,
+    header: RequestHeader,
+    request: DescribeGroupsRequest,
+    rights: Rights = EVERYTHING,
+) -> DescribeGroupsResponse:
+    """Handler of DescribeGroups: only classic groups; for this API others do not exist."""
+    deadline = Deadline(TIMEOUT_S)
+
+    async def describe(group: str) -> DescribedGroup:
+        operations = rights.operations(GROUP, group) if request.include_authorized_operations else NOT_ASKED
+        try:
+            found = await _describe(gateway, group, CLASSIC, deadline)
+        except KafkaError as error:
+            code = error.code
+            if code == GroupIdNotFoundError.code and header.api_version < NOT_FOUND_SINCE:
+                code = 0
+            return DescribedGroup(
+                group_id=group,
+                error_code=code,
+                error_message=str(error) if code else None,
+                group_state="Dead" if error.code == GroupIdNotFoundError.code else "",
+                authorized_operations=operations if not code else NOT_ASKED,
+            )
+        return DescribedGroup(
+            group_id=group,
+            group_state=found.state,
+            protocol_type=found.protocol_type,
+            protocol_data=found.protocol,
+            members=[
+                DescribedGroupMember(
+                    member_id=one.member_id,
+                    group_instance_id=one.instance_id,
+                    client_id=one.client_id,
+                    client_host=one.client_host,
+                    member_metadata=one.metadata,
+                    member_assignment=one.assignment,
+                )
+                async for one in paced(found.members)
+            ],
+            authorized_operations=operations,
+        )
+
+    return DescribeGroupsResponse(groups=await each_once(request.groups, describe))
+
+
+async def list_groups(
+    gateway: GatewayState, connection: Connection, header: RequestHeader, request: ListGroupsRequest
+) -> ListGroupsResponse:
+    """Handler of ListGroups: the groups of the offsets partitions this node leads, by state (KIP-518) and type."""
+    try:
+        entries = await gateway.groups.ask_all(m.ListGroups(), Deadline(TIMEOUT_S))
+    except KafkaError as error:
+        return ListGroupsResponse(error_code=error.code)
+    states = {state.lower() async for state in paced(request.states_filter)}
+    types = {kind.lower() async for kind in paced(request.types_filter)}
+    return ListGroupsResponse(
+        groups=[
+            ListedGroup(
+                group_id=one.group, protocol_type=one.protocol_type, group_state=one.state, group_type=one.group_type
+            )
+            async for one in paced(sorted(entries, key=lambda entry: entry.group))
+            if (not states or one.state.lower() in states) and (not types or one.group_type in types)
+        ]
+    )
+
+
+async def delete_groups(
+    gateway: GatewayState, connection: Connection, header: RequestHeader, request: DeleteGroupsRequest
+) -> DeleteGroupsResponse:
+    """Handler of DeleteGroups: deletes empty groups with their offsets.
+
+    The group is described first, so that no Coordinator is started for a group that does not exist.
+    """
+    deadline = Deadline(TIMEOUT_S)
+
+    async def delete(group: str) -> DeletableGroupResult:
+        try:
+            message = m.DescribeGroup(group=group)
+            described = await gateway.groups.ask_reader(group, message, m.GroupDescribed, deadline)
+            if described.code:
+                return DeletableGroupResult(group_id=group, error_code=described.code)
+            deleted = await gateway.groups.ask(group, m.DeleteGroup(group=group), m.GroupAnswered, DELETE_S)
+        except KafkaError as error:
+            return DeletableGroupResult(group_id=group, error_code=error.code)
+        return DeletableGroupResult(group_id=group, error_code=deleted.code)
+
+    return DeleteGroupsResponse(results=await each(request.groups_names, delete))
+
+
+async def _assignment(partitions: list[m.TopicPartitions]) -> ConsumerGroupAssignment:
+    return ConsumerGroupAssignment(
+        topic_partitions=[
+            ConsumerGroupTopicPartitions(topic_id=one.topic_id, topic_name=one.name, partitions=one.partitions)
+            async for one in paced(partitions)
+        ]
+    )
+
+
+async def consumer_group_describe(
+    gateway: GatewayState,
+    connection: Connection,
+    header: RequestHeader,
+    request: ConsumerGroupDescribeRequest,
+    rights: Rights = EVERYTHING,
+) -> ConsumerGroupDescribeResponse:
+    """Handler of ConsumerGroupDescribe (KIP-848): only consumer groups; for this API classic ones do not exist."""
+    deadline = Deadline(TIMEOUT_S)
+
+    async def describe(group: str) -> ConsumerGroupDescribedGroup:
+        operations = rights.operations(GROUP, group) if request.include_authorized_operations else NOT_ASKED
+        try:
+            found = await _describe(gateway, group, CONSUMER, deadline)
+        except KafkaError as error:
+            return ConsumerGroupDescribedGroup(group_id=group, error_code=error.code, error_message=str(error))
+        return ConsumerGroupDescribedGroup(
+            group_id=group,
+            group_state=found.state,
+            group_epoch=found.group_epoch,
+            assignment_epoch=found.assignment_epoch,
+            assignor_name=found.assignor,
+            members=[
+                ConsumerGroupMember(
+                    member_id=one.member_id,
+                    instance_id=one.instance_id,
+                    rack_id=one.rack_id,
+                    member_epoch=one.member_epoch,
+                    client_id=one.client_id,
+                    client_host=one.client_host,
+                    subscribed_topic_names=one.subscribed_topics,
+                    subscribed_topic_regex=one.subscribed_regex,
+                    assignment=await _assignment(one.owned),
+                    target_assignment=await _assignment(one.target),
+                    member_type=CLASSIC_MEMBER if one.classic else CONSUMER_MEMBER,
+                )
+                async for one in paced(found.members)
+            ],
+            authorized_operations=operations,
+        )
+
+    return ConsumerGroupDescribeResponse(groups=await each_once(request.group_ids, describe))

@@ -1,0 +1,288 @@
+"""JoinGroup (11), Heartbeat (12), LeaveGroup (13), SyncGroup (14) and ConsumerGroupHeartbeat (68).
+
+The group's Coordinator decides all requests. Here they are only translated from the versions of Kafka's protocol, and
+refused if their data would not fit into one record of the group.
+"""
+
+from __future__ import annotations
+
+import logging
+from typing import TYPE_CHECKING
+
+from logeion.wire.apis import (
+    ConsumerGroupHeartbeatAssignment,
+    ConsumerGroupHeartbeatRequest,
+    ConsumerGroupHeartbeatResponse,
+    ConsumerGroupHeartbeatTopicPartitions,
+    HeartbeatRequest,
+    HeartbeatResponse,
+    JoinGroupRequest,
+    JoinGroupResponse,
+    JoinGroupResponseMember,
+    LeaveGroupRequest,
+    LeaveGroupResponse,
+    MemberResponse,
+    SyncGroupRequest,
+    SyncGroupResponse,
+)
+from logeion.wire.errors import (
+    CoordinatorLoadInProgressError,
+    InvalidGroupIdError,
+    InvalidRequestError,
+    KafkaError,
+    UnknownServerError,
+)
+
+from ... import messages as m
+from ..access.rights import EVERYTHING, Rights
+from ..core.pace import paced
+from ..core.requests import most_named
+
+if TYPE_CHECKING:
+    from logeion.wire.codec import RequestHeader
+
+    from ..port.connection import Connection
+    from ..state import GatewayState
+
+log: logging.Logger = logging.getLogger(__name__)
+
+# The most protocols of one member. Clients offer one for each of their assignors.
+MOST_PROTOCOLS = 1_000
+# The most bytes that can be stored of one member's metadata, or of the group leader's assignments for all. The error
+# code beyond it is the one that Kafka has for a group's record that is too large.
+MOST_BYTES = 2 * 1024 * 1024
+# The characters of the members' ids in one LeaveGroup to the Coordinator.
+LEAVING_CHARACTERS = 1024 * 1024
+
+# The first versions in which a new member must ask for its id before it joins (KIP-394), and in which the group leader
+# may be told to skip the assignment (KIP-814).
+MEMBER_ID_SINCE, SKIP_SINCE = 4, 9
+SEVERAL_LEAVE_SINCE = 3
+
+# Added to the time that a rebalance may take, so that the Coordinator's answer comes before this time-out.
+SLACK_S = 15.0
+ANSWER_S = 15.0
+# SyncGroup waits for the group leader's assignments. The Coordinator knows the group's rebalance timeout and ends the
+# wait; this limit is only there so that no request waits for ever.
+SYNC_S = 3600.0
+
+
+def host_of(connection: Connection) -> str:
+    """The client's address as Kafka shows it."""
+    return f"/{connection.peer[0].removeprefix('::ffff:')}"
+
+
+def _check_group(group: str) -> None:
+    if not group:
+        raise InvalidGroupIdError("a group's id is empty")
+
+
+def _check_count(gateway: GatewayState, count: int, what: str, most: int = 0) -> None:
+    """The Coordinator decides a request in one step, in a worker that it shares with partitions."""
+    if count > (most := most or most_named(gateway.config)):
+        error = InvalidRequestError(f"{count} {what} in one request; {most} are allowed")
+        # Most of these responses have no room for the cause.
+        log.warning("a request about a group is refused: %s", error)
+        raise error
+
+
+def _check_size(size: int, what: str) -> None:
+    if size > MOST_BYTES:
+        raise UnknownServerError(f"{what} of {size} bytes cannot be stored; at most {MOST_BYTES} are allowed")
+
+
+async def join_group(
+    gateway: GatewayState, connection: Connection, header: RequestHeader, request: JoinGroupRequest
+) -> JoinGroupResponse:
+    """Handler of JoinGroup: answered when the next generation is complete."""
+    version = header.api_version
+    rebalance_ms = request.rebalance_timeout_ms if version >= 1 else request.session_timeout_ms
+    message = m.JoinGroup(
+        group=request.group_id,
+        member_id=request.member_id,
+        instance_id=request.group_instance_id,
+        client_id=header.client_id or "",
+        client_host=host_of(connection),
+        protocol_type=request.protocol_type,
+        protocols=[
+            m.GroupProtocol(name=one.name, metadata=bytes(one.metadata)) async for one in paced(request.protocols)
+        ],
+        session_timeout_ms=request.session_timeout_ms,
+        rebalance_timeout_ms=rebalance_ms,
+        require_member_id=version >= MEMBER_ID_SINCE and request.group_instance_id is None,
+        can_skip_assignment=version >= SKIP_SINCE,
+    )
+    timeout_s = max(rebalance_ms, request.session_timeout_ms, 0) / 1000 + SLACK_S
+    try:
+        _check_group(request.group_id)
+        _check_count(gateway, len(request.protocols), "protocols", MOST_PROTOCOLS)
+        _check_size(
+            sum([len(one.name) + len(one.metadata) async for one in paced(request.protocols)]), "a member's metadata"
+        )
+        joined = await gateway.groups.ask(request.group_id, message, m.GroupJoined, timeout_s)
+    except KafkaError as error:
+        joined = m.GroupJoined(code=error.code, member_id=request.member_id)
+    return JoinGroupResponse(
+        error_code=joined.code,
+        generation_id=joined.generation,
+        protocol_type=joined.protocol_type,
+        protocol_name=joined.protocol if joined.protocol is not None or version >= 7 else "",
+        leader=joined.leader,
+        skip_assignment=joined.skip_assignment,
+        member_id=joined.member_id,
+        members=[
+            JoinGroupResponseMember(member_id=one.member_id, group_instance_id=one.instance_id, metadata=one.metadata)
+            async for one in paced(joined.members)
+        ],
+    )
+
+
+async def sync_group(
+    gateway: GatewayState, connection: Connection, header: RequestHeader, request: SyncGroupRequest
+) -> SyncGroupResponse:
+    """Handler of SyncGroup: answered when the group's leader has sent the assignments."""
+    message = m.SyncGroup(
+        group=request.group_id,
+        generation=request.generation_id,
+        member_id=request.member_id,
+        instance_id=request.group_instance_id,
+        protocol_type=request.protocol_type,
+        protocol=request.protocol_name,
+        assignments={one.member_id: bytes(one.assignment) async for one in paced(request.assignments)},
+    )
+    try:
+        _check_group(request.group_id)
+        _check_count(gateway, len(request.assignments), "assignments")
+        _check_size(sum([len(one.assignment) async for one in paced(request.assignments)]), "assignments")
+        synced = await gateway.groups.ask(request.group_id, message, m.GroupSynced, SYNC_S)
+    except KafkaError as error:
+        synced = m.GroupSynced(code=error.code)
+    return SyncGroupResponse(
+        error_code=synced.code,
+        protocol_type=synced.protocol_type,
+        protocol_name=synced.protocol,
+        assignment=synced.assignment,
+    )
+
+
+async def heartbeat(
+    gateway: GatewayState, connection: Connection, header: RequestHeader, request: HeartbeatRequest
+) -> HeartbeatResponse:
+    """Handler of Heartbeat.
+
+    While the group's coordinator still loads, the answer is a success, as in Kafka: some clients take
+    COORDINATOR_LOAD_IN_PROGRESS for a failure. The member's next heartbeat tells it the group's state.
+    """
+    message = m.HeartbeatGroup(
+        group=request.group_id,
+        generation=request.generation_id,
+        member_id=request.member_id,
+        instance_id=request.group_instance_id,
+    )
+    try:
+        _check_group(request.group_id)
+        answer = await gateway.groups.ask(request.group_id, message, m.GroupAnswered, ANSWER_S)
+    except CoordinatorLoadInProgressError:
+        return HeartbeatResponse()
+    except KafkaError as error:
+        return HeartbeatResponse(error_code=error.code)
+    return HeartbeatResponse(error_code=answer.code)
+
+
+async def leave_group(
+    gateway: GatewayState, connection: Connection, header: RequestHeader, request: LeaveGroupRequest
+) -> LeaveGroupResponse:
+    """Handler of LeaveGroup: one member before version 3, several since then; static members by their instance id."""
+    several = header.api_version >= SEVERAL_LEAVE_SINCE
+    if several:
+        leaving = [
+            m.LeavingMember(member_id=one.member_id, instance_id=one.group_instance_id)
+            async for one in paced(request.members)
+        ]
+    else:
+        leaving = [m.LeavingMember(member_id=request.member_id)]
+    members: list[MemberResponse] = []
+    try:
+        _check_group(request.group_id)
+        _check_count(gateway, len(leaving), "members")
+        for piece in await _pieces(leaving):
+            message = m.LeaveGroup(group=request.group_id, members=piece)
+            left = await gateway.groups.ask(request.group_id, message, m.GroupLeft, ANSWER_S)
+            members += [
+                MemberResponse(member_id=one.member_id, group_instance_id=one.instance_id, error_code=one.code)
+                async for one in paced(left.members)
+            ]
+            if left.code:
+                break
+    except KafkaError as error:
+        return LeaveGroupResponse(error_code=error.code)
+    if not several:
+        return LeaveGroupResponse(error_code=left.code or left.members[0].code)
+    return LeaveGroupResponse(error_code=left.code, members=members)
+
+
+async def _pieces(leaving: list[m.LeavingMember]) -> list[list[m.LeavingMember]]:
+    """At least one piece. A message of many megabytes would hold up the Coordinator's whole worker."""
+    pieces: list[list[m.LeavingMember]] = [[]]
+    size = 0
+    async for member in paced(leaving):
+        if size > LEAVING_CHARACTERS:
+            pieces.append([])
+            size = 0
+        pieces[-1].append(member)
+        size += len(member.member_id) + len(member.instance_id or "")
+    return pieces
+
+
+async def consumer_group_heartbeat(
+    gateway: GatewayState,
+    connection: Connection,
+    header: RequestHeader,
+    request: ConsumerGroupHeartbeatRequest,
+    rights: Rights = EVERYTHING,
+) -> ConsumerGroupHeartbeatResponse:
+    """Handler of ConsumerGroupHeartbeat (KIP-848)."""
+    owned = request.topic_partitions
+    message = m.ConsumerHeartbeat(
+        group=request.group_id,
+        member_id=request.member_id,
+        member_epoch=request.member_epoch,
+        client_id=header.client_id or "",
+        client_host=host_of(connection),
+        instance_id=request.instance_id,
+        rack_id=request.rack_id,
+        principal=rights.principal,
+        rebalance_timeout_ms=request.rebalance_timeout_ms,
+        subscribed_topics=request.subscribed_topic_names,
+        subscribed_regex=request.subscribed_topic_regex,
+        assignor=request.server_assignor,
+        owned=None
+        if owned is None
+        else [m.TopicPartitions(topic_id=one.topic_id, partitions=list(one.partitions)) async for one in paced(owned)],
+    )
+    try:
+        _check_group(request.group_id)
+        if not request.member_id and header.api_version > 0:
+            raise InvalidRequestError("from version 1 on, a member must give its own id")
+        _check_count(gateway, len(request.subscribed_topic_names or ()), "topics")
+        _check_count(gateway, sum([len(one.partitions) or 1 async for one in paced(owned or ())]), "partitions")
+        _check_size(sum([len(name) async for name in paced(request.subscribed_topic_names or ())]), "a subscription")
+        answer = await gateway.groups.ask(request.group_id, message, m.ConsumerHeartbeatAnswered, ANSWER_S)
+    except KafkaError as error:
+        return ConsumerGroupHeartbeatResponse(error_code=error.code, error_message=str(error))
+    if answer.code:
+        return ConsumerGroupHeartbeatResponse(error_code=answer.code, error_message=answer.reason)
+    assignment = None
+    if answer.assignment is not None:
+        assignment = ConsumerGroupHeartbeatAssignment(
+            topic_partitions=[
+                ConsumerGroupHeartbeatTopicPartitions(topic_id=one.topic_id, partitions=one.partitions)
+                async for one in paced(answer.assignment)
+            ]
+        )
+    return ConsumerGroupHeartbeatResponse(
+        member_id=answer.member_id,
+        member_epoch=answer.member_epoch,
+        heartbeat_interval_ms=answer.heartbeat_interval_ms,
+        assignment=assignment,
+    )

@@ -1,0 +1,371 @@
+"""OffsetCommit (8), OffsetFetch (9) and OffsetDelete (47)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING, NamedTuple
+
+from msgspec.structs import replace
+
+from logeion.wire.apis import (
+    ZERO_UUID,
+    OffsetCommitRequest,
+    OffsetCommitRequestPartition,
+    OffsetCommitResponse,
+    OffsetCommitResponsePartition,
+    OffsetCommitResponseTopic,
+    OffsetDeleteRequest,
+    OffsetDeleteResponse,
+    OffsetDeleteResponsePartition,
+    OffsetDeleteResponseTopic,
+    OffsetFetchRequest,
+    OffsetFetchRequestGroup,
+    OffsetFetchResponse,
+    OffsetFetchResponseGroup,
+    OffsetFetchResponsePartition,
+    OffsetFetchResponsePartitions,
+    OffsetFetchResponseTopic,
+    OffsetFetchResponseTopics,
+    TxnOffsetCommitRequestPartition,
+    TxnOffsetCommitResponsePartition,
+)
+from logeion.wire.errors import (
+    GroupIdNotFoundError,
+    IllegalGenerationError,
+    InvalidCommitOffsetSizeError,
+    InvalidRequestError,
+    KafkaError,
+    OffsetMetadataTooLargeError,
+    UnknownTopicIdError,
+    UnknownTopicOrPartitionError,
+    for_code,
+)
+
+from ... import messages as m
+from ..core.pace import paced
+from ..core.requests import Deadline, each_once, most_named
+
+if TYPE_CHECKING:
+    from logeion.wire.codec import RequestHeader
+
+    from ...metadata.image import Topic
+    from ..port.connection import Connection
+    from ..state import GatewayState
+
+TIMEOUT_S = 10.0
+COMMIT_S = 15.0
+
+# The first versions in which topics are named by id (KIP-848), and in which a fetch names several groups (KIP-709).
+IDS_SINCE = 10
+GROUPS_SINCE = 8
+# In older versions a commit for an unknown group is answered ILLEGAL_GENERATION.
+GROUP_MISSING_SINCE = 9
+
+# All offsets of one request are one record batch, and cross to the Coordinator in one message.
+MOST_OFFSETS = 20_000
+MOST_BYTES = 8 * 1024 * 1024
+# The most partitions that a Coordinator is asked about in one message.
+FETCHED_AT_ONCE = 1_000
+
+
+def _topic(gateway: GatewayState, name: str, topic_id: str, version: int) -> Topic:
+    if version >= IDS_SINCE:
+        topic = gateway.image.topic_by_id(topic_id)
+        if topic is None:
+            raise UnknownTopicIdError(f"there is no topic with id {topic_id}")
+        return topic
+    topic = gateway.image.topic(name)
+    if topic is None:
+        raise UnknownTopicOrPartitionError(f"there is no topic {name!r}")
+    return topic
+
+
+Row = OffsetCommitResponsePartition | TxnOffsetCommitResponsePartition
+
+
+class Commit:
+    """Collects the valid offsets of one request, and puts the error codes into the rows of its response."""
+
+    def __init__(self, gateway: GatewayState, version: int) -> None:
+        self._gateway, self._version = gateway, version
+        self._offsets: list[m.OffsetToCommit] = []
+        self._rows: list[Row] = []
+        self._size = 0
+
+    async def add(
+        self,
+        name: str,
+        topic_id: str,
+        partitions: Sequence[OffsetCommitRequestPartition | TxnOffsetCommitRequestPartition],
+        rows: Sequence[Row],
+    ) -> None:
+        """Take the offsets of one topic. An invalid offset gets its error code at once."""
+        try:
+            topic = _topic(self._gateway, name, topic_id, self._version)
+        except KafkaError as error:
+            async for row in paced(rows):
+                row.error_code = error.code
+            return
+        async for row, one in paced(zip(rows, partitions, strict=True)):
+            metadata = one.committed_metadata or ""
+            if one.partition_index not in topic.partitions:
+                row.error_code = UnknownTopicOrPartitionError.code
+            elif len(metadata) > self._gateway.config.groups.offset_metadata_max_bytes:
+                row.error_code = OffsetMetadataTooLargeError.code
+            else:
+                self._rows.append(row)
+                self._size += len(metadata) + len(topic.name)
+                self._offsets.append(
+                    m.OffsetToCommit(
+                        topic=topic.name,
+                        partition=one.partition_index,
+                        offset=one.committed_offset,
+                        leader_epoch=one.committed_leader_epoch,
+                        metadata=metadata,
+                        topic_id=topic.topic_id,
+                    )
+                )
+
+    def checked(self, group: str) -> list[m.OffsetToCommit]:
+        """The valid offsets. Raises ``InvalidCommitOffsetSizeError`` if they do not fit into one batch."""
+        # The key of each record has the group's id.
+        if len(self._offsets) > MOST_OFFSETS or max(self._size, len(group.encode()) * len(self._offsets)) > MOST_BYTES:
+            raise InvalidCommitOffsetSizeError(f"{len(self._offsets)} offsets are too many for one commit")
+        return self._offsets
+
+    def answer(self, code: int, codes: Sequence[int] = ()) -> None:
+        """Give all valid offsets this error code. If ``code`` is 0, each offset gets its own from ``codes``."""
+        for row, one in zip(self._rows, [code] * len(self._rows) if code else codes, strict=True):
+            row.error_code = one
+
+
+async def offset_commit(
+    gateway: GatewayState, connection: Connection, header: RequestHeader, request: OffsetCommitRequest
+) -> OffsetCommitResponse:
+    """Handler of OffsetCommit: the valid offsets are committed atomically, each invalid one gets its error code."""
+    version = header.api_version
+    response, commit = OffsetCommitResponse(topics=[]), Commit(gateway, version)
+    async for asked in paced(request.topics):
+        rows = [
+            OffsetCommitResponsePartition(partition_index=one.partition_index) async for one in paced(asked.partitions)
+        ]
+        response.topics.append(OffsetCommitResponseTopic(name=asked.name, topic_id=asked.topic_id, partitions=rows))
+        await commit.add(asked.name, asked.topic_id, asked.partitions, rows)
+    try:
+        message = m.CommitOffsets(
+            group=request.group_id,
+            generation=request.generation_id_or_member_epoch,
+            member_id=request.member_id,
+            instance_id=request.group_instance_id,
+            offsets=commit.checked(request.group_id),
+        )
+        # Sent even without a valid offset: a commit counts as the member's heartbeat, and the group may refuse it.
+        answer = await gateway.groups.ask(request.group_id, message, m.OffsetsCommitted, COMMIT_S)
+        code = answer.code
+        if code == GroupIdNotFoundError.code and version < GROUP_MISSING_SINCE:
+            code = IllegalGenerationError.code
+        commit.answer(code, answer.codes)
+    except KafkaError as error:
+        commit.answer(error.code)
+    return response
+
+
+class _Wanted(NamedTuple):
+    """The partitions of one topic that an OffsetFetch names."""
+
+    name: str
+    topic_id: str
+    partitions: list[int]
+
+
+async def offset_fetch(
+    gateway: GatewayState, connection: Connection, header: RequestHeader, request: OffsetFetchRequest
+) -> OffsetFetchResponse:
+    """Handler of OffsetFetch: the Coordinator answers if one runs or a member asks, otherwise the group index."""
+    version = header.api_version
+    deadline = Deadline(TIMEOUT_S)
+    if version >= GROUPS_SINCE:
+
+        async def fetch(asked: OffsetFetchRequestGroup) -> OffsetFetchResponseGroup:
+            return await _fetch(gateway, asked, version, deadline, request.require_stable)
+
+        return OffsetFetchResponse(groups=await each_once(request.groups, fetch))
+    topics = None
+    if request.topics is not None:
+        topics = [_Wanted(one.name, ZERO_UUID, list(one.partition_indexes)) async for one in paced(request.topics)]
+    try:
+        message = m.FetchOffsets(
+            group=request.group_id, partitions=await _flat(topics), require_stable=request.require_stable
+        )
+        found = await _ask(gateway, message, deadline)
+    except KafkaError as error:
+        return OffsetFetchResponse(
+            error_code=error.code,
+            topics=[
+                OffsetFetchResponseTopic(
+                    name=one.name,
+                    partitions=[
+                        # Some clients (aiokafka) look for an error only here. Without it they would start at offset 0.
+                        OffsetFetchResponsePartition(partition_index=number, committed_offset=-1, error_code=error.code)
+                        async for number in paced(one.partitions)
+                    ],
+                )
+                async for one in paced(topics or [])
+            ],
+        )
+    return OffsetFetchResponse(
+        topics=[
+            OffsetFetchResponseTopic(
+                name=name,
+                partitions=[
+                    OffsetFetchResponsePartition(
+                        partition_index=one.partition,
+                        committed_offset=one.offset,
+                        committed_leader_epoch=one.leader_epoch,
+                        metadata=one.metadata,
+                        error_code=one.code,
+                    )
+                    async for one in paced(offsets)
+                ],
+            )
+            async for name, offsets in paced((await _grouped(found)).items())
+        ]
+    )
+
+
+async def _flat(topics: list[_Wanted] | None) -> list[tuple[str, int]] | None:
+    if topics is None:
+        return None
+    return [(one.name, number) async for one in paced(topics) if one.name async for number in paced(one.partitions)]
+
+
+async def _grouped(offsets: list[m.OffsetToCommit]) -> dict[str, list[m.OffsetToCommit]]:
+    topics: dict[str, list[m.OffsetToCommit]] = {}
+    async for one in paced(offsets):
+        topics.setdefault(one.topic, []).append(one)
+    return topics
+
+
+async def _ask(gateway: GatewayState, message: m.FetchOffsets, deadline: Deadline) -> list[m.OffsetToCommit]:
+    """The group's committed offsets. Raises ``KafkaError``, also for an error code in the answer."""
+    wanted = message.partitions or []
+    characters = sum([len(name) async for name, _ in paced(wanted)])
+    if len(wanted) > most_named(gateway.config) or characters > MOST_BYTES:
+        raise InvalidRequestError(f"{len(wanted)} partitions of one group are too many, or their names too long")
+    offsets = []
+    for piece in _pieces(message):
+        answer = await gateway.groups.positions(piece, deadline)
+        if answer.code:
+            raise for_code(answer.code)(f"the offsets of {message.group}")
+        offsets += answer.offsets
+    return offsets
+
+
+def _pieces(message: m.FetchOffsets) -> Iterator[m.FetchOffsets]:
+    if not message.partitions:
+        yield message
+    for at in range(0, len(message.partitions or ()), FETCHED_AT_ONCE):
+        yield replace(message, partitions=(message.partitions or [])[at : at + FETCHED_AT_ONCE])
+
+
+async def _fetch(
+    gateway: GatewayState, asked: OffsetFetchRequestGroup, version: int, deadline: Deadline, require_stable: bool
+) -> OffsetFetchResponseGroup:
+    """The committed offsets of one group. Unknown topic ids get an error code.
+
+    If topics are named by id, those that no longer exist are left out.
+    """
+    topics: list[_Wanted] | None = None
+    unknown: list[OffsetFetchResponseTopics] = []
+    if asked.topics is not None:
+        topics = []
+        async for one in paced(asked.topics):
+            try:
+                name = _topic(gateway, one.name, one.topic_id, version).name if version >= IDS_SINCE else one.name
+            except UnknownTopicIdError as error:
+                unknown.append(
+                    OffsetFetchResponseTopics(
+                        topic_id=one.topic_id,
+                        partitions=[
+                            OffsetFetchResponsePartitions(
+                                partition_index=number, committed_offset=-1, error_code=error.code
+                            )
+                            async for number in paced(one.partition_indexes)
+                        ],
+                    )
+                )
+                continue
+            topics.append(_Wanted(name, one.topic_id, list(one.partition_indexes)))
+    message = m.FetchOffsets(
+        group=asked.group_id,
+        partitions=await _flat(topics),
+        member_id=asked.member_id,
+        member_epoch=asked.member_epoch,
+        require_stable=require_stable,
+    )
+    try:
+        found = await _grouped(await _ask(gateway, message, deadline))
+    except KafkaError as error:
+        return OffsetFetchResponseGroup(group_id=asked.group_id, topics=[], error_code=error.code)
+    ids = {name: topic.topic_id async for name in paced(found) if (topic := gateway.image.topic(name)) is not None}
+    return OffsetFetchResponseGroup(
+        group_id=asked.group_id,
+        topics=[
+            OffsetFetchResponseTopics(
+                name=name,
+                topic_id=ids.get(name, ZERO_UUID),
+                partitions=[
+                    OffsetFetchResponsePartitions(
+                        partition_index=one.partition,
+                        committed_offset=one.offset,
+                        committed_leader_epoch=one.leader_epoch,
+                        metadata=one.metadata,
+                        error_code=one.code,
+                    )
+                    async for one in paced(offsets)
+                ],
+            )
+            async for name, offsets in paced(found.items())
+            if version < IDS_SINCE or name in ids
+        ]
+        + unknown,
+    )
+
+
+async def offset_delete(
+    gateway: GatewayState, connection: Connection, header: RequestHeader, request: OffsetDeleteRequest
+) -> OffsetDeleteResponse:
+    """Handler of OffsetDelete (KIP-496): refused for topics the group subscribes to."""
+    deadline = Deadline(TIMEOUT_S)
+    response = OffsetDeleteResponse(topics=[])
+    wanted: list[tuple[str, int]] = []
+    places: list[OffsetDeleteResponsePartition] = []
+    async for asked in paced(request.topics):
+        topic = gateway.image.topic(asked.name)
+        rows = [
+            OffsetDeleteResponsePartition(partition_index=one.partition_index) async for one in paced(asked.partitions)
+        ]
+        response.topics.append(OffsetDeleteResponseTopic(name=asked.name, partitions=rows))
+        async for row in paced(rows):
+            if topic is None or row.partition_index not in topic.partitions:
+                row.error_code = UnknownTopicOrPartitionError.code
+            else:
+                wanted.append((asked.name, row.partition_index))
+                places.append(row)
+    try:
+        if len(wanted) > MOST_OFFSETS:
+            raise InvalidCommitOffsetSizeError(f"{len(wanted)} offsets are too many for one request")
+        described = await gateway.groups.ask_reader(
+            request.group_id, m.DescribeGroup(group=request.group_id), m.GroupDescribed, deadline
+        )
+        if described.code == GroupIdNotFoundError.code:
+            raise GroupIdNotFoundError(f"there is no group {request.group_id!r}")
+        message = m.DeleteOffsets(group=request.group_id, partitions=wanted)
+        answer = await gateway.groups.ask(request.group_id, message, m.OffsetsDeleted, COMMIT_S)
+    except KafkaError as error:
+        return OffsetDeleteResponse(error_code=error.code)
+    if answer.code:
+        return OffsetDeleteResponse(error_code=answer.code)
+    async for row, code in paced(zip(places, answer.codes, strict=True)):
+        row.error_code = code
+    return response

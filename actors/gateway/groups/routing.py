@@ -1,0 +1,307 @@
+"""The gateway's requests about consumer groups, to the group's Coordinator or to the group index.
+
+Node starts a Coordinator when a gateway asks for it, so the first request waits for the start, within limits. Requests
+that were under way when a Coordinator ended are answered NOT_COORDINATOR at once. Reading needs no Coordinator: if none
+runs, the group index of the offsets partition answers.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from pathlib import Path
+from typing import TYPE_CHECKING, TypeVar
+
+from logeion.wire.errors import (
+    CoordinatorLoadInProgressError,
+    CoordinatorNotAvailableError,
+    NotCoordinatorError,
+)
+
+from ... import messages as m
+from ...lanes.lane import Lane, LaneClosed, LaneError, RefusedError, socket_path
+from ...rules.offsets_topic import OFFSETS_TOPIC, coordinator_socket, index_socket
+from ..core.coordinator_topic import CoordinatorTopic
+from ..core.lane_errors import COORDINATOR, as_kafka, checked
+from ..core.requests import Deadline, each
+
+if TYPE_CHECKING:
+    from ...metadata.image import Key
+    from ..state import GatewayState
+
+log: logging.Logger = logging.getLogger(__name__)
+
+Reply = TypeVar("Reply", bound=m.Message)
+
+# How long a request waits for a Coordinator to start; then it gets a retriable error, and the client asks again.
+START_S = 5.0
+# After this time Node is asked again for the Coordinator, in case Node has restarted meanwhile.
+REMIND_S = 0.5
+RETRY_S = 0.005
+# The most unanswered requests on one lane. Joins wait at the Coordinator until all members have joined, so the limit
+# must be larger than a group: otherwise the last member's join would be refused while all others wait for it.
+PARKED_MAX = 50_000
+
+# Requests that a healthy coordinator or index answers at once. Joins wait for members, and commits for the log.
+PROMPT = (m.HeartbeatGroup, m.DescribeGroup, m.ListGroups)
+
+# Kafka's settings of the offsets topic, but with a larger batch: all records that a group writes for one request are
+# one batch, which may be as large as the request. Segments are smaller, because a new group index reads the whole
+# active segment.
+OFFSETS_CONFIGS: dict[str, str | None] = {
+    "cleanup.policy": "compact",
+    "compression.type": "producer",
+    "segment.bytes": "33554432",
+    "max.message.bytes": "33554432",
+}
+
+
+class Site:
+    """One running Coordinator or group index, and the lane to it, which is opened when it is first needed."""
+
+    def __init__(self, incarnation: int, path: Path) -> None:
+        self.incarnation = incarnation
+        self.path = path
+        self.lane: Lane | None = None
+        # Set while the process is being dialled, so that all requests wait for the same lane.
+        self.dialling: asyncio.Task[Lane | None] | None = None
+        # Whether it refuses requests because it is about to end.
+        self.leaving: bool = False
+
+    def close(self) -> None:
+        """The process has ended: close the lane to it, after its last answers."""
+        self.leaving = True
+        if self.lane is not None:
+            self.lane.retire("this coordinator has ended")
+
+
+class Groups(CoordinatorTopic):
+    """The Coordinators and group indexes that this gateway knows. ``tell_node`` is set by the shell."""
+
+    def __init__(self, gateway: GatewayState, run_dir: Path) -> None:
+        settings = gateway.config.groups
+        super().__init__(
+            gateway, OFFSETS_TOPIC, settings.offsets_partitions, settings.offsets_replication_factor, OFFSETS_CONFIGS
+        )
+        self.tell_node: Callable[[m.Message], None] = lambda message: None
+        self._run_dir = run_dir
+        self._coordinators: dict[str, Site] = {}
+        self._indexes: dict[Key, Site] = {}
+        self._failed: dict[str, str] = {}
+
+    @property
+    def running(self) -> list[str]:
+        """The groups whose Coordinator is known to run here."""
+        return list(self._coordinators)
+
+    # What Node says
+
+    def node_said(self, message: m.AnyMessage) -> None:
+        """Learn from Node which Coordinators and group indexes run, and which have ended."""
+        match message:
+            case m.CoordinatorRunning(group=group):
+                self._failed.pop(group, None)
+                self._arrived(self._coordinators, group, message.incarnation, coordinator_socket(group))
+            case m.CoordinatorStopped(group=group):
+                self._ended(self._coordinators, group, message.incarnation)
+                if message.cause:
+                    self._failed[group] = message.cause
+            case m.IndexRunning():
+                key = (message.topic_id, message.partition)
+                self._arrived(self._indexes, key, message.incarnation, index_socket(*key))
+            case m.IndexStopped():
+                self._ended(self._indexes, (message.topic_id, message.partition), message.incarnation)
+            case _:
+                return
+        self._gateway.changed()
+
+    def _arrived(self, sites: dict[str, Site] | dict[Key, Site], key: str | Key, incarnation: int, name: str) -> None:
+        site: Site | None = sites.get(key)  # type: ignore[arg-type]
+        if site is None or site.incarnation < incarnation:
+            if site is not None:
+                site.close()
+            sites[key] = Site(incarnation, socket_path(self._run_dir, name))  # type: ignore[index]
+
+    def _ended(self, sites: dict[str, Site] | dict[Key, Site], key: str | Key, incarnation: int) -> None:
+        site: Site | None = sites.get(key)  # type: ignore[arg-type]
+        if site is not None and site.incarnation <= incarnation:
+            del sites[key]  # type: ignore[arg-type]
+            site.close()
+
+    async def _lane(self, site: Site) -> Lane | None:
+        """The lane to this process, dialled if need be; None if the process does not answer."""
+        if site.lane is not None:
+            return site.lane
+        if site.dialling is None:
+            site.dialling = self._gateway.loop.create_task(self._dial(site))
+        return await asyncio.shield(site.dialling)
+
+    async def _dial(self, site: Site) -> Lane | None:
+        try:
+            lane = await self._gateway.system.dial(site.path, on_closed=self._closed)
+        except (OSError, LaneError):
+            return None
+        finally:
+            site.dialling = None
+        assert lane.peer is not None
+        if site.leaving or lane.peer.incarnation != site.incarnation:
+            lane.close("not the coordinator that was dialled")
+            return None
+        lane.requests_max = PARKED_MAX
+        site.lane = lane
+        return lane
+
+    def _closed(self, lane: Lane, reason: str) -> None:
+        """Forget the Coordinator or the lane: most likely the process has ended, and Node will name the next one."""
+        for group in [group for group, site in self._coordinators.items() if site.lane is lane]:
+            del self._coordinators[group]
+        for site in self._indexes.values():
+            if site.lane is lane:
+                site.lane = None
+        self._gateway.changed()
+
+    def close(self) -> None:
+        """Close all lanes."""
+        for site in [*self._coordinators.values(), *self._indexes.values()]:
+            site.leaving = True
+            if site.lane is not None:
+                site.lane.close()
+
+    # Asking
+
+    async def ask(self, group: str, message: m.Message, expected: type[Reply], timeout_s: float) -> Reply:
+        """The answer of the group's Coordinator, which is started if need be. Raises ``KafkaError``.
+
+        If a Coordinator refuses the request because it is about to end, the next one is asked. If a Coordinator dies,
+        the answer is NOT_COORDINATOR, because the request may have been carried out.
+        """
+        deadline = Deadline(START_S)
+        while True:
+            site, lane = await self._coordinator(group, deadline)
+            try:
+                return checked(await self._request(lane, message, timeout_s), expected)
+            except RefusedError as refused:
+                if refused.code != NotCoordinatorError.code:
+                    raise as_kafka(refused, COORDINATOR) from refused
+                site.leaving = True
+            except LaneError as error:
+                raise as_kafka(error, COORDINATOR) from error
+
+    async def _request(self, lane: Lane, message: m.Message, timeout_s: float) -> m.AnyMessage:
+        if isinstance(message, PROMPT):
+            return await self._gateway.suspicion.request(lane, message, timeout_s=timeout_s)
+        return await lane.request(message, timeout_s=timeout_s)
+
+    async def _coordinator(self, group: str, deadline: Deadline) -> tuple[Site, Lane]:
+        gateway = self._gateway
+        site = self._coordinators.get(group)
+        if site is not None and not site.leaving and site.lane is not None:
+            return site, site.lane
+        topic_id, partition = await self.home(group, deadline)
+        while deadline.left:
+            site = self._coordinators.get(group)
+            if site is not None and not site.leaving:
+                lane = await self._lane(site)
+                if lane is not None:
+                    return site, lane
+                if self._coordinators.get(group) is site:
+                    del self._coordinators[group]
+            self._failed.pop(group, None)
+            self.tell_node(m.EnsureCoordinator(group=group, topic_id=topic_id, partition=partition))
+            await gateway.wait_until(lambda: self._settled(group), min(REMIND_S, deadline.left))
+            if group in self._failed:
+                raise CoordinatorNotAvailableError(f"the coordinator of {group} cannot start: {self._failed[group]}")
+        raise CoordinatorLoadInProgressError(f"the coordinator of {group} is starting")
+
+    def _settled(self, group: str) -> bool:
+        site = self._coordinators.get(group)
+        return group in self._failed or (site is not None and not site.leaving)
+
+    async def ask_reader(self, group: str, message: m.Message, expected: type[Reply], deadline: Deadline) -> Reply:
+        """The answer to a reading request, from the group's Coordinator if one runs, otherwise from the group index."""
+        site = self._coordinators.get(group)
+        if site is not None and not site.leaving:
+            lane = await self._lane(site)
+            if lane is not None:
+                try:
+                    return checked(await self._request(lane, message, deadline.left), expected)
+                except RefusedError as refused:
+                    if refused.code != NotCoordinatorError.code:
+                        raise as_kafka(refused, COORDINATOR) from refused
+                except LaneClosed:
+                    log.debug("the coordinator of %s has ended; the group index answers instead", group)
+                except LaneError as error:
+                    raise as_kafka(error, COORDINATOR) from error
+        return await self.ask_index(await self.home(group, deadline), message, expected, deadline)
+
+    async def positions(self, message: m.FetchOffsets, deadline: Deadline) -> m.OffsetsFetched:
+        """The group's committed offsets, with every commit that was acknowledged before this call.
+
+        A host that was paused or cut off still acts as coordinator, while another one acknowledges commits. So after
+        the answer it is confirmed that this node has led the group's partition all the time. Raises ``KafkaError``.
+        """
+        began = self._gateway.loop.time()
+        epoch = await self._epoch(message.group, deadline)
+        answer: m.OffsetsFetched
+        if message.member_id is not None and message.member_epoch >= 0:
+            answer = await self.ask(message.group, message, m.OffsetsFetched, deadline.left)
+        else:
+            answer = await self.ask_reader(message.group, message, m.OffsetsFetched, deadline)
+        if not await self._gateway.confirmation.confirm(deadline.left, began=began):
+            raise CoordinatorNotAvailableError("this node cannot confirm that it still coordinates the group")
+        if await self._epoch(message.group, deadline) != epoch:
+            raise NotCoordinatorError("the group's partition has another leader now")
+        return answer
+
+    async def _epoch(self, group: str, deadline: Deadline) -> int:
+        state = self._gateway.image.partition(*await self.home(group, deadline))
+        return -1 if state is None else state.leader_epoch
+
+    async def ask_index(self, key: Key, message: m.Message, expected: type[Reply], deadline: Deadline) -> Reply:
+        """The answer of this partition's group index; waits while the index restarts. Raises ``KafkaError``."""
+        while deadline.left:
+            if not await self._gateway.wait_until(lambda: key in self._indexes, deadline.left):
+                break
+            site = self._indexes.get(key)
+            if site is None:
+                continue  # the index has ended again
+            lane = await self._lane(site)
+            if lane is None:
+                await asyncio.sleep(RETRY_S)
+                continue
+            try:
+                return checked(await self._request(lane, message, max(0.05, deadline.left)), expected)
+            except LaneClosed:
+                continue
+            except LaneError as error:
+                raise as_kafka(error, COORDINATOR) from error
+        raise CoordinatorLoadInProgressError("the group index is starting")
+
+    async def ask_all(self, message: m.ListGroups, deadline: Deadline) -> list[m.GroupEntry]:
+        """Every group of this node's offsets partitions, from the indexes; running Coordinators have newer entries."""
+        topic = self._gateway.image.topic(OFFSETS_TOPIC)
+        if topic is None:
+            return []
+        gateway = self._gateway
+        keys = [(topic.topic_id, one) for one in topic.partitions if not gateway.leader_code(topic.topic_id, one)]
+        entries: dict[str, m.GroupEntry] = {}
+        for key in keys:
+            listed = await self.ask_index(key, message, m.GroupsListed, deadline)
+            entries.update((entry.group, entry) for entry in listed.groups)
+
+        async def ask_one(group: str) -> None:
+            site = self._coordinators.get(group)
+            lane = await self._lane(site) if site is not None and not site.leaving else None
+            if lane is None:
+                return
+            try:
+                reply = await self._request(lane, message, max(0.05, deadline.left))
+            except LaneError:
+                return  # the entry of the index stays
+            if isinstance(reply, m.GroupsListed):
+                entries.pop(group, None)
+                entries.update((entry.group, entry) for entry in reply.groups)
+
+        await each(self.running, ask_one)
+        return list(entries.values())

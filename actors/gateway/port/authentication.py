@@ -1,0 +1,240 @@
+"""The way from a secured listener to a ``Connection``: the TLS handshake, then SASL.
+
+The bytes of a client that has not authenticated itself reach only this module. Such a client can send ApiVersions,
+SaslHandshake and SaslAuthenticate: a few requests of limited size, one at a time, within ``limits.handshake_ms``.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import socket
+import ssl
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from logeion.host import prepare_stream
+from logeion.wire.apis import APIS
+from logeion.wire.codec import (
+    API_VERSIONS,
+    RequestHeader,
+    decode_request,
+    encode_response,
+    parse_header,
+    unsupported_api_versions,
+)
+from logeion.wire.errors import LogeionError, WireError
+
+from ...lanes.new_connection import NewConnection
+from ...lanes.tls import cause_of, listener_context
+from ...settings.listeners import ANONYMOUS, Listener
+from .identities import Identities
+from .sasl_session import AUTHENTICATE, HANDSHAKE, MESSAGE_MAX, REFUSAL_DELAY_S, SaslSession
+from .subjects import subject_of, user_of
+from .versions import versions_of
+from .wrong_protocol import TLS, recognise
+
+if TYPE_CHECKING:
+    from ..state import GatewayState
+
+log: logging.Logger = logging.getLogger(__name__)
+
+# SCRAM needs three requests. Before them a client may try several versions of ApiVersions.
+REQUESTS_MAX = 8
+# The most bytes of a request before a mechanism is chosen.
+GREETING_MAX = 4_096
+_TLS_HANDSHAKE = b"\x16"
+
+
+class RefusalError(LogeionError):
+    """The client is not let in; the message is for the log."""
+
+
+class Applicant:
+    """One client during its handshakes."""
+
+    def __init__(
+        self,
+        gateway: GatewayState,
+        identities: Identities,
+        listener: Listener,
+        sock: socket.socket,
+        peer: tuple[str, int],
+    ) -> None:
+        self.peer: tuple[str, int] = peer
+        self.connection: NewConnection = NewConnection(gateway.loop, sock)
+        self.principal: str = ANONYMOUS
+        # The SASL session, if the client must renew it.
+        self.session: SaslSession | None = None
+        self.complaint: str = ""
+        self._gateway = gateway
+        self._identities = identities
+        self._listener = listener
+
+    async def prove(self) -> bool:
+        """Whether the client has passed all handshakes of its listener."""
+        most_ms = self._gateway.config.limits.handshake_ms
+        try:
+            async with asyncio.timeout(most_ms / 1000):
+                prepare_stream(self.connection.sock, 0)
+                if self._listener.uses_tls:
+                    await self._tls()
+                if self._listener.uses_sasl:
+                    await self._sasl()
+                else:
+                    await self._read_certificate()
+                # This raises if the client has left meanwhile.
+                self.connection.sock.getpeername()
+            return True
+        except TimeoutError:
+            self.complaint = f"the client did not authenticate itself within {most_ms} ms (limits.handshake_ms)"
+            return False
+        except RefusalError as error:
+            self.complaint = self.complaint or str(error)
+        except WireError as error:
+            self.complaint = f"the client sent a bad request before its authentication: {type(error).__name__}"
+        except ssl.SSLError as error:
+            self.complaint = f"TLS failed: {cause_of(error)}"
+        except OSError:
+            # Some clients hang up as soon as their token is refused.
+            self._gateway.failed_logins[self._listener.label] += bool(self.complaint)
+            return False
+        self._gateway.failed_logins[self._listener.label] += 1
+        await self.connection.linger()
+        return False
+
+    def _wrong_protocol(self, what: str) -> RefusalError:
+        return RefusalError(f"{what}: set the client's security.protocol to {self._listener.protocol}")
+
+    async def _tls(self) -> None:
+        # OpenSSL's buffers are taken only for a client that begins a handshake.
+        first = await self.connection.peek()
+        if not first:
+            raise ConnectionResetError("the client sent nothing")
+        if not first.startswith(_TLS_HANDSHAKE):
+            raise self._wrong_protocol("the client does not use TLS")
+        context = listener_context(self._gateway.config, self._listener)
+        await self.connection.begin_tls(context, thread=self._identities.first_thread)
+
+    async def _read_certificate(self) -> None:
+        assert isinstance(self.connection.sock, ssl.SSLSocket)
+        certificate = self.connection.sock.getpeercert(binary_form=True)
+        if certificate is None:
+            return
+        try:
+            subject = await self._gateway.loop.run_in_executor(self._identities.first_thread, subject_of, certificate)
+        except ValueError as error:
+            raise RefusalError(f"the subject of the client's certificate cannot be read: {error}") from error
+        user = user_of(self._identities.rules, subject)
+        if not user:
+            raise RefusalError(f"tls.principal_rules give no user for the client's certificate: {subject!r}")
+        self.principal = f"User:{user}"
+
+    async def _sasl(self) -> None:
+        session = SaslSession(self._gateway, self._identities, self._listener)
+        handshake: RequestHeader | None = None
+        for _ in range(REQUESTS_MAX):
+            frame = await self._frame(GREETING_MAX if handshake is None else MESSAGE_MAX)
+            if handshake is not None and handshake.api_version == 0:
+                await self._answer_bare(session, frame)
+            else:
+                header = parse_header(frame)
+                await self.connection.write(b"".join(await self._answer(session, header, frame)))
+                handshake = header if header.api_key == HANDSHAKE else handshake
+            self.complaint = session.bad_token
+            if session.failure:
+                # kafka-python drops an answer that it reads together with the end of the connection.
+                await asyncio.sleep(REFUSAL_DELAY_S)
+                raise RefusalError(session.failure)
+            if session.user:
+                self.principal, self.session = f"User:{session.user}", session if session.expires else None
+                return
+        raise RefusalError(f"the client did not authenticate itself within {REQUESTS_MAX} requests")
+
+    async def _frame(self, most: int) -> bytes:
+        head = await self.connection.read(4)
+        size = int.from_bytes(head)
+        if size <= most:
+            return await self.connection.read(size)
+        stranger = recognise(head)
+        if stranger is None:
+            raise RefusalError(f"a request before authentication is too large: {size} bytes, {most} are allowed")
+        await self.connection.write(stranger.answer)
+        raise self._wrong_protocol("the client uses TLS") if stranger is TLS else RefusalError(stranger.what)
+
+    async def _answer(self, session: SaslSession, header: RequestHeader, frame: bytes) -> list[Any]:
+        key = header.api_key
+        if key not in (API_VERSIONS, HANDSHAKE, AUTHENTICATE):
+            raise self._wrong_protocol("the client does not use SASL")
+        if key == API_VERSIONS and not 0 <= header.api_version <= APIS[key].max_version:
+            return unsupported_api_versions(header.correlation_id)
+        request: Any = decode_request(header, memoryview(frame))
+        if key == API_VERSIONS:
+            return encode_response(header, versions_of(self._gateway, header, request))
+        if key == HANDSHAKE:
+            return encode_response(header, session.handshake(request.mechanism))
+        return encode_response(header, await session.authenticate(request.auth_bytes))
+
+    async def _answer_bare(self, session: SaslSession, message: bytes) -> None:
+        """After version 0 of SaslHandshake, messages have only a length, and a refusal only closes the connection."""
+        answer = (await session.authenticate(message)).auth_bytes
+        if not session.failure:
+            await self.connection.write(len(answer).to_bytes(4) + answer)
+
+
+class Entrance:
+    """All applicants of a Gateway. Each ends in one call of ``on_admitted`` or of ``on_refused``.
+
+    Raises ``ConfigError``.
+    """
+
+    def __init__(
+        self, gateway: GatewayState, on_admitted: Callable[[Applicant], None], on_refused: Callable[[Applicant], None]
+    ) -> None:
+        self._gateway = gateway
+        self._identities = Identities(gateway.config)
+        self._on_admitted, self._on_refused = on_admitted, on_refused
+        # The applicants of each address, oldest first.
+        self._waiting: dict[str, dict[Applicant, asyncio.Task[bool]]] = {}
+        self._count = 0
+
+    def take(self, listener: Listener, sock: socket.socket, peer: tuple[str, int]) -> None:
+        """Begin the handshakes. At the limit, the address with the most applicants loses its oldest one."""
+        most = self._gateway.config.limits.handshakes
+        if self._count >= most:
+            oldest, task = next(iter(max(self._waiting.values(), key=len).items()))
+            oldest.complaint = f"more than {most} connections have not authenticated themselves (limits.handshakes)"
+            self._forget(oldest)
+            task.cancel()
+        applicant = Applicant(self._gateway, self._identities, listener, sock, peer)
+        task = self._waiting.setdefault(peer[0], {})[applicant] = self._gateway.loop.create_task(applicant.prove())
+        self._count += 1
+        task.add_done_callback(partial(self._ended, applicant))
+
+    def _forget(self, applicant: Applicant) -> None:
+        mates = self._waiting.get(applicant.peer[0], {})
+        if mates.pop(applicant, None) is not None:
+            self._count -= 1
+            if not mates:
+                del self._waiting[applicant.peer[0]]
+
+    def _ended(self, applicant: Applicant, task: asyncio.Task[bool]) -> None:
+        self._forget(applicant)
+        if not task.cancelled():
+            if task.exception() is not None:
+                # An error in one client's handshake must not end the Gateway of all clients.
+                log.error("the handshake with %s failed", applicant.peer[0], exc_info=task.exception())
+            elif task.result():
+                self._on_admitted(applicant)
+                return
+        applicant.connection.close()
+        self._on_refused(applicant)
+
+    def close(self) -> None:
+        """End all handshakes."""
+        for mates in self._waiting.values():
+            for task in mates.values():
+                task.cancel()
+        self._identities.first_thread.shutdown(wait=False)
+        self._identities.again_thread.shutdown(wait=False)

@@ -1,0 +1,476 @@
+"""One client's connection: requests in, responses out in the same order, with limits on both.
+
+Produce and Fetch (``Direct`` handlers) run as soon as they arrive, several at a time. Any other request waits until all
+requests before it are answered, and later requests wait until it is answered, so that a client that pipelines sees its
+own changes. Reading stops while too many requests or bytes are under way, or while the client does not read its
+responses.
+
+Responses leave at the end of the loop's turn (``turn_end``).
+
+A large request is decoded, handled and encoded in steps (``pace``). The requests behind it wait until it has started.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import socket
+import struct
+from collections import deque
+from collections.abc import Awaitable, Callable, Generator
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from logeion.wire.apis import APIS
+from logeion.wire.buffers import Buffer
+from logeion.wire.codec import (
+    API_VERSIONS,
+    RequestHeader,
+    decode_request_in_steps,
+    decode_small_request,
+    encode_response,
+    encode_response_in_steps,
+    parse_header,
+    unsupported_api_versions,
+)
+from logeion.wire.errors import EncodeError, KafkaError, UnknownApiError, UnknownVersionError, WireError
+
+from ...lanes.kept_lane import raise_errors
+from ...lanes.stream import Frame, FrameError
+from ...lanes.taps import taps
+from ...runtime.garbage import note_ended
+from ...settings.listeners import ANONYMOUS, Listener
+from ..access.rules import guarded
+from ..access.throttle import PRODUCE, Throttle
+from ..core.pace import SMALL, begin_pace, finished, freed
+from ..dispatch import HANDLERS, Direct
+from .client_trace import trace_client
+from .wrong_protocol import recognise
+
+if TYPE_CHECKING:
+    from ..state import GatewayState
+    from .sasl_session import SaslSession
+
+log: logging.Logger = logging.getLogger(__name__)
+
+_LENGTH = struct.Struct(">i").unpack_from
+PREFIX = 4
+
+# The shortest request header in bytes: API key, version and correlation id.
+SHORTEST = 8
+# The most bytes of a request other than Produce. Its strings and bytes are copied, but records are not.
+COPIED_MAX = 16_777_216
+# Such a request of more bytes than these is freed in steps, and so is its response.
+FREED_AT_ONCE = 250_000
+# The most messages that wait to be freed. Further ones are freed at once.
+FREEING_MAX = 4
+
+_GUARDED = guarded(HANDLERS)
+_RELEASED = Frame(memoryview(b""), None)
+
+
+class Exchange:
+    """One request, and its response's place in the connection's order."""
+
+    __slots__ = (
+        "_body",
+        "_on_sent",
+        "closed",
+        "connection",
+        "frame",
+        "header",
+        "on_closed",
+        "request",
+        "size",
+        "small",
+    )
+
+    def __init__(self, connection: Connection, header: RequestHeader, frame: Frame, size: int) -> None:
+        self.connection: Connection = connection
+        self.header: RequestHeader = header
+        # The request's frame, and its bytes. A reader that needs the frame beyond the answer retains it.
+        self.frame: Frame = frame
+        self.size: int = size
+        self.request: Any = None
+        # Whether the response is known to be so small that one step encodes it.
+        self.small: bool = False
+        # Called when the connection closes before the answer.
+        self.on_closed: Callable[[], None] | None = None
+        # Whether an answer is no longer needed: one was given, or the connection is closed.
+        self.closed: bool = False
+        self._body: Any = None
+        self._on_sent: Callable[[], None] | None = None
+
+    def answer(self, body: Any, on_sent: Callable[[], None] | None = None) -> None:
+        """Send this response after all earlier ones; nothing is sent if the connection is closed.
+
+        ``on_sent`` is always called, once the file ranges in ``body`` are no longer needed.
+        """
+        if self.closed:
+            if on_sent is not None:
+                on_sent()
+            return
+        self._body, self._on_sent = body, on_sent
+        self.closed, self.on_closed = True, None
+        self.connection.answered(self, body)
+
+    def drop(self) -> None:
+        """Finish this request without a response (Produce with acks=0)."""
+        self.answer(None)
+
+    def encode(self) -> Generator[None, None, None]:
+        """Encode the response in steps, so that ``take`` finds a frame. Raises EncodeError."""
+        if self._body is not None and not isinstance(self._body, list):
+            body = self._body
+            self._body = yield from encode_response_in_steps(self.header, body)
+            self.free(body)
+
+    def free(self, message: Any) -> None:
+        """This exchange needs its request or its response no longer."""
+        line = self.connection.gateway.freeing
+        if self.size > FREED_AT_ONCE and line.jobs < FREEING_MAX and type(HANDLERS[self.header.api_key]) is not Direct:
+            line.add(freed(message))
+
+    def take(self) -> tuple[list[Buffer], Callable[[], None] | None]:
+        """The response's frame (empty if there is none), and the function to call when it was sent.
+
+        A body that is a list is an encoded frame already. Raises EncodeError, and then changes nothing.
+        """
+        body, on_sent = self._body, self._on_sent
+        frame = body or [] if body is None or isinstance(body, list) else encode_response(self.header, body)
+        self._body = self._on_sent = None
+        return frame, on_sent
+
+    def abandon(self) -> None:
+        """End this exchange because the connection has closed."""
+        if self._on_sent is not None:
+            self._on_sent()
+        elif self.on_closed is not None:
+            self.on_closed()
+        self.release()
+
+    def release(self) -> None:
+        """Release the request's bytes."""
+        self.frame.release()
+        self.frame, self.request = _RELEASED, None
+
+
+class Connection:
+    """The connection of one client."""
+
+    def __init__(
+        self,
+        gateway: GatewayState,
+        sock: socket.socket,
+        peer: tuple[str, int],
+        on_closed: Callable[[Connection], None],
+        principal: str = ANONYMOUS,
+        sasl: SaslSession | None = None,
+    ) -> None:
+        limits = gateway.config.limits
+        self.gateway = gateway
+        # The address the client connected to and the client's own, as (host, port).
+        self.local: tuple[str, int] = sock.getsockname()[:2]
+        self.peer = peer
+        self.listener: Listener = gateway.config.listeners.at(self.local[1])
+        # The authenticated user, as ACLs name it. It is the same for the connection's whole life.
+        self.principal: str = principal
+        # The SASL session, if the client must renew it.
+        self.sasl: SaslSession | None = sasl
+        self.client_id: str | None = None
+        self.closed: bool = False
+        # Why the client was sent away, if its operator can mend that: another protocol, or too large a request.
+        self.complaint: str = ""
+        self._opened = gateway.loop.time()
+        self._on_closed = on_closed
+        # Requests in their order: those whose response is not sent yet, and among them those that have not started.
+        self._exchanges: deque[Exchange] = deque()
+        self._unstarted: deque[Exchange] = deque()
+        self._in_flight = 0
+        self._frame_max = limits.frame_bytes
+        self._bytes_max = limits.in_flight_bytes
+        self._requests_max = limits.in_flight_requests
+        self._task: asyncio.Task[None] | None = None
+        # The task that encodes the next response, if that is large.
+        self._encoding: asyncio.Task[None] | None = None
+        # Whether a large Produce or Fetch is being started. A client with acks=0 may have closed its end already.
+        self._starting = False
+        self._load = gateway.load
+        self._handlers = HANDLERS if gateway.access is None else _GUARDED
+        # Made at the first request after the cluster has got a quota.
+        self._throttle: Throttle | None = None
+        self._stream = gateway.system.stream(
+            gateway.loop,
+            sock,
+            header_size=PREFIX,
+            measure=self._measure,
+            on_frame=self._on_frame,
+            on_closed=self._lost,
+            on_drained=self._proceed,
+            on_last=self._last,
+            trusted=False,
+        )
+
+    @property
+    def idle_since(self) -> float:
+        """Loop time of the last bytes from the client; the present time while the client waits for a response.
+
+        Before the first whole frame it is the time when the connection opened. So a client that speaks another protocol
+        cannot keep the connection open by sending a byte now and then.
+        """
+        if not self._stream.frames:
+            return self._opened
+        return self.gateway.loop.time() if self._exchanges else self._stream.last_read
+
+    @property
+    def unanswered(self) -> int:
+        """How many requests wait for their responses."""
+        return len(self._exchanges)
+
+    def close(self, reason: str) -> None:
+        """End the connection now, after the responses that are ready; ``reason`` is logged."""
+        if not self.closed:
+            self._write_responses()
+            self._stream.close(reason)
+
+    def refuse(self, complaint: str) -> None:
+        """End the connection now, for a reason that the operator should see."""
+        self.complaint = complaint
+        self.close(complaint)
+
+    def _last(self) -> None:
+        """The client has sent all. The end of this turn would come too late for the responses that are ready, and for
+        a Produce with acks=0 behind them."""
+        self.send()
+        self._write_responses()
+
+    def _lost(self, reason: str) -> None:
+        self.closed = True
+        self._load.forget(self._regulate)
+        log.debug("connection %s of %s closed: %s", self.peer, self.client_id, reason)
+        exchanges = list(self._exchanges)
+        self._exchanges.clear()
+        self._unstarted.clear()
+        for exchange in exchanges:
+            exchange.closed = True
+        for exchange in exchanges:
+            exchange.abandon()
+        for task in filter(None, (self._task, self._encoding)):
+            task.cancel()
+        self._on_closed(self)
+        note_ended(self)
+
+    # In -------------------------------------------------------------------------------------------------------------
+
+    def _measure(self, head: memoryview) -> int:
+        size: int = _LENGTH(head)[0]
+        if not SHORTEST <= size <= self._frame_max:
+            stranger = recognise(bytes(head[:PREFIX])) if not self._stream.frames else None
+            if stranger is not None:
+                self.complaint = stranger.what
+                self._stream.write([stranger.answer])
+                raise FrameError(stranger.what)
+            self.complaint = (
+                f"bad size: a request of {size} bytes; {SHORTEST} to {self._frame_max} are allowed (limits.frame_bytes)"
+            )
+            raise FrameError(self.complaint)
+        return PREFIX + size
+
+    def _on_frame(self, frame: Frame) -> None:
+        # The decoded request has views of the frame, so the frame is retained (a small one is copied) until the answer.
+        frame.retain()
+        size = len(frame.view)
+        self._load.add(size)
+        frame.on_end = partial(self._load.less, size)
+        try:
+            header = parse_header(frame.view[PREFIX:])
+        except WireError as error:
+            frame.release()
+            unknown = isinstance(error, UnknownApiError | UnknownVersionError)
+            self.refuse(f"the client is too old or too new: {error}" if unknown else f"bad request: {error}")
+            return
+        self.client_id = header.client_id
+        if taps.on:
+            trace_client("in", self.peer, header, size)
+        exchange = Exchange(self, header, frame, size)
+        self._exchanges.append(exchange)
+        self._unstarted.append(exchange)
+        self._in_flight += size
+        self._proceed()
+
+    def _proceed(self) -> None:
+        """Start every request whose turn it is."""
+        while self._unstarted and self._task is None and self._start_next():
+            pass
+        if not self.closed:
+            self._regulate()
+
+    def _regulate(self) -> None:
+        """Stop reading while too much is under way; otherwise read on."""
+        busy = self._starting or self._in_flight > self._bytes_max or len(self._exchanges) >= self._requests_max
+        if busy or self._stream.congested or (self._throttle is not None and self._throttle.paused):
+            self._stream.pause_reading()
+        elif self._load.full:
+            self._stream.pause_reading()
+            self._load.wait(self._regulate)
+        else:
+            self._stream.resume_reading()
+
+    def _start_next(self) -> bool:
+        exchange = self._unstarted[0]
+        handler = self._handlers.get(exchange.header.api_key)
+        if type(handler) is not Direct and exchange is not self._exchanges[0]:
+            return False
+        if not self.gateway.image.security.quotas:
+            self._throttle = None
+            self._start(self._unstarted.popleft(), handler)
+            return True
+        throttle = self._throttle = self._throttle or Throttle(self, self._proceed)
+        if not throttle.admits(exchange.header):
+            return False
+        throttle.timed(self._start, self._unstarted.popleft(), handler)
+        return True
+
+    def _start(self, exchange: Exchange, handler: Any) -> None:
+        header = exchange.header
+        if self.sasl is not None and (objection := self.sasl.objection(header.api_key)):
+            self.refuse(objection)
+            return
+        if handler is None:
+            self.close(f"API {header.api_key} is not served")
+            return
+        if header.api_key == API_VERSIONS and not _known(header):
+            self._stream.write(unsupported_api_versions(header.correlation_id))
+            self._finish(exchange)
+            return
+        if exchange.size > COPIED_MAX and header.api_key != PRODUCE:
+            self._refuse_request(header, f"{exchange.size} bytes; {COPIED_MAX} are allowed")
+            return
+        try:
+            request = exchange.request = decode_small_request(header, exchange.frame.view[PREFIX:], SMALL)
+        except WireError as error:
+            self._refuse_request(header, error)
+            return
+        direct = type(handler) is Direct
+        if direct and request is not None:
+            if self._throttle is not None:
+                self._throttle.started(header, request, exchange.size)
+            exchange.small = True
+            handler.call(self.gateway, exchange, request)
+            return
+        self._starting = direct
+        self._task = self.gateway.loop.create_task(self._run(exchange, handler))
+
+    def _refuse_request(self, header: RequestHeader, cause: object) -> None:
+        self.refuse(f"bad {APIS[header.api_key].name} request of version {header.api_version}: {cause}")
+
+    def timing(self, work: Awaitable[Any]) -> Awaitable[Any]:
+        """The same work, with its CPU time counted against the client's quota."""
+        return work if self._throttle is None else self._throttle.timing(work)
+
+    async def _run(self, exchange: Exchange, handler: Any) -> None:
+        begin_pace()
+        if exchange.request is None:
+            steps = decode_request_in_steps(exchange.header, exchange.frame.view[PREFIX:])
+            try:
+                exchange.request = await self.timing(finished(steps))
+            except WireError as error:
+                self._refuse_request(exchange.header, error)
+                return
+        header = exchange.header
+        if type(handler) is Direct:
+            if self._throttle is not None:
+                self._throttle.started(header, exchange.request, exchange.size)
+            await self.timing(handler.in_steps(self.gateway, exchange, exchange.request))
+            self._task, self._starting = None, False
+            self._proceed()
+            return
+        try:
+            body = await self.timing(handler(self.gateway, self, header, exchange.request))
+        except EncodeError as error:
+            self._cannot_answer(header, error)
+            return
+        except KafkaError as error:
+            self.close(f"API {header.api_key} failed: {error}")
+            return
+        self._task = None
+        # Python 3.11's ``wait_for`` may swallow the cancellation of a closed connection's task.
+        if not self.closed:
+            exchange.free(exchange.request)
+        if body is None:
+            self.close(f"API {header.api_key} has no answer")
+        else:
+            exchange.answer(body)
+
+    # Out ------------------------------------------------------------------------------------------------------------
+
+    def answered(self, exchange: Exchange, body: Any) -> None:
+        """This exchange has its answer. If it is the next in order, it is sent at the end of this turn."""
+        if self._throttle is not None:
+            self._throttle.answered(exchange.header, body)
+        if self._exchanges[0] is exchange:
+            self.gateway.turn_end.send(self)
+
+    def send(self) -> None:
+        """Send every response whose turn it is, and start the requests that have waited for that."""
+        self._write_responses()
+        self._proceed()
+
+    def _write_responses(self) -> None:
+        """Responses leave by one write, as far as none of them has file ranges."""
+        exchanges, throttle = self._exchanges, self._throttle
+        buffers: list[Buffer] = []
+        while exchanges and (exchange := exchanges[0]).closed and self._encoding is None:
+            try:
+                if not exchange.small and not self._encode(exchange):
+                    break
+                response, on_sent = exchange.take() if throttle is None else throttle.timed(exchange.take)
+            except EncodeError as error:
+                self._stream.write(buffers)
+                self._cannot_answer(exchange.header, error)
+                return
+            if taps.on and response:
+                trace_client("out", self.peer, exchange.header, sum(map(len, response)))
+            buffers += response
+            self._finish(exchange)
+            if on_sent is not None:
+                self._stream.write(buffers, on_sent)
+                buffers = []
+        if buffers:
+            self._stream.write(buffers)
+
+    def _encode(self, exchange: Exchange) -> bool:
+        """Whether one step has encoded the response. If not, a task does the other steps."""
+        steps = exchange.encode()
+        if next(steps, True) if self._throttle is None else self._throttle.timed(next, steps, True):
+            return True
+        # Freeing a large request takes a step, and freeing its response another.
+        exchange.request = None
+        self._encoding = self.gateway.loop.create_task(self._encode_rest(exchange.header, steps))
+        self._encoding.add_done_callback(raise_errors)
+        return False
+
+    async def _encode_rest(self, header: RequestHeader, steps: Generator[None, None, None]) -> None:
+        begin_pace()
+        try:
+            await self.timing(finished(steps))
+        except EncodeError as error:
+            self._cannot_answer(header, error)
+            return
+        self._encoding = None
+        self.send()
+
+    def _cannot_answer(self, header: RequestHeader, error: EncodeError) -> None:
+        """An answer that is too large or does not fit its version ends only this connection, not the gateway."""
+        log.error("no answer to API %d version %d: %s", header.api_key, header.api_version, error)
+        self._stream.close("the answer cannot be encoded")
+
+    def _finish(self, exchange: Exchange) -> None:
+        self._exchanges.popleft()
+        self._in_flight -= exchange.size
+        exchange.release()
+
+
+def _known(header: RequestHeader) -> bool:
+    api = APIS[header.api_key]
+    return api.min_version <= header.api_version <= api.max_version

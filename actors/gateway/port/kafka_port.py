@@ -1,0 +1,153 @@
+"""The Kafka ports: sockets on every address of every listener, and the limits on the number of connections."""
+
+from __future__ import annotations
+
+import logging
+import socket
+from collections import Counter
+from typing import TYPE_CHECKING
+
+from ...settings.config import show_address
+from ...settings.listeners import Listener
+from ...settings.resources import ip_of, limits_by_address
+from .connection import Connection
+from .wrong_protocol import Said
+
+if TYPE_CHECKING:
+    from ..state import GatewayState
+    from .authentication import Applicant, Entrance
+
+log: logging.Logger = logging.getLogger(__name__)
+
+# The most connections accepted in one turn of the loop, so that many new ones do not hold up the existing ones.
+ACCEPTS = 64
+# The same at a listener with handshakes, whose connections cost more.
+SECURED_ACCEPTS = 4
+
+# The pause before new connections are accepted again after an error, such as too many open files.
+REST_S = 1.0
+
+
+class Port:
+    """Accepts connections, counts them, and ends the idle ones."""
+
+    def __init__(self, gateway: GatewayState, sockets: list[socket.socket]) -> None:
+        self._gateway = gateway
+        self._limits = gateway.config.limits
+        self._sockets = sockets
+        self._addresses: Counter[str] = Counter()
+        self.connections: set[Connection] = set()
+        self._said = Said(gateway.loop.time)
+        self._entrance: Entrance | None = None
+        if gateway.config.listeners.secured:
+            from . import authentication
+
+            self._entrance = authentication.Entrance(gateway, self._admitted, self._left)
+        for sock in sockets:
+            self._listen(sock)
+        self._idle_s = self._limits.idle_ms / 1000
+        if self._idle_s:
+            self._sweeping = gateway.loop.call_later(self._idle_s / 4, self._sweep)
+
+    @property
+    def addresses(self) -> list[str]:
+        """Where clients can connect to the first listener, as ``host:port``."""
+        listeners, bound = self._gateway.config.listeners, [sock.getsockname()[:2] for sock in self._sockets]
+        return [show_address(host, port) for host, port in bound if listeners.at(port) is listeners]
+
+    def _listen(self, sock: socket.socket) -> None:
+        if sock.fileno() >= 0:
+            self._gateway.loop.add_reader(sock.fileno(), self._accept, sock)
+
+    def _accept(self, listener: socket.socket) -> None:
+        settings = self._gateway.config.listeners.at(listener.getsockname()[1])
+        for _ in range(ACCEPTS if settings.protocol == "PLAINTEXT" else SECURED_ACCEPTS):
+            try:
+                sock, peer = listener.accept()
+            except (BlockingIOError, InterruptedError, ConnectionAbortedError):
+                return
+            except OSError as error:
+                log.error("cannot accept connections for %s s: %s", REST_S, error.strerror)
+                self._gateway.loop.remove_reader(listener.fileno())
+                self._gateway.loop.call_later(REST_S, self._listen, listener)
+                return
+            host = str(peer[0])
+            most = self._most("max.connections", self._limits.connections)
+            most_each = self._most("max.connections.per.ip", self._limits.connections_per_address)
+            if overrides := self._gateway.image.broker_config("max.connections.per.ip.overrides"):
+                most_each = limits_by_address(overrides).get(ip_of(host), most_each)
+            if len(self.connections) >= most or self._addresses[host] >= most_each:
+                log.warning(
+                    "connection from %s refused: %d connections are open, %d of them from this address",
+                    host,
+                    len(self.connections),
+                    self._addresses[host],
+                )
+                sock.close()
+                continue
+            if self._too_fast(host):
+                sock.close()
+                continue
+            self._addresses[host] += 1
+            self._open(settings, sock, (host, int(peer[1])))
+
+    def _open(self, listener: Listener, sock: socket.socket, peer: tuple[str, int]) -> None:
+        if listener.protocol == "PLAINTEXT":
+            self.connections.add(Connection(self._gateway, sock, peer, self._ended))
+        else:
+            assert self._entrance is not None
+            self._entrance.take(listener, sock, peer)
+
+    def _admitted(self, client: Applicant) -> None:
+        if len(self.connections) >= self._most("max.connections", self._limits.connections):
+            client.complaint = "max.connections was reached during its handshake"
+            client.connection.close()
+            self._left(client)
+            return
+        sock = client.connection.sock
+        self.connections.add(
+            Connection(self._gateway, sock, client.peer, self._ended, client.principal, client.session)
+        )
+
+    def _too_fast(self, host: str) -> bool:
+        """Count a new connection, and say whether its address is above the quota connection_creation_rate."""
+        gateway = self._gateway
+        if gateway.buckets.admits(gateway.image.security.quotas, host, gateway.loop.time()):
+            return False
+        if self._said.due(host, "too fast"):
+            log.warning("connections from %s are refused: the address is above its connection_creation_rate", host)
+        return True
+
+    def _most(self, key: str, setting: int) -> int:
+        """The limit that was set while brokers ran, otherwise the one from the node's settings."""
+        return int(self._gateway.image.broker_config(key) or setting)
+
+    def _ended(self, connection: Connection) -> None:
+        self.connections.discard(connection)
+        self._left(connection)
+
+    def _left(self, connection: Connection | Applicant) -> None:
+        host = connection.peer[0]
+        if connection.complaint and self._said.due(host, connection.complaint):
+            log.warning("a client at %s was refused: %s", show_address(*connection.peer), connection.complaint)
+        self._addresses[host] -= 1
+        if not self._addresses[host]:
+            del self._addresses[host]
+
+    def _sweep(self) -> None:
+        self._sweeping = self._gateway.loop.call_later(self._idle_s / 4, self._sweep)
+        oldest = self._gateway.loop.time() - self._idle_s
+        for connection in [one for one in self.connections if one.idle_since < oldest]:
+            connection.close(f"idle for {self._idle_s:.0f} s")
+
+    def close(self) -> None:
+        """Stop listening and end every connection."""
+        for sock in self._sockets:
+            self._gateway.loop.remove_reader(sock.fileno())
+            sock.close()
+        if self._entrance is not None:
+            self._entrance.close()
+        for connection in list(self.connections):
+            connection.close("the gateway stops")
+        if self._idle_s:
+            self._sweeping.cancel()

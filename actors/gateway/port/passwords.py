@@ -1,0 +1,78 @@
+"""The users of PLAIN and SCRAM: those of the metadata log, and those of ``sasl.users_file``."""
+
+from __future__ import annotations
+
+import hmac
+import secrets
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, NamedTuple
+
+from logeion.wire import scram
+from logeion.wire.errors import ConfigError
+
+from ...lanes.watched import Watched, read_file
+
+if TYPE_CHECKING:
+    from ...metadata.image import MetadataImage
+
+
+class Account(NamedTuple):
+    """One user's credential for one SCRAM mechanism. ``keys`` and ``accepts`` may take milliseconds."""
+
+    mechanism: str
+    salt: bytes
+    iterations: int
+    keys: Callable[[], scram.Credential]
+
+    def accepts(self, password: str) -> bool:
+        """Whether this is the user's password."""
+        offered = _derived(self.mechanism, password, self.salt, self.iterations)
+        return hmac.compare_digest(offered.stored_key, self.keys().stored_key)
+
+
+class Passwords:
+    """Finds accounts. The file counts only for a user without any credential in the log. Raises ``ConfigError``."""
+
+    def __init__(self, users_file: str) -> None:
+        self._file = Watched([users_file], partial(_read_users, users_file))
+        self._salt_key = secrets.token_bytes(32)
+
+    def account(self, image: MetadataImage, user: str, mechanism: str | None = None) -> Account:
+        """The user's account for this mechanism, or for any.
+
+        An unknown user gets an account with a random password, and so fails as a wrong password does.
+        """
+        stored = {name: found for name in scram.HASHES if (found := image.security.credential(user, name)) is not None}
+        mechanism = mechanism or next(iter(stored), scram.SHA_256)
+        if mechanism in stored:
+            one = stored[mechanism]
+            keys = partial(scram.Credential, one.salt, one.stored_key, one.server_key, one.iterations)
+            return Account(mechanism, one.salt, one.iterations, keys)
+        password = (None if stored else self._file.get().get(user)) or secrets.token_hex()
+        salt, iterations = hmac.digest(self._salt_key, f"{mechanism},{user}".encode(), "sha256"), scram.ITERATIONS_MIN
+        return Account(mechanism, salt, iterations, lambda: _derived(mechanism, password, salt, iterations))
+
+
+def _derived(mechanism: str, password: str, salt: bytes, iterations: int) -> scram.Credential:
+    return scram.credential(mechanism, scram.salted_password(mechanism, password, salt, iterations), salt, iterations)
+
+
+def _read_users(name: str) -> dict[str, str]:
+    return parse_users(read_file("sasl.users_file", name, secret=True), name) if name else {}
+
+
+def parse_users(data: bytes, name: str) -> dict[str, str]:
+    """The passwords in lines of NAME=PASSWORD. Raises ``ConfigError``, which never quotes a line."""
+    users: dict[str, str] = {}
+    for number, line in enumerate(data.splitlines(), 1):
+        try:
+            user, equals, password = (part.strip() for part in line.decode("utf-8-sig").partition("="))
+        except UnicodeDecodeError:
+            raise ConfigError(f"sasl.users_file {name}: line {number} is not UTF-8") from None
+        if user.startswith("#") or not (user or equals):
+            continue
+        if not user or not password or user in users:
+            raise ConfigError(f"sasl.users_file {name}: line {number} must be NAME=PASSWORD, with a name of its own")
+        users[user] = password
+    return users

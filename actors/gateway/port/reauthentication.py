@@ -1,0 +1,52 @@
+"""SaslHandshake (17) and SaslAuthenticate (36) on a connection that is open already: re-authentication (KIP-368).
+
+The first authentication is ``entrance``'s. A connection without a session that expires gets Kafka's error, from which
+a client that is configured for another listener learns the cause.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from logeion.wire.apis import (
+    SaslAuthenticateRequest,
+    SaslAuthenticateResponse,
+    SaslHandshakeRequest,
+    SaslHandshakeResponse,
+)
+from logeion.wire.errors import IllegalSaslStateError
+
+if TYPE_CHECKING:
+    from logeion.wire.codec import RequestHeader
+
+    from ..state import GatewayState
+    from .connection import Connection
+
+
+async def sasl_handshake(
+    gateway: GatewayState, connection: Connection, header: RequestHeader, request: SaslHandshakeRequest
+) -> SaslHandshakeResponse:
+    """Handler of SaslHandshake."""
+    if connection.sasl is None or header.api_version == 0:
+        return SaslHandshakeResponse(error_code=IllegalSaslStateError.code, mechanisms=[])
+    response = connection.sasl.handshake(request.mechanism)
+    if connection.sasl.failure:
+        gateway.failed_logins[connection.listener.label] += 1
+        gateway.loop.call_soon(connection.refuse, connection.sasl.failure)
+    return response
+
+
+async def sasl_authenticate(
+    gateway: GatewayState, connection: Connection, header: RequestHeader, request: SaslAuthenticateRequest
+) -> SaslAuthenticateResponse:
+    """Handler of SaslAuthenticate."""
+    if connection.sasl is None:
+        listener = connection.listener
+        without = f"this port takes clients without SASL: set security.protocol to {listener.protocol}"
+        cause = "the client is authenticated already" if listener.uses_sasl else without
+        return SaslAuthenticateResponse(error_code=IllegalSaslStateError.code, error_message=cause)
+    response = await connection.sasl.authenticate(request.auth_bytes)
+    if connection.sasl.failure:
+        gateway.failed_logins[connection.listener.label] += 1
+        gateway.loop.call_soon(connection.refuse, connection.sasl.failure)
+    return response

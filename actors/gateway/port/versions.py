@@ -1,0 +1,110 @@
+"""ApiVersions (18): the APIs and versions that this gateway serves, read from the table of handlers.
+
+By this answer clients decide which request versions they send. Some also infer from it what the broker can do:
+kafka-python infers a broker version, and librdkafka up to 2.11.0 tests for exact versions. So no API is listed that is
+not served. The features (KIP-584) are those of this node's release, and the levels that the cluster has finalised.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Container, Mapping
+from functools import lru_cache
+from typing import TYPE_CHECKING, NamedTuple
+
+from logeion.wire.apis import (
+    APIS,
+    ApiVersion,
+    ApiVersionsRequest,
+    ApiVersionsResponse,
+    FinalizedFeatureKey,
+    SupportedFeatureKey,
+)
+from logeion.wire.errors import InvalidRequestError
+
+from ...metadata.features import LOG_REPORTS, kafkas
+
+if TYPE_CHECKING:
+    from logeion.wire.codec import RequestHeader
+
+    from ..state import GatewayState
+    from .connection import Connection
+
+# KIP-511: the first version in which a client names its software, and the pattern for the name and version.
+NAMED_SINCE = 3
+_SOFTWARE = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9])?")
+
+# The name of Logeion's own client, which gets the feature levels as they are stored; all others get Kafka's levels.
+OURS = "logeion"
+
+# KIP-1022: in older versions of the request, clients take a feature whose lowest level is 0 for an error.
+ZERO_SINCE = 4
+
+
+@lru_cache(maxsize=4)
+def advertised(served: frozenset[int]) -> tuple[ApiVersion, ...]:
+    """The rows of the answer, by key: the APIs that are advertised and have a handler (``served``)."""
+    return tuple(
+        ApiVersion(api_key=api.key, min_version=api.advertised_min, max_version=api.max_version)
+        for api in sorted(APIS.values(), key=lambda api: api.key)
+        if api.advertised and api.key in served
+    )
+
+
+class Features(NamedTuple):
+    """The levels that this node's release supports ([min, max] by name), and those finalised at a metadata offset."""
+
+    supported: Mapping[str, list[int]] = {}
+    finalised: Mapping[str, int] = {}
+    epoch: int = -1
+
+
+NO_FEATURES = Features()
+
+
+def answer(
+    request: ApiVersionsRequest, version: int, served: Container[int], features: Features = NO_FEATURES
+) -> ApiVersionsResponse:
+    """The answer to a request of a known version; from version 3 on the client's name must be valid (KIP-511)."""
+    if version >= NAMED_SINCE and not (
+        _SOFTWARE.fullmatch(request.client_software_name) and _SOFTWARE.fullmatch(request.client_software_version)
+    ):
+        return ApiVersionsResponse(error_code=InvalidRequestError.code)
+    keys = frozenset(key for key in APIS if key in served)
+    response = ApiVersionsResponse(api_keys=list(advertised(keys)))
+    own = request.client_software_name == OURS
+    if features.finalised:
+        response.finalized_features_epoch = features.epoch
+        response.finalized_features = [
+            FinalizedFeatureKey(name=name, min_version_level=number, max_version_level=number)
+            for name, level in sorted(features.finalised.items())
+            for number in [level if own else kafkas(name, level)]
+        ]
+    response.supported_features = [
+        SupportedFeatureKey(
+            name=name,
+            min_version=lowest if own else kafkas(name, lowest),
+            max_version=highest if own else kafkas(name, highest),
+        )
+        for name, (lowest, highest) in sorted(features.supported.items())
+        if lowest or version >= ZERO_SINCE
+    ]
+    return response
+
+
+async def api_versions(
+    gateway: GatewayState, connection: Connection, header: RequestHeader, request: ApiVersionsRequest
+) -> ApiVersionsResponse:
+    """Handler of ApiVersions."""
+    return versions_of(gateway, header, request)
+
+
+def versions_of(gateway: GatewayState, header: RequestHeader, request: ApiVersionsRequest) -> ApiVersionsResponse:
+    """This gateway's answer, which is the same before and after authentication."""
+    from ..dispatch import HANDLERS  # not at the top: ``dispatch`` imports this module
+
+    own = gateway.image.brokers.get(gateway.node)
+    # Tools would try to finalise every feature that they are told of.
+    supported = {name: levels for name, levels in own.features.items() if name != LOG_REPORTS} if own else {}
+    features = Features(supported, gateway.image.features, gateway.applied)
+    return answer(request, header.api_version, HANDLERS, features)

@@ -1,0 +1,76 @@
+"""DescribeProducers (61): the producers that a partition's leader remembers, with their open transactions (KIP-664)."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from logeion.wire.apis import (
+    ActiveProducer,
+    DescribeProducersPartitionResult,
+    DescribeProducersRequest,
+    DescribeProducersResponse,
+    DescribeProducersTopicResult,
+)
+from logeion.wire.errors import KafkaError, UnknownTopicOrPartitionError, for_code
+
+from ...messages import ListProducers, ProducersListed
+from ..core.pace import paced
+from ..core.requests import Deadline, ask_partition, each_once, told
+from .list_offsets import DEFAULT_MS
+
+if TYPE_CHECKING:
+    from logeion.wire.codec import RequestHeader
+
+    from ..port.connection import Connection
+    from ..state import GatewayState
+
+
+async def describe_producers(
+    gateway: GatewayState, connection: Connection, header: RequestHeader, request: DescribeProducersRequest
+) -> DescribeProducersResponse:
+    """Handler of DescribeProducers."""
+    deadline = Deadline.of_request(DEFAULT_MS)
+
+    async def describe(item: tuple[str, int]) -> DescribeProducersPartitionResult:
+        result = DescribeProducersPartitionResult(partition_index=item[1])
+        try:
+            result.active_producers = await _producers(gateway, *item, deadline)
+        except KafkaError as error:
+            result.error_code, result.error_message = error.code, told(error)
+        return result
+
+    items = [
+        (topic.name, index) async for topic in paced(request.topics) async for index in paced(topic.partition_indexes)
+    ]
+    results = iter(await each_once(items, describe))
+    return DescribeProducersResponse(
+        topics=[
+            DescribeProducersTopicResult(
+                name=topic.name, partitions=[next(results) async for _ in paced(topic.partition_indexes)]
+            )
+            async for topic in paced(request.topics)
+        ]
+    )
+
+
+async def _producers(gateway: GatewayState, name: str, index: int, deadline: Deadline) -> list[ActiveProducer]:
+    topic = gateway.image.topic(name)
+    if topic is None:
+        raise UnknownTopicOrPartitionError("there is no such topic")
+    code = gateway.leader_code(topic.topic_id, index)
+    if code:
+        raise for_code(code)(f"partition {name}-{index}")
+    listed = await ask_partition(
+        gateway, topic.topic_id, index, lambda epoch: ListProducers(epoch=epoch), ProducersListed, deadline
+    )
+    return [
+        ActiveProducer(
+            producer_id=one.producer_id,
+            producer_epoch=one.producer_epoch,
+            last_sequence=one.last_sequence,
+            last_timestamp=one.last_timestamp,
+            coordinator_epoch=one.coordinator_epoch,
+            current_txn_start_offset=one.transaction_start,
+        )
+        async for one in paced(listed.producers)
+    ]

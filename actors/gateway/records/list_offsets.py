@@ -1,0 +1,128 @@
+"""ListOffsets (2): each partition's offset for a timestamp, or for one of Kafka's special ones, from its leader."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from logeion.log.records_end import RECORDS_END
+from logeion.wire.apis import (
+    PROBE_REPLICA_ID,
+    RECORDS_END_REPLICA_ID,
+    ListOffsetsPartition,
+    ListOffsetsPartitionResponse,
+    ListOffsetsRequest,
+    ListOffsetsResponse,
+    ListOffsetsTopicResponse,
+)
+from logeion.wire.errors import (
+    KafkaError,
+    NotLeaderOrFollowerError,
+    OffsetNotAvailableError,
+    UnknownTopicOrPartitionError,
+    UnsupportedVersionError,
+    for_code,
+)
+
+from ...messages import FindOffset, OffsetFound
+from ..core.pace import paced
+from ..core.requests import Deadline, ask_partition, each
+from .fetch import READ_COMMITTED
+from .links import check_client_epoch
+
+if TYPE_CHECKING:
+    from logeion.wire.codec import RequestHeader
+
+    from ...metadata.image import Topic
+    from ..port.connection import Connection
+    from ..state import GatewayState
+
+# The time-out of requests that carry none (before version 10): clients wait 30 s by default.
+DEFAULT_MS = 20_000
+
+# The first versions of the special timestamps -3 (KIP-734), -4 (KIP-405), -5 (KIP-1005) and -6 (KIP-1075).
+SPECIAL_SINCE = {-1: 1, -2: 1, -3: 7, -4: 8, -5: 9, -6: 11}
+
+# Timestamps of the log's start, for which it need not be confirmed that this node still leads.
+OLDEST = (-2, -4)
+CONFIRM_S = 5.0
+
+# Before version 5 clients do not know OFFSET_NOT_AVAILABLE (KIP-207).
+NOT_AVAILABLE_SINCE = 5
+
+
+async def list_offsets(
+    gateway: GatewayState, connection: Connection, header: RequestHeader, request: ListOffsetsRequest
+) -> ListOffsetsResponse:
+    """Handler of ListOffsets. With ``read_committed`` the log ends at its last stable offset."""
+    deadline = Deadline.of_request(request.timeout_ms or DEFAULT_MS)
+    version, began = header.api_version, gateway.loop.time()
+
+    async def find(item: tuple[Topic | None, ListOffsetsPartition]) -> ListOffsetsPartitionResponse:
+        topic, asked = item
+        try:
+            found = await _find(gateway, topic, asked, version, deadline, began, request)
+        except KafkaError as error:
+            code = error.code
+            if code == OffsetNotAvailableError.code and version < NOT_AVAILABLE_SINCE:
+                code = NotLeaderOrFollowerError.code
+            return ListOffsetsPartitionResponse(partition_index=asked.partition_index, error_code=code)
+        return ListOffsetsPartitionResponse(
+            partition_index=asked.partition_index,
+            timestamp=found.timestamp,
+            offset=found.offset,
+            leader_epoch=found.leader_epoch,
+        )
+
+    items = [
+        (gateway.image.topic(topic.name), asked)
+        async for topic in paced(request.topics)
+        async for asked in paced(topic.partitions)
+    ]
+    results = iter(await each(items, find))
+    return ListOffsetsResponse(
+        topics=[
+            ListOffsetsTopicResponse(name=topic.name, partitions=[next(results) async for _ in paced(topic.partitions)])
+            async for topic in paced(request.topics)
+        ]
+    )
+
+
+async def _find(
+    gateway: GatewayState,
+    topic: Topic | None,
+    asked: ListOffsetsPartition,
+    version: int,
+    deadline: Deadline,
+    began: float,
+    request: ListOffsetsRequest,
+) -> OffsetFound:
+    if topic is None:
+        raise UnknownTopicOrPartitionError("there is no such topic")
+    timestamp = asked.timestamp
+    if timestamp < 0 and version < SPECIAL_SINCE.get(timestamp, 1 << 15):
+        raise UnsupportedVersionError(f"timestamp {timestamp} in version {version} of ListOffsets")
+    code = gateway.leader_code(topic.topic_id, asked.partition_index)
+    if code:
+        raise for_code(code)(f"partition {topic.name}-{asked.partition_index}")
+    # A snapshot may have replaced the image since ``topic`` was found.
+    present = gateway.image.topics[topic.topic_id].partitions[asked.partition_index]
+    error = check_client_epoch(asked.current_leader_epoch, present.leader_epoch)
+    if error is not None:
+        raise error
+
+    if request.replica_id == RECORDS_END_REPLICA_ID:
+        timestamp = RECORDS_END
+    needed = -1
+    if timestamp not in OLDEST:
+        if not await gateway.confirmation.confirm(min(deadline.left, CONFIRM_S), began=began):
+            raise OffsetNotAvailableError("this node cannot confirm that it still leads the partition")
+        state = gateway.image.partition(topic.topic_id, asked.partition_index)
+        needed = state.leader_epoch if state is not None else -1
+
+    def message(epoch: int) -> FindOffset:
+        if epoch < needed:
+            raise NotLeaderOrFollowerError("the partition's new leader is not ready yet")
+        read_committed, probe = request.isolation_level == READ_COMMITTED, request.replica_id == PROBE_REPLICA_ID
+        return FindOffset(epoch=epoch, timestamp=timestamp, read_committed=read_committed, probe=probe)
+
+    return await ask_partition(gateway, topic.topic_id, asked.partition_index, message, OffsetFound, deadline)

@@ -1,0 +1,55 @@
+"""What a gateway does once after each turn of the loop: it tries the woken fetches again, then writes to its clients.
+
+A write wakes the client, which may take the gateway's core. Writes between the requests of a turn would make each
+request find the processor's caches cold.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from ..port.connection import Connection
+    from .fetch import FetchCall
+
+
+class TurnEnd:
+    """The fetches and connections that wait for the end of this turn."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+        self._planned = False
+        self._woken: list[FetchCall] = []
+        self._answered: dict[Connection, None] = {}
+
+    def retry(self, call: FetchCall) -> None:
+        """Try this fetch again. The rest of the turn may bring further records for it."""
+        self._woken.append(call)
+        if not self._planned:
+            self._plan()
+
+    def send(self, connection: Connection) -> None:
+        """Have this connection send its responses."""
+        self._answered[connection] = None
+        if not self._planned:
+            self._plan()
+
+    def close(self) -> None:
+        """Forget all that waits."""
+        self._woken.clear()
+        self._answered.clear()
+
+    def _plan(self) -> None:
+        self._planned = True
+        self._loop.call_soon(self._run)
+
+    def _run(self) -> None:
+        woken, self._woken = self._woken, []
+        for call in woken:
+            call.attempt()
+        answered, self._answered, self._planned = self._answered, {}, False
+        if self._woken:
+            self._plan()
+        for connection in answered:
+            connection.send()

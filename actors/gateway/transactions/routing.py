@@ -1,0 +1,181 @@
+"""The gateway's requests to TransactionCoordinators.
+
+A client's own request goes to a coordinator of this node. The question whether a partition belongs to a transaction
+goes to any node. A request is repeated while its coordinator starts or moves: a coordinator knows a repeated request.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, TypeVar
+
+from logeion.wire.errors import (
+    InvalidProducerEpochError,
+    InvalidRequestError,
+    InvalidTxnStateError,
+    KafkaError,
+    ProducerFencedError,
+    TransactionalIdAuthorizationFailedError,
+)
+
+from ... import messages as m
+from ...lanes.lane import LaneClosed, LaneError, OnReply
+from ...metadata.features import EPOCH_PER_TRANSACTION, TRANSACTION_VERSION
+from ...rules.offsets_topic import partition_of
+from ...rules.transactions_topic import TRANSACTIONS_TOPIC, transactions_socket
+from ...runtime.leader_lanes import LeaderLanes
+from ..core.coordinator_topic import CoordinatorTopic
+from ..core.lane_errors import COORDINATOR, as_kafka, checked
+from ..core.requests import Deadline
+
+if TYPE_CHECKING:
+    from ..state import GatewayState
+
+Reply = TypeVar("Reply", bound=m.Message)
+Result = TypeVar("Result")
+Refusals = dict[m.NamedPartition, KafkaError]
+
+# How long a request may take, and the pause before it is repeated.
+ANSWER_S, AGAIN_S = 5.0, 0.02
+# The most bytes of a transactional id in the key of a record.
+ID_BYTES = 32_767
+
+# A new coordinator reads the whole active segment, which is never compacted. So segments are smaller than Kafka's.
+CONFIGS: dict[str, str | None] = {
+    "cleanup.policy": "compact",
+    "compression.type": "producer",
+    "segment.bytes": "8388608",
+    "max.message.bytes": "8388608",
+    "unclean.leader.election.enable": "false",
+}
+
+
+class Transactions(CoordinatorTopic):
+    """The TransactionCoordinators, as one gateway sees them."""
+
+    def __init__(self, gateway: GatewayState, run_dir: Path) -> None:
+        settings = gateway.config.transactions
+        configs = CONFIGS | {"min.insync.replicas": str(settings.state_min_isr)}
+        super().__init__(
+            gateway, TRANSACTIONS_TOPIC, settings.state_partitions, settings.state_replication_factor, configs
+        )
+        self.lanes: LeaderLanes = LeaderLanes(
+            gateway.system, gateway.node, run_dir, transactions_socket, gateway.suspicion
+        )
+
+    def check_enabled(self) -> None:
+        """Raise unless the cluster has finalised transactions."""
+        if not self._gateway.image.features.get(TRANSACTION_VERSION):
+            # Every client stops at this error; librdkafka takes any other for a temporary one and asks for ever.
+            raise TransactionalIdAuthorizationFailedError(
+                f"transactions are off: upgrade all nodes, then finalise {TRANSACTION_VERSION}={EPOCH_PER_TRANSACTION}"
+            )
+
+    def check(self, transactional_id: str) -> None:
+        """Raise unless a transaction can have this id."""
+        if not 0 < len(transactional_id.encode()) <= ID_BYTES:
+            raise InvalidRequestError(f"a transactional id must have 1 to {ID_BYTES} bytes")
+        self.check_enabled()
+
+    async def ask(self, transactional_id: str, message: m.Message, expected: type[Reply]) -> Reply:
+        """The answer of this id's coordinator, which must be on this node. Raises ``KafkaError``."""
+        self.check(transactional_id)
+        topic = self._gateway.image.topic(TRANSACTIONS_TOPIC) or await self.topic(Deadline(ANSWER_S))
+        return await self.ask_partition(partition_of(transactional_id, len(topic.partitions)), message, expected)
+
+    async def ask_partition(self, partition: int, message: m.Message, expected: type[Reply]) -> Reply:
+        """The answer of this partition's coordinator, which must be on this node. Raises ``KafkaError``."""
+        deadline = Deadline(ANSWER_S)
+        while True:
+            self._led(await self.topic(deadline), partition)
+            answered: asyncio.Future[m.AnyMessage | LaneError] = self._gateway.loop.create_future()
+            self._call(partition, message, _setter(answered), deadline.left)
+            reply = await answered
+            if not isinstance(reply, LaneError):
+                return checked(reply, expected)
+            if not isinstance(reply, LaneClosed) or deadline.left < 2 * AGAIN_S:
+                raise as_kafka(reply, COORDINATOR)
+            await asyncio.sleep(AGAIN_S)
+
+    async def enlist(
+        self,
+        transactional_id: str,
+        producer_id: int,
+        producer_epoch: int,
+        partitions: Sequence[m.NamedPartition],
+        *,
+        add: bool,
+    ) -> Refusals:
+        """Add these partitions to the transaction, or only verify them (KIP-890). Returns the refused partitions."""
+        answered: asyncio.Future[Refusals] = self._gateway.loop.create_future()
+        self.enlist_then(transactional_id, producer_id, producer_epoch, partitions, add=add, done=_setter(answered))
+        return await answered
+
+    def enlist_then(
+        self,
+        transactional_id: str,
+        producer_id: int,
+        producer_epoch: int,
+        partitions: Sequence[m.NamedPartition],
+        *,
+        add: bool,
+        done: Callable[[Refusals], None],
+        marked_by: int | None = None,
+    ) -> None:
+        """``enlist`` without a task. ``done`` is called once, never before this returns. See ``Enlist``."""
+        gateway = self._gateway
+        try:
+            self.check(transactional_id)
+        except KafkaError as error:
+            gateway.loop.call_soon(done, dict.fromkeys(partitions, error))
+            return
+        message = m.Enlist(
+            transactional_id=transactional_id,
+            producer_id=producer_id,
+            producer_epoch=producer_epoch,
+            partitions=list(partitions),
+            add=add,
+            transaction_version=EPOCH_PER_TRANSACTION if add else 0,
+            applied=gateway.applied,
+            marked_by=marked_by,
+        )
+        self._enlist(message, done, gateway.loop.time() + ANSWER_S)
+
+    def _enlist(self, message: m.Enlist, done: Callable[[Refusals], None], until: float) -> None:
+        loop = self._gateway.loop
+
+        def on_reply(reply: m.AnyMessage | LaneError) -> None:
+            if isinstance(reply, m.Enlisted):
+                done({one: _not_added(one) for one in reply.missing})
+                return
+            error = as_kafka(reply, COORDINATOR)
+            if error.retriable and until - loop.time() > 2 * AGAIN_S:
+                loop.call_later(AGAIN_S, self._enlist, message, done, until)
+                return
+            if isinstance(error, ProducerFencedError):
+                error = InvalidProducerEpochError(str(error))
+            done(dict.fromkeys(message.partitions, error))
+
+        topic = self._gateway.image.topic(TRANSACTIONS_TOPIC)
+        partition = partition_of(message.transactional_id, len(topic.partitions)) if topic is not None else 0
+        self._call(partition, message, on_reply, max(AGAIN_S, until - loop.time()))
+
+    def _call(self, partition: int, message: m.Message, on_reply: OnReply, timeout_s: float) -> None:
+        image = self._gateway.image
+        topic = image.topic(TRANSACTIONS_TOPIC)
+        if topic is None:
+            self._begin_creating()
+            self._gateway.loop.call_soon(on_reply, LaneClosed(f"{TRANSACTIONS_TOPIC} does not exist yet"))
+        else:
+            self.lanes.call(image, topic.partitions[partition], message, on_reply, timeout_s)
+
+
+def _not_added(partition: m.NamedPartition) -> KafkaError:
+    return InvalidTxnStateError("{}-{} was not added to the transaction".format(*partition))
+
+
+def _setter(future: asyncio.Future[Result]) -> Callable[[Result], None]:
+    """A callback that gives the future its result, unless the waiting task was cancelled."""
+    return lambda result: None if future.done() else future.set_result(result)
