@@ -27,7 +27,7 @@ from logeion.actors.gateway.admin.topics_metadata import _described as described
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.metadata.features import SUPPORTED
 from logeion.actors.metadata.image import MetadataImage, MetadataRecord
-from logeion.actors.node.events import (
+from logeion.actors.node.machine.events import (
     AnyEvent,
     Ask,
     Beat,
@@ -44,7 +44,7 @@ from logeion.actors.node.events import (
     Start,
     Stop,
 )
-from logeion.actors.node.machine import NodeMachine
+from logeion.actors.node.machine.machine import NodeMachine
 from logeion.actors.settings.config import Config, LimitsSection
 
 NODE = 1

@@ -30,10 +30,13 @@ from ..settings import log_levels
 from ..settings.config import advertised, parse_address
 from ..settings.resources import LOGGER
 from ..storage import identity
-from . import cleanliness
+from .chaos.steering import NodeSteering
 from .controller_lane import ControllerLane
-from .detours import Detours
-from .events import (
+from .disk import clean_shutdown
+from .disk.sweeper import Sweeper
+from .http.access import open_guard
+from .http.server import AdminPort
+from .machine.events import (
     AnyEffect,
     AnyEvent,
     Ask,
@@ -58,23 +61,20 @@ from .events import (
     ToGateways,
     Wanted,
 )
-from .figures import cluster_metrics, cluster_row, node_metrics
-from .full_disk import hand_over
-from .http import AdminPort
-from .http_access import open_guard
-from .local import LEADER
-from .machine import NodeMachine
+from .machine.figures import cluster_metrics, cluster_row, node_metrics
+from .machine.full_disk import hand_over
+from .machine.local import LEADER
+from .machine.machine import NodeMachine
+from .machine.workers import HOUSED, StartWorker, ToMachine, ToSupervisor, ToWorker, Workers
+from .machine.workers import KIND as WORKER
+from .monitor.offset_samples import offset_metrics
+from .monitor.rows import actor_rows
 from .monitor.service import Monitor
-from .offset_samples import offset_metrics
 from .pinger import Pinger
 from .port import NodePort
 from .repair.service import Repairs
-from .rows import actor_rows
 from .specs import start_actor, start_worker
-from .steering import NodeSteering
-from .sweeper import Sweeper
-from .workers import HOUSED, StartWorker, ToMachine, ToSupervisor, ToWorker, Workers
-from .workers import KIND as WORKER
+from .voter_lanes import Detours
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -117,7 +117,7 @@ class NodeShell(Shell):
         self._boot_id = files.boot_id()
         # The same for as long as this Supervisor lives: a Node that restarts is not a broker that restarts.
         self._incarnation = f"{self.identity.directory_id}:{self._boot_id}:{self.system.tree()}"
-        self._clean = cleanliness.take(self.data_dir, self.identity.directory_id, files)
+        self._clean = clean_shutdown.take(self.data_dir, self.identity.directory_id, files)
         self._killed = False
         # The log levels that were set at run time, as Node last told its processes; None until they are known.
         self._levels: dict[str, str] | None = None
@@ -191,7 +191,7 @@ class NodeShell(Shell):
         self.monitor.close()
         self._sweeper.close()
         if not self._killed and not self.machine.processes:
-            cleanliness.leave(self.data_dir, self.identity.directory_id, self.system.files)
+            clean_shutdown.leave(self.data_dir, self.identity.directory_id, self.system.files)
 
     def on_supervisor(self, message: m.AnyMessage) -> None:
         """Handle a message of the Supervisor."""

@@ -15,7 +15,7 @@ from ..lanes.metadata_lane import MetadataLane
 from ..lanes.suspicion import Suspicion
 from ..metadata.image import MetadataImage
 from ..runtime.system import System
-from .events import AnyEvent, Beat, BeatAnswered, BeatFailed, DownFailed, GrantFailed, Stale, Suspected
+from .machine.events import AnyEvent, Beat, BeatAnswered, BeatFailed, DownFailed, GrantFailed, Stale, Suspected
 
 log: logging.Logger = logging.getLogger(__name__)
 

@@ -10,7 +10,7 @@ import msgspec
 from .. import messages as m
 from ..lanes.lane import Lane, LaneError
 from ..runtime.system import System
-from .events import AnyEvent, AtWork, Ponged, SendPing
+from .machine.events import AnyEvent, AtWork, Ponged, SendPing
 
 # The machine decides how long a ping may take; after this time the lane gives the ping up.
 PING_S = 10.0

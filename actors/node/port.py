@@ -11,7 +11,7 @@ from ..lanes.stream import Frame
 from ..messages import LEADERS, AnyMessage, FindLeaders, LeadersFound, WantedLeader
 from ..runtime.system import System
 from ..settings.config import ClusterSection
-from .machine import NodeMachine
+from .machine.machine import NodeMachine
 
 
 class NodePort(HostPort):

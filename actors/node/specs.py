@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from ..messages import StartActor
 from ..runtime.shell import ActorSpec
-from .events import Start
-from .workers import KIND as WORKER
-from .workers import StartWorker
+from .machine.events import Start
+from .machine.workers import KIND as WORKER
+from .machine.workers import StartWorker
 
 
 def start_worker(node: ActorSpec, order: StartWorker) -> StartActor:

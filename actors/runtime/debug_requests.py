@@ -1,4 +1,4 @@
-"""What each process does for people who look at its actors or disturb them. Node asks; see ``node/steering.py``."""
+"""What each process does for people who look at its actors or disturb them. Node asks; see ``node/chaos/steering.py``."""
 
 from __future__ import annotations
 

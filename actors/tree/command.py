@@ -28,7 +28,7 @@ from logeion.wire.errors import ConfigError
 from ..lanes.lane import socket_path
 from ..lanes.tls import flaws
 from ..messages.exit_codes import EXIT_FAILED
-from ..node.http_access import console_address, shared_token, with_token
+from ..node.http.access import console_address, shared_token, with_token
 from ..runtime import node_faults, reserve, signals, stdio
 from ..runtime.processes import end_descendants, reap
 from ..runtime.shell import FAILURE, ActorSpec

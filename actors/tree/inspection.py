@@ -16,7 +16,7 @@ from logeion.wire.errors import LogeionError, StorageError
 from ..controller.entries import entries_in, from_file, read_records, unpack_records
 from ..controller.storage import DIRECTORY
 from ..metadata.image import BrokerRegistered, ClusterCreated, MetadataRecord
-from ..node.directories import partitions
+from ..node.disk.directories import partitions
 from ..storage import identity
 from .claim import StartError
 

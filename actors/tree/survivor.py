@@ -21,7 +21,7 @@ from ..controller.recovery import EPOCH_LEAP, ID_LEAP, Copy, Report
 from ..controller.storage import DIRECTORY, VoterStorage
 from ..messages.quorum import Snapshot
 from ..metadata.image import MetadataImage
-from ..node.directories import Found, partitions
+from ..node.disk.directories import Found, partitions
 from ..settings.config import Config
 from ..storage import identity
 from . import generation

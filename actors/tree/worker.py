@@ -1,7 +1,7 @@
 """Worker: a process in which many Partitions, Replicas and Coordinators run, each an actor of its own.
 
 Node asks a worker to start and to end actors, and hears from it which have ended. The worker decides nothing: what runs
-where is Node's business (``node/workers.py``).
+where is Node's business (``node/machine/workers.py``).
 """
 
 from __future__ import annotations

@@ -83,7 +83,7 @@ def announce(nodes: list[dict[str, Any]], took: float, directory: Path, again: s
     """Prints an overview of the cluster. ``again`` is the command that erases its data and starts it anew."""
     from importlib.metadata import version
 
-    from logeion.actors.node.http_access import with_token
+    from logeion.actors.node.http.access import with_token
     from logeion.host import descendants, memory
 
     kafka = [node["listeners"][0] for node in nodes]

@@ -12,7 +12,7 @@ from logeion.actors.controller.entries import pack_records, unpack_records
 from logeion.actors.coordinator.step import Settings, settings_for
 from logeion.actors.gateway.admin.config_rows import client_metrics_rows, group_rows, logger_rows, topic_rows
 from logeion.actors.metadata.image import MetadataImage
-from logeion.actors.node import throttles
+from logeion.actors.node.machine import throttles
 from logeion.actors.settings import log_levels
 from logeion.actors.settings.config import GroupsSection
 from logeion.actors.settings.resources import BROKER, CLIENT_METRICS, GROUP, LOGGER, TABLES, TOPIC

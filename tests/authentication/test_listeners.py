@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from logeion.actors.gateway.port.authentication import REQUESTS_MAX
-from logeion.actors.node.https import HANDSHAKES_MAX
+from logeion.actors.node.http.tls import HANDSHAKES_MAX
 from logeion.certificates import LOOPBACK
 from logeion.wire.apis import (
     APIS,

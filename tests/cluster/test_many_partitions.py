@@ -8,7 +8,7 @@ import pytest
 from confluent_kafka import KafkaError, Message, Producer
 from confluent_kafka.admin import AdminClient
 
-from logeion.actors.node import cleanliness
+from logeion.actors.node.disk import clean_shutdown
 from logeion.actors.tree.worker import MANY
 from logeion.log.names import CLEAN_SHUTDOWN
 from tests.cluster.broker import running_broker, until
@@ -42,7 +42,7 @@ def test_many_partitions_stop_cleanly_keep_their_records_and_are_deleted(
         assert [write_to_each(broker.bootstrap) for _ in range(2)] == [{0}, {1}]
         assert broker.stop() == 0
         data = broker.data
-        assert (data / cleanliness.NAME).exists()
+        assert (data / clean_shutdown.NAME).exists()
         assert [path.parent.name for path in data.glob(f"many-*/{CLEAN_SHUTDOWN}")] == ["many-0"], "only the large log"
         broker.start()
         assert write_to_each(broker.bootstrap) == {2}

@@ -15,8 +15,9 @@ from starlette.responses import Response, StreamingResponse
 from starlette.routing import Route
 
 from logeion.actors.lanes.tls import http_context
-from logeion.actors.node import http_connections, http_routes
-from logeion.actors.node.http import AdminPort
+from logeion.actors.node.http import connections
+from logeion.actors.node.http import routes as http_routes
+from logeion.actors.node.http.server import AdminPort
 from logeion.actors.settings.config import Config, HttpSection
 from tests.actors.lanes.exchange_world import until
 from tests.authentication.secured import Secrets
@@ -56,7 +57,7 @@ async def admin_port(folder: Path, tls: bool, **limits: float) -> AsyncIterator[
     with pytest.MonkeyPatch.context() as patch, contextlib.closing(port):
         patch.setattr(http_routes, "application", lambda *_: app)
         for name, value in limits.items():
-            patch.setattr(http_connections, name, value)
+            patch.setattr(connections, name, value)
         await port.serve(SimpleNamespace(config=config), None)
         state = port._server.server_state
         with contextlib.ExitStack() as stack:

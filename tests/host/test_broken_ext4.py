@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from logeion.actors.node import cleanliness
+from logeion.actors.node.disk import clean_shutdown
 from logeion.actors.storage.shared_syncs import SharedSyncs
 from logeion.actors.storage.syncer import LogSyncer
 from logeion.log.files import Files
@@ -144,13 +144,13 @@ def test_every_log_hears_of_the_failure(disk: Ext4, fault: str, together: bool) 
 
 @pytest.mark.parametrize(("disk", "fault"), [("continue", ""), *FAULTS], indirect=["disk"])
 def test_a_stop_is_clean_only_without_a_failure(disk: Ext4, fault: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(cleanliness, "FEW", 0)
+    monkeypatch.setattr(clean_shutdown, "FEW", 0)
     open_log(disk, disk.root / "orders-0").close()
     (disk.root / "orders-0" / CLEAN_SHUTDOWN).unlink()
     disk.fault = fault
-    cleanliness.leave(disk.root, "id", disk)
+    clean_shutdown.leave(disk.root, "id", disk)
     assert disk.whole_syncs == 1
-    assert (disk.root / cleanliness.NAME).exists() == (not fault)
+    assert (disk.root / clean_shutdown.NAME).exists() == (not fault)
 
 
 @pytest.mark.parametrize("disk", ["remount-ro"], indirect=True)

@@ -30,7 +30,7 @@ from unittest import mock
 import msgspec
 
 from logeion.actors.coordinator import index_service
-from logeion.actors.node import local, removal
+from logeion.actors.node.machine import local, removal
 from logeion.log import journal, journal_links
 from tests.sim import unclean
 from tests.sim.cluster_judge import Key, Truth

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING, Any
 
 from logeion.actors import messages as m
 from logeion.actors.node.actor import NodeShell
-from logeion.actors.node.events import AnyEvent, Bound, Greeted
-from logeion.actors.node.machine import NodeMachine
+from logeion.actors.node.machine.events import AnyEvent, Bound, Greeted
+from logeion.actors.node.machine.machine import NodeMachine
 from tests.sim.shells import ShellProcess, spec_of
 from tests.sim.system import SimSystem
 

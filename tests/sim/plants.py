@@ -29,8 +29,8 @@ from logeion.actors.gateway.records.tails import Tail
 from logeion.actors.lanes.lane import LaneClosed
 from logeion.actors.lanes.metadata_lane import MetadataLane
 from logeion.actors.metadata.image import MetadataImage, PartitionChanged
-from logeion.actors.node.local import LEADER
-from logeion.actors.node.starts import Starts
+from logeion.actors.node.machine.local import LEADER
+from logeion.actors.node.machine.starts import Starts
 from logeion.actors.partition.effects import Answer, Effect, Mail, Written
 from logeion.actors.partition.isr import Isr
 from logeion.actors.partition.machine import ACKS_ALL, ACKS_LEADER, Machine

@@ -8,7 +8,7 @@ import pytest
 
 from logeion.actors import messages as m
 from logeion.actors.metadata.image import LOSS, ConfigChanged
-from logeion.actors.node.slices import Dirty
+from logeion.actors.node.machine.slices import Dirty
 from logeion.actors.partition.replication import Replication
 from logeion.log import names
 from logeion.wire.batch import iter_headers

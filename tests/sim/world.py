@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from logeion.actors import messages as m
-from logeion.actors.node.companions import KIND as COMPANION
+from logeion.actors.node.machine.companions import KIND as COMPANION
 from logeion.actors.rules.offsets_topic import OFFSETS_TOPIC
 from logeion.actors.runtime.shell import ActorSpec
 from logeion.log.checkpoints import decode_topic_id

@@ -16,7 +16,7 @@ from logeion.console.view import ClusterRow, PartitionRow
 
 from ... import messages as m
 from ...metadata.image import Key, PartitionChanged, Topic
-from ..figures import cluster_row
+from ..machine.figures import cluster_row
 from .queries import Limit, Listing, Named, Number, Query, Text, topic_named
 from .service import Monitor
 

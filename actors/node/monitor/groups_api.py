@@ -16,7 +16,7 @@ from ...lanes.lane import LaneError
 from ...metadata.image import Key, MetadataImage
 from ...rules.consumer_protocol import read_assignment
 from ...rules.offsets_topic import OFFSETS_TOPIC, index_socket, partition_of
-from ..offset_samples import lag
+from .offset_samples import lag
 from .queries import Listing, Named
 from .service import Monitor
 

@@ -19,8 +19,8 @@ from logeion.console.view import Metric, Sample
 from ... import messages as m
 from ...runtime.usage import usage
 from ...settings.config import Config
-from ..inspector import Inspector
 from .chronicle import GAPS, Chronicle
+from .inspector import Inspector
 from .service import Monitor
 
 # The kernel needs milliseconds to tell the memory of a process.

@@ -21,10 +21,10 @@ from ... import messages as m
 from ...lanes.lane import Lane, LaneError, LaneListener, socket_path
 from ...lanes.stream import Frame
 from ...runtime.shell import Shell
-from ..machine import NodeMachine
-from ..offsets import OffsetsGathering
+from ..machine.machine import NodeMachine
 from .chronicle import Chronicle
 from .event_log import EventLog
+from .offsets import OffsetsGathering
 from .peers import Peers
 
 LEADER_S = 2.0

@@ -14,7 +14,7 @@ from logeion.log.survey import Survey
 
 from ...metadata.image import Key
 from ...runtime.system import System
-from ..machine import NodeMachine
+from ..machine.machine import NodeMachine
 
 T = TypeVar("T")
 

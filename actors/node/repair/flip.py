@@ -12,7 +12,7 @@ from logeion.wire.errors import StorageError
 
 from ... import messages as m
 from ...lanes.lane import LaneError
-from ..targets import partition_of
+from ..chaos.targets import partition_of
 from .copies import Copy
 
 if TYPE_CHECKING:

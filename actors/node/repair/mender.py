@@ -15,7 +15,7 @@ from ... import messages as m
 from ...lanes.lane import LaneError
 from ...metadata.features import SETTINGS, supports
 from ...runtime.shell import TRANSIENT
-from ..events import Mend, Mended
+from ..machine.events import Mend, Mended
 from ..monitor.peers import Peers
 from .copies import Copies, Copy
 from .scrubber import has_topic_id

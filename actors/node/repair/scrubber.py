@@ -12,7 +12,7 @@ from logeion.wire.errors import StorageError
 
 from ...metadata.image import Key
 from ...settings.config import ScrubSection
-from ..events import Damaged
+from ..machine.events import Damaged
 from .copies import Copies, Copy
 
 log: logging.Logger = logging.getLogger(__name__)

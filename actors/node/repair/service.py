@@ -19,7 +19,7 @@ from ...lanes.lane import Lane
 from ...lanes.stream import Frame
 from ...metadata.image import Key
 from ...runtime.shell import Shell
-from ..events import AnyEvent, Mend, Mended
+from ..machine.events import AnyEvent, Mend, Mended
 from ..monitor.service import Monitor
 from .copies import Copies, Copy
 from .mender import ASK_S, Mender

@@ -19,7 +19,7 @@ from logeion.actors.controller.machine import ControllerMachine, Request, Settin
 from logeion.actors.controller.topics import Defaults
 from logeion.actors.metadata.features import SUPPORTED
 from logeion.actors.metadata.image import MetadataImage, MetadataRecord
-from logeion.actors.node.events import (
+from logeion.actors.node.machine.events import (
     AnyEffect,
     AnyEvent,
     Ask,
@@ -44,7 +44,7 @@ from logeion.actors.node.events import (
     Tell,
     ToGateways,
 )
-from logeion.actors.node.machine import NodeMachine
+from logeion.actors.node.machine.machine import NodeMachine
 
 GATEWAY = m.Hello(actor="gateway/1", kind="gateway", node=1, pid=9)
 

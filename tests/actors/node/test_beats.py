@@ -6,9 +6,9 @@ import pytest
 
 from logeion.actors import messages as m
 from logeion.actors.metadata.features import SUPPORTED
-from logeion.actors.node.beats import AGAIN_S, DETOUR_S, PATIENCE_S, Beats
-from logeion.actors.node.events import AnyEffect, Beat, DrainAsked, Drained, Elapsed, SendPing, Stop, Suspected
-from logeion.actors.node.pings import LATE_S, ROUTINE_S, SUSPECT_S
+from logeion.actors.node.machine.events import AnyEffect, Beat, DrainAsked, Drained, Elapsed, SendPing, Stop, Suspected
+from logeion.actors.node.machine.heartbeats import AGAIN_S, DETOUR_S, PATIENCE_S, Beats
+from logeion.actors.node.machine.pings import LATE_S, ROUTINE_S, SUSPECT_S
 
 from .host_world import GATEWAY, Host
 

@@ -9,7 +9,7 @@ from hypothesis import settings
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
 from logeion.actors import messages as m
-from logeion.actors.node.events import Stop, Wanted
+from logeion.actors.node.machine.events import Stop, Wanted
 from logeion.actors.rules.offsets_topic import OFFSETS_TOPIC, coordinator_socket, partition_of
 
 from .host_world import GATEWAY, Host

@@ -13,7 +13,7 @@ from logeion.actors.lanes import suspicion
 from logeion.actors.lanes.lane import Lane, LaneListener, introduce, socket_path
 from logeion.actors.metadata.image import MetadataImage
 from logeion.actors.node.controller_lane import ControllerLane
-from logeion.actors.node.events import AnyEvent, Beat, Suspected
+from logeion.actors.node.machine.events import AnyEvent, Beat, Suspected
 from logeion.actors.runtime.system import System
 from tests import waiting_clock
 

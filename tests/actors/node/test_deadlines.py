@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from logeion.actors.node.deadlines import Deadlines
-from logeion.actors.node.events import AnyEffect, SendPing
-from logeion.actors.node.pings import ROUND_S, Pings
+from logeion.actors.node.machine.deadlines import Deadlines
+from logeion.actors.node.machine.events import AnyEffect, SendPing
+from logeion.actors.node.machine.pings import ROUND_S, Pings
 from tests.operations import operations
 
 

@@ -10,7 +10,7 @@ from hypothesis import Phase, settings
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
 from logeion.actors import messages as m
-from logeion.actors.node.events import AnyEffect, Start
+from logeion.actors.node.machine.events import AnyEffect, Start
 
 from .host_world import Host
 

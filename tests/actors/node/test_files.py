@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from logeion.actors.node import cleanliness, directories
+from logeion.actors.node.disk import clean_shutdown, directories
 from logeion.actors.storage import identity
 from logeion.errors import ConfigError, StorageError
 from logeion.log import names
@@ -106,12 +106,12 @@ def test_a_failed_directory_is_kept_under_another_name_and_the_next_replaces_it(
 
 
 def test_a_clean_stop_is_told_once_and_only_of_this_directory(tmp_path: Path) -> None:
-    assert not cleanliness.take(tmp_path, "d1")
-    cleanliness.leave(tmp_path, "d1")
-    assert cleanliness.take(tmp_path, "d1")
-    assert not cleanliness.take(tmp_path, "d1"), "a crash after this start is no clean stop"
-    cleanliness.leave(tmp_path, "d2")
-    assert not cleanliness.take(tmp_path, "d1"), "that was another's"
+    assert not clean_shutdown.take(tmp_path, "d1")
+    clean_shutdown.leave(tmp_path, "d1")
+    assert clean_shutdown.take(tmp_path, "d1")
+    assert not clean_shutdown.take(tmp_path, "d1"), "a crash after this start is no clean stop"
+    clean_shutdown.leave(tmp_path, "d2")
+    assert not clean_shutdown.take(tmp_path, "d1"), "that was another's"
 
 
 class Counting(Files):
@@ -131,10 +131,10 @@ def test_a_clean_stop_syncs_the_logs_that_nobody_has_closed_and_nothing_else(tmp
     (closed / names.CLEAN_SHUTDOWN).touch()
     (tmp_path / "of somebody else").write_bytes(b"x")
     files = Counting()
-    cleanliness.leave(tmp_path, "d1", files)
+    clean_shutdown.leave(tmp_path, "d1", files)
     wanted = {str(path) for path in crashed.iterdir()} | {str(tmp_path / "clean-shutdown.tmp")}
     assert sorted(files.synced) == sorted(wanted)
-    assert cleanliness.take(tmp_path, "d1")
+    assert clean_shutdown.take(tmp_path, "d1")
 
 
 class Broken(Files):
@@ -144,8 +144,8 @@ class Broken(Files):
 
 def test_a_stop_is_not_clean_if_something_could_not_be_synced(tmp_path: Path) -> None:
     partition(tmp_path, "crashed-0", ONE)
-    cleanliness.leave(tmp_path, "d1", Broken())
-    assert not cleanliness.take(tmp_path, "d1")
+    clean_shutdown.leave(tmp_path, "d1", Broken())
+    assert not clean_shutdown.take(tmp_path, "d1")
 
 
 class AllAtOnce(Counting):
@@ -163,11 +163,11 @@ class AllAtOnce(Counting):
 
 
 def test_many_logs_share_the_last_sync_and_each_file_still_tells_its_error(tmp_path: Path) -> None:
-    logs = [partition(tmp_path, f"resting-{number}", ONE) for number in range(cleanliness.FEW + 1)]
+    logs = [partition(tmp_path, f"resting-{number}", ONE) for number in range(clean_shutdown.FEW + 1)]
     files = AllAtOnce()
-    cleanliness.leave(tmp_path, "d1", files)
+    clean_shutdown.leave(tmp_path, "d1", files)
     assert files.synced == ["all", str(tmp_path / "clean-shutdown.tmp")]
-    assert cleanliness.take(tmp_path, "d1")
+    assert clean_shutdown.take(tmp_path, "d1")
     (logs[7] / "unwritten").write_bytes(b"records")
-    cleanliness.leave(tmp_path, "d1", files)
-    assert not cleanliness.take(tmp_path, "d1")
+    clean_shutdown.leave(tmp_path, "d1", files)
+    assert not clean_shutdown.take(tmp_path, "d1")

@@ -7,9 +7,9 @@ from collections.abc import Callable
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.node import downs, grants
-from logeion.actors.node.adoption import FORK_S
-from logeion.actors.node.events import AnyEvent, Elapsed, List, Suspected
+from logeion.actors.node.machine import down_reports, grants
+from logeion.actors.node.machine.adoption import FORK_S
+from logeion.actors.node.machine.events import AnyEvent, Elapsed, List, Suspected
 from tests.operations import operations
 
 from .host_world import Host
@@ -80,8 +80,8 @@ def test_the_epochs_of_many_leaders_are_one_request(monkeypatch: pytest.MonkeyPa
 
 
 def test_replicas_that_are_down_are_told_in_requests_of_limited_size(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(downs, "TOGETHER_MAX", 2)
-    told = downs.Downs()
+    monkeypatch.setattr(down_reports, "TOGETHER_MAX", 2)
+    told = down_reports.Downs()
     for partition in range(5):
         told.wish(("t", partition), lost=False)
     sizes = []

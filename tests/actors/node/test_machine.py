@@ -9,8 +9,8 @@ import pytest
 
 from logeion.actors import messages as m
 from logeion.actors.metadata.image import ClusterCreated
-from logeion.actors.node.events import Greeted, Parted, Reported, Start, Stop, Tell
-from logeion.actors.node.local import BACKOFF_MAX_S, FAILED_STARTS_MAX, OFFLINE_RETRY_S
+from logeion.actors.node.machine.events import Greeted, Parted, Reported, Start, Stop, Tell
+from logeion.actors.node.machine.local import BACKOFF_MAX_S, FAILED_STARTS_MAX, OFFLINE_RETRY_S
 
 from .host_world import GATEWAY, Host
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from unittest import mock
 
 from logeion.actors import messages as m
-from logeion.actors.node.adoption import KILLED_S, QUEUED_MAX, Processes
-from logeion.actors.node.local import Process
+from logeion.actors.node.machine.adoption import KILLED_S, QUEUED_MAX, Processes
+from logeion.actors.node.machine.local import Process
 
 
 def killed(count: int) -> tuple[Processes, mock.Mock]:

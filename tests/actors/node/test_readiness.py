@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from logeion.actors.metadata.image import BrokerChanged, BrokerRegistered, MetadataImage, PartitionChanged, TopicCreated
-from logeion.actors.node.readiness import COMPARISONS_S, Readiness
+from logeion.actors.node.machine.readiness import COMPARISONS_S, Readiness
 
 COMPARED = PartitionChanged(
     topic_id="t", partition=0, replicas=[1, 2, 3], isr=[], leader=-1, leader_epoch=1, partition_epoch=1,

@@ -6,9 +6,9 @@ import pytest
 
 from logeion.actors import messages as m
 from logeion.actors.metadata.image import TopicDeleted
-from logeion.actors.node.adoption import KILLED_S, START_S
-from logeion.actors.node.events import Parted, Stale, Stop, Stray
-from logeion.actors.node.local import OFFLINE_RETRY_S
+from logeion.actors.node.machine.adoption import KILLED_S, START_S
+from logeion.actors.node.machine.events import Parted, Stale, Stop, Stray
+from logeion.actors.node.machine.local import OFFLINE_RETRY_S
 
 from .host_world import Host
 

@@ -10,7 +10,7 @@ from logeion.actors.metadata.image import (
     PartitionChanged,
     TopicDeleted,
 )
-from logeion.actors.node.throttles import NOBODY, Shares, shares, throttle_of
+from logeion.actors.node.machine.throttles import NOBODY, Shares, shares, throttle_of
 from tests.actors.gateway.gateway_world import ORDERS, RECORDS
 
 Setting = tuple[str, str, str, str]

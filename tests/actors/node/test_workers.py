@@ -10,9 +10,9 @@ import pytest
 
 from logeion.actors import messages as m
 from logeion.actors.messages.exit_codes import EXIT_MOVED
-from logeion.actors.node.balance import FRESH_S
-from logeion.actors.node.events import Greeted, List, Parted, Reported, Start, Stop
-from logeion.actors.node.workers import EMPTY_S, StartWorker, ToMachine, ToSupervisor, ToWorker, Workers
+from logeion.actors.node.machine.balance import FRESH_S
+from logeion.actors.node.machine.events import Greeted, List, Parted, Reported, Start, Stop
+from logeion.actors.node.machine.workers import EMPTY_S, StartWorker, ToMachine, ToSupervisor, ToWorker, Workers
 
 MACHINE = m.ActorExited | m.ActorStarted | m.ActorsListed
 

@@ -1,0 +1,237 @@
+"""This host's part of a fault or of an operator's act. Every fault ends by itself, at the latest after its time."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import signal
+from collections import deque
+from typing import TYPE_CHECKING, cast
+
+from msgspec.structs import replace
+
+from logeion.console.routes import HttpError
+from logeion.console.steering import HINDERING, HOST_VERBS, Fault, Target
+
+from ... import messages as m
+from ...lanes.lane import LaneError
+from ...runtime import node_faults, signals
+from ...runtime.debug_requests import crash
+from ..monitor.inspector import Inspector
+from ..repair.flip import flip
+from .targets import last_copy
+
+if TYPE_CHECKING:
+    from ..actor import NodeShell
+
+log: logging.Logger = logging.getLogger(__name__)
+
+SIGNALS = {"kill": signal.SIGKILL, "restart": signal.SIGTERM, "pause": signal.SIGSTOP, "resume": signal.SIGCONT}
+ACTIVE_MAX, HISTORY_MAX = 100, 100
+DISTURB_S = 10.0
+# A node that is not fenced this long after its outage began may have been started by hand.
+FENCED_WITHIN_S = 3.0
+# A fault that strikes Node itself waits this long, so that Node can answer first.
+ANSWER_FIRST_S = 0.02
+AGAIN_S = 1.0
+# A file in the run directory with the pids of the paused processes. The next Node resumes them.
+PAUSED = "paused"
+ALLOW = "set chaos.enabled = true on all nodes, and start them again; `logeion up` allows faults"
+
+
+class Injector:
+    """Knows the faults of the whole cluster, and carries out those of this host."""
+
+    def __init__(self, shell: NodeShell, inspector: Inspector) -> None:
+        self._shell = shell
+        self._node = shell.spec.node
+        self._inspector = inspector
+        self.active: dict[str, Fault] = {}
+        self.history: deque[Fault] = deque(maxlen=HISTORY_MAX)
+        self._timers: dict[str, asyncio.TimerHandle] = {}
+        self._keys: dict[str, bytes] = {}
+        self._hindrances: list[Fault] = []
+        self._paused = shell.spec.run_dir / PAUSED
+        if shell.attendant is not None:
+            with contextlib.suppress(OSError, ValueError):
+                signals.send(map(int, self._paused.read_text().split()), signal.SIGCONT)
+                self._paused.unlink()
+
+    def check(self, *, chaos: bool, lasts: bool) -> None:
+        """Raises ``HttpError`` if this node does not take such a fault."""
+        if chaos and not self._shell.config.chaos.enabled:
+            raise HttpError(403, f"node {self._node} does not allow faults", ALLOW)
+        if lasts and len(self.active) >= ACTIVE_MAX:
+            raise HttpError(400, f"{ACTIVE_MAX} faults are in force", "`logeion chaos heal` ends them")
+
+    def spare_last_copy(self, fault: Fault) -> None:
+        """Raises ``HttpError`` if the fault could destroy records that no other replica has."""
+        if name := last_copy(self._shell.machine.image, fault, self.active.values()):
+            hint = "the partition needs a replica in sync on another node: see `logeion cluster health`"
+            raise HttpError(400, f"{fault.verb} could destroy the last copy of {name}", hint)
+
+    def metadata_changed(self) -> None:
+        """End the faults that have come to threaten a last copy."""
+        for fault in list(self.active.values()):
+            if name := last_copy(self._shell.machine.image, fault, self.active.values()):
+                log.warning("%s ends early: it could destroy the last copy of %s", fault.verb, name)
+                self._end(fault.id)
+
+    def outage(self, node: int) -> Fault | None:
+        """The fault for which this whole node is dead or paused."""
+        whole = (one for one in self.active.values() if one.verb not in HINDERING and Target(node) in one.targets)
+        if node in self._shell.machine.image.fenced:
+            return next(whole, None)
+        recently = self._shell.loop.time() - FENCED_WITHIN_S
+        return next((one for one in whole if self._timers[one.id].when() - one.seconds > recently), None)
+
+    def excuses(self, actor: str) -> bool:
+        """Whether an operator has paused this actor or its worker. Such an actor is not taken for hung."""
+        worker = self._shell.workers.place_of(actor)
+        names = (actor, worker.actor if worker is not None else actor)
+        return any(one.actor in names for fault in self.active.values() if not fault.chaos for one in self._here(fault))
+
+    def greeted(self, process: str) -> None:
+        """A process has connected."""
+        if self._hindrances:
+            self._inspector.tell(process, m.Hinder(faults=self._hindrances))
+
+    def exited(self, actor: str) -> None:
+        """An actor has ended, and so has its pause."""
+        self._forget_pauses(Target(self._node, actor))
+
+    async def inflict(self, fault: Fault, key: bytes) -> None:
+        """Do this host's part. Raises ``HttpError``."""
+        self.check(chaos=fault.chaos, lasts=bool(fault.seconds))
+        if self._here(fault):
+            self.spare_last_copy(fault)
+        if fault.verb == "heal":
+            await self._end_outages()
+            self.heal()
+        for target in fault.targets if fault.verb not in (*HINDERING, "disconnect") else ():
+            self._forget_pauses(target)
+        if fault.seconds:
+            self.active[fault.id], self._keys[fault.id] = fault, key
+            self._timers[fault.id] = self._shell.loop.call_later(fault.seconds, self._end, fault.id)
+        if self._here(fault):
+            log.warning("on purpose: %s", fault.text)
+        try:
+            for target in self._here(fault) if fault.verb not in HINDERING else ():
+                await (self._strike_actor(fault, target.actor) if target.actor else self._strike_node(fault, key))
+        except (LaneError, OSError) as error:
+            self._end(fault.id)
+            raise HttpError(503, f"cannot {fault.text}: {error}", "try again once the target runs") from error
+        self.history.append(fault)
+        self._hinder()
+        if fault.verb in HOST_VERBS and self._here(fault):
+            # The caller's next request must meet the fault.
+            await self._inspector.ask_all(m.Hinder(faults=self._hindrances))
+
+    async def disturb(self, message: m.Disturb) -> None:
+        """Pass the message on to the actor's process. Raises ``LaneError``."""
+        worker = self._shell.workers.place_of(message.actor)
+        await self._inspector.ask(message.actor if worker is None else worker.actor, message, DISTURB_S)
+
+    def _here(self, fault: Fault) -> list[Target]:
+        return [one for one in fault.targets if one.node == self._node]
+
+    async def _strike_node(self, fault: Fault, key: bytes) -> None:
+        if fault.verb == "disconnect":
+            await self._inspector.ask_all(m.Disturb(actor="", how="disconnect"))
+            return
+        try:
+            command = node_faults.reach_command(self._shell.spec.run_dir)
+        except OSError as error:
+            raise LaneError("the node is still starting, or is stopping") from error
+        outage = node_faults.Outage(paused=fault.verb == "pause", seconds=fault.seconds, key=key)
+        self._shell.loop.call_later(ANSWER_FIRST_S, node_faults.order, command, outage)
+        # This Node runs again only after the outage, however soon that ends.
+        self._drop(fault, Target(self._node))
+
+    async def _strike_actor(self, fault: Fault, actor: str) -> None:
+        shell, verb, pid = self._shell, fault.verb, self._inspector.pid(actor)
+        worker = shell.workers.place_of(actor)
+        if worker is None and not pid:
+            raise LaneError(f"{actor} does not run now")
+        if verb == "kill":
+            self._inspector.errors.note(actor, "killed on purpose", shell.system.now_ms())
+        if verb == "flip":
+            await flip(shell, actor)
+        elif verb == "crash" and actor == shell.spec.actor:
+            shell.loop.call_later(ANSWER_FIRST_S, crash)
+        elif worker is not None or verb not in SIGNALS:
+            await self.disturb(m.Disturb(actor=actor, how=cast(m.How, verb)))
+        elif actor in (shell.spec.actor, f"supervisor/{self._node}"):
+            shell.loop.call_later(ANSWER_FIRST_S, signals.send, [pid], SIGNALS[verb])
+        else:
+            if verb == "pause":
+                self._note_stopped(self._inspector.stopped | {pid})
+            signals.send([pid], SIGNALS[verb])
+
+    def _note_stopped(self, pids: set[int]) -> None:
+        self._inspector.stopped = pids
+        with contextlib.suppress(OSError):
+            self._paused.write_text(" ".join(map(str, pids)))
+
+    # The end of a fault
+
+    def heal(self) -> None:
+        """End all faults."""
+        for name in list(self.active):
+            self._end(name)
+
+    async def _end_outages(self) -> None:
+        """Every Node that knows of an outage ends it, so one lost datagram does no harm."""
+        away = [
+            (broker.cluster_host, broker.cluster_port, self._keys[fault.id])
+            for fault in self.active.values()
+            for node, broker in self._shell.machine.image.brokers.items()
+            if fault.verb not in HINDERING and Target(node) in fault.targets
+        ]
+        for place in away:
+            await asyncio.to_thread(node_faults.end, *place)
+            # An outage that was ordered just now may not have begun.
+            self._shell.loop.call_later(AGAIN_S, self._shell.loop.run_in_executor, None, node_faults.end, *place)
+
+    def _forget_pauses(self, target: Target) -> None:
+        for fault in [one for one in self.active.values() if one.verb == "pause"]:
+            self._drop(fault, target)
+
+    def _drop(self, fault: Fault, target: Target) -> None:
+        """End the fault for one of its targets."""
+        others = [one for one in fault.targets if one.name != target.name]
+        if not others:
+            self._end(fault.id)
+        elif fault.id in self.active and len(others) < len(fault.targets):
+            self.active[fault.id] = replace(fault, targets=others)
+            self._resume(target)
+
+    def _end(self, name: str) -> None:
+        fault = self.active.pop(name, None)
+        if fault is not None:
+            self._timers.pop(name).cancel()
+            del self._keys[name]
+            for target in fault.targets if fault.verb == "pause" else ():
+                self._resume(target)
+            self._hinder()
+            if fault.verb in HOST_VERBS and self._here(fault):
+                self._shell.machine.directories.try_again(self._shell.loop.time())
+
+    def _resume(self, target: Target) -> None:
+        if target.node != self._node:
+            return
+        inspector, worker = self._inspector, self._shell.workers.place_of(target.actor)
+        if worker is not None:
+            inspector.tell(worker.actor, m.Disturb(actor=target.actor, how="resume"))
+            return
+        others = {inspector.pid(one) for one in inspector.processes() if one != target.actor}
+        signals.send(inspector.stopped & {inspector.pid(target.actor)}, signal.SIGCONT)
+        self._note_stopped(inspector.stopped & others)
+
+    def _hinder(self) -> None:
+        faults = [one for one in self.active.values() if one.verb in HINDERING]
+        if faults != self._hindrances:
+            self._hindrances = faults
+            for process in self._inspector.processes():
+                self._inspector.tell(process, m.Hinder(faults=faults))

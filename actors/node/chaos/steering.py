@@ -1,0 +1,240 @@
+"""Node answers people for the whole cluster: it asks the Nodes of other hosts over their cluster ports."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Mapping
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from logeion.console.routes import HttpError
+from logeion.console.steering import (
+    HINDERING,
+    ActorDetail,
+    Chaos,
+    Fault,
+    Lines,
+    NodeOrder,
+    NodeTree,
+    Order,
+    Target,
+    Tree,
+)
+from logeion.wire.errors import InvalidRequestError
+
+from ... import messages as m
+from ...lanes.kept_lane import raise_errors
+from ...lanes.lane import Lane, LaneError, RefusedError
+from ...lanes.stream import Frame
+from ...runtime import node_faults
+from ..monitor.inspector import Inspector
+from . import targets
+from .injector import ANSWER_FIRST_S, Injector
+
+if TYPE_CHECKING:
+    from ..actor import NodeShell
+
+# How long another Node may take: for a question, for a question while it is fenced, and for a fault.
+ASK_S, FENCED_S, INFLICT_S = 2.0, 0.8, 5.0
+# How many actors with a similar id are looked at, for a hint.
+SIMILAR = 20
+
+
+class NodeSteering:
+    """The console's ``Steering``. ``lanes`` are Node's lanes, by the ids of their actors."""
+
+    def __init__(self, shell: NodeShell, lanes: Mapping[str, Lane]) -> None:
+        self._shell = shell
+        self._node = shell.spec.node
+        self.inspector: Inspector = Inspector(shell, lanes)
+        self.injector: Injector = Injector(shell, self.inspector)
+        self._peers: dict[int, Lane] = {}
+        self._answering: set[asyncio.Task[None]] = set()
+
+    def note(self, message: m.Message) -> None:
+        """Hear what the Supervisor or a worker reports, before the node's machine does."""
+        if isinstance(message, m.ActorExited):
+            self.inspector.exited(message)
+            self.injector.exited(message.actor)
+
+    # Looking
+
+    async def actors_here(self) -> list[ActorDetail]:
+        return await self.inspector.actors()
+
+    async def tree(self, match: str, limit: int) -> Tree:
+        nodes = await self._trees(self._nodes(), m.DescribeActors(match=match, limit=limit))
+        return Tree(chaos=self._shell.config.chaos.enabled, nodes=nodes, faults=list(self.injector.active.values()))
+
+    def chaos(self) -> Chaos:
+        injector, enabled = self.injector, self._shell.config.chaos.enabled
+        return Chaos(enabled=enabled, active=list(injector.active.values()), history=list(injector.history))
+
+    async def show(self, target: str) -> ActorDetail:
+        found = await self._find_actor(target)
+        tree = await self._tree_of(found.node, m.DescribeActors(match=found.actor, limit=1))
+        for row in tree.actors:
+            if row.id == found.actor:
+                return row
+        raise HttpError(404, tree.error or f"{found} has just ended", targets.LISTS)
+
+    async def lines(self, target: str, after_us: int, *, trace: bool) -> Lines:
+        found = await self._find_actor(target)
+        if found.actor.startswith("supervisor/"):
+            raise HttpError(400, "a supervisor keeps no log and no trace", "read the node's standard error")
+        answer = await self._ask(found.node, m.ReadLines(actor=found.actor, after_us=after_us, trace=trace))
+        assert isinstance(answer, m.LinesRead)
+        return Lines(found, answer.lines)
+
+    def _nodes(self) -> list[int]:
+        return sorted({self._node, *self._shell.machine.image.brokers})
+
+    async def _trees(self, nodes: list[int], asked: m.DescribeActors) -> list[NodeTree]:
+        return await asyncio.gather(*(self._tree_of(node, asked) for node in nodes))
+
+    async def _tree_of(self, node: int, asked: m.DescribeActors) -> NodeTree:
+        if (outage := self.injector.outage(node)) is not None:
+            return NodeTree(node=node, state="paused" if outage.verb == "pause" else "down", error="on purpose")
+        try:
+            answer = await self._ask(node, asked)
+        except HttpError as error:
+            return NodeTree(node=node, state="down" if self._is_fenced(node) else "unreachable", error=str(error))
+        assert isinstance(answer, m.ActorsDescribed)
+        return replace(answer.tree, state="fenced") if self._is_fenced(node) else answer.tree
+
+    def _is_fenced(self, node: int) -> bool:
+        return node in self._shell.machine.image.fenced
+
+    async def _find(self, name: str) -> Target:
+        nodes = self._nodes()
+        node = int(name) if targets.is_node(name) else targets.node_in(name)
+        if node is not None and node not in nodes:
+            raise HttpError(404, f"there is no node {node}", f"the nodes are {', '.join(map(str, nodes))}")
+        if targets.is_node(name):
+            return Target(int(name))
+        asked = m.DescribeActors(match=targets.searched(name), limit=SIMILAR, figures=False)
+        trees = await self._trees(nodes if node is None else [node], asked)
+        return targets.find(name, trees, self._shell.machine.quorum_leader)
+
+    async def _find_actor(self, name: str) -> Target:
+        found = await self._find(name)
+        if not found.actor:
+            raise HttpError(400, f"{name} is a whole node, not an actor", f"its agent is node/{found.node}")
+        return found
+
+    # Acting
+
+    async def act(self, order: Order, *, chaos: bool) -> Fault:
+        self.injector.check(chaos=chaos, lasts=False)
+        found = list(dict.fromkeys([await self._find(name) for name in order.targets]))
+        system, nodes = self._shell.system, self._nodes()
+        fault = targets.fault_of(order, found, len(nodes), chaos=chaos, name=system.new_id(), now_ms=system.true_ms())
+        self.injector.spare_last_copy(fault)
+        if order.dry_run:
+            return fault
+        struck = {one.node for one in found}
+        if away := [node for node in struck if self.injector.outage(node) is not None]:
+            raise HttpError(503, f"node {away[0]} is out on purpose already", "`logeion chaos heal` brings it back")
+        await self._spread(fault, struck)
+        return fault
+
+    async def _spread(self, fault: Fault, struck: set[int]) -> None:
+        """The struck nodes come first, for they may refuse. This node is last if the fault may end this Node."""
+        message = m.Inflict(fault=fault, key=self._shell.system.chance.randbytes(16))
+        ends_me = any(
+            one.node == self._node and one.actor.partition("/")[0] in ("", "node", "supervisor")
+            for one in fault.targets
+        )
+        last = {self._node} if ends_me and fault.verb not in HINDERING else set()
+
+        async def inform(node: int) -> None:
+            outage = self.injector.outage(node)
+            if outage is None or (outage.verb, fault.verb) == ("pause", "heal"):
+                with contextlib.suppress(HttpError):
+                    await self._ask(node, message)
+
+        await asyncio.gather(*(self._ask(node, message, INFLICT_S) for node in struck - last))
+        await asyncio.gather(*(inform(node) for node in self._nodes() if node not in struck))
+        if last:
+            await self.injector.inflict(fault, message.key)
+
+    async def stop_node(self, order: NodeOrder) -> None:
+        await self._find(str(order.node))
+        await self._ask(order.node, m.StopNode(order=order), INFLICT_S)
+
+    def _stop_here(self, order: NodeOrder) -> None:
+        try:
+            command = node_faults.reach_command(self._shell.spec.run_dir)
+        except OSError as error:
+            raise HttpError(503, f"node {self._node} is still starting, or is stopping", "try again") from error
+        if order.dry_run:
+            command.close()
+        else:
+            self._shell.loop.call_later(ANSWER_FIRST_S, node_faults.order, command, node_faults.Stop(order.restart))
+
+    # Between Nodes
+
+    async def _ask(self, node: int, message: m.AnyMessage, timeout_s: float = 0.0) -> m.AnyMessage:
+        if node == self._node:
+            return await self._answer(message)
+        timeout_s = timeout_s or (FENCED_S if self._is_fenced(node) else ASK_S)
+        try:
+            async with asyncio.timeout(timeout_s):
+                return await (await self._lane_to(node)).request(message, timeout_s=timeout_s)
+        except RefusedError as error:
+            raise HttpError(503, error.reason) from error
+        except (OSError, LaneError) as error:
+            cause = "connection refused" if isinstance(error, ConnectionRefusedError) else str(error) or "timed out"
+            if f"no {m.STEERING} here" in cause:
+                cause = "it runs an older release"
+            raise HttpError(503, f"node {node} does not answer: {cause}", "see `logeion cluster health`") from error
+
+    async def _lane_to(self, node: int) -> Lane:
+        if node not in self._peers or self._peers[node].closed:
+            broker = self._shell.machine.image.brokers.get(node)
+            if broker is None or not self._shell.config.cluster.voters:
+                raise LaneError("it is not in the cluster")
+            lane = await self._shell.system.dial_host(broker.cluster_host, broker.cluster_port, m.STEERING)
+            if node in self._peers and not self._peers[node].closed:
+                lane.close("another question has dialled meanwhile")
+            else:
+                self._peers[node] = lane
+        return self._peers[node]
+
+    def on_lane(self, lane: Lane) -> None:
+        """The Node of another host has dialled."""
+        lane.on_message = self.on_message
+
+    def on_message(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
+        """Another Node asks, or a test on this host."""
+
+        async def reply() -> None:
+            try:
+                lane.reply(request, await self._answer(message))
+            except (HttpError, LaneError) as error:
+                lane.reply(request, m.Refused(code=InvalidRequestError.code, reason=str(error)))
+
+        task = self._shell.loop.create_task(reply())
+        self._answering.add(task)
+        task.add_done_callback(self._answering.discard)
+        task.add_done_callback(raise_errors)
+
+    async def _answer(self, message: m.AnyMessage) -> m.AnyMessage:
+        match message:
+            case m.DescribeActors():
+                return m.ActorsDescribed(tree=await self.inspector.tree(message))
+            case m.ReadLines():
+                return m.LinesRead(lines=await self.inspector.lines(message))
+            case m.Inflict():
+                await self.injector.inflict(message.fault, message.key)
+            case m.StopNode():
+                self._stop_here(message.order)
+            case m.Steer():
+                await self.act(message.order, chaos=True)
+            case m.Disturb():
+                await self.injector.disturb(message)
+            case _:
+                raise HttpError(400, f"node does not answer {type(message).__name__}")
+        return m.Done()

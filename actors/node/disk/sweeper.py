@@ -1,0 +1,168 @@
+"""Node's work on directories, in a thread: many are put aside at a time, and their files are removed afterwards."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import deque
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import Any, TypeVar
+
+from logeion.log import held
+from logeion.log.files import Files
+from logeion.log.names import DELETED, STRAY
+from logeion.log.store import Store
+from logeion.wire.errors import StorageError
+
+from ...lanes.kept_lane import raise_errors
+from ...messages import Committed
+from ...metadata.image import Key, TopicDeleted
+from ...runtime.system import System
+from ..machine.events import AnyEvent, DirectoryRemoved, RemoveDirectory, Stray
+from ..machine.machine import NodeMachine
+from . import directories
+
+log: logging.Logger = logging.getLogger(__name__)
+
+T = TypeVar("T")
+
+# How many directories the thread renames before the machine hears of them.
+TOGETHER = 200
+# All deletions within this time share one search of the data directory.
+PURGE_S = 1.0
+
+
+class Sweeper:
+    """``step`` gives an event to the machine. Renames go before removals: a new topic may wait for the name."""
+
+    def __init__(self, system: System, data_dir: Path, step: Callable[[AnyEvent], None]) -> None:
+        self._system = system
+        self._data_dir = data_dir
+        self._step = step
+        self._thread = system.threads(1, "directories")
+        self._going: deque[RemoveDirectory] = deque()
+        self._aside: deque[Path] = deque()
+        self._task: asyncio.Task[None] | None = None
+        self._purging: asyncio.Task[None] | None = None
+        self._purge_due = False
+
+    def close(self) -> None:
+        """Begin nothing more. The next Node finds what is left."""
+        for task in filter(None, (self._task, self._purging)):
+            task.cancel()
+        self._thread.shutdown(wait=False, cancel_futures=True)
+
+    def remove(self, effect: RemoveDirectory) -> None:
+        """Free the name of this directory, and remove its files later."""
+        self._going.append(effect)
+        self._begin()
+
+    async def sweep(self, machine: NodeMachine) -> None:
+        """Once, at the start: remove what earlier Nodes left, and directories that do not belong on this node."""
+        try:
+            found = await self._off_loop(directories.partitions, self._data_dir)
+            foreign = [one for one in found if (one.topic_id, one.partition) not in machine.locals]
+            unknown = [one for one in foreign if machine.image.partition(one.topic_id, one.partition) is None]
+            going = [
+                RemoveDirectory(
+                    topic=one.topic,
+                    topic_id=one.topic_id,
+                    partition=one.partition,
+                    stray=one.topic_id not in machine.image.deleted,
+                )
+                for one in unknown
+            ]
+            for effect, result in zip(going, await self._off_loop(self._put_aside, going), strict=True):
+                self._note(effect, result)
+            for one in foreign:
+                key = (one.topic_id, one.partition)
+                if machine.image.partition(*key) is not None and key not in machine.locals:
+                    log.info("%s: is assigned to other nodes by now, and removed", one.path)
+                    self._step(Stray(topic_id=one.topic_id, partition=one.partition))
+            left = await self._off_loop(directories.leftovers, self._data_dir)
+            noted = await self._off_loop(lambda files: held.noted(Store(files, str(self._data_dir))))
+            await self._off_loop(self._forget, [key for key in noted if key not in machine.locals])
+        except (OSError, StorageError) as error:
+            log.warning("%s: cannot be swept: %s", self._data_dir, error)
+        else:
+            self._aside.extend(left)
+            self._begin()
+            self._purge_soon(machine)
+
+    def committed(self, event: Committed, machine: NodeMachine) -> None:
+        """The machine has applied these records."""
+        if any(isinstance(record, TopicDeleted) for record in event.records):
+            self._purge_soon(machine)
+
+    def _purge_soon(self, machine: NodeMachine) -> None:
+        self._purge_due = True
+        if self._purging is None or self._purging.done():
+            self._purging = self._system.loop.create_task(self._purge(machine))
+            self._purging.add_done_callback(raise_errors)
+
+    async def _purge(self, machine: NodeMachine) -> None:
+        """Remove what was set aside of deleted topics."""
+        while self._purge_due:
+            await asyncio.sleep(PURGE_S)
+            self._purge_due = False
+            try:
+                kept = await self._off_loop(directories.kept, self._data_dir)
+            except OSError as error:
+                log.warning("%s: cannot be swept: %s", self._data_dir, error)
+            else:
+                self._aside.extend(path for path, topic_id in kept.items() if topic_id in machine.image.deleted)
+                self._begin()
+
+    def _begin(self) -> None:
+        if self._task is None:
+            self._task = self._system.loop.create_task(self._work())
+            self._task.add_done_callback(raise_errors)
+
+    async def _work(self) -> None:
+        while self._going or self._aside:
+            if not self._going:
+                await self._off_loop(directories.remove, self._aside.popleft())
+                continue
+            some = [self._going.popleft() for _ in range(min(TOGETHER, len(self._going)))]
+            for effect, result in zip(some, await self._off_loop(self._put_aside, some), strict=True):
+                self._note(effect, result)
+                failed = isinstance(result, OSError)
+                self._step(DirectoryRemoved(topic_id=effect.topic_id, partition=effect.partition, failed=failed))
+        self._task = None
+
+    def _note(self, effect: RemoveDirectory, result: Path | OSError | None) -> None:
+        name = f"{effect.topic}-{effect.partition}"
+        if isinstance(result, OSError):
+            log.error("%s: cannot be put aside: %s", name, result)
+        elif result is not None and result.suffix == STRAY:
+            log.warning("%s: the metadata knows neither this partition nor its deletion; set aside as %s", name, result)
+        elif result is not None and effect.keep:
+            log.error("%s: its log failed, and is begun afresh; set aside as %s", name, result)
+        elif result is not None:
+            self._aside.append(result)
+
+    async def _off_loop(self, work: Callable[..., T], *arguments: Any) -> T:
+        system = self._system
+        return await system.loop.run_in_executor(self._thread, partial(work, *arguments, files=system.files))
+
+    def _forget(self, keys: list[Key], files: Files) -> None:
+        try:
+            held.forget(Store(files, str(self._data_dir)), keys)
+        except StorageError as error:
+            log.warning("%s", error)
+
+    def _put_aside(self, some: list[RemoveDirectory], files: Files) -> list[Path | OSError | None]:
+        # The notes go first: a note without its directory means damage.
+        self._forget([(one.topic_id, one.partition) for one in some], files)
+        results: list[Path | OSError | None] = []
+        for one in some:
+            suffix = STRAY if one.stray else directories.FAILED if one.keep else DELETED
+            try:
+                aside = directories.put_aside(self._data_dir, one.topic, one.topic_id, one.partition, suffix, files)
+            except OSError as error:
+                results.append(error)
+            else:
+                results.append(aside)
+        return results

@@ -1,0 +1,69 @@
+"""The admin token of a node, and the guard of its admin HTTP, as the settings say. Blocking."""
+
+from __future__ import annotations
+
+import logging
+import os
+import socket
+from pathlib import Path
+
+from logeion.addresses import canonical, is_loopback
+from logeion.console import tokens
+from logeion.console.access import Guard, host_in
+from logeion.wire.errors import ConfigError
+
+from ...lanes.cluster_port import load_secret
+from ...settings.config import Config, is_any, parse_address, show_address
+
+log: logging.Logger = logging.getLogger(__name__)
+
+
+def shared_token(config: Config) -> str:
+    """The admin token that the settings determine; empty if the node draws its own. Raises ``ConfigError``."""
+    name = config.http.token_file
+    if not name:
+        return tokens.derived(load_secret(config), tokens.ADMIN) if config.cluster.secret_file else ""
+    token = tokens.read(Path(name))
+    if not token:
+        raise ConfigError(
+            f"http.token_file {name} cannot be read, or does not hold 16 to 512 letters and digits; to make one: "
+            f"(umask 077; head -c 24 /dev/urandom | base64 > {name})"
+        )
+    return token
+
+
+def open_guard(config: Config, data_dir: Path) -> Guard:
+    """The node's guard. Also writes the tokens into the data directory. Raises ``ConfigError``."""
+    token = shared_token(config) or tokens.read(data_dir / tokens.ADMIN) or os.urandom(16).hex()
+    try:
+        tokens.keep(data_dir, token)
+    except OSError as error:
+        # A node on a full disk still serves.
+        log.warning("the admin token cannot be written: %s", error)
+    addresses = [section.advertise for section in config.listeners.all()] + [config.cluster.advertise]
+    advertised = [parse_address(one, 0)[0] for one in addresses if one]
+    return Guard(
+        token=token,
+        read_token=tokens.derived(token.encode(), tokens.READ),
+        private=config.http.private,
+        open_records=not _secured(config) and all(map(is_loopback, config.http.bind)),
+        hosts=frozenset([*map(host_in, config.http.hosts), *map(canonical, (*advertised, socket.gethostname()))]),
+    )
+
+
+def _secured(config: Config) -> bool:
+    """Whether a Kafka client may need credentials or a permission to read records."""
+    return config.acls.enabled or any(one.protocol != "PLAINTEXT" for one in config.listeners.all())
+
+
+def console_address(config: Config, admin: str) -> str:
+    """The address of the console for a browser on this host; ``admin`` is the bound address."""
+    host, port = parse_address(admin.rpartition("//")[2], 0)
+    scheme = "https" if config.http.cert_file else "http"
+    return f"{scheme}://{show_address('localhost' if is_any(host) else host, port)}"
+
+
+def with_token(address: str, token_file: str) -> str:
+    """The console's address with the token. A browser sends the part behind ``#`` to no server."""
+    token = tokens.read(Path(token_file))
+    return f"{address}/#token={token}" if token else address

@@ -1,0 +1,28 @@
+"""The routes by which ``logeion doctor`` and ``logeion debug bundle`` learn of a node's host and settings."""
+
+from __future__ import annotations
+
+import asyncio
+
+import msgspec
+
+from logeion.console.access import Need
+from logeion.console.host_facts import host_facts
+from logeion.console.routes import Call, Route
+
+from ...settings.config import Config
+
+
+def host_routes(config: Config) -> list[Route]:
+    """``/api/host`` and ``/api/settings``."""
+
+    async def host(call: Call) -> object:
+        return await asyncio.to_thread(host_facts, config.node.data_dir, config.cert_files())
+
+    async def settings(call: Call) -> object:
+        # Secrets stand in files, of which the settings have only the names. But an address can hold a key.
+        shown = msgspec.to_builtins(config)
+        shown["sasl"]["jwks_url"] = config.sasl.jwks_url and "(hidden)"
+        return shown
+
+    return [Route("/api/host", Need.RECORDS, host), Route("/api/settings", Need.RECORDS, settings)]

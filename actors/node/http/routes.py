@@ -1,0 +1,34 @@
+"""The application of a node's admin HTTP. Node imports this module at the first connection."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from starlette.applications import Starlette
+
+from logeion.console import files
+from logeion.console.access import Guard
+from logeion.console.app import console
+from logeion.console.steering_routes import steering_routes
+
+from ..monitor.cluster_api import ClusterApi
+from ..monitor.groups_api import GroupsApi
+from ..monitor.measured import Measured
+from ..monitor.records_api import RecordsApi
+from ..monitor.transactions_api import TransactionsApi, late_ms
+from .host_routes import host_routes
+
+if TYPE_CHECKING:
+    from ..actor import NodeShell
+
+
+def application(node: NodeShell, guard: Guard) -> Starlette:
+    """All routes of this node, behind the guard."""
+    monitor, late = node.monitor, late_ms(node.config)
+    cluster = ClusterApi(monitor)
+    routes = [*files.ROUTES, *cluster.routes, *RecordsApi(monitor).routes]
+    routes += GroupsApi(monitor, cluster.logs).routes
+    routes += TransactionsApi(monitor, cluster.logs, late).routes
+    routes += steering_routes(node.steering)
+    routes += host_routes(node.config)
+    return console(node, guard, routes, Measured(monitor, node.steering.inspector, late, node.config).metrics)

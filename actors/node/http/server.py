@@ -1,0 +1,109 @@
+"""The admin HTTP port. Bound at once, so that its address is known and taken; served from the first connection on.
+
+uvicorn and starlette are imported only then: they cost a tenth of a second, which Kafka clients need not wait for, and
+9 MB, which a node without HTTP clients can do without. The first connection waits in the socket's backlog.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import importlib
+import logging
+import socket
+import ssl
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from ...lanes.bind import bind
+from ...settings.config import show_address
+from .tls import HttpsDoor
+
+if TYPE_CHECKING:
+    import uvicorn
+
+    from logeion.console.access import Guard
+
+    from ..actor import NodeShell
+
+log: logging.Logger = logging.getLogger(__name__)
+
+
+class AdminPort:
+    """Sockets on all ``addresses`` with one port; ``port`` 0 is any free one.
+
+    Raises ``ConfigError`` that names the address and what to do.
+    """
+
+    def __init__(self, addresses: list[str], port: int, tls: ssl.SSLContext | None = None) -> None:
+        self._tls = tls
+        self._door: HttpsDoor | None = None
+        self._sockets: list[socket.socket] = bind(addresses, port, setting="http.port")
+        self._server: uvicorn.Server | None = None
+
+    @property
+    def port(self) -> int:
+        """The port that all sockets share."""
+        return int(self._sockets[0].getsockname()[1])
+
+    @property
+    def addresses(self) -> list[str]:
+        """``host:port`` of each socket."""
+        return [show_address(*bound.getsockname()[:2]) for bound in self._sockets]
+
+    def when_asked(self, loop: asyncio.AbstractEventLoop, serve: Callable[[], None]) -> None:
+        """Call ``serve`` at the first connection."""
+
+        def asked() -> None:
+            for bound in self._sockets:
+                loop.remove_reader(bound)
+            serve()
+
+        for bound in self._sockets:
+            loop.add_reader(bound, asked)
+
+    async def serve(self, node: NodeShell, guard: Guard) -> None:
+        """Answer requests from now on, in the running loop."""
+        # A thread does the imports, so that Node's heartbeats go on.
+        for module in (f"{__package__}.connections", f"{__package__}.routes"):
+            await asyncio.to_thread(importlib.import_module, module)
+        import uvicorn
+
+        from logeion.console.prefix import under
+
+        from .connections import CONNECTIONS_MAX, IDLE_S, HttpConnection
+        from .routes import application
+
+        config = uvicorn.Config(
+            under(node.config.http.prefix, application(node, guard)),
+            http=HttpConnection,
+            ws="none",
+            loop="none",
+            lifespan="off",
+            log_config=None,
+            access_log=False,
+            proxy_headers=False,
+            server_header=False,
+            date_header=False,
+            limit_concurrency=CONNECTIONS_MAX + 1,
+            timeout_keep_alive=IDLE_S,
+        )
+        config.load()
+        server = self._server = uvicorn.Server(config)
+        server.lifespan = config.lifespan_class(config)
+        # Not serve(): its main loop wakes ten times a second for signals and dates, neither of which is wanted here.
+        await server.startup(sockets=self._sockets if self._tls is None else [])
+        if self._tls is not None:
+            state = server.server_state
+            self._door = HttpsDoor(self._sockets, self._tls, lambda: HttpConnection(config, state, {}))
+
+    def close(self) -> None:
+        """End all connections and give the sockets back."""
+        if self._door is not None:
+            self._door.close()
+        if self._server is not None:
+            for server in self._server.servers:
+                server.close()
+            for connection in list(self._server.server_state.connections):
+                connection.shutdown()
+        for bound in self._sockets:
+            bound.close()

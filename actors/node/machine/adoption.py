@@ -1,0 +1,278 @@
+"""The actors that really run on this host, by the reports of the Supervisor, the workers and the actors. Pure.
+
+A fresh Node adopts the actors that its predecessor had started, once they say hello. An actor that the predecessor had
+only asked for may appear later, or never.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Protocol
+
+from ... import messages as m
+from .deadlines import Deadlines
+from .events import AnyEffect, Greeted, Reported, Stop
+from .local import FOLLOWER, LEADER, Process
+
+MANAGED = frozenset((LEADER, FOLLOWER))
+# How long an actor may take to end before it is killed, and before it is killed again.
+STOP_GRACE_S = 0.2
+KILLED_S, KILL_AGAIN_S = 1.0, 5.0
+# How long a start may stay unconfirmed before Node asks for the Supervisor's list, and how often Node asks before the
+# owner is told. HELLO_S: how long an actor that a fresh Node has found may take to say hello.
+FORK_S, FORKS_MAX = 1.0, 3
+HELLO_S = 3.0
+# An actor that does not run after this time is reported to the owner (``on_late``): reading a log may take long.
+START_S = 5.0
+# How often a killed actor gets more time because its worker is still ending other actors.
+QUEUED_MAX = 10
+# From so many actors on their way out, leaders that give way are not closed cleanly: each close takes several syncs.
+CROWD = 32
+
+
+class Owner(Protocol):
+    """What ``Processes`` needs of its owner."""
+
+    @property
+    def listing(self) -> int:
+        """The number of the list that the Supervisor was asked for last."""
+
+    def emit(self, effect: AnyEffect) -> None:
+        """Have the shell carry out this effect."""
+
+    def ask_list(self) -> None:
+        """Ask the Supervisor for its list, under the next number (``listing``)."""
+
+    def on_greeted(self, process: Process, now: float) -> None:
+        """The actor has connected, and is not on its way out."""
+
+    def on_reported(self, process: Process, change: m.StateChanged, now: float) -> None:
+        """The actor reports its state."""
+
+    def on_exited(self, process: Process, event: m.ActorExited, now: float) -> None:
+        """The actor is gone, and not in ``Processes.all`` any more."""
+
+    def on_late(self, process: Process, now: float) -> None:
+        """The actor has taken too long to start or to end."""
+
+
+class Processes:
+    """The actors of one owner, by their ids: Partitions and Replicas, or companions, or workers."""
+
+    def __init__(self, owner: Owner) -> None:
+        self.owner = owner
+        self.all: dict[str, Process] = {}
+        self.listed: bool = False
+        # The ids of the actors that are starting, and of those that are ending.
+        self._starting: set[str] = set()
+        self._stopping: set[str] = set()
+        # When an actor last ended by order, and when the Supervisor was last asked about an overdue actor.
+        self._ended_at = self._asked_at = float("-inf")
+        self._deadlines: Deadlines[Process] = Deadlines(lambda one: one.deadline)
+        # The actors' messages that came before the Supervisor's first list.
+        self._early: dict[tuple[str, type], Greeted | Reported] = {}
+
+    @property
+    def starting(self) -> int:
+        """How many actors are starting."""
+        return len(self._starting)
+
+    @property
+    def crowded(self) -> bool:
+        """Whether many actors are ending."""
+        return len(self._stopping) >= CROWD
+
+    def _note(self, process: Process) -> None:
+        """Note that this actor's state or deadline may have changed."""
+        if process.state in ("asked", "starting"):
+            self._starting.add(process.actor)
+        else:
+            self._starting.discard(process.actor)
+        if process.state == "stopping":
+            self._stopping.add(process.actor)
+        self._deadlines.note(process)
+
+    def at(self, directory: str) -> list[Process]:
+        """The actors that hold this directory, or are about to."""
+        found = (self.all.get(f"{LEADER}/{directory}"), self.all.get(f"{FOLLOWER}/{directory}"))
+        return [process for process in found if process is not None]
+
+    def asked(self, process: Process, now: float) -> None:
+        """Note that the start of this actor was asked for."""
+        process.deadline = now + FORK_S
+        process.since = self.owner.listing
+        self.all[process.actor] = process
+        self._note(process)
+
+    def stop(self, process: Process, now: float, *, force: bool) -> None:
+        """End this actor. An actor that does not end in time is killed, again and again."""
+        process.state = "stopping"
+        process.deadline = now + (STOP_GRACE_S if not force else KILL_AGAIN_S if process.killed else KILLED_S)
+        process.killed = force
+        self._note(process)
+        self.owner.emit(Stop(actor=process.actor, incarnation=process.incarnation, force=force))
+
+    def ends(self, process: Process, now: float) -> None:
+        """The actor says that it ends by itself."""
+        process.state, process.deadline, process.killed = "stopping", now + KILL_AGAIN_S, False
+        self._note(process)
+
+    @property
+    def deadlines(self) -> list[float]:
+        """When something must have happened, at the earliest."""
+        earliest = self._deadlines.next
+        return [] if earliest is None else [earliest]
+
+    # The Supervisor
+
+    def found(self, entries: Iterable[m.ActorEntry], number: int, now: float) -> None:
+        """Compare with the Supervisor's list of this number. A list with number 0 may be of any age."""
+        alive = {entry.actor: entry for entry in entries}
+        self.listed = True
+        for entry in alive.values():
+            known = self.all.get(entry.actor)
+            if known is None:
+                self._stranger(entry.actor, entry.incarnation, entry.pid, entry.restarts, now)
+            elif known.incarnation == entry.incarnation:
+                self._forked(known, entry.pid, entry.restarts, now)
+            else:
+                # This Node has not asked for that incarnation, which is in the way.
+                self.owner.emit(Stop(actor=entry.actor, incarnation=entry.incarnation, force=True))
+        for process in list(self.all.values()):
+            entry_of = alive.get(process.actor)
+            if number > process.since and (entry_of is None or entry_of.incarnation != process.incarnation):
+                self.exited(m.ActorExited(actor=process.actor, incarnation=process.incarnation), now)
+        early, self._early = self._early, {}
+        for event in early.values():
+            if isinstance(event, Greeted):
+                self.greeted(event, now)
+            else:
+                self.reported(event, now)
+
+    def _stranger(self, actor: str, incarnation: int, pid: int, restarts: int, now: float) -> Process:
+        process = self.all[actor] = Process(
+            actor=actor,
+            incarnation=incarnation,
+            state="starting",
+            pid=pid,
+            restarts=restarts,
+            since=self.owner.listing,
+            deadline=now + HELLO_S,
+        )
+        self._note(process)
+        return process
+
+    def _forked(self, process: Process, pid: int, restarts: int, now: float) -> None:
+        process.pid, process.restarts = pid, restarts
+        if process.state == "asked":
+            process.state, process.deadline = "starting", now + START_S
+            self._note(process)
+
+    def started(self, event: m.ActorStarted, now: float) -> None:
+        """The actor exists."""
+        process = self.all.get(event.actor)
+        if process is None:
+            # An earlier Node's start came after the list, or the actor's exit has overtaken this message.
+            self._stranger(event.actor, event.incarnation, event.pid, event.restarts, now)
+        elif process.incarnation == event.incarnation:
+            self._forked(process, event.pid, event.restarts, now)
+        else:
+            self.owner.emit(Stop(actor=event.actor, incarnation=event.incarnation, force=True))
+
+    def exited(self, event: m.ActorExited, now: float) -> None:
+        """The actor is gone."""
+        self._forget_early(event.actor, event.incarnation)
+        process = self.all.get(event.actor)
+        if process is not None and process.incarnation == event.incarnation:
+            del self.all[event.actor]
+            self._starting.discard(event.actor)
+            if event.actor in self._stopping:
+                self._stopping.remove(event.actor)
+                self._ended_at = now
+            process.deadline = None
+            self.owner.on_exited(process, event, now)
+
+    def _forget_early(self, actor: str, incarnation: int) -> None:
+        """Drop the early messages of an actor that may have ended. An actor that lives repeats them."""
+        greeted = self._early.get((actor, Greeted))
+        if isinstance(greeted, Greeted) and greeted.hello.incarnation == incarnation:
+            del self._early[actor, Greeted]
+        reported = self._early.get((actor, Reported))
+        if isinstance(reported, Reported) and reported.incarnation == incarnation:
+            del self._early[actor, Reported]
+
+    # The actors' messages
+
+    def greeted(self, event: Greeted, now: float) -> None:
+        """An actor has connected (again)."""
+        hello = event.hello
+        if not self.listed:
+            self._early[hello.actor, Greeted] = event
+            return
+        process = self.all.get(hello.actor)
+        if process is None:
+            # An earlier Node has started this actor, and got the confirmation.
+            process = self._stranger(hello.actor, hello.incarnation, hello.pid, 0, now)
+        greeted = process.greeted(hello)
+        if greeted and process.state == "starting":
+            process.deadline = now + START_S
+        self._note(process)
+        if greeted:
+            self.owner.on_greeted(process, now)
+
+    def parted(self, actor: str, incarnation: int, now: float) -> None:
+        """An actor's lane has closed."""
+        self._forget_early(actor, incarnation)
+        process = self.all.get(actor)
+        if process is not None:
+            process.part(incarnation, now)
+            self._note(process)
+
+    def reported(self, event: Reported, now: float) -> None:
+        """An actor reports its state."""
+        if not self.listed:
+            self._early[event.actor, Reported] = event
+            return
+        process = self.all.get(event.actor)
+        if process is None or process.incarnation != event.incarnation:
+            return
+        if event.change.state == "running" and process.state in ("asked", "starting", "running"):
+            process.state, process.ran, process.deadline = "running", True, None
+            self._note(process)
+        self.owner.on_reported(process, event.change, now)
+
+    # Time
+
+    def elapsed(self, now: float) -> None:
+        """Deal with the actors whose deadline has passed."""
+        for process in self._deadlines.due(now):
+            if process.deadline is None or process.deadline > now:
+                continue
+            if not process.pid or process.parted:
+                # A request, its answer or the report of an exit is lost. The next list will tell.
+                process.deadline = now + FORK_S
+                self._note(process)
+                self._ask_list(now)
+                process.overdue += 1
+                if process.overdue >= FORKS_MAX:
+                    self.owner.on_late(process, now)
+            elif process.state == "starting" and process.topic_id is not None:
+                process.deadline = None
+                self.owner.on_late(process, now)
+            elif process.killed and process.overdue < QUEUED_MAX and (self.crowded or now < self._ended_at + KILLED_S):
+                # The actor waits for its turn in the worker. Reporting it as late would cause another election.
+                process.overdue += 1
+                process.deadline = now + KILLED_S
+                self._note(process)
+            else:
+                if process.killed:
+                    # The actor does not end, or its exit was not told.
+                    self.owner.on_late(process, now)
+                    self._ask_list(now)
+                self.stop(process, now, force=True)
+
+    def _ask_list(self, now: float) -> None:
+        """Ask for one list for all actors that are overdue at about this time: each list costs a pass over all."""
+        if now >= self._asked_at + FORK_S / 2:
+            self._asked_at = now
+            self.owner.ask_list()

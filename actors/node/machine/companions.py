@@ -1,0 +1,322 @@
+"""Companions: the actors beside the leaders of internal topics. Pure.
+
+A leader of ``__transaction_state`` has one TransactionCoordinator. A leader of ``__consumer_offsets`` has one group
+index, and a Coordinator for every group in use. A companion lives for one leader epoch of its partition.
+
+A Coordinator that ends without having said that it is idle is started again at once. An idle
+Coordinator ends, and starts again on demand. Nothing of this is in the metadata log: a fresh Node adopts the companions
+that run, and the first request for a missing Coordinator starts it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Protocol
+
+from ... import messages as m
+from ...messages.groups import IDLE, KAFKA_FORMAT, UPKEEP
+from ...metadata.features import writes_kafka_format
+from ...metadata.image import Key, MetadataImage
+from ...rules.offsets_topic import OFFSETS_TOPIC
+from ...rules.transactions_topic import TRANSACTIONS_TOPIC
+from .adoption import Processes
+from .events import AnyEffect, Start, ToGateways
+from .local import Backoff, Process
+
+KIND = "coordinator"
+INDEX, COORDINATOR, TRANSACTIONS = "index/", "coordinator/", "transactions/"
+# The companion that each leader of these topics always has.
+STANDING = {OFFSETS_TOPIC: INDEX, TRANSACTIONS_TOPIC: TRANSACTIONS}
+
+
+def is_companion(actor: str) -> bool:
+    """Whether an actor's id is that of a Coordinator, a group index or a TransactionCoordinator."""
+    return actor.startswith((COORDINATOR, INDEX, TRANSACTIONS))
+
+
+class Companion(Backoff, kw_only=True):
+    """One group's Coordinator, or (``group`` None) the group index or TransactionCoordinator of a partition."""
+
+    actor: str
+    group: str | None
+    key: Key | None
+    wanted: bool = True
+    upkeep: bool = False
+
+
+class CompanionsMachine(Protocol):
+    """What this module needs of the node's machine."""
+
+    node: int
+    image: MetadataImage
+
+    @property
+    def settled(self) -> bool:
+        """Whether it is known what should run and what does."""
+
+    def serving_epoch(self, key: Key) -> int | None:
+        """The epoch in which this host's leader of the partition serves now."""
+
+    def new_incarnation(self) -> int:
+        """An incarnation that no actor of this host has ever had."""
+
+    listing: int
+
+    def emit(self, effect: AnyEffect) -> None:
+        """Have the shell carry out this effect."""
+
+    def ask_list(self) -> None:
+        """Ask the Supervisor for its list, under the next number (``listing``)."""
+
+
+class Companions:
+    """The companions of a node: ``all`` has those that should run, ``processes`` those that do."""
+
+    def __init__(self, machine: CompanionsMachine, coordinators_max: int) -> None:
+        self.machine = machine
+        self.coordinators_max = coordinators_max
+        self.all: dict[str, Companion] = {}
+        self.processes: Processes = Processes(self)
+        self._queue: dict[str, None] = {}
+
+    @property
+    def deadlines(self) -> Iterable[float]:
+        """When something is due."""
+        for one in self.all.values():
+            if one.retry_at is not None:
+                yield one.retry_at
+
+    @property
+    def listing(self) -> int:
+        """The number of the list that the Supervisor was asked for last."""
+        return self.machine.listing
+
+    def emit(self, effect: AnyEffect) -> None:
+        """Have the shell carry out this effect."""
+        self.machine.emit(effect)
+
+    def ask_list(self) -> None:
+        """Ask the Supervisor for its list."""
+        self.machine.ask_list()
+
+    # The companions that should run
+
+    def want(self, asker: str, wish: m.EnsureCoordinator, now: float) -> None:
+        """Have a group's Coordinator run. ``asker`` is told at once if it runs already, else all gateways later."""
+        actor = COORDINATOR + wish.group
+        one = self.all.get(actor)
+        if one is None:
+            if len(self.all) >= self.coordinators_max:
+                # Clients may name any number of groups. Idle Coordinators make room before long.
+                cause = f"{len(self.all)} coordinators run on this node (groups.coordinators_max)"
+                stopped = m.CoordinatorStopped(group=wish.group, incarnation=0, cause=cause)
+                self.machine.emit(ToGateways(message=stopped, actor=asker))
+                return
+            one = self.all[actor] = Companion(actor=actor, group=wish.group, key=None, upkeep=wish.upkeep)
+        one.key = (wish.topic_id, wish.partition)
+        one.wanted = True
+        one.upkeep = one.upkeep and wish.upkeep
+        process = self.processes.all.get(actor)
+        if process is not None and process.state == "running":
+            self._tell(one, process, asker)
+        elif one.offline:
+            self.machine.emit(ToGateways(message=self._stopped(one, 0), actor=asker))
+        self._try(one)
+
+    def follow(self, key: Key, now: float) -> None:
+        """The leader of this partition has come, gone or changed its epoch."""
+        topic = self.machine.image.topic_by_id(key[0])
+        if topic is not None and topic.name not in STANDING:
+            return
+        state, epoch = self.machine.image.partition(*key), self.machine.serving_epoch(key)
+        here = state is not None and state.leader == self.machine.node
+        if here and topic is not None:
+            actor = f"{STANDING[topic.name]}{topic.name}-{key[1]}"
+            standing = self.all.setdefault(actor, Companion(actor=actor, group=None, key=key))
+            # The leadership may have come back before the earlier companion has ended.
+            standing.key, standing.wanted = key, True
+        for one in [one for one in self.all.values() if one.key == key]:
+            if not here:
+                one.wanted = False
+            process = self.processes.all.get(one.actor)
+            if process is None:
+                if one.wanted:
+                    self._try(one)
+                else:
+                    self._drop(one)
+            elif (
+                process.epoch is not None
+                and process.state != "stopping"
+                and (not here or epoch not in (None, process.epoch))
+            ):
+                # The companion's leader epoch is over, so its further work is of no use.
+                self.processes.stop(process, now, force=True)
+                self.machine.emit(ToGateways(message=self._stopped(one, process.incarnation)))
+        if epoch is not None:
+            for actor in [actor for actor, one in self.all.items() if one.key == key and one.wanted]:
+                self._try(self.all[actor])
+
+    def _try(self, one: Companion) -> None:
+        """Queue this companion's start, if the companion may start now."""
+        if one.retry_at is None and self._can_start(one):
+            self._queue[one.actor] = None
+
+    def _can_start(self, one: Companion) -> bool:
+        if not one.wanted or one.actor in self.processes.all or one.key is None or not self.machine.settled:
+            return False
+        return self.machine.serving_epoch(one.key) is not None
+
+    @property
+    def waiting(self) -> bool:
+        """Whether anything is to be started."""
+        return bool(self._queue)
+
+    def pump(self, room: int, now: float) -> None:
+        """Start at most ``room`` of the waiting companions."""
+        while self._queue and room > 0:
+            actor = next(iter(self._queue))
+            del self._queue[actor]
+            one = self.all.get(actor)
+            if one is not None and self._can_start(one):
+                self._start(one, now)
+                room -= 1
+
+    def _start(self, one: Companion, now: float) -> None:
+        assert one.key is not None
+        topic_id, partition = one.key
+        epoch = self.machine.serving_epoch(one.key)
+        assert epoch is not None
+        incarnation = self.machine.new_incarnation()
+        process = Process(
+            actor=one.actor,
+            incarnation=incarnation,
+            state="asked",
+            topic_id=topic_id,
+            partition=partition,
+            epoch=epoch,
+            restarts=one.restarts,
+        )
+        self.processes.asked(process, now)
+        flags = {UPKEEP: one.upkeep, KAFKA_FORMAT: writes_kafka_format(self.machine.image)}
+        self.machine.emit(
+            Start(
+                actor=one.actor,
+                incarnation=incarnation,
+                topic=TRANSACTIONS_TOPIC if one.actor.startswith(TRANSACTIONS) else OFFSETS_TOPIC,
+                topic_id=topic_id,
+                partition=partition,
+                epoch=epoch,
+                configs={name: "true" for name, holds in flags.items() if holds},
+                kind=KIND,
+                group=one.group,
+                restarts=one.restarts,
+            )
+        )
+        one.upkeep = False
+
+    def _drop(self, one: Companion) -> None:
+        self.all.pop(one.actor, None)
+        self._queue.pop(one.actor, None)
+
+    # The companions that run
+
+    def _of(self, process: Process) -> Companion:
+        """The companion of this actor. An actor that an earlier Node has started names its partition by ``Hello``."""
+        actor = process.actor
+        group = actor.removeprefix(COORDINATOR) if actor.startswith(COORDINATOR) else None
+        return self.all.setdefault(actor, Companion(actor=actor, group=group, key=None))
+
+    def listed(self) -> None:
+        """The Supervisor's list has come: the missing companions may start."""
+        for one in list(self.all.values()):
+            self._try(one)
+
+    def on_exited(self, process: Process, event: m.ActorExited, now: float) -> None:
+        """A companion is gone."""
+        one = self._of(process)
+        if process.state != "stopping":
+            process.restarts = max(process.restarts, event.restarts)
+            one.note_exit(process, now)
+        self.machine.emit(ToGateways(message=self._stopped(one, process.incarnation)))
+        if one.wanted and one.key is not None:
+            self._try(one)
+        else:
+            self._drop(one)
+
+    def on_greeted(self, process: Process, now: float) -> None:
+        """A companion has connected (again)."""
+        if process.topic_id is not None and process.partition is not None:
+            self._of(process).key = (process.topic_id, process.partition)
+            self.follow((process.topic_id, process.partition), now)
+
+    def on_reported(self, process: Process, change: m.StateChanged, now: float) -> None:
+        """A companion reports its state."""
+        one = self._of(process)
+        if change.state == "failed":
+            one.cause = change.cause
+        elif process.state == "stopping":
+            return
+        elif change.state == "stopping" and change.cause == IDLE:
+            # Any later request for the group starts a new Coordinator.
+            one.wanted = False
+            self.processes.ends(process, now)
+            self.machine.emit(ToGateways(message=self._stopped(one, process.incarnation)))
+        elif change.state == "running":
+            one.note_running()
+            self._tell(one, process, None)
+
+    def on_late(self, process: Process, now: float) -> None:
+        """Kill a companion that starts too slowly, unless it has connected.
+
+        A connected companion is reading a long log, and pings would find a hang.
+        """
+        if process.state == "starting" and not process.connected:
+            self.processes.stop(process, now, force=True)
+
+    def greeted_gateway(self, gateway: str) -> None:
+        """Tell a new gateway which companions run."""
+        for process in self.processes.all.values():
+            if process.state == "running":
+                self._tell(self._of(process), process, gateway)
+
+    def _tell(self, one: Companion, process: Process, gateway: str | None) -> None:
+        """Tell this gateway, or all gateways, that the companion runs."""
+        if process.topic_id is None or process.partition is None or process.epoch is None:
+            return
+        if one.actor.startswith(TRANSACTIONS):
+            return  # gateways of all hosts find this companion by the metadata
+        message: m.CoordinatorRunning | m.IndexRunning
+        if one.group is not None:
+            message = m.CoordinatorRunning(
+                group=one.group,
+                topic_id=process.topic_id,
+                partition=process.partition,
+                epoch=process.epoch,
+                incarnation=process.incarnation,
+            )
+        else:
+            message = m.IndexRunning(
+                topic_id=process.topic_id,
+                partition=process.partition,
+                epoch=process.epoch,
+                incarnation=process.incarnation,
+            )
+        self.machine.emit(ToGateways(message=message, actor=gateway))
+
+    @staticmethod
+    def _stopped(one: Companion, incarnation: int) -> m.CoordinatorStopped | m.IndexStopped:
+        if one.group is not None:
+            cause = one.cause if one.offline else ""
+            return m.CoordinatorStopped(group=one.group, incarnation=incarnation, cause=cause)
+        topic_id, partition = one.key or ("", -1)
+        return m.IndexStopped(topic_id=topic_id, partition=partition, incarnation=incarnation)
+
+    # Time
+
+    def elapsed(self, now: float) -> None:
+        """Start the companions whose back-off is over, and deal with overdue companions."""
+        for one in list(self.all.values()):
+            if one.retry_at is not None and one.retry_at <= now:
+                one.retry_at = None
+                self._try(one)
+        self.processes.elapsed(now)

@@ -1,0 +1,299 @@
+"""The events of a node's machine, apart from plain messages, and the machine's effects."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+import msgspec
+
+from ... import messages as m
+
+
+class Event(msgspec.Struct, frozen=True, kw_only=True):
+    """The base class of the events."""
+
+
+class GrantFailed(Event, frozen=True, kw_only=True):
+    """``GrantEpochs`` was refused with ``code``, or (code 0) not answered; its outcome is unknown."""
+
+    code: int
+    reason: str
+
+
+class Greeted(Event, frozen=True, kw_only=True):
+    """An actor of this host has connected (again)."""
+
+    hello: m.Hello
+
+
+class Reported(Event, frozen=True, kw_only=True):
+    """An actor reports its state."""
+
+    actor: str
+    incarnation: int
+    change: m.StateChanged
+
+
+class Bound(Event, frozen=True, kw_only=True):
+    """A gateway listens there, as ``host:port``."""
+
+    actor: str
+    addresses: list[str]
+
+
+class Parted(Event, frozen=True, kw_only=True):
+    """An actor's lane has closed."""
+
+    actor: str
+    incarnation: int
+
+
+class DirectoryRemoved(Event, frozen=True, kw_only=True):
+    """A partition is out of the way, so that another of that name can have its directory (unless it ``failed``)."""
+
+    topic_id: str
+    partition: int
+    failed: bool = False
+
+
+class Stray(Event, frozen=True, kw_only=True):
+    """There is a directory of a partition that may have been assigned elsewhere while this host was down."""
+
+    topic_id: str
+    partition: int
+
+
+class DownFailed(Event, frozen=True, kw_only=True):
+    """``ReplicasDown`` was refused with ``code``, or (code 0) not answered."""
+
+    code: int
+    reason: str
+
+
+class Stale(Event, frozen=True, kw_only=True):
+    """A request was refused because this node's broker epoch is not the newest."""
+
+
+class BeatAnswered(Event, frozen=True, kw_only=True):
+    """A heartbeat's answer. Only the metadata log says whether this node is fenced."""
+
+    attempt: int
+    may_stop: bool = False
+
+
+class BeatFailed(Event, frozen=True, kw_only=True):
+    """A heartbeat was refused with ``code``, or (code 0) its lane is closed or was never there."""
+
+    attempt: int
+    code: int
+
+
+class Suspected(Event, frozen=True, kw_only=True):
+    """Another actor waits in vain for an answer of this actor."""
+
+    actor: str
+    incarnation: int
+
+
+class Ponged(Event, frozen=True, kw_only=True):
+    """An actor has answered its ping."""
+
+    actor: str
+    incarnation: int
+
+
+class AtWork(Event, frozen=True, kw_only=True):
+    """An actor has not answered its ping, but its process computes, or waits for a CPU or a disk."""
+
+    actor: str
+    incarnation: int
+
+
+class DrainAsked(Event, frozen=True, kw_only=True):
+    """The host is about to be stopped; ``request`` comes back in ``Drained``."""
+
+    request: int
+    timeout_s: float
+
+
+class Wanted(Event, frozen=True, kw_only=True):
+    """A gateway or a group index wants a group's Coordinator."""
+
+    actor: str
+    wish: m.EnsureCoordinator
+
+
+class Several(Event, frozen=True, kw_only=True):
+    """Actors of this host have started or ended, at the same moment."""
+
+    events: list[m.ActorsListed | m.ActorStarted | m.ActorExited]
+
+
+class Damaged(Event, frozen=True, kw_only=True):
+    """The scrubber has found damage in this partition's log."""
+
+    key: tuple[str, int]
+    cause: str
+
+
+class Mended(Event, frozen=True, kw_only=True):
+    """The end of a ``Mend``. ``replace``: the log is still damaged, but the leader's log is sound. ``stuck``: try
+    again, after at least ``pause_s``. ``maybe_torn``: only a replica that is away can tell whether records are lost."""
+
+    key: tuple[str, int]
+    outcome: Literal["mended", "replace", "stuck"]
+    cause: str = ""
+    pause_s: float = 0.0
+    maybe_torn: bool = False
+
+
+class Elapsed(Event, frozen=True, kw_only=True):
+    """The machine's deadline has come."""
+
+
+AnyEvent = (
+    m.Committed
+    | m.NodeRegistered
+    | m.EpochsGranted
+    | m.Recorded
+    | m.PartitionWanted
+    | m.LogReport
+    | m.ActorsListed
+    | m.ActorStarted
+    | m.ActorExited
+    | GrantFailed
+    | Greeted
+    | Reported
+    | Bound
+    | Parted
+    | DirectoryRemoved
+    | Stray
+    | DownFailed
+    | Stale
+    | BeatAnswered
+    | BeatFailed
+    | Suspected
+    | Ponged
+    | AtWork
+    | DrainAsked
+    | Wanted
+    | Several
+    | Damaged
+    | Mended
+    | Elapsed
+)
+
+
+class Effect(msgspec.Struct, frozen=True, kw_only=True):
+    """The base class of the effects, which the shell carries out for the machine."""
+
+
+class Start(Effect, frozen=True, kw_only=True):
+    """Have a worker start an actor, once.
+
+    The actor is this partition's leader for this epoch, or its follower (``kind`` replica, no epoch), or a companion of
+    that epoch's leader (``kind`` coordinator; ``group`` None is the group index).
+    """
+
+    actor: str
+    incarnation: int
+    topic: str
+    topic_id: str
+    partition: int
+    epoch: int | None
+    configs: dict[str, str]
+    kind: str = "partition"
+    group: str | None = None
+    slice: m.Slice | None = None
+    restarts: int = 0
+
+
+class Stop(Effect, frozen=True, kw_only=True):
+    """Have that incarnation ended; ``force`` ends it as SIGKILL ends a process."""
+
+    actor: str
+    incarnation: int
+    force: bool
+
+
+class List(Effect, frozen=True, kw_only=True):
+    """Ask the Supervisor for its list, which will carry this ``number``."""
+
+    number: int
+
+
+class Ask(Effect, frozen=True, kw_only=True):
+    """Send this to the Controller; its answer, or ``GrantFailed`` or ``DownFailed``, comes back as an event."""
+
+    message: m.GrantEpochs | m.ReplicasDown
+
+
+class Register(Effect, frozen=True, kw_only=True):
+    """Register (again) with the Controller."""
+
+
+class ToGateways(Effect, frozen=True, kw_only=True):
+    """Tell this to one gateway, or to all (``actor`` None)."""
+
+    message: (
+        m.PartitionRunning
+        | m.PartitionStopped
+        | m.CoordinatorRunning
+        | m.CoordinatorStopped
+        | m.IndexRunning
+        | m.IndexStopped
+    )
+    actor: str | None = None
+
+
+class Tell(Effect, frozen=True, kw_only=True):
+    """Tell an actor its topic's effective configuration, or what is committed of its partition."""
+
+    actor: str
+    incarnation: int
+    message: m.Configure | m.Slice
+
+
+class SendPing(Effect, frozen=True, kw_only=True):
+    """Ask this actor for a sign of life: ``Ponged``."""
+
+    actor: str
+    incarnation: int
+
+
+class Beat(Effect, frozen=True, kw_only=True):
+    """Send this heartbeat to the Controller of this host, or (``voter``) to that of another node."""
+
+    attempt: int
+    message: m.Heartbeat
+    voter: int | None = None
+
+
+class Drained(Effect, frozen=True, kw_only=True):
+    """Answer this drain request: the host may be stopped now."""
+
+    request: int
+
+
+class RemoveDirectory(Effect, frozen=True, kw_only=True):
+    """Rename the partition's directory out of the way (then say ``DirectoryRemoved``) and delete it at leisure, or
+    (``keep``) leave it there for a person. A ``stray`` is kept too: nothing proves that its topic was deleted."""
+
+    topic: str
+    topic_id: str
+    partition: int
+    keep: bool = False
+    stray: bool = False
+
+
+class Mend(Effect, frozen=True, kw_only=True):
+    """Mend this log, which no actor holds, then say ``Mended``. ``hopeless``: earlier repairs have not helped."""
+
+    key: tuple[str, int]
+    cause: str
+    hopeless: bool = False
+
+
+AnyEffect = (
+    Start | Stop | List | Ask | Register | ToGateways | Tell | SendPing | Beat | Drained | RemoveDirectory | Mend
+)

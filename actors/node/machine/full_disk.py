@@ -1,0 +1,18 @@
+"""When a leader with a full disk hands over (docs/replication.md, L15). Pure."""
+
+from __future__ import annotations
+
+from ... import messages as m
+from ...metadata.image import MetadataImage
+
+
+def hand_over(image: MetadataImage, node: int, broker_epoch: int | None, full: m.DiskFull) -> m.ReplicasDown | None:
+    """The request for another leader; None if the other in-sync replicas are too few to take records."""
+    state = image.partition(full.topic_id, full.partition)
+    if state is None or broker_epoch is None or state.leader_epoch != full.epoch:
+        return None
+    others = [one for one in state.isr if one != node and image.eligible(one)]
+    if len(others) < image.min_isr(image.topics[full.topic_id].name):
+        return None
+    down = m.DownReplica(topic_id=full.topic_id, partition=full.partition, leader_epoch=full.epoch, lost=False)
+    return m.ReplicasDown(node=node, broker_epoch=broker_epoch, replicas=[down])

@@ -1,0 +1,210 @@
+"""Node's records: a partition that this node should hold, one start of an actor, and a failing actor's back-off."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+
+from logeion.wire.errors import KafkaStorageError
+
+from ... import messages as m
+from .deadlines import Deadlines
+
+# The kinds of actor that hold a partition's directory, one at a time.
+LEADER, FOLLOWER = "partition", "replica"
+
+# How long Node waits for an actor's exit or next lane, after the actor's lane has closed.
+PARTED_S = 1.0
+
+BACKOFF_MIN_S = 0.1
+BACKOFF_MAX_S = 5.0
+# Starts in a row that never came to run, after which a partition is offline and tried only now and then.
+FAILED_STARTS_MAX = 8
+OFFLINE_RETRY_S = 30.0
+# So many exits of a running actor are followed by a start at once; four exits a second are forgotten. So an actor that
+# is killed again and again comes back without delay, but an actor that crashes as soon as it serves is slowed down.
+FREE_EXITS = 4
+FORGOTTEN_PER_S = 4.0
+
+
+class Process(msgspec.Struct, kw_only=True):
+    """One start of an actor on this host, by this Node or an earlier Node.
+
+    ``state``: ``asked`` (StartActor is out), ``starting`` (the actor exists), ``running``, ``stopping``. ``topic_id``
+    is None for an actor found by a fresh Node that has not said hello yet; a Replica has no ``epoch``. ``slice`` is the
+    last slice that the actor was told.
+    """
+
+    actor: str
+    incarnation: int
+    state: str
+    topic_id: str | None = None
+    partition: int | None = None
+    epoch: int | None = None
+    pid: int = 0
+    restarts: int = 0
+    ran: bool = False
+    connected: bool = False
+    killed: bool = False
+    # The actor's lane has closed. If no new lane comes soon, the report of the actor's exit may be lost.
+    parted: bool = False
+    # The number of the last list that was asked for before this start. An actor missing from a later list is gone.
+    since: int = 0
+    # How often the actor's deadline was extended.
+    overdue: int = 0
+    # When something must have happened: started, said hello, or died.
+    deadline: float | None = None
+    configs: dict[str, str] | None = None
+    slice: m.Slice | None = None
+
+    @property
+    def kind(self) -> str:
+        return self.actor.partition("/")[0]
+
+    @property
+    def directory(self) -> str:
+        """The directory that its actor's id names."""
+        return self.actor.partition("/")[2]
+
+    @property
+    def answers(self) -> bool:
+        """Whether the actor runs, and can be asked for a sign of life."""
+        return self.state == "running" and self.connected
+
+    def part(self, incarnation: int, now: float) -> None:
+        """The actor's lane has closed: most likely the actor has ended."""
+        if self.incarnation == incarnation and self.connected:
+            self.connected = False
+            # The last messages to the actor may have been lost with the lane.
+            self.configs = self.slice = None
+            if self.state in ("starting", "running"):
+                self.parted, self.deadline = True, now + PARTED_S
+
+    def greeted(self, hello: m.Hello) -> bool:
+        """The actor has connected (again). Returns whether the actor is this incarnation and is not ending."""
+        if self.incarnation != hello.incarnation:
+            return False
+        if self.connected:
+            # The actor has dialled again before the end of its former lane was seen.
+            self.configs = self.slice = None
+        self.connected, self.parted = True, False
+        self.pid = self.pid or hello.pid
+        if self.topic_id is None:
+            self.topic_id, self.partition, self.epoch = hello.topic_id, hello.partition, hello.epoch
+        if self.state == "stopping":
+            return False
+        self.deadline = None
+        if self.state == "asked":
+            self.state = "starting"
+        return True
+
+
+class Backoff(msgspec.Struct, kw_only=True):
+    """How soon an actor may start again after it has ended by itself. ``retries`` is told of each ``retry_at``."""
+
+    restarts: int = 0
+    failed_starts: int = 0
+    heat: float = 0.0
+    heat_at: float = 0.0
+    retry_at: float | None = None
+    offline: bool = False
+    cause: str = ""
+    code: int = 0
+    retries: Deadlines[Any] | None = None
+
+    def retry(self, at: float) -> None:
+        """Look at this actor again at this time."""
+        self.retry_at = at
+        if self.retries is not None:
+            self.retries.note(self)
+
+    def note_exit(self, process: Process, now: float) -> None:
+        """The actor has ended by itself: set the time of its next start.
+
+        ``process.restarts`` already includes this exit.
+        """
+        self.restarts = max(self.restarts + 1, process.restarts)
+        if process.ran:
+            self.failed_starts = 0
+            self.heat = max(0.0, self.heat - (now - self.heat_at) * FORGOTTEN_PER_S) + 1.0
+            self.heat_at = now
+            steps = self.heat - FREE_EXITS
+        else:
+            self.failed_starts += 1
+            steps = self.failed_starts - 1.0
+        if self.failed_starts >= FAILED_STARTS_MAX:
+            self.go_offline(now)
+        elif steps > 0 and not self.offline:
+            self.retry(now + min(BACKOFF_MAX_S, BACKOFF_MIN_S * 2 ** (steps - 1)))
+
+    def go_offline(self, now: float, code: int = KafkaStorageError.code) -> None:
+        """Give up for now; ``code`` is Kafka's: a disk is the usual reason to fail at every start."""
+        self.offline = True
+        self.code = self.code or code
+        self.cause = self.cause or f"{self.failed_starts} starts in a row failed; the log of this node says why"
+        self.retry(now + OFFLINE_RETRY_S)
+
+    def note_running(self) -> None:
+        """The actor serves: forget its failed starts."""
+        self.failed_starts = 0
+        self.offline = False
+        self.cause = ""
+        self.code = 0
+        self.retry_at = None
+
+
+class Local(Backoff, kw_only=True):
+    """One partition this node should hold, or whose directory it still has to remove (``role`` None).
+
+    ``role`` is the kind of actor that the metadata log wants here.
+    """
+
+    topic: str
+    topic_id: str
+    partition: int
+    role: str | None = None
+    # A leader epoch that was committed while this Node lives and that no start has used: good for one start.
+    unused_epoch: int = -1
+    removing: bool = False
+    # The log is unusable. Other replicas have the data, so the log begins afresh once this node has left ISR and ELR.
+    lost: bool = False
+    # What is damaged in the log, whether a repair is under way, and how many repairs have failed.
+    damage: str = ""
+    mending: bool = False
+    repairs: int = 0
+    # The damage may be only a write that a power cut has torn.
+    maybe_torn: bool = False
+    # The earliest time at which the directory may be set aside again.
+    aside_at: float = 0.0
+    # The partition's key, and the name of its directory, which another topic of this name would use too.
+    key: tuple[str, int] = ("", -1)
+    directory: str = ""
+
+    def __post_init__(self) -> None:
+        self.key = (self.topic_id, self.partition)
+        self.directory = f"{self.topic}-{self.partition}"
+
+    @property
+    def wanted(self) -> bool:
+        return self.role is not None
+
+    @property
+    def actor(self) -> str:
+        """The id of the actor that should run, stable over restarts."""
+        return f"{self.role or LEADER}/{self.directory}"
+
+    def begin_afresh(self) -> None:
+        """The directory is out of the way: forget the old log's failures."""
+        self.lost, self.damage = False, ""
+        self.note_running()
+
+    def stopped(self, epoch: int) -> m.PartitionStopped:
+        """The message for gateways while no leader runs here, with a cause if the partition is offline."""
+        return m.PartitionStopped(
+            topic_id=self.topic_id,
+            partition=self.partition,
+            epoch=epoch,
+            cause=self.cause if self.offline else "",
+            code=self.code if self.offline else 0,
+        )

@@ -1,0 +1,114 @@
+"""Whether this node can serve its clients, and if not, why. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Protocol
+
+from ...metadata.image import Key, MetadataImage, PartitionChanged
+from .local import Local
+
+# How long the announcement of a start waits for comparisons of logs. A damaged replica may never report its log.
+COMPARISONS_S = 10.0
+
+
+class ReadinessMachine(Protocol):
+    """What this module needs of the node's machine."""
+
+    image: MetadataImage
+    broker_epoch: int | None
+    caught_up: bool
+    locals: dict[Key, Local]
+
+    @property
+    def fenced(self) -> bool:
+        """Whether this registration is not let in."""
+
+    @property
+    def listed(self) -> bool:
+        """Whether the list of running actors has come."""
+
+    @property
+    def gateways(self) -> dict[str, list[str]]:
+        """The gateways of this host, and where they listen."""
+
+    def due(self, local: Local) -> bool:
+        """Whether an actor should run for this partition now."""
+
+    def serving(self, local: Local) -> bool:
+        """Whether the right actor runs for this partition."""
+
+
+class Readiness:
+    """The readiness of one node.
+
+    While a node starts, ``ready`` is asked after each event. So all partitions are checked only when the partitions
+    that lagged at the last check have caught up.
+    """
+
+    def __init__(self, machine: ReadinessMachine) -> None:
+        self.machine = machine
+        self._lagging: list[Key] = []
+        self._compared: list[Key] = []
+        self._compared_until: float | None = None
+
+    @property
+    def ready(self) -> bool:
+        """Whether clients can be served. Offline partitions do not count."""
+        return next(self._of_the_node(), None) is None and self._nobody_lags()
+
+    def may_announce(self, nodes: int, now: float) -> bool:
+        """Whether the command may tell its user that a cluster of so many nodes is ready.
+
+        Some clients fail at a partition without a leader. So the command waits for the leaders that are about to be
+        elected, but not for a node that is away.
+        """
+        image = self.machine.image
+        if len(image.brokers) - len(image.fenced) < nodes or not self.ready:
+            return False
+        if self._compared_until is None:
+            self._compared_until = now + COMPARISONS_S
+        while self._compared and not self._is_compared(image.partition(*self._compared[-1])):
+            self._compared.pop()
+        if not self._compared:
+            self._compared = [(one.topic_id, one.partition) for one in image.partitions() if self._is_compared(one)]
+        return not self._compared or now >= self._compared_until
+
+    def _is_compared(self, state: PartitionChanged | None) -> bool:
+        """Whether this partition waits for a comparison of logs (C8) whose nodes are there."""
+        if state is None or not state.compares:
+            return False
+        return sum(map(self.machine.image.eligible, state.elr)) >= min(2, len(state.elr))
+
+    def reasons(self) -> list[str]:
+        """Why clients cannot be served yet; empty when they can."""
+        lagging = (local for local in self.machine.locals.values() if self._lags(local))
+        return [*self._of_the_node(), *(f"{local.actor} is not running" for local in lagging)]
+
+    def _of_the_node(self) -> Iterator[str]:
+        machine = self.machine
+        if machine.broker_epoch is None:
+            yield "not registered with the controller"
+        elif not machine.caught_up:
+            yield "the metadata log is not read to its end"
+        elif machine.fenced:
+            yield "the controller has not let this node in yet"
+        if not machine.listed:
+            yield "the supervisor has not listed the running actors"
+        if not any(machine.gateways.values()):
+            yield "no gateway listens"
+
+    def _nobody_lags(self) -> bool:
+        all_of_them = self.machine.locals
+        while self._lagging:
+            local = all_of_them.get(self._lagging[-1])
+            if local is not None and self._lags(local):
+                return False
+            self._lagging.pop()
+        self._lagging = [key for key, local in all_of_them.items() if self._lags(local)]
+        return not self._lagging
+
+    def _lags(self, local: Local) -> bool:
+        """Whether this partition's actor should serve, is about to, and does not yet."""
+        machine = self.machine
+        return machine.due(local) and not local.offline and not local.lost and not machine.serving(local)

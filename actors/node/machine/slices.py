@@ -1,0 +1,131 @@
+"""What a partition's actor is told of the metadata log, and whose slice has to be made again. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import msgspec
+
+from ... import messages as m
+from ...metadata.features import JOURNAL, LOG_REPORTS, all_support
+from ...metadata.image import (
+    LOSS,
+    BrokerChanged,
+    BrokerRegistered,
+    ConfigChanged,
+    FeatureLevelSet,
+    Key,
+    MetadataImage,
+    MetadataRecord,
+    PartitionChanged,
+)
+from .throttles import FOLLOWER_RATE, FOLLOWERS, LEADER_RATE, LEADERS, Shares, throttle_of
+
+_THROTTLES = frozenset((LEADERS, LEADER_RATE, FOLLOWERS, FOLLOWER_RATE))
+
+
+class Peers:
+    """The nodes of the other replicas, as slices name them. Partitions on the same nodes share one mapping."""
+
+    def __init__(self, node: int) -> None:
+        self.node = node
+        self._changed = -1
+        # Whether all nodes know ``LogReport``, as of the last ``among``.
+        self.all_report: bool = False
+        self._known: dict[tuple[int, ...], dict[int, m.Peer]] = {}
+
+    def among(self, image: MetadataImage, replicas: list[int]) -> dict[int, m.Peer]:
+        """The peers of a partition with these replicas."""
+        if self._changed != image.brokers_changed:
+            self._changed = image.brokers_changed
+            self._known.clear()
+            self.all_report = all_support(image, LOG_REPORTS, 1)
+        found = self._known.get(tuple(replicas))
+        if found is None:
+            found = self._known[tuple(replicas)] = {
+                peer: m.Peer(
+                    host=broker.cluster_host,
+                    port=broker.cluster_port,
+                    broker_epoch=broker.broker_epoch,
+                    eligible=image.eligible(peer),
+                )
+                for peer in replicas
+                if peer != self.node and (broker := image.brokers.get(peer)) is not None
+            }
+        return found
+
+
+def make_slice(
+    image: MetadataImage, peers: Peers, broker_epoch: int, applied: int, state: PartitionChanged, among: Shares
+) -> m.Slice:
+    """The slice of one partition, as this node's actor needs it."""
+    topic = image.topic_by_id(state.topic_id)
+    return m.Slice(
+        topic_id=state.topic_id,
+        partition=state.partition,
+        leader=state.leader,
+        leader_epoch=state.leader_epoch,
+        partition_epoch=state.partition_epoch,
+        replicas=state.replicas,
+        isr=state.isr,
+        broker_epoch=broker_epoch,
+        peers=peers.among(image, state.replicas),
+        applied=applied,
+        throttle=0 if topic is None else throttle_of(image, topic, state, peers.node, among),
+        recovering=state.recovering,
+        elr=state.elr,
+        report_end=state.compares and not state.has_reported(peers.node),
+        report_loss=topic is not None and peers.all_report and f"{topic.name}-{state.partition}" not in image.losses,
+        epoch_gap=state.epoch_gap,
+        journal=bool(image.features.get(JOURNAL)),
+    )
+
+
+def same(one: m.Slice | None, other: m.Slice) -> bool:
+    """Whether two slices are equal apart from ``applied``."""
+    return one is not None and msgspec.structs.replace(one, applied=other.applied) == other
+
+
+class Dirty:
+    """Which slices may have changed since they were last looked at: a broker's change is one pass, not one a record."""
+
+    def __init__(self) -> None:
+        self.everything: bool = False
+        self._keys: dict[Key, None] = {}
+        self._brokers: set[int] = set()
+        self._losses: list[str] = []
+
+    def note(self, record: MetadataRecord) -> None:
+        """This record has been applied."""
+        match record:
+            case PartitionChanged():
+                self._keys[record.topic_id, record.partition] = None
+            case BrokerRegistered() | BrokerChanged():
+                self._brokers.add(record.node)
+            case ConfigChanged() if record.resource == LOSS:
+                self._losses.append(record.key)
+            case ConfigChanged() if record.key in _THROTTLES:
+                self.everything = True
+            case FeatureLevelSet() if record.name == JOURNAL:
+                self.everything = True
+            case _:
+                pass
+
+    def take(self, keys: Iterable[Key], image: MetadataImage) -> list[Key]:
+        """The keys whose slices may have changed. These keys count as clean from now on."""
+        while self._losses:
+            name, _, partition = self._losses.pop().rpartition("-")
+            if (topic := image.topic(name)) is not None:
+                self._keys[topic.topic_id, int(partition)] = None
+        found = list(self._keys)
+        if self.everything:
+            found = list(keys)
+        elif self._brokers:
+            for key in keys:
+                state = image.partition(*key)
+                if key not in self._keys and state is not None and not self._brokers.isdisjoint(state.replicas):
+                    found.append(key)
+        self._keys.clear()
+        self._brokers.clear()
+        self.everything = False
+        return found

@@ -1,0 +1,392 @@
+"""Which worker has which actor: the part of a Node between its machine and the processes. Pure.
+
+The machine has actors started and ended, and need not know where they run. A worker is started when there are actors
+for it, up to the limit of the node. When a worker's process has ended, so have all its actors. An empty worker ends
+after a while.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import msgspec
+
+from ... import messages as m
+from ...messages.exit_codes import EXIT_MOVED
+from .adoption import MANAGED, Processes
+from .balance import Balance
+from .companions import KIND as COMPANION
+from .companions import TRANSACTIONS, is_companion
+from .events import AnyEffect, Greeted, List, Parted, Reported, Start, Stop
+from .local import Process
+
+KIND = "worker"
+# After this time without an actor a worker ends.
+EMPTY_S = 10.0
+
+
+# The kinds of actors that run in workers.
+HOUSED = frozenset((*MANAGED, COMPANION))
+
+
+def _kind(actor: str) -> str:
+    """The kind of the actor with this id."""
+    return COMPANION if is_companion(actor) else actor.partition("/")[0]
+
+
+class ToSupervisor(msgspec.Struct, frozen=True):
+    """Say this to the Supervisor."""
+
+    message: m.StopActor | m.ListActors
+
+
+class StartWorker(msgspec.Struct, frozen=True):
+    """Have the Supervisor start this worker."""
+
+    actor: str
+    incarnation: int
+
+
+class ToWorker(msgspec.Struct, frozen=True):
+    """Say this to the worker: an actor is to be started, ended or moved."""
+
+    worker: str
+    incarnation: int
+    what: Start | Stop | m.Disturb
+
+
+class ToMachine(msgspec.Struct, frozen=True):
+    """Let the node's machine know this, all at once."""
+
+    events: list[m.ActorsListed | m.ActorStarted | m.ActorExited]
+
+
+Order = ToSupervisor | StartWorker | ToWorker | ToMachine
+
+
+class Worker(msgspec.Struct, kw_only=True):
+    """One worker's process. ``actors`` are the actors in the worker or on their way there, with their incarnations.
+
+    A worker is ``ready`` once it has listed its actors. Until then its starts are kept in ``waiting``.
+    """
+
+    actor: str
+    incarnation: int
+    actors: dict[str, int] = {}
+    waiting: dict[str, Start] = {}
+    ready: bool = False
+    # Whether this Node has started the worker, and so knows all of its actors.
+    fresh: bool = False
+    # The highest incarnation that the worker was ever asked to start.
+    highest: int = 0
+    empty_since: float | None = None
+
+
+class Workers:
+    """``most`` is the limit of the node; ``new_incarnation`` gives a number that no actor here has ever had."""
+
+    def __init__(
+        self, node: int, most: int, new_incarnation: Callable[[], int], may_move: Callable[[float], bool]
+    ) -> None:
+        self.most = most
+        self.all: dict[str, Worker] = {}
+        self.processes: Processes = Processes(self)
+        self.listing: int = 0
+        self._node = node
+        self._new_incarnation = new_incarnation
+        # The worker of each actor.
+        self._places: dict[str, Worker] = {}
+        self._may_move = may_move
+        self._balance = Balance()
+        # The leader that has last ended in order to move, and the worker that it has left.
+        self._moving = ("", "")
+        self._orders: list[Order] = []
+        # The Supervisor's newest list, until every worker in the list has listed its actors.
+        self._list: m.ActorsListed | None = None
+
+    def orders(self) -> list[Order]:
+        """What is to be done since the last call, in this order."""
+        orders, self._orders = self._orders, []
+        return orders
+
+    @property
+    def deadline(self) -> float | None:
+        """When ``elapsed`` is due."""
+        moments = list(self.processes.deadlines)
+        moments += [one.empty_since + EMPTY_S for one in self.all.values() if one.empty_since is not None]
+        return min(moments, default=None)
+
+    def place_of(self, actor: str) -> Worker | None:
+        """The worker that has this actor."""
+        return self._places.get(actor)
+
+    # What the machine wants
+
+    def start(self, effect: Start, now: float) -> None:
+        """Start this actor, in the worker that has the least to do."""
+        worker = self._choose(effect.actor, now)
+        worker.actors[effect.actor] = effect.incarnation
+        worker.empty_since = None
+        self._places[effect.actor] = worker
+        if worker.ready:
+            self._hand_over(worker, effect)
+        else:
+            worker.waiting[effect.actor] = effect
+
+    def _choose(self, actor: str, now: float) -> Worker:
+        usable = [one for one in self.all.values() if not self._is_ending(one)]
+        if actor == self._moving[0]:
+            left, self._moving = self._moving[1], ("", "")
+            if len(usable) < self.most:
+                return self._fork(now)
+            return min(usable, key=lambda one: (one.actor == left, self._balance.load(one.actor, now)))
+        if actor.startswith(TRANSACTIONS) and len(usable) >= self.most:
+            # Each transaction waits for two appends. In the leader's worker they wake no other process.
+            beside = self._places.get(f"partition/{actor.removeprefix(TRANSACTIONS)}")
+            if beside is not None and beside in usable:
+                return beside
+        best = min(usable, key=lambda one: self._balance.weight(one.actor, len(one.actors), now), default=None)
+        if best is not None and (not best.actors or len(usable) >= self.most):
+            return best
+        return self._fork(now)
+
+    def _is_ending(self, worker: Worker) -> bool:
+        process = self.processes.all.get(worker.actor)
+        return process is None or process.state == "stopping"
+
+    def _fork(self, now: float) -> Worker:
+        number = 1
+        while (actor := f"{KIND}/{self._node}.{number}") in self.processes.all:
+            number += 1
+        worker = Worker(actor=actor, incarnation=self._new_incarnation(), fresh=True)
+        self.all[actor] = worker
+        self.processes.asked(Process(actor=actor, incarnation=worker.incarnation, state="asked"), now)
+        self._orders.append(StartWorker(actor, worker.incarnation))
+        return worker
+
+    def _hand_over(self, worker: Worker, effect: Start) -> None:
+        self._orders.append(ToWorker(worker.actor, worker.incarnation, effect))
+        process = self.processes.all.get(worker.actor)
+        started = m.ActorStarted(
+            actor=effect.actor,
+            incarnation=effect.incarnation,
+            pid=process.pid if process is not None else 0,
+            restarts=effect.restarts,
+        )
+        self._orders.append(ToMachine([started]))
+
+    def stop(self, effect: Stop, now: float) -> None:
+        """End this actor, or the process of this name."""
+        actor, incarnation = effect.actor, effect.incarnation
+        if _kind(actor) not in HOUSED:
+            process = self.processes.all.get(actor)
+            if process is not None and process.incarnation == incarnation:
+                self.processes.stop(process, now, force=effect.force)
+            else:
+                self.emit(effect)
+            return
+        worker = self._places.get(actor)
+        if worker is None or worker.actors[actor] != incarnation:
+            self._gone([m.ActorExited(actor=actor, incarnation=incarnation)])
+        elif worker.waiting.pop(actor, None) is not None:
+            self._leave(worker, m.ActorExited(actor=actor, incarnation=incarnation))
+        elif worker.ready:
+            self._orders.append(ToWorker(worker.actor, worker.incarnation, effect))
+
+    def ask_who_runs(self, effect: List) -> None:
+        """Ask the Supervisor for its list, under this number."""
+        self.listing = effect.number
+        self._orders.append(ToSupervisor(m.ListActors(number=effect.number)))
+
+    # What the Supervisor says
+
+    def supervisor(self, message: m.ActorsListed | m.ActorStarted | m.ActorExited, now: float) -> None:
+        """The Supervisor has listed its processes, or one of them has started or ended."""
+        match message:
+            case m.ActorsListed():
+                before = self._list
+                if before is not None and before.number > message.number:
+                    message = msgspec.structs.replace(message, number=before.number)
+                self._list = message
+                self.processes.found([one for one in message.actors if one.kind == KIND], message.number, now)
+                self._pass_list_on()
+            case m.ActorStarted():
+                self.processes.started(message, now)
+            case m.ActorExited(actor=actor):
+                if actor.startswith(KIND):
+                    self.processes.exited(message, now)
+                    self._pass_list_on()
+                    self._orders.append(ToSupervisor(m.ListActors()))
+                else:
+                    self._gone([message])
+
+    def _pass_list_on(self) -> None:
+        """Give the machine the list of all actors, once each worker has listed its own."""
+        found = self._list
+        if found is None:
+            return
+        workers = [self._worker(actor, process.incarnation) for actor, process in self.processes.all.items()]
+        if not all(one.ready or one.fresh for one in workers):
+            return
+        self._list = None
+        actors = list(found.actors)
+        for worker in workers:
+            process = self.processes.all[worker.actor]
+            actors += (
+                m.ActorEntry(actor=actor, kind=_kind(actor), incarnation=incarnation, pid=process.pid)
+                for actor, incarnation in worker.actors.items()
+            )
+        highest = max([found.highest, *(one.highest for one in workers)])
+        self._orders.append(ToMachine([msgspec.structs.replace(found, actors=actors, highest=highest)]))
+
+    def _worker(self, actor: str, incarnation: int) -> Worker:
+        """The record of this worker, which is made here for a worker that an earlier Node has started."""
+        worker = self.all.get(actor)
+        if worker is None or worker.incarnation != incarnation:
+            self._empty_out(actor, 0)
+            worker = self.all[actor] = Worker(actor=actor, incarnation=incarnation)
+        return worker
+
+    def _empty_out(self, actor: str, status: int) -> None:
+        """This worker's process is gone, and so are its actors."""
+        worker = self.all.pop(actor, None)
+        if worker is None:
+            return
+        for housed in worker.actors:
+            self._displace(housed, worker)
+        self._gone(
+            [
+                m.ActorExited(actor=housed, incarnation=incarnation, status=status)
+                for housed, incarnation in worker.actors.items()
+            ]
+        )
+
+    def ask_list(self) -> None:
+        """Ask the Supervisor for its list."""
+        self._orders.append(ToSupervisor(m.ListActors(number=self.listing)))
+
+    def emit(self, effect: AnyEffect) -> None:
+        """Have the Supervisor end a process."""
+        assert isinstance(effect, Stop)
+        message = m.StopActor(actor=effect.actor, incarnation=effect.incarnation, force=effect.force)
+        self._orders.append(ToSupervisor(message))
+
+    def on_exited(self, process: Process, event: m.ActorExited, now: float) -> None:
+        """A worker's process is gone, and so are its actors."""
+        self._empty_out(process.actor, event.status)
+
+    def on_greeted(self, process: Process, now: float) -> None:
+        """A worker has connected, and will list its actors next."""
+
+    def on_reported(self, process: Process, change: m.StateChanged, now: float) -> None:
+        """A worker reports its state. A worker that is ending gets no more actors."""
+        if change.state == "stopping" and process.state != "stopping":
+            self.processes.ends(process, now)
+            # The worker may have many logs to close. The process that has asked for the end watches the worker.
+            process.deadline = None
+
+    def on_late(self, process: Process, now: float) -> None:
+        """A worker has taken too long to start or to end: its process is ended by ``Processes``."""
+
+    # What the workers say
+
+    def greeted(self, event: Greeted, now: float) -> None:
+        """A worker has connected (again)."""
+        worker = self.all.get(event.hello.actor)
+        if worker is not None and worker.incarnation == event.hello.incarnation and worker.ready:
+            # The end of the worker's former lane was not seen yet, and the last messages there may be lost.
+            worker.ready = worker.fresh = False
+        self.processes.greeted(event, now)
+
+    def reported(self, event: Reported, now: float) -> None:
+        """A worker reports its state."""
+        self.processes.reported(event, now)
+
+    def parted(self, event: Parted, now: float) -> None:
+        """The lane of a worker has closed: what was said to it last may be lost."""
+        self.processes.parted(event.actor, event.incarnation, now)
+        worker = self.all.get(event.actor)
+        if worker is None or worker.incarnation != event.incarnation:
+            return
+        worker.ready = worker.fresh = False
+        if self.processes.listed and event.actor not in self.processes.all:
+            # The report of the worker's exit has overtaken the worker's last messages.
+            self._empty_out(event.actor, 0)
+
+    def heard(self, hello: m.Hello, message: m.ActorsListed | m.ActorExited | m.WorkerBusy, now: float) -> None:
+        """A worker reports its actors, the end of an actor, or its load."""
+        known = self.all.get(hello.actor)
+        if known is not None and known.incarnation > hello.incarnation:
+            return
+        worker = self._worker(hello.actor, hello.incarnation)
+        if isinstance(message, m.WorkerBusy):
+            self._relieve(worker, message, now)
+            return
+        if isinstance(message, m.ActorExited):
+            if worker.actors.get(message.actor) == message.incarnation:
+                if message.status == EXIT_MOVED:
+                    self._moving = (message.actor, worker.actor)
+                self._leave(worker, message)
+                self._note_empty(worker, now)
+            return
+        running = {one.actor: one.incarnation for one in message.actors}
+        worker.highest = max(worker.highest, message.highest)
+        lost = [
+            m.ActorExited(actor=actor, incarnation=incarnation)
+            for actor, incarnation in worker.actors.items()
+            if actor not in worker.waiting and running.get(actor) != incarnation
+        ]
+        for actor, incarnation in running.items():
+            if actor not in worker.actors:
+                worker.actors[actor] = incarnation
+                place = self._places.get(actor)
+                # These may be the last words of a worker whose actors run elsewhere by now.
+                if place is None or place.actors[actor] < incarnation:
+                    self._places[actor] = worker
+        for exited in lost:
+            self._leave(worker, exited)
+        worker.ready = True
+        waiting, worker.waiting = worker.waiting, {}
+        for effect in waiting.values():
+            self._hand_over(worker, effect)
+        self._note_empty(worker, now)
+        self._pass_list_on()
+
+    def _relieve(self, worker: Worker, report: m.WorkerBusy, now: float) -> None:
+        """Move one of the worker's leaders, if another worker has much less to do."""
+        others = [one.actor for one in self.all.values() if one is not worker and not self._is_ending(one)]
+        if len(others) + 1 < self.most:
+            others.append("a new worker")
+        # A leader that has moved needs a new epoch from the Controller.
+        leader = self._balance.reported(worker.actor, report, others if self._may_move(now) else (), now)
+        if leader is not None:
+            self._orders.append(ToWorker(worker.actor, worker.incarnation, m.Disturb(actor=leader, how="move")))
+
+    def _leave(self, worker: Worker, exited: m.ActorExited) -> None:
+        """This actor is not in the worker any more."""
+        del worker.actors[exited.actor]
+        self._displace(exited.actor, worker)
+        self._gone([exited])
+
+    def _displace(self, actor: str, worker: Worker) -> None:
+        if self._places.get(actor) is worker:
+            del self._places[actor]
+
+    def _gone(self, exits: list[m.ActorExited]) -> None:
+        if exits:
+            self._orders.append(ToMachine(list(exits)))
+
+    # Time
+
+    def _note_empty(self, worker: Worker, now: float) -> None:
+        worker.empty_since = None if worker.actors else now
+
+    def elapsed(self, now: float) -> None:
+        """End the workers that have been empty for long, and those that hang while they start or end."""
+        self.processes.elapsed(now)
+        for worker in self.all.values():
+            if worker.empty_since is not None and worker.empty_since + EMPTY_S <= now:
+                worker.empty_since = None
+                process = self.processes.all.get(worker.actor)
+                if process is not None and process.state != "stopping":
+                    self.processes.stop(process, now, force=False)

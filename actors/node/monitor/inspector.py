@@ -1,0 +1,175 @@
+"""The actors of this host with their figures, logs and traces. Processes are asked only when a person asks."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections import Counter
+from collections.abc import Mapping
+from typing import TYPE_CHECKING
+
+from msgspec.structs import asdict
+
+from logeion import host
+from logeion.console.steering import ActorDetail, Line, NodeTree
+from logeion.console.time_slices import next_turn
+from logeion.console.view import ActorRow
+
+from ... import messages as m
+from ...lanes.lane import Lane, LaneClosed, LaneError
+from ...runtime.debug_requests import Asked
+from ...runtime.recent_log import SUMMARY_MAX, without_bytes
+from ...runtime.shell import FAILURE
+from ..machine.events import Stop
+from .last_errors import LastErrors
+
+if TYPE_CHECKING:
+    from ..actor import NodeShell
+
+# The figures of a process that takes longer are left out.
+ANSWER_S = 0.7
+# The kernel needs milliseconds to tell the memory of a process, so a figure is used for this long.
+MEMORY_S = 5.0
+_IDLE = m.Work()
+
+
+class Inspector:
+    """``lanes`` are Node's lanes, by the ids of their actors."""
+
+    def __init__(self, shell: NodeShell, lanes: Mapping[str, Lane]) -> None:
+        self._shell = shell
+        self._lanes = lanes
+        self.errors: LastErrors = LastErrors()
+        # The processes that are paused on purpose.
+        self.stopped: set[int] = set()
+        self._memory: dict[int, int] = {}
+
+    # What Node sees happen
+
+    def stopping(self, effect: Stop) -> None:
+        """The machine has an actor ended. Only a hung actor is ended without being marked as stopping."""
+        if effect.force and not self.is_stopping(effect.actor):
+            self.errors.note(effect.actor, "killed because it gave no sign of life", self._shell.system.now_ms())
+
+    def exited(self, event: m.ActorExited) -> None:
+        """An actor has ended, and the machine does not know yet."""
+        now_ms, worker = self._shell.system.now_ms(), self._shell.workers.all.get(event.actor)
+        if not self.is_stopping(event.actor):
+            self.errors.exited(event.actor, event.status, now_ms)
+        for actor in worker.actors if worker is not None and event.status else ():
+            self.errors.note(actor, f"ended with {event.actor}", now_ms)
+
+    def is_stopping(self, actor: str) -> bool:
+        """Whether Node has asked for this actor's end, as it does when a follower becomes the leader."""
+        machine, workers = self._shell.machine, self._shell.workers
+        process = machine.processes.get(actor) or machine.companions.processes.all.get(actor)
+        # Node ends a worker that has actors only if the worker hangs.
+        if actor in workers.all and not workers.all[actor].actors:
+            process = workers.processes.all.get(actor)
+        return process is not None and process.state == "stopping"
+
+    # Questions to the processes
+
+    def processes(self) -> list[str]:
+        """The processes that Node can talk to, and Node itself."""
+        shell = self._shell
+        return [shell.spec.actor, *(one for one in {*shell.machine.fixed, *shell.workers.all} if one in self._lanes)]
+
+    def pid(self, process: str) -> int:
+        """The pid of a process; 0 if it does not run."""
+        lane, entry = self._lanes.get(process), self._shell.machine.fixed.get(process)
+        if lane is not None and lane.peer is not None:
+            return lane.peer.pid
+        return entry.pid if entry is not None and entry.kind in ("supervisor", "node") else 0
+
+    async def ask(self, process: str, message: Asked, timeout_s: float = ANSWER_S) -> m.AnyMessage:
+        """The answer of a process, or of Node's own. Raises ``LaneError``."""
+        if process == self._shell.spec.actor and self._shell.attendant is not None:
+            return self._shell.attendant.answer(message)
+        if process not in self._lanes or self.pid(process) in self.stopped:
+            raise LaneClosed(f"{process} does not run now")
+        return await self._lanes[process].request(message, timeout_s=timeout_s)
+
+    async def ask_all(self, message: Asked) -> list[m.AnyMessage]:
+        """The answers that come in time. Node is first, so that its figures do not count these questions."""
+
+        async def ask(process: str) -> m.AnyMessage | None:
+            with contextlib.suppress(LaneError):
+                return await self.ask(process, message)
+            return None
+
+        return [one for one in await asyncio.gather(*map(ask, self.processes())) if one is not None]
+
+    def tell(self, process: str, message: Asked) -> None:
+        """Send a message, which a paused process gets later."""
+        if process in self._lanes:
+            self._lanes[process].tell(message)
+        elif process == self._shell.spec.actor and self._shell.attendant is not None:
+            self._shell.attendant.answer(message)
+
+    async def lines(self, message: m.ReadLines) -> list[Line]:
+        """All processes are asked: the actor may have run, or may start next, in any worker."""
+        lines = {line for one in await self.ask_all(message) if isinstance(one, m.LinesRead) for line in one.lines}
+        if not message.trace:
+            lines.update(self.errors.lines(message.actor, message.after_us))
+        return sorted(lines, key=lambda line: line.at_us)
+
+    # The tree
+
+    async def actors(self, *, figures: bool = True) -> list[ActorDetail]:
+        """All actors of this host."""
+        work: dict[str, m.Work] = {}
+        owed: Counter[str] = Counter()
+        for answer in await self.ask_all(m.Inspect()) if figures else ():
+            if isinstance(answer, m.Inspected):
+                work.update(answer.work)
+                owed.update(answer.owed)
+        await next_turn()
+        return [self._detail(row, work.get(row.id, _IDLE), owed[row.id], figures) for row in self._shell.actors()]
+
+    async def tree(self, asked: m.DescribeActors) -> NodeTree:
+        """This host's part of the tree."""
+        rows, fixed = await self.actors(figures=asked.figures), self._shell.machine.fixed
+        others = [row for row in rows if row.id not in fixed and asked.match in row.id]
+        ranked = sorted(others, key=lambda row: (row.id != asked.match, not row.troubled, -row.restarts, -row.waiting))
+        shown = {row.id for row in ranked[: asked.limit]}
+        return NodeTree(
+            node=self._shell.spec.node,
+            state="stopping" if self._shell.machine.draining else "running",
+            actors=[row for row in rows if row.id in fixed or row.id in shown],
+            omitted=len(others) - len(shown),
+            restarts=sum(row.restarts for row in rows),
+            memory=sum(row.memory or 0 for row in rows) or None,
+        )
+
+    def _detail(self, row: ActorRow, work: m.Work, owed: int, figures: bool) -> ActorDetail:
+        fields, worker = asdict(row), self._shell.workers.place_of(row.id)
+        if work.paused or row.pid in self.stopped:
+            fields["state"] = "paused"
+        if row.kind == "node" and row.restarts and row.id not in self.errors.of:
+            self._recall_failure(row.id)
+        error, at_ms = self.errors.of.get(row.id, ("", None))
+        return ActorDetail(
+            **fields,
+            parent=worker.actor if worker else None if row.kind == "supervisor" else f"supervisor/{row.node}",
+            waiting=max(work.waiting, owed),
+            handler_s=round(work.handler_s, 6),
+            last_error=error,
+            last_error_ms=at_ms,
+            memory=self._memory_of(row.pid) if figures and row.pid and row.id in self._shell.machine.fixed else None,
+        )
+
+    def _recall_failure(self, actor: str) -> None:
+        """A Node that has crashed could tell its error only to a file."""
+        path = self._shell.spec.run_dir / FAILURE
+        with contextlib.suppress(OSError):
+            failed, _, text = path.read_text(errors="replace").partition("\n")[0].partition(": ")
+            if failed == actor:
+                self.errors.note(actor, without_bytes(text)[:SUMMARY_MAX], int(path.stat().st_mtime * 1000))
+
+    def _memory_of(self, pid: int) -> int:
+        if not self._memory:
+            self._shell.loop.call_later(MEMORY_S, self._memory.clear)
+        if pid not in self._memory:
+            self._memory[pid] = host.memory([pid])
+        return self._memory[pid]

@@ -1,0 +1,83 @@
+"""Offsets of logs and groups as Prometheus is told them, by the names of kafka_exporter. Pure.
+
+A large cluster has many groups: samples are made while the page is written, not before.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import msgspec
+
+from logeion.console.metrics import of_partition, quoted
+from logeion.console.view import Metric, Sample
+
+from ...messages import GroupPositions, LogEnds
+from ...metadata.image import MetadataImage
+
+
+class Offsets(msgspec.Struct, kw_only=True):
+    """The gathered offsets: logs by (topic id, partition), and groups. Unanswered parts are missing."""
+
+    logs: dict[tuple[str, int], LogEnds] = {}
+    groups: list[GroupPositions] = []
+    all_groups: bool = True
+
+
+def lag(log: LogEnds, position: int) -> int:
+    """How many records a group still has to read. Deleted records do not count, nor do ``trailing`` offsets."""
+    return max(0, log.end - log.trailing - max(position, log.start))
+
+
+def offset_metrics(image: MetadataImage, offsets: Offsets) -> list[Metric]:
+    """The metrics; a group's lag is left out where the log's end is not known."""
+    # The image goes on changing while the page is written.
+    names = {topic.topic_id: topic.name for topic in image.topics.values()}
+    logs = offsets.logs
+    shown = [(of_partition(names[one.topic_id], one.partition), one) for one in logs.values() if one.topic_id in names]
+
+    def topics() -> Iterator[tuple[str, str, list[tuple[int, int]]]]:
+        """Where each group stands in the topics that still exist, after the labels of group and topic."""
+        for group in offsets.groups:
+            for topic_id, positions in group.topics.items():
+                if topic_id in names:
+                    yield f'consumergroup={quoted(group.group)},topic="{names[topic_id]}"', topic_id, positions
+
+    def positions() -> Iterator[Sample]:
+        for labels, _, found in topics():
+            for partition, offset in found:
+                yield f'{{{labels},partition="{partition}"}}', offset
+
+    def lags() -> Iterator[Sample]:
+        for labels, topic_id, found in topics():
+            for partition, offset in found:
+                log = logs.get((topic_id, partition))
+                if log is not None:
+                    yield f'{{{labels},partition="{partition}"}}', lag(log, offset)
+
+    def position_sums() -> Iterator[Sample]:
+        for labels, _, found in topics():
+            yield f"{{{labels}}}", sum(offset for _, offset in found)
+
+    def lag_sums() -> Iterator[Sample]:
+        for labels, topic_id, found in topics():
+            if all((topic_id, partition) in logs for partition, _ in found):
+                total = sum(lag(logs[topic_id, partition], offset) for partition, offset in found)
+                yield f"{{{labels}}}", total
+
+    def members() -> Iterator[Sample]:
+        for group in offsets.groups:
+            yield {"consumergroup": group.group}, group.members
+
+    topic, group = "kafka_topic_partition", "kafka_consumergroup"
+    ends = ((labels, one.end) for labels, one in shown)
+    starts = ((labels, one.start) for labels, one in shown)
+    return [
+        Metric(f"{topic}_current_offset", "gauge", "the offset behind the last record that can be read", ends),
+        Metric(f"{topic}_oldest_offset", "gauge", "the offset of the first record", starts),
+        Metric(f"{group}_current_offset", "gauge", "what a group has committed", positions()),
+        Metric(f"{group}_current_offset_sum", "gauge", "sum of committed offsets in a topic", position_sums()),
+        Metric(f"{group}_lag", "gauge", "records that exist and that a group still has to read", lags()),
+        Metric(f"{group}_lag_sum", "gauge", "sum of a group's lags in a topic", lag_sums()),
+        Metric(f"{group}_members", "gauge", "members of a group", members()),
+    ]

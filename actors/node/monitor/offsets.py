@@ -1,0 +1,150 @@
+"""The offsets of the whole cluster, gathered only when an HTTP client asks for them.
+
+This host's workers report where their logs begin and end; the Nodes of other hosts report the logs led there. The
+group index of each offsets partition, on any host, reports the groups' committed offsets.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Mapping
+from contextlib import suppress
+
+from logeion.console.time_slices import Recent
+from logeion.wire.errors import InvalidRequestError
+
+from ... import messages as m
+from ...lanes.lane import Lane, LaneError
+from ...lanes.stream import Frame
+from ...metadata.image import Key, PartitionChanged
+from ...rules.offsets_topic import OFFSETS_TOPIC, index_socket
+from .offset_samples import Offsets
+from .peers import Peers
+
+# Later answers are left out: Prometheus waits 10 s for the whole page.
+POSITIONS_S, LOGS_S = 4.0, 2.0
+# The logs that one question may have opened.
+OPENED_MAX = 200
+
+
+class OffsetsGathering:
+    """Gathers the offsets. ``lanes`` lead to the actors of this host, by their ids."""
+
+    def __init__(self, peers: Peers, lanes: Mapping[str, Lane]) -> None:
+        self._peers = peers
+        self._loop = peers.system.loop
+        self._lanes = lanes
+        self._gathering: asyncio.Task[Offsets] | None = None
+        self._answering: set[asyncio.Task[None]] = set()
+        self._unable: set[Key] = set()
+        self.stalled: Recent[list[Key]] = Recent(self._find_stalled)
+
+    async def gather(self) -> Offsets:
+        """The offsets that arrive in time. Concurrent callers share one gathering."""
+        if self._gathering is None:
+            self._gathering = self._loop.create_task(self._gather())
+            self._gathering.add_done_callback(self._gathered)
+        return await asyncio.shield(self._gathering)
+
+    def _gathered(self, task: asyncio.Task[Offsets]) -> None:
+        self._gathering = None
+
+    async def _gather(self) -> Offsets:
+        offsets = Offsets()
+        # Positions first: a log never ends before a position that was committed earlier.
+        topic = self._peers.image().topic(OFFSETS_TOPIC)
+        if topic is not None:
+            whole = await asyncio.gather(*(self._positions(one, offsets.groups) for one in topic.partitions.values()))
+            offsets.all_groups = all(whole)
+        offsets.logs = await self.logs()
+        return offsets
+
+    async def _positions(self, state: PartitionChanged, groups: list[m.GroupPositions]) -> bool:
+        """Add what the groups of one offsets partition have committed; returns whether all of it came."""
+        name, after = index_socket(state.topic_id, state.partition), None
+        with suppress(LaneError, TimeoutError):
+            async with asyncio.timeout(POSITIONS_S):
+                while True:
+                    question = m.ListPositions(after=after)
+                    page = await self._peers.ask(state.leader, name, question, m.PositionsListed, POSITIONS_S)
+                    groups += page.groups
+                    if not page.more:
+                        return True
+                    after = page.groups[-1].group
+        return False
+
+    async def logs(self) -> dict[Key, m.LogEnds]:
+        """The logs of all leaders that answer."""
+        answers = await self.nodes(m.DescribeLogs(), LOGS_S)
+        return {(one.topic_id, one.partition): one for answer in answers.values() if answer for one in answer.logs}
+
+    async def nodes(self, question: m.DescribeLogs, timeout_s: float) -> dict[int, m.LogsDescribed | None]:
+        """The answers of this node and of all nodes that are not fenced; None for a silent node."""
+        others = self._peers.others()
+        asked = [self._peers.try_ask(node, "node", question, m.LogsDescribed, timeout_s) for node in others]
+        answers = await asyncio.gather(self._here(question), *asked)
+        return dict(zip([self._peers.node, *others], answers, strict=True))
+
+    async def processes(self, kind: str, question: m.DescribeLogs) -> dict[str, m.LogsDescribed]:
+        """The answers of this host's workers or Gateways, by their ids."""
+        actors = [actor for actor in self._lanes if actor.startswith(kind)]
+        replies = await asyncio.gather(*(self._ask(actor, question) for actor in actors))
+        return {actor: one for actor, one in zip(actors, replies, strict=True) if isinstance(one, m.LogsDescribed)}
+
+    async def _ask(self, actor: str, question: m.Message) -> m.AnyMessage | None:
+        with suppress(LaneError, KeyError):
+            return await self._lanes[actor].request(question, timeout_s=LOGS_S / 3)
+        return None
+
+    async def _here(self, question: m.DescribeLogs) -> m.LogsDescribed:
+        if question.clients:
+            return await self._clients(question)
+        workers = (await self.processes("worker", question)).values()
+        closed = [actor for answer in workers for actor in answer.closed][:OPENED_MAX]
+        opened = await asyncio.gather(*map(self._open, closed))
+        return m.LogsDescribed(logs=[*(log for answer in workers for log in answer.logs), *filter(None, opened)])
+
+    async def _open(self, actor: str) -> m.LogEnds | None:
+        """The figures of a leader that opens its log for this question."""
+        hello = self._lanes[actor].peer if actor in self._lanes else None
+        reply = await self._ask(actor, m.DescribeLog())
+        if hello is None or not isinstance(reply, m.LogDescribed):
+            return None
+        assert hello.topic_id is not None and hello.partition is not None
+        return m.LogEnds(hello.topic_id, hello.partition, reply.log_start, reply.high_watermark, reply.size)
+
+    async def _clients(self, question: m.DescribeLogs) -> m.LogsDescribed:
+        total, connections = m.Traffic(), Counter[str]()
+        answers, stalled = await asyncio.gather(self.processes("gateway", question), self.stalled.get())
+        for answer in answers.values():
+            connections.update(answer.connections)
+            for one in answer.traffic.values():
+                total.records_in += one.records_in
+                total.bytes_in += one.bytes_in
+                total.bytes_out += one.bytes_out
+        return m.LogsDescribed(
+            logs=[], traffic={"": total} if answers else {}, connections=connections, stalled=stalled
+        )
+
+    async def _find_stalled(self) -> list[Key]:
+        """The partitions led here that could take no records, at the last look too: a quick start is no stall."""
+        workers, node = await self.processes("worker", m.DescribeLogs(clients=True)), self._peers.node
+        led = {(one.topic_id, one.partition) for one in self._peers.image().partitions_of(node) if one.leader == node}
+        before, self._unable = self._unable, led.difference(*(answer.able for answer in workers.values()))
+        return list(before & self._unable)
+
+    # Other hosts' Nodes
+
+    def on_message(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
+        """The Node of another host asks."""
+        if isinstance(message, m.DescribeLogs):
+            task = self._loop.create_task(self._answer(lane, request, message))
+            self._answering.add(task)
+            task.add_done_callback(self._answering.discard)
+        else:
+            refusal = f"node does not answer {type(message).__name__} of another node"
+            lane.reply(request, m.Refused(code=InvalidRequestError.code, reason=refusal))
+
+    async def _answer(self, lane: Lane, request: int, question: m.DescribeLogs) -> None:
+        lane.reply(request, await self._here(question))
