@@ -22,7 +22,7 @@ from playwright.sync_api import Browser, Page
 import logeion.aio
 from bench import report
 from bench.processes import cpu_seconds
-from logeion.client.background import background
+from logeion.client.blocking.background import background
 from logeion.testing.clusters import Cluster
 from tests.console.browser import address, chromium, running
 from tests.console.traffic import commit

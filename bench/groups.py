@@ -20,11 +20,11 @@ from typing import Any, cast
 import psutil
 
 from bench.processes import cpu_seconds
-from logeion.client.addresses import parse_bootstrap
-from logeion.client.cluster import Cluster
-from logeion.client.connection import Connection
+from logeion.client.admin.groups import Groups
 from logeion.client.errors import ClientError
-from logeion.client.groups import Groups
+from logeion.client.net.addresses import parse_bootstrap
+from logeion.client.net.cluster import Cluster
+from logeion.client.net.connection import Connection
 from logeion.wire.apis import (
     HeartbeatRequest,
     HeartbeatResponse,

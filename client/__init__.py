@@ -14,13 +14,13 @@ from __future__ import annotations
 if __name__ == "client":
     raise ImportError("import logeion.client: a second copy of every class would be loaded under the name client")
 
-from .admin import Admin as Admin
-from .cluster import Cluster as Cluster
-from .connecting import Client as Client
-from .connecting import connect as connect
-from .consumer import Consumer as Consumer
+from .admin.admin import Admin as Admin
+from .aio.connecting import Client as Client
+from .aio.connecting import connect as connect
+from .consumer.consumer import Consumer as Consumer
+from .net.cluster import Cluster as Cluster
 from .positions import Start as Start
 from .positions import TopicPartition as TopicPartition
-from .producer import Delivery as Delivery
-from .producer import Producer as Producer
-from .producer import RecordMetadata as RecordMetadata
+from .producer.producer import Delivery as Delivery
+from .producer.producer import Producer as Producer
+from .producer.producer import RecordMetadata as RecordMetadata

@@ -10,6 +10,12 @@ import importlib
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
+    from logeion.client.blocking.client import Admin as Admin
+    from logeion.client.blocking.client import Client as Client
+    from logeion.client.blocking.client import Consumer as Consumer
+    from logeion.client.blocking.client import Producer as Producer
+    from logeion.client.blocking.client import connect as connect
+
     from . import aio as aio
     from . import errors as errors
     from .client import RecordMetadata as RecordMetadata
@@ -27,11 +33,6 @@ if TYPE_CHECKING:
     from .client.errors import TransactionFatalError as TransactionFatalError
     from .client.errors import TransactionPendingError as TransactionPendingError
     from .client.errors import TransactionStateError as TransactionStateError
-    from .client.sync import Admin as Admin
-    from .client.sync import Client as Client
-    from .client.sync import Consumer as Consumer
-    from .client.sync import Producer as Producer
-    from .client.sync import connect as connect
     from .client.topics import DecodeError as DecodeError
     from .client.topics import Record as Record
     from .client.topics import Topic as Topic
@@ -45,11 +46,11 @@ if TYPE_CHECKING:
 _HOMES = {
     "aio": "logeion.aio",
     "Acl": "logeion.client.acls",
-    "Admin": "logeion.client.sync",
-    "Client": "logeion.client.sync",
-    "Consumer": "logeion.client.sync",
-    "Producer": "logeion.client.sync",
-    "connect": "logeion.client.sync",
+    "Admin": "logeion.client.blocking.client",
+    "Client": "logeion.client.blocking.client",
+    "Consumer": "logeion.client.blocking.client",
+    "Producer": "logeion.client.blocking.client",
+    "connect": "logeion.client.blocking.client",
     "RecordMetadata": "logeion.client",
     "Start": "logeion.client",
     "TopicPartition": "logeion.client",

@@ -9,9 +9,11 @@ from logeion.client import Start as Start
 from logeion.client import TopicPartition as TopicPartition
 from logeion.client import connect as connect
 from logeion.client.acls import Acl as Acl
-from logeion.client.aio_admin import Admin as Admin
-from logeion.client.aio_ends import Consumer as Consumer
-from logeion.client.aio_ends import Producer as Producer
+from logeion.client.aio.admin import Admin as Admin
+from logeion.client.aio.clients import Consumer as Consumer
+from logeion.client.aio.clients import Producer as Producer
+from logeion.client.consumer.subscriber import Batch as Batch
+from logeion.client.consumer.subscriber import Subscriber as Subscriber
 from logeion.client.errors import BufferFullError as BufferFullError
 from logeion.client.errors import ClientError as ClientError
 from logeion.client.errors import ClosedError as ClosedError
@@ -23,8 +25,6 @@ from logeion.client.errors import TransactionFailedError as TransactionFailedErr
 from logeion.client.errors import TransactionFatalError as TransactionFatalError
 from logeion.client.errors import TransactionPendingError as TransactionPendingError
 from logeion.client.errors import TransactionStateError as TransactionStateError
-from logeion.client.subscriber import Batch as Batch
-from logeion.client.subscriber import Subscriber as Subscriber
 from logeion.client.topics import DecodeError as DecodeError
 from logeion.client.topics import Record as Record
 from logeion.client.topics import Topic as Topic

@@ -24,8 +24,8 @@ from .terminal import note
 from .user import run_admin
 
 if TYPE_CHECKING:
-    from logeion.client.access import AccessAdmin
     from logeion.client.acls import Acl
+    from logeion.client.admin.access import AccessAdmin
 
 # The operations that mean something for each type of resource, besides "all".
 OPERATIONS: dict[str, tuple[str, ...]] = {

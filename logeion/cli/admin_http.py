@@ -19,8 +19,8 @@ from .common import FAILED, NO_CONNECTION, NOT_AUTHORISED, NOT_FOUND, TIMEOUT, U
 if TYPE_CHECKING:
     import http.client
 
-    from logeion.client.admin import Admin
-    from logeion.client.cluster import Cluster
+    from logeion.client.admin.admin import Admin
+    from logeion.client.net.cluster import Cluster
 
 ADMIN_LISTENER, DATA_DIR = "logeion.admin.listener", "log.dirs"
 ANSWER_MAX = 64 * 1024 * 1024
@@ -137,7 +137,7 @@ def find_nodes(bootstrap: str, timeout_s: float, *, patience_s: float = 5.0) -> 
     async def work(cluster: Cluster) -> list[AdminNode]:
         import asyncio
 
-        from logeion.client.admin import Admin
+        from logeion.client.admin.admin import Admin
 
         admin = Admin(cluster)
         brokers = (await admin.cluster()).brokers

@@ -23,7 +23,7 @@ from .paths import UserPath
 from .terminal import note, say
 
 if TYPE_CHECKING:
-    from logeion.client.cluster import Cluster
+    from logeion.client.net.cluster import Cluster
 
     from .backups.archive import Manifest, SavedTopic, Shared
 
@@ -119,7 +119,7 @@ def restore(
     """
     from msgspec.structs import replace
 
-    from logeion.client.access import AccessAdmin
+    from logeion.client.admin.access import AccessAdmin
 
     from .backups import archive, contents
     from .backups.restore import Restore, existing

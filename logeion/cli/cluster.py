@@ -28,9 +28,9 @@ from .terminal import note, person_at_stderr, say
 from .transaction import OLDER_THAN_S, hanging_object, older_than_option
 
 if TYPE_CHECKING:
-    from logeion.client.cluster import Cluster
-    from logeion.client.health import Health
-    from logeion.client.operations import Feature, Operations, PartitionState, QuorumState
+    from logeion.client.admin.health import Health
+    from logeion.client.admin.operations import Feature, Operations, PartitionState, QuorumState
+    from logeion.client.net.cluster import Cluster
     from logeion.client.positions import TopicPartition
     from logeion.errors import KafkaError
 
@@ -53,8 +53,8 @@ async def examine(cluster: Cluster, older_than_s: float | None = OLDER_THAN_S) -
 
     If ``older_than_s`` is None, transactions are not checked.
     """
-    from logeion.client.health import judge
-    from logeion.client.operations import Operations
+    from logeion.client.admin.health import judge
+    from logeion.client.admin.operations import Operations
     from logeion.errors import KafkaError
 
     operations = Operations(cluster)
@@ -84,7 +84,7 @@ async def examine(cluster: Cluster, older_than_s: float | None = OLDER_THAN_S) -
 async def _with_losses(cluster: Cluster, found: Health) -> Health:
     from msgspec.structs import replace
 
-    from logeion.client.admin import Admin
+    from logeion.client.admin.admin import Admin
     from logeion.errors import ClusterAuthorizationFailedError
 
     try:
@@ -98,7 +98,7 @@ async def _with_stalled(cluster: Cluster, found: Health, partitions: list[Partit
     """Adds the leaders that could take no records. Without a controller, no leader can confirm that it still leads."""
     from msgspec.structs import replace
 
-    from logeion.client.probe import stalled
+    from logeion.client.admin.probe import stalled
 
     if found.controller is None:
         return found
@@ -129,7 +129,7 @@ async def _with_hanging(cluster: Cluster, found: Health, older_than_s: float | N
     """Adds the hanging transactions, if all leaders and coordinators can be asked."""
     from msgspec.structs import replace
 
-    from logeion.client.transaction_admin import TransactionAdmin
+    from logeion.client.admin.transactions import TransactionAdmin
     from logeion.errors import (
         TopicAuthorizationFailedError,
         TransactionalIdAuthorizationFailedError,
@@ -193,7 +193,7 @@ def losses(acknowledge: bool, output: str, bootstrap: str, timeout_s: float) -> 
     """List where acknowledged data is lost, or may be."""
 
     async def work(cluster: Cluster) -> dict[str, str]:
-        from logeion.client.admin import Admin
+        from logeion.client.admin.admin import Admin
 
         found = await Admin(cluster).losses()
         subjects = list(found) if acknowledge else []
@@ -287,7 +287,7 @@ def nodes(output: str, bootstrap: str, timeout_s: float) -> None:
 
 
 async def _node_rows(cluster: Cluster) -> list[dict[str, Any]]:
-    from logeion.client.operations import Operations
+    from logeion.client.admin.operations import Operations
 
     from .lifecycle.survey import known_as_cordoned
 
@@ -337,7 +337,7 @@ def describe(output: str, bootstrap: str, timeout_s: float) -> None:
     """Show the cluster's id, size, features and metadata quorum."""
 
     async def work(cluster: Cluster) -> tuple[Health, QuorumState | None, list[Feature]]:
-        from logeion.client.operations import Operations
+        from logeion.client.admin.operations import Operations
 
         operations = Operations(cluster)
         return await examine(cluster), await _quorum(operations), await operations.features()
@@ -384,7 +384,7 @@ def elect(partitions: tuple[str, ...], unclean: bool, yes: bool, output: str, bo
         )
 
     async def work(cluster: Cluster) -> dict[TopicPartition, KafkaError | None]:
-        from logeion.client.operations import Operations
+        from logeion.client.admin.operations import Operations
 
         from .names import named
 
@@ -414,7 +414,7 @@ def unregister(node: int, output: str, bootstrap: str, timeout_s: float) -> None
     """
 
     async def work(cluster: Cluster) -> list[PartitionState]:
-        from logeion.client.operations import Operations
+        from logeion.client.admin.operations import Operations
 
         operations = Operations(cluster)
         await operations.unregister(node)
@@ -444,7 +444,7 @@ def voters(added: int | None, removed: int | None, output: str, bootstrap: str, 
         raise click.UsageError("give either --add or --remove: the voters change one at a time")
 
     async def work(cluster: Cluster) -> QuorumState:
-        from logeion.client.operations import Operations
+        from logeion.client.admin.operations import Operations
 
         operations = Operations(cluster)
         if added is not None:
@@ -490,7 +490,7 @@ def features(levels: tuple[str, ...], downgrade: bool, output: str, bootstrap: s
         wanted[name] = int(level)
 
     async def work(cluster: Cluster) -> list[Feature]:
-        from logeion.client.operations import Operations
+        from logeion.client.admin.operations import Operations
 
         operations = Operations(cluster)
         if wanted:

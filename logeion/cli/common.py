@@ -19,7 +19,7 @@ from .hints import again, hint_for, hint_for_no_connection
 from .terminal import in_line, leave, note, on_terminal, person_at_stdin, say, say_json, writing
 
 if TYPE_CHECKING:
-    from logeion.client.cluster import Cluster
+    from logeion.client.net.cluster import Cluster
 
 OK, FAILED, USAGE, NOT_FOUND, TIMEOUT, NO_CONNECTION, NOT_AUTHORISED = 0, 1, 2, 3, 4, 5, 6
 UNHEALTHY = 10
@@ -143,7 +143,7 @@ def confirm(question: str, yes: bool, *, unattended: bool) -> None:
 
 def new_cluster(bootstrap: str, timeout_s: float) -> Cluster:
     """A Cluster with the credentials of the command's profile, not connected yet. Raises ConfigError."""
-    from logeion.client.cluster import Cluster
+    from logeion.client.net.cluster import Cluster
 
     profile = profiles.current()
     return Cluster(

@@ -14,8 +14,8 @@ from .progress import Progress
 from .terminal import note, on_terminal, writing
 
 if TYPE_CHECKING:
-    from logeion.client.cluster import Cluster
-    from logeion.client.consumer import Consumer
+    from logeion.client.consumer.consumer import Consumer
+    from logeion.client.net.cluster import Cluster
     from logeion.client.positions import Start
 
     from .record_format import Printer
@@ -88,7 +88,7 @@ def consume(
     isolation: Isolation = "read_committed" if committed else "read_uncommitted"
 
     async def work(cluster: Cluster) -> None:
-        from logeion.client.consumer import Consumer
+        from logeion.client.consumer.consumer import Consumer
 
         from .names import existing_topic
 
@@ -144,8 +144,8 @@ async def _print_as_member(
     cluster: Cluster, topics: Sequence[str], group: str, start: Start, isolation: Isolation, line: Printer, left: int
 ) -> None:
     """Only records that were printed are committed. ``start`` applies where the group has no offset."""
+    from logeion.client.consumer.subscriber import Subscriber, typed
     from logeion.client.positions import TopicPartition
-    from logeion.client.subscriber import Subscriber, typed
     from logeion.wire.records import Record
 
     async with Subscriber(

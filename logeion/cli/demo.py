@@ -27,7 +27,7 @@ from .common import CliError, as_cli_error
 if TYPE_CHECKING:
     from types import FrameType
 
-    from logeion.client.producer import Delivery, Producer
+    from logeion.client.producer.producer import Delivery, Producer
 
 TOPIC = "standard-library"
 NODES = 3

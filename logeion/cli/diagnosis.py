@@ -7,8 +7,8 @@ from typing import Literal, NamedTuple
 
 from logeion.actors.metadata.features import ON_DEMAND
 from logeion.addresses import is_loopback
-from logeion.client.health import Health
-from logeion.client.operations import Feature, NodeState
+from logeion.client.admin.health import Health
+from logeion.client.admin.operations import Feature, NodeState
 from logeion.console.host_facts import HostFacts
 
 from .common import count, size_text

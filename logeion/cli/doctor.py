@@ -12,8 +12,8 @@ import click
 import msgspec
 
 from logeion.actors.settings.config import Config, load
-from logeion.client.cluster import Cluster
-from logeion.client.operations import Feature, Operations
+from logeion.client.admin.operations import Feature, Operations
+from logeion.client.net.cluster import Cluster
 from logeion.console.host_facts import HostFacts, host_facts
 from logeion.errors import ClusterAuthorizationFailedError, ConfigError, TopicAuthorizationFailedError
 

@@ -25,8 +25,8 @@ from .hints import again
 from .terminal import note, on_terminal, person_at_stdin, say
 
 if TYPE_CHECKING:
-    from logeion.client.cluster import Cluster
-    from logeion.client.groups import GroupInfo, GroupListing
+    from logeion.client.admin.groups import GroupInfo, GroupListing
+    from logeion.client.net.cluster import Cluster
     from logeion.client.positions import TopicPartition
 
     from .lag import Row
@@ -46,7 +46,7 @@ def ls(output: str, bootstrap: str, timeout_s: float) -> None:
     """List the groups."""
 
     async def work(cluster: Cluster) -> list[GroupListing]:
-        from logeion.client.groups import Groups
+        from logeion.client.admin.groups import Groups
 
         return await Groups(cluster).ls()
 
@@ -227,9 +227,9 @@ def reset(
     when = _time(to_time) if to_time is not None else None
 
     async def work(cluster: Cluster, do_it: bool) -> list[tuple[str, int, int | None, int]]:
-        from logeion.client.consumer import EARLIEST, LATEST
-        from logeion.client.groups import Groups
-        from logeion.client.scan import shifted
+        from logeion.client.admin.groups import Groups
+        from logeion.client.consumer.consumer import EARLIEST, LATEST
+        from logeion.client.consumer.scan import shifted
 
         from .lag import bounds, describe
 
@@ -283,7 +283,7 @@ def reset(
 
 
 async def _stable_ends(cluster: Cluster, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
-    from logeion.client.consumer import LATEST, Consumer
+    from logeion.client.consumer.consumer import LATEST, Consumer
     from logeion.client.positions import TopicPartition, by_topic
 
     async with Consumer(cluster, isolation_level="read_committed") as reader:
@@ -296,7 +296,7 @@ async def _stable_ends(cluster: Cluster, partitions: Iterable[TopicPartition]) -
 
 async def _state(groups: object, name: str) -> GroupInfo | None:
     """The group, or None if it does not exist: a reset may also create a group."""
-    from logeion.client.groups import Groups
+    from logeion.client.admin.groups import Groups
     from logeion.errors import KafkaError
 
     assert isinstance(groups, Groups)
@@ -337,7 +337,7 @@ def delete(names: tuple[str, ...], yes: bool, output: str, bootstrap: str, timeo
     confirm(f"Delete {', '.join(names)} and all committed positions?", yes, unattended=True)
 
     async def one(cluster: Cluster, name: str) -> None:
-        from logeion.client.groups import Groups
+        from logeion.client.admin.groups import Groups
         from logeion.errors import GroupIdNotFoundError
 
         from .names import no_group

@@ -7,10 +7,10 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
-from logeion.client.consumer import EARLIEST, LATEST, Consumer
-from logeion.client.groups import GroupInfo, GroupMember, Groups
+from logeion.client.admin.groups import GroupInfo, GroupMember, Groups
+from logeion.client.admin.probe import records_ends
+from logeion.client.consumer.consumer import EARLIEST, LATEST, Consumer
 from logeion.client.positions import TopicPartition
-from logeion.client.probe import records_ends
 from logeion.errors import (
     GroupAuthorizationFailedError,
     GroupIdNotFoundError,
@@ -23,7 +23,7 @@ from .names import no_group
 from .terminal import note
 
 if TYPE_CHECKING:
-    from logeion.client.cluster import Cluster
+    from logeion.client.net.cluster import Cluster
 
 # How long to wait for the leaders of one topic, in seconds. After that the positions are shown without its offsets.
 OFFSETS_S = 5.0

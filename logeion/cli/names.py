@@ -14,8 +14,8 @@ from .hints import again
 from .terminal import note
 
 if TYPE_CHECKING:
-    from logeion.client.cluster import Cluster
-    from logeion.client.metadata import TopicInfo
+    from logeion.client.net.cluster import Cluster
+    from logeion.client.net.metadata import TopicInfo
 
 # How long to look for a topic: one that was just created may not be known to every broker yet.
 NEW_TOPIC_S = 0.4
@@ -53,7 +53,7 @@ async def existing_topic(cluster: Cluster, name: str) -> TopicInfo:
 
 async def near_topic(cluster: Cluster, name: str, alike: float = 0.6) -> str | None:
     """The existing topic with the most similar name; None if none is similar or the topics cannot be listed."""
-    from logeion.client.admin import Admin
+    from logeion.client.admin.admin import Admin
 
     try:
         return nearest(name, [info.name for info in await Admin(cluster).topics() if not info.internal], alike)
@@ -75,7 +75,7 @@ def is_pattern(name: str) -> bool:
 
 async def matching_topics(cluster: Cluster, names: Iterable[str]) -> tuple[str, ...]:
     """The names, each pattern replaced by its topics. Raises CliError for a pattern that matches no topic."""
-    from logeion.client.admin import Admin
+    from logeion.client.admin.admin import Admin
 
     existing = sorted(info.name for info in await Admin(cluster).topics() if not info.internal)
     found = []
@@ -89,7 +89,7 @@ async def matching_topics(cluster: Cluster, names: Iterable[str]) -> tuple[str, 
 
 async def no_group(cluster: Cluster, name: str) -> CliError:
     """The error for a group that does not exist, with the nearest name."""
-    from logeion.client.groups import Groups
+    from logeion.client.admin.groups import Groups
 
     try:
         near = nearest(name, [one.group for one in await Groups(cluster).ls()])
@@ -120,7 +120,7 @@ async def topic_to_write(cluster: Cluster, name: str) -> None:
 
 async def _auto_create(cluster: Cluster) -> str | None:
     """The value of auto.create.topics.enable on a broker; None if the broker does not tell it."""
-    from logeion.client.admin import Admin
+    from logeion.client.admin.admin import Admin
 
     try:
         for one in await Admin(cluster).broker_configs(min(cluster.metadata.brokers), [AUTO_CREATE]):

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from .common import count
 
 if TYPE_CHECKING:
-    from logeion.client.batches import Batch
+    from logeion.client.producer.batches import Batch
 
 
 class Outcome:

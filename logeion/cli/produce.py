@@ -22,7 +22,7 @@ from .paths import UserFile
 from .terminal import note, on_terminal, person_at_stdin
 
 if TYPE_CHECKING:
-    from logeion.client.cluster import Cluster
+    from logeion.client.net.cluster import Cluster
 
     from .outcome import Outcome
 
@@ -102,7 +102,7 @@ def produce(
     outcome = publishing.outcome
 
     async def work(cluster: Cluster) -> None:
-        from logeion.client.producer import Producer
+        from logeion.client.producer.producer import Producer
 
         from .names import named, topic_to_write
 

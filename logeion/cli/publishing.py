@@ -9,10 +9,10 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import IO
 
-from logeion.client.batches import Batch
 from logeion.client.errors import BufferFullError, said
-from logeion.client.producer import Delivery, Producer
-from logeion.client.record_bytes import size_bound
+from logeion.client.producer.batches import Batch
+from logeion.client.producer.producer import Delivery, Producer
+from logeion.client.producer.record_bytes import size_bound
 from logeion.errors import UnknownTopicOrPartitionError
 
 from .feed import Feed

@@ -14,7 +14,7 @@ from .terminal import say
 from .user import run_admin
 
 if TYPE_CHECKING:
-    from logeion.client.access import AccessAdmin
+    from logeion.client.admin.access import AccessAdmin
 
 _TYPES = {"user": "user", "client-id": "client id", "ip": "IP address"}
 _FACTORS = {"": 1, "k": 10**3, "m": 10**6, "g": 10**9, "ki": 2**10, "mi": 2**20, "gi": 2**30}
@@ -35,7 +35,7 @@ def _entity_options(command: F) -> F:
 
 
 def _entity(default: tuple[str, ...], **names: str | None) -> dict[str, str | None]:
-    from logeion.client.access import DEFAULT
+    from logeion.client.admin.access import DEFAULT
 
     for kind in set(default):
         if names[key := kind.replace("-", "_")] is not None:

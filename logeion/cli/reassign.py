@@ -25,10 +25,10 @@ from .progress import Progress
 from .terminal import say
 
 if TYPE_CHECKING:
-    from logeion.client.cluster import Cluster
-    from logeion.client.operations import Operations, PartitionState, Reassignment
+    from logeion.client.admin.operations import Operations, PartitionState, Reassignment
+    from logeion.client.admin.throttling import Moves
+    from logeion.client.net.cluster import Cluster
     from logeion.client.positions import TopicPartition
-    from logeion.client.throttling import Moves
     from logeion.errors import KafkaError
 
 # The pause between two checks while waiting, in seconds.
@@ -88,8 +88,8 @@ def reassign(
     target = None if nodes is None else _node_list(nodes)
 
     async def work(cluster: Cluster) -> dict[TopicPartition, KafkaError | None]:
-        from logeion.client.operations import Operations
-        from logeion.client.throttling import Throttling, moves_of
+        from logeion.client.admin.operations import Operations
+        from logeion.client.admin.throttling import Throttling, moves_of
         from logeion.errors import UnknownTopicOrPartitionError
 
         from .names import named
@@ -127,8 +127,8 @@ def rate_of(text: str) -> int:
 
 
 async def _unthrottle(cluster: Cluster) -> None:
-    from logeion.client.operations import Operations
-    from logeion.client.throttling import Throttling
+    from logeion.client.admin.operations import Operations
+    from logeion.client.admin.throttling import Throttling
 
     operations = Operations(cluster)
     topics = {one.topic for one in await operations.partitions()}
@@ -167,7 +167,7 @@ def _node_list(text: str) -> list[int]:
 
 
 async def _moves(cluster: Cluster) -> list[Reassignment]:
-    from logeion.client.operations import Operations
+    from logeion.client.admin.operations import Operations
 
     return await Operations(cluster).reassignments()
 

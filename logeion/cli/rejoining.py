@@ -7,9 +7,9 @@ from typing import cast
 from uuid import UUID
 
 from logeion.actors.controller.recovery import EPOCH_LEAP, Copy, Report
-from logeion.client.cluster import Cluster
-from logeion.client.operations import Operations, PartitionState
-from logeion.client.resets import OFFSET_FOR_LEADER_EPOCH
+from logeion.client.admin.operations import Operations, PartitionState
+from logeion.client.consumer.resets import OFFSET_FOR_LEADER_EPOCH
+from logeion.client.net.cluster import Cluster
 from logeion.wire.apis import (
     OffsetForLeaderEpochRequest,
     OffsetForLeaderEpochResponse,

@@ -23,11 +23,11 @@ from .common import (
 from .terminal import say
 
 if TYPE_CHECKING:
-    from logeion.client.admin import ConfigValue
-    from logeion.client.cluster import Cluster
-    from logeion.client.metadata import TopicInfo
-    from logeion.client.operations import PartitionState
-    from logeion.client.sizes import TopicSize
+    from logeion.client.admin.admin import ConfigValue
+    from logeion.client.admin.operations import PartitionState
+    from logeion.client.admin.sizes import TopicSize
+    from logeion.client.net.cluster import Cluster
+    from logeion.client.net.metadata import TopicInfo
 
 # How long `ls` and `describe` wait for the offsets of one leader, in seconds. Then the table is shown without them.
 OFFSETS_S = 5.0
@@ -65,7 +65,7 @@ def create(
     settings = setting_values(configs, "--config")
 
     async def work(cluster: Cluster) -> TopicInfo:
-        from logeion.client.admin import Admin
+        from logeion.client.admin.admin import Admin
 
         admin = Admin(cluster)
         await admin.create_topic(
@@ -91,8 +91,8 @@ def ls(internal: bool, output: str, bootstrap: str, timeout_s: float) -> None:
     """
 
     async def work(cluster: Cluster) -> tuple[list[TopicInfo], dict[str, TopicSize]]:
-        from logeion.client.admin import Admin
-        from logeion.client.sizes import topic_sizes
+        from logeion.client.admin.admin import Admin
+        from logeion.client.admin.sizes import topic_sizes
 
         shown = [info for info in await Admin(cluster).topics() if internal or not info.internal]
         return shown, await topic_sizes(cluster, shown, min(OFFSETS_S, timeout_s / 2))
@@ -127,8 +127,8 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
     async def work(cluster: Cluster) -> tuple[TopicInfo, list[PartitionState], int, dict[int, int], dict[int, int]]:
         import asyncio
 
-        from logeion.client.consumer import EARLIEST, LATEST, Consumer
-        from logeion.client.operations import Operations
+        from logeion.client.admin.operations import Operations
+        from logeion.client.consumer.consumer import EARLIEST, LATEST, Consumer
         from logeion.errors import LogeionError
 
         from .names import existing_topic
@@ -215,7 +215,7 @@ def config(
     keys = ",".join(unset).replace(",", " ").split()
 
     async def work(cluster: Cluster) -> list[ConfigValue]:
-        from logeion.client.admin import Admin
+        from logeion.client.admin.admin import Admin
 
         from .names import existing_topic
 
@@ -244,7 +244,7 @@ def grow(name: str, partitions: int, output: str, bootstrap: str, timeout_s: flo
     """Grow topic NAME to PARTITIONS in all. New records of a key may go to another partition; old records stay."""
 
     async def work(cluster: Cluster) -> None:
-        from logeion.client.admin import Admin
+        from logeion.client.admin.admin import Admin
 
         from .names import existing_topic
 
@@ -276,7 +276,7 @@ def delete(names: tuple[str, ...], yes: bool, output: str, bootstrap: str, timeo
     confirm(f"Delete {', '.join(names)} and all records?", yes, unattended=not by_pattern)
 
     async def one(cluster: Cluster, name: str) -> None:
-        from logeion.client.admin import Admin
+        from logeion.client.admin.admin import Admin
         from logeion.errors import UnknownTopicOrPartitionError
 
         from .names import no_topic

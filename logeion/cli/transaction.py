@@ -24,8 +24,8 @@ from .hints import again
 from .terminal import note, say
 
 if TYPE_CHECKING:
-    from logeion.client.transaction_admin import TransactionAdmin
-    from logeion.client.transaction_info import HangingTransaction
+    from logeion.client.admin.transaction_info import HangingTransaction
+    from logeion.client.admin.transactions import TransactionAdmin
 
 T = TypeVar("T")
 # The longest transaction timeout that brokers allow by default.
@@ -46,7 +46,7 @@ def transaction() -> None:
 
 
 def _run(bootstrap: str, timeout_s: float, work: Callable[[TransactionAdmin], Coroutine[Any, Any, T]]) -> T:
-    from logeion.client.transaction_admin import TransactionAdmin
+    from logeion.client.admin.transactions import TransactionAdmin
 
     return run_client(bootstrap, timeout_s, lambda cluster: work(TransactionAdmin(cluster)))
 
@@ -75,7 +75,7 @@ def ls(only_open: bool, hanging: bool, older_than_s: float, output: str, bootstr
     """List the transactional ids and their states."""
     from msgspec.structs import asdict
 
-    from logeion.client.transaction_info import OPEN_STATES
+    from logeion.client.admin.transaction_info import OPEN_STATES
 
     if hanging:
         found = _run(bootstrap, timeout_s, lambda admin: admin.hanging_transactions(older_than_s=older_than_s))

@@ -26,15 +26,15 @@ from .hints import again
 from .terminal import person_at_stdin, say
 
 if TYPE_CHECKING:
-    from logeion.client.access import AccessAdmin
-    from logeion.client.cluster import Cluster
+    from logeion.client.admin.access import AccessAdmin
+    from logeion.client.net.cluster import Cluster
 
 MECHANISMS = ("SCRAM-SHA-256", "SCRAM-SHA-512")
 PASSWORD_MAX = 4_096
 
 
 def _admin(cluster: Cluster) -> AccessAdmin:
-    from logeion.client.access import AccessAdmin
+    from logeion.client.admin.access import AccessAdmin
 
     return AccessAdmin(cluster)
 

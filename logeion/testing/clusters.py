@@ -14,11 +14,11 @@ from typing import Any, NamedTuple, TypeVar, cast
 
 from logeion.actors.runtime import signals
 from logeion.client import clock
-from logeion.client.addresses import parse_bootstrap
-from logeion.client.background import background
-from logeion.client.connection import Connection
+from logeion.client.blocking.background import background
 from logeion.client.errors import ClientError
-from logeion.client.metadata import Metadata, PartitionInfo
+from logeion.client.net.addresses import parse_bootstrap
+from logeion.client.net.connection import Connection
+from logeion.client.net.metadata import Metadata, PartitionInfo
 from logeion.console.steering import HINDERING, HostVerb, NetworkVerb, Order
 from logeion.host import descendants, living
 from logeion.testing.inject import SHARED, How, disturb, steer

@@ -8,13 +8,13 @@ from collections.abc import Callable, Coroutine, Iterable, Mapping
 from typing import Any, NamedTuple, TypeVar
 
 from logeion.client import clock
-from logeion.client.admin import Admin
-from logeion.client.background import background
-from logeion.client.cluster import Cluster
-from logeion.client.consumer import Consumer
-from logeion.client.groups import GroupInfo, Groups
+from logeion.client.admin.admin import Admin
+from logeion.client.admin.groups import GroupInfo, Groups
+from logeion.client.blocking.background import background
+from logeion.client.consumer.consumer import Consumer
+from logeion.client.net.cluster import Cluster
 from logeion.client.positions import Start, TopicPartition
-from logeion.client.producer import Producer, RecordMetadata
+from logeion.client.producer.producer import Producer, RecordMetadata
 from logeion.client.security import PLAINTEXT
 from logeion.wire.errors import KafkaError, LogeionError, UnknownTopicOrPartitionError
 

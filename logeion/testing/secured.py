@@ -10,8 +10,8 @@ from typing import Any
 
 from logeion.certificates import LOOPBACK, Authority
 from logeion.client import clock
+from logeion.client.blocking.client import connect
 from logeion.client.security import security_of
-from logeion.client.sync import connect
 
 from .running import READY_S, Running, actors_at, temporary_folder
 

@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from logeion.cli import diagnosis, doctor
-from logeion.client.operations import Feature, NodeState
+from logeion.client.admin.operations import Feature, NodeState
 from logeion.console.host_facts import host_facts
 from tests.cli.test_usage import run
 from tests.cluster.broker import running_broker

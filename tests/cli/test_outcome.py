@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from logeion.cli.outcome import Outcome
-from logeion.client.batches import Batch
+from logeion.client.producer.batches import Batch
 from logeion.errors import MessageTooLargeError
 
 

@@ -17,7 +17,7 @@ from logeion.cli.lifecycle.planner import Layout, Move, NoRoomError, Racks, rack
 from logeion.cli.lifecycle.rolling import risks
 from logeion.cli.lifecycle.survey import Survey
 from logeion.cli.lifecycle.switch import filled_in
-from logeion.client.operations import NodeState, PartitionState
+from logeion.client.admin.operations import NodeState, PartitionState
 from logeion.client.positions import TopicPartition
 
 T0 = TopicPartition("t", 0)

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from logeion import Client, TopicPartition, TransactionFatalError, connect
-from logeion.client.transaction_info import ProducerInfo, TransactionInfo, hanging
+from logeion.client.admin.transaction_info import ProducerInfo, TransactionInfo, hanging
 from logeion.testing.plugin import TopicFactory
 from tests.cli.test_group import logeion, shown
 from tests.client.transactions import committed

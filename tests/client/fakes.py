@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Any, cast
 
-from logeion.client.cluster import Cluster
+from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
 from logeion.wire.apis import (
     AbortedTransaction,

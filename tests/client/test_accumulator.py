@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from logeion.client.accumulator import EPOCH_MAX, Accumulator, Batch
-from logeion.client.deliveries import Delivery
 from logeion.client.errors import BufferFullError, ClosedError, ConnectionLostError, DeadlineError
+from logeion.client.producer.accumulator import EPOCH_MAX, Accumulator, Batch
+from logeion.client.producer.deliveries import Delivery
 from logeion.errors import (
     DuplicateSequenceNumberError,
     InvalidProducerEpochError,

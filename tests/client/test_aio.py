@@ -12,7 +12,7 @@ import pytest
 
 import logeion
 from logeion import aio
-from logeion.client.connecting import Client
+from logeion.client.aio.connecting import Client
 from tests.client.brokers import some_broker
 from tests.client.fakes import FakeCluster
 from tests.client.test_reading import A0

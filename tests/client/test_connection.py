@@ -10,9 +10,9 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from logeion.client.addresses import Address
-from logeion.client.connection import API_VERSIONS, THROTTLE_MAX_S, Connection, throttle_s
 from logeion.client.errors import ConnectError, ConnectionLostError, DeadlineError
+from logeion.client.net.addresses import Address
+from logeion.client.net.connection import API_VERSIONS, THROTTLE_MAX_S, Connection, throttle_s
 from logeion.wire.apis import ApiVersion, ApiVersionsResponse, MetadataRequest, MetadataRequestTopic, MetadataResponse
 from logeion.wire.codec import encode_response, parse_header, unsupported_api_versions
 from tests import waiting_clock

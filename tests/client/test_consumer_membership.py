@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from logeion.client.consumer_membership import ConsumerMembership
+from logeion.client.consumer.consumer_membership import ConsumerMembership
 from logeion.client.positions import TopicPartition
 from logeion.errors import (
     FencedMemberEpochError,

@@ -151,7 +151,7 @@ def test_a_flush_that_takes_too_long_says_how_much_is_left(
 
 LEAVING = """
 import logging, os, signal, sys, threading
-import logeion, logeion.client.background as background
+import logeion, logeion.client.blocking.background as background
 logging.basicConfig()
 background.EXIT_S = float(sys.argv[3])
 client = logeion.connect(sys.argv[1])

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 
-from logeion.client.fetch_session import LAST_EPOCH, Asked, FetchSession
+from logeion.client.consumer.fetch_session import LAST_EPOCH, Asked, FetchSession
 from logeion.client.positions import TopicPartition
 
 A, B, C = TopicPartition("t", 0), TopicPartition("t", 1), TopicPartition("u", 0)

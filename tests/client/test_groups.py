@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from logeion.client.groups import DESCRIBE_GROUPS, Groups
+from logeion.client.admin.groups import DESCRIBE_GROUPS, Groups
 from logeion.errors import GroupIdNotFoundError, UnsupportedVersionError
 from logeion.wire.apis import DescribeGroupsResponse
 from logeion.wire.schema.groups import DescribedGroup

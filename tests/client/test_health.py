@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import msgspec
 
-from logeion.client.health import Health, judge
-from logeion.client.operations import ClusterState, NodeState, PartitionState
+from logeion.client.admin.health import Health, judge
+from logeion.client.admin.operations import ClusterState, NodeState, PartitionState
 
 NODES = tuple(NodeState(node, "h", 9091 + node, None, False) for node in (1, 2, 3))
 WHOLE = PartitionState("orders", False, 0, 1, 7, (1, 2, 3), (1, 2, 3), (), ())

@@ -9,8 +9,8 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from logeion.client.accumulator import Accumulator, Batch
-from logeion.client.deliveries import Delivery
+from logeion.client.producer.accumulator import Accumulator, Batch
+from logeion.client.producer.deliveries import Delivery
 from logeion.errors import (
     ClusterAuthorizationFailedError,
     LogeionError,

@@ -7,12 +7,12 @@ from typing import Any
 
 import pytest
 
-from logeion.client import classic_member
-from logeion.client import member as members
+from logeion.client.admin.groups import Groups
+from logeion.client.consumer import classic_member
+from logeion.client.consumer import member as members
+from logeion.client.consumer.subscriber import Subscriber
 from logeion.client.errors import ConnectError
-from logeion.client.groups import Groups
 from logeion.client.positions import TopicPartition
-from logeion.client.subscriber import Subscriber
 from logeion.errors import IllegalGenerationError, OffsetOutOfRangeError
 from tests import waiting_clock
 from tests.client.fakes import HEARTBEAT, JOIN_GROUP, LEAVE_GROUP, OFFSET_COMMIT, FakeCluster

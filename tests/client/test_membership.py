@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from logeion.client.assignors import (
+from logeion.client.consumer.assignors import (
     Subscription,
     cooperative_assign,
     decode_assignment,
@@ -17,7 +17,7 @@ from logeion.client.assignors import (
     range_assign,
     sticky_assign,
 )
-from logeion.client.classic_membership import ClassicMembership
+from logeion.client.consumer.classic_membership import ClassicMembership
 from logeion.client.positions import TopicPartition
 from logeion.client.settings import ProducerSettings, StandaloneConsumerSettings, checked
 from logeion.client.topics import DecodeError, Topic

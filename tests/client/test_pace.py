@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 
 import logeion
-from logeion.client import cluster as clusters
-from logeion.client.addresses import Address
-from logeion.client.cluster import Cluster
 from logeion.client.errors import ConnectError
-from logeion.client.pace import FORGOTTEN_S, OVER_S, Pace, Troubles
+from logeion.client.net import cluster as clusters
+from logeion.client.net.addresses import Address
+from logeion.client.net.backoff import FORGOTTEN_S, OVER_S, Pace, Troubles
+from logeion.client.net.cluster import Cluster
 from tests import waiting_clock
 from tests.cluster.broker import running_broker, until
 from tests.ports import free_ports

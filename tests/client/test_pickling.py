@@ -22,10 +22,11 @@ import pytest
 
 import logeion
 from logeion import aio
-from logeion.client import subscriber, sync_consumer
-from logeion.client.deliveries import RecordMetadata
+from logeion.client.blocking import consumer
+from logeion.client.consumer import subscriber
 from logeion.client.errors import ConnectError
 from logeion.client.positions import TopicPartition
+from logeion.client.producer.deliveries import RecordMetadata
 from logeion.client.topics import DecodeError
 from logeion.compat.kafka import KafkaConsumer, KafkaProducer, structs
 from logeion.testing import Broker, TopicFactory
@@ -126,7 +127,7 @@ def test_topics_survive_with_their_types(way: str) -> None:
     assert (orders.name, orders.policy, orders.dead_letters) == ("orders", "dead-letter", "d")
 
 
-@pytest.mark.parametrize("kind", [sync_consumer.Batch, subscriber.Batch])
+@pytest.mark.parametrize("kind", [consumer.Batch, subscriber.Batch])
 def test_a_batch_arrives_as_a_list_and_is_copied_as_a_batch(kind: Any) -> None:
     batch = kind([RAW, RAW], threading.Lock())  # what cannot be pickled stands for its consumer
     assert pickle.loads(pickle.dumps(batch)) == [RAW, RAW]

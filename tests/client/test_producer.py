@@ -10,16 +10,16 @@ from typing import Any, cast
 
 import pytest
 
-from logeion.client import sender
-from logeion.client.background import background
-from logeion.client.cluster import Cluster
+from logeion.client.blocking.background import background
+from logeion.client.blocking.producer import Producer as SyncProducer
 from logeion.client.errors import BufferFullError, ClientError, ClosedError, DeadlineError
-from logeion.client.metadata import Metadata
+from logeion.client.net.cluster import Cluster
+from logeion.client.net.metadata import Metadata
 from logeion.client.partitioner import Sticky, by_crc32
-from logeion.client.placement import Placement
-from logeion.client.producer import Producer
-from logeion.client.record_bytes import Encoded
-from logeion.client.sync_producer import Producer as SyncProducer
+from logeion.client.producer import sender
+from logeion.client.producer.placement import Placement
+from logeion.client.producer.producer import Producer
+from logeion.client.producer.record_bytes import Encoded
 from logeion.errors import ConfigError, UnknownTopicOrPartitionError
 from logeion.wire.apis import (
     InitProducerIdResponse,
@@ -249,7 +249,7 @@ def test_a_batch_that_cannot_be_encoded_fails_alone(
                 raise MemoryError("no room to compress")
             super().__init__(entries, codec)
 
-    monkeypatch.setattr("logeion.client.accumulator.Encoded", Failing)
+    monkeypatch.setattr("logeion.client.producer.accumulator.Encoded", Failing)
 
     async def work() -> None:
         async with broker.started(linger_ms=0) as producer:

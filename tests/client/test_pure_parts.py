@@ -14,13 +14,13 @@ from hypothesis import strategies as st
 from kafka.partitioner.default import murmur2 as kafka_murmur2
 
 from logeion.client import clock
-from logeion.client.addresses import Address, parse_bootstrap
 from logeion.client.errors import ConnectError, ConnectionLostError
-from logeion.client.metadata import Metadata
+from logeion.client.net.addresses import Address, parse_bootstrap
+from logeion.client.net.metadata import Metadata
+from logeion.client.net.retries import advise, backoff_s
 from logeion.client.partitioner import by_murmur2, murmur2
 from logeion.client.positions import Position, TopicPartition
-from logeion.client.record_bytes import Encoded, checked_headers
-from logeion.client.retries import advise, backoff_s
+from logeion.client.producer.record_bytes import Encoded, checked_headers
 from logeion.client.settings import ProducerSettings, checked, cluster_settings
 from logeion.errors import (
     ConfigError,

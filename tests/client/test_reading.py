@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from logeion.client import subscriber as subscribers
+from logeion.client.consumer import subscriber as subscribers
+from logeion.client.consumer.subscriber import Subscriber, typed
 from logeion.client.positions import TopicPartition
-from logeion.client.subscriber import Subscriber, typed
 from logeion.client.topics import DecodeError, Topic
 from logeion.errors import CorruptMessageError, OffsetOutOfRangeError, TopicAuthorizationFailedError
 from logeion.wire.records import Record, build_batch

@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from logeion.client import classic_member
-from logeion.client.consumer import Consumer
+from logeion.client.consumer import classic_member
+from logeion.client.consumer.consumer import Consumer
+from logeion.client.consumer.subscriber import Subscriber
 from logeion.client.positions import Position, Start, TopicPartition
-from logeion.client.subscriber import Subscriber
 from logeion.errors import OffsetOutOfRangeError
 from tests import waiting_clock
 from tests.client.fakes import FETCH, HEARTBEAT, OFFSET_COMMIT, OFFSET_FETCH, OFFSET_FOR_LEADER_EPOCH, FakeCluster

@@ -13,7 +13,7 @@ import pytest
 import logeion
 from logeion import aio, errors
 from logeion.certificates import Authority
-from logeion.client import connection
+from logeion.client.net import connection
 from logeion.client.security import security_of
 from logeion.client.settings import ClientSettings, checked
 from logeion.compat import kafka

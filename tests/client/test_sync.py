@@ -144,9 +144,9 @@ def test_what_cannot_be_sent_before_the_interpreter_exits_is_said(
     if process is None:
         pytest.skip("stops a process of Logeion; KAFKA_BOOTSTRAP names another broker")
     code = (
-        "import logeion, logeion.client.background, sys\n"
+        "import logeion, logeion.client.blocking.background, sys\n"
         "from logeion.actors.runtime import signals\n"
-        "logeion.client.background.EXIT_S = 0.2\n"
+        "logeion.client.blocking.background.EXIT_S = 0.2\n"
         "producer = logeion.connect(sys.argv[1]).producer()\n"
         "producer.send(sys.argv[2], b'sent').result(10)\n"
         "signals.freeze(int(sys.argv[3]))\n"

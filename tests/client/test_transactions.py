@@ -13,7 +13,7 @@ import pytest
 
 import logeion
 from logeion import TopicPartition, TransactionFailedError, TransactionFatalError, TransactionStateError, errors
-from logeion.client.transaction_state import TransactionState
+from logeion.client.producer.transaction_state import TransactionState
 from tests.client.transactions import committed, member
 from tests.cluster.broker import until
 

@@ -6,7 +6,7 @@ import asyncio
 from typing import Any
 
 import logeion
-from logeion.client.consumer import LATEST
+from logeion.client.consumer.consumer import LATEST
 
 
 def committed(bootstrap: str, topic: str) -> list[bytes | None]:

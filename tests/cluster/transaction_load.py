@@ -17,8 +17,8 @@ from typing import Any
 
 import logeion.aio
 from logeion import TopicPartition, TransactionFailedError, TransactionFatalError, TransactionPendingError
-from logeion.client.consumer import LATEST
-from logeion.client.groups import Groups
+from logeion.client.admin.groups import Groups
+from logeion.client.consumer.consumer import LATEST
 from tests.checker.history import Op
 from tests.client.transactions import member
 

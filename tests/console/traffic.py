@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Iterable
 
 import logeion.aio
-from logeion.client.background import background
+from logeion.client.blocking.background import background
 
 AT_ONCE = 50
 

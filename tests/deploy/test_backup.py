@@ -25,8 +25,8 @@ from logeion import Acl, Client, TopicPartition, aio, connect
 from logeion.cli.backups import archive, cut, refill, restore, shared
 from logeion.cli.common import CliError, run_client
 from logeion.cli.main import cli
+from logeion.client.admin.operations import Operations
 from logeion.client.errors import DeadlineError
-from logeion.client.operations import Operations
 from logeion.testing import cluster
 from logeion.testing.plugin import TopicFactory
 from logeion.testing.secured import SecuredBroker, secured_broker

@@ -15,8 +15,8 @@ from typing import Annotated
 
 import msgspec
 
-from logeion.client.access import Quota, User
 from logeion.client.acls import Acl
+from logeion.client.admin.access import Quota, User
 from logeion.log.files import Files
 from logeion.volumes import contents
 from logeion.wire.batch import HEADER_SIZE, BatchHeader, read_header, verify_crc

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from logeion.client.positions import RECORDS_BYTES_MAX
-from logeion.client.record_bytes import size_bound
+from logeion.client.producer.record_bytes import size_bound
 from logeion.wire.batch import BatchHeader
 from logeion.wire.errors import CorruptMessageError, LogeionError
 from logeion.wire.records import Record, batch_records

@@ -15,13 +15,13 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import BinaryIO
 
-from logeion.client.admin import Admin
-from logeion.client.cluster import Cluster
-from logeion.client.groups import Groups
-from logeion.client.metadata import TopicInfo
-from logeion.client.operations import Operations
+from logeion.client.admin.admin import Admin
+from logeion.client.admin.groups import Groups
+from logeion.client.admin.operations import Operations
+from logeion.client.consumer.scan import for_each
+from logeion.client.net.cluster import Cluster
+from logeion.client.net.metadata import TopicInfo
 from logeion.client.positions import Aborted, TopicPartition
-from logeion.client.scan import for_each
 from logeion.wire.errors import LogeionError, OffsetOutOfRangeError
 
 from ..progress import Progress

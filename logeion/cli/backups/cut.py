@@ -13,10 +13,10 @@ import time
 from dataclasses import dataclass, field
 from typing import cast
 
-from logeion.client.cluster import Cluster
+from logeion.client.consumer.scan import for_each
 from logeion.client.errors import refusal
+from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition, aborts
-from logeion.client.scan import for_each
 from logeion.wire import apis
 from logeion.wire.batch import BatchHeader
 from logeion.wire.errors import OffsetOutOfRangeError, UnsupportedVersionError

@@ -7,11 +7,11 @@ from functools import partial
 from pathlib import Path
 from typing import cast
 
-from logeion.client.batches import SEQUENCE_LIMIT
-from logeion.client.cluster import Cluster
 from logeion.client.errors import refusal
+from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
-from logeion.client.record_bytes import BATCH_OVERHEAD, size_bound
+from logeion.client.producer.batches import SEQUENCE_LIMIT
+from logeion.client.producer.record_bytes import BATCH_OVERHEAD, size_bound
 from logeion.wire import apis
 from logeion.wire.errors import for_code
 from logeion.wire.records import Record, build_batch

@@ -9,12 +9,12 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import cast
 
-from logeion.client.access import AccessAdmin, checked_result
-from logeion.client.admin import CREATE_TOPICS
-from logeion.client.cluster import Cluster
-from logeion.client.groups import Groups
+from logeion.client.admin.access import AccessAdmin, checked_result
+from logeion.client.admin.admin import CREATE_TOPICS
+from logeion.client.admin.groups import Groups
+from logeion.client.consumer.scan import for_each
+from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
-from logeion.client.scan import for_each
 from logeion.wire import apis
 from logeion.wire.errors import GroupIdNotFoundError, InvalidReplicationFactorError, TopicAlreadyExistsError
 

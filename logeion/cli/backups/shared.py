@@ -5,11 +5,11 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Awaitable, Mapping
 
-from logeion.client.access import AccessAdmin, User, checked_result
-from logeion.client.admin import BROKER_RESOURCE, DESCRIBE_CONFIGS, INCREMENTAL_ALTER_CONFIGS, SET, TOPIC_RESOURCE
-from logeion.client.cluster import Cluster
+from logeion.client.admin.access import AccessAdmin, User, checked_result
+from logeion.client.admin.admin import BROKER_RESOURCE, DESCRIBE_CONFIGS, INCREMENTAL_ALTER_CONFIGS, SET, TOPIC_RESOURCE
 from logeion.client.errors import refusal
-from logeion.client.metadata import TopicInfo
+from logeion.client.net.cluster import Cluster
+from logeion.client.net.metadata import TopicInfo
 from logeion.log.config import BROKER_NAMES
 from logeion.wire import apis
 from logeion.wire.errors import SecurityDisabledError, UnsupportedVersionError

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from typing import cast
 
-from logeion.client.cluster import Cluster
+from logeion.client.consumer.scan import Scan, for_each
 from logeion.client.errors import refusal
-from logeion.client.metadata import TopicInfo
+from logeion.client.net.cluster import Cluster
+from logeion.client.net.metadata import TopicInfo
 from logeion.client.positions import TopicPartition, by_topic
-from logeion.client.scan import Scan, for_each
 from logeion.wire import apis
 from logeion.wire.batch import BatchHeader, verify_crc
 

@@ -10,7 +10,7 @@ from ..common import confirm, print_json, run_client
 from ..terminal import note, say
 
 if TYPE_CHECKING:
-    from logeion.client.cluster import Cluster
+    from logeion.client.net.cluster import Cluster
 
 T = TypeVar("T")
 

@@ -7,10 +7,10 @@ import time
 from collections import deque
 from collections.abc import Iterable, Sequence
 
-from logeion.client.cluster import Cluster
-from logeion.client.operations import Operations
+from logeion.client.admin.operations import Operations
+from logeion.client.admin.throttling import Moves, Throttling
+from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
-from logeion.client.throttling import Moves, Throttling
 from logeion.errors import DuplicateVoterError, UnknownTopicOrPartitionError, VoterNotFoundError
 
 from ..common import CliError, count

@@ -7,9 +7,9 @@ from collections import Counter
 from collections.abc import Sequence
 from functools import partial
 
-from logeion.client.cluster import Cluster
-from logeion.client.operations import Operations
-from logeion.client.throttling import DELETE, SET, alter_broker
+from logeion.client.admin.operations import Operations
+from logeion.client.admin.throttling import DELETE, SET, alter_broker
+from logeion.client.net.cluster import Cluster
 from logeion.errors import BrokerIdNotRegisteredError, InvalidConfigError, InvalidRequestError
 
 from ..common import count, print_table

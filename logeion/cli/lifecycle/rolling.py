@@ -9,8 +9,8 @@ from functools import partial
 
 import click
 
-from logeion.client.cluster import Cluster
-from logeion.client.operations import NodeState, Operations
+from logeion.client.admin.operations import NodeState, Operations
+from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
 
 from ..cluster import examine

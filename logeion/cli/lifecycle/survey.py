@@ -6,9 +6,9 @@ import asyncio
 from collections.abc import Collection, Iterable
 from typing import NamedTuple, cast
 
-from logeion.client.admin import Admin
-from logeion.client.cluster import Cluster
-from logeion.client.operations import TOPIC_RESOURCE, NodeState, Operations, PartitionState, Reassignment
+from logeion.client.admin.admin import Admin
+from logeion.client.admin.operations import TOPIC_RESOURCE, NodeState, Operations, PartitionState, Reassignment
+from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
 from logeion.errors import KafkaError, UnsupportedVersionError
 from logeion.wire.apis import ListConfigResourcesRequest, ListConfigResourcesResponse

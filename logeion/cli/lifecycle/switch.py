@@ -9,8 +9,8 @@ import sys
 
 import click
 
-from logeion.client.cluster import Cluster
-from logeion.client.operations import NodeState
+from logeion.client.admin.operations import NodeState
+from logeion.client.net.cluster import Cluster
 from logeion.console.steering import NodeOrder
 
 from ..common import NOT_FOUND, TIMEOUT, CliError

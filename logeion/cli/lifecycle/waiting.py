@@ -7,7 +7,7 @@ import time
 from collections.abc import Awaitable, Callable
 
 from logeion.client.errors import said
-from logeion.client.retries import advise
+from logeion.client.net.retries import advise
 from logeion.errors import LogeionError
 
 from ..common import TIMEOUT, CliError

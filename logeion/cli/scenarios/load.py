@@ -8,8 +8,8 @@ import threading
 import time
 from collections.abc import Iterator
 
-from logeion.client.deliveries import RecordMetadata
-from logeion.client.sync import Client
+from logeion.client.blocking.client import Client
+from logeion.client.producer.deliveries import RecordMetadata
 from logeion.errors import LogeionError
 
 from .file import LoadSettings

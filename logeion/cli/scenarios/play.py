@@ -10,7 +10,7 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 import logeion
-from logeion.client.sync import Client
+from logeion.client.blocking.client import Client
 from logeion.console.steering import Fault, Order
 from logeion.errors import LogeionError
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import contextlib
 import time
 
-from logeion.client.admin import Admin
-from logeion.client.cluster import Cluster
-from logeion.client.groups import Groups
+from logeion.client.admin.admin import Admin
+from logeion.client.admin.groups import Groups
+from logeion.client.net.cluster import Cluster
 from logeion.console.steering import Tree
 
 from ..common import CliError, count, run_client

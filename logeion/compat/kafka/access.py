@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any
 
-from logeion.client.access import (
+from logeion.client.admin.access import (
     ALTER_USERS,
     CREATE_ACLS,
     DELETE_ACLS,

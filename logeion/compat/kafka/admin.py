@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from logeion.client import clock
-from logeion.client.admin import (
+from logeion.client.admin.admin import (
     CREATE_PARTITIONS,
     CREATE_TOPICS,
     DELETE_TOPICS,
@@ -19,9 +19,9 @@ from logeion.client.admin import (
     INCREMENTAL_ALTER_CONFIGS,
     Admin,
 )
-from logeion.client.background import own_cluster
-from logeion.client.cluster import METADATA
-from logeion.client.groups import Groups
+from logeion.client.admin.groups import Groups
+from logeion.client.blocking.background import own_cluster
+from logeion.client.net.cluster import METADATA
 from logeion.client.settings import ClientSettings, checked
 from logeion.wire.apis import (
     CreatableReplicaAssignment,

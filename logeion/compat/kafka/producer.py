@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
-from logeion.client.background import leaving_s, own_cluster
-from logeion.client.groups import CommittedOffset
+from logeion.client.admin.groups import CommittedOffset
+from logeion.client.blocking.background import leaving_s, own_cluster
+from logeion.client.blocking.producer import Producer, SendFuture
+from logeion.client.producer.transaction_offsets import GroupIdentity
 from logeion.client.settings import StandaloneProducerSettings, checked
-from logeion.client.sync_producer import Producer, SendFuture
-from logeion.client.transaction_offsets import GroupIdentity
 
 from .configs import serializer, taken
 from .errors import IllegalStateError, translated

@@ -7,9 +7,9 @@ import time
 from collections.abc import Callable, Collection, Iterable
 from typing import Any, NamedTuple
 
-from logeion.client.cluster import Cluster
-from logeion.client.transaction_admin import LIST_TRANSACTIONS, TransactionAdmin, listed, producers_at, write_abort
-from logeion.client.transaction_info import OPEN_STATES
+from logeion.client.admin.transaction_info import OPEN_STATES
+from logeion.client.admin.transactions import LIST_TRANSACTIONS, TransactionAdmin, listed, producers_at, write_abort
+from logeion.client.net.cluster import Cluster
 from logeion.wire.apis import ListTransactionsRequest
 from logeion.wire.errors import UnsupportedVersionError
 

@@ -1,0 +1,162 @@
+"""The admin calls for users, ACLs and quotas."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Iterable, Mapping
+from typing import Any, Unpack
+
+import msgspec
+
+from logeion.wire import apis, scram
+from logeion.wire.errors import ConfigError, ResourceNotFoundError, for_code
+
+from ..acls import Acl, AclFilter, acl_of, fields_of, request_for
+from .admin import Admin
+
+DESCRIBE_ACLS, CREATE_ACLS, DELETE_ACLS = 29, 30, 31
+DESCRIBE_QUOTAS, ALTER_QUOTAS, DESCRIBE_USERS, ALTER_USERS = 48, 49, 50, 51
+
+# The name that stands for every user, client id or address without a quota of its own, as Kafka's tools print it.
+DEFAULT = "<default>"
+MECHANISMS: tuple[str, ...] = tuple(scram.NUMBERS)
+SALT_BYTES = 24
+ACLS_AT_ONCE = 1_000
+
+
+class User(msgspec.Struct, frozen=True):
+    """A user with a password. ``mechanisms`` has the iterations of each SCRAM mechanism."""
+
+    name: str
+    mechanisms: dict[str, int]
+
+
+class Quota(msgspec.Struct, frozen=True):
+    """The quotas of a user, a client id, both together, or an address. A name may be ``"<default>"``."""
+
+    values: dict[str, float]
+    user: str | None = None
+    client_id: str | None = None
+    ip: str | None = None
+
+
+def checked_result(result: Any) -> Any:
+    """A response or one of its results; raises the error that it has."""
+    if result.error_code:
+        raise for_code(result.error_code)(result.error_message or "")
+    return result
+
+
+class AccessAdmin(Admin):
+    """An admin client that also knows users, ACLs and quotas."""
+
+    async def users(self) -> list[User]:
+        """The users that have SCRAM credentials, sorted by name."""
+        answer = checked_result(await self.call(DESCRIBE_USERS, apis.DescribeUserScramCredentialsRequest()))
+        return [
+            User(one.user, {scram.MECHANISMS[info.mechanism]: info.iterations for info in one.credential_infos})
+            for one in sorted(answer.results, key=lambda one: one.user)
+        ]
+
+    async def set_user(
+        self,
+        name: str,
+        password: str,
+        *,
+        mechanisms: Iterable[str] = MECHANISMS,
+        iterations: int = scram.ITERATIONS_MIN,
+    ) -> None:
+        """Creates a user, or replaces the user's password. The old password ends for other mechanisms too."""
+        wanted = {mechanisms} if isinstance(mechanisms, str) else set(mechanisms)
+        if not wanted or not wanted.issubset(MECHANISMS):
+            raise ConfigError(f"the mechanisms must be {' or '.join(MECHANISMS)} or both, not {sorted(wanted)}")
+        if not scram.ITERATIONS_MIN <= iterations <= scram.ITERATIONS_MAX:
+            raise ConfigError(f"{iterations} iterations; {scram.ITERATIONS_MIN} to {scram.ITERATIONS_MAX} are allowed")
+        if not password:
+            raise ConfigError(f"the password of {name!r} is empty")
+        # Kafka takes only one change of a user in a request.
+        for mechanism in sorted(wanted):
+            salt = secrets.token_bytes(SALT_BYTES)
+            salted = scram.salted_password(mechanism, password, salt, iterations)
+            new = apis.ScramCredentialUpsertion(name, scram.NUMBERS[mechanism], iterations, salt, salted)
+            await self._results(ALTER_USERS, apis.AlterUserScramCredentialsRequest(upsertions=[new]), "results")
+        for mechanism in set(MECHANISMS) - wanted:
+            await self._delete_credential(name, mechanism)
+
+    async def delete_user(self, name: str) -> None:
+        """Deletes the user's credentials; ACLs, quotas and open connections stay. Raises ResourceNotFoundError."""
+        deleted = [await self._delete_credential(name, mechanism) for mechanism in MECHANISMS]
+        if not any(deleted):
+            raise ResourceNotFoundError(f"there is no user {name!r}")
+
+    async def _delete_credential(self, name: str, mechanism: str) -> bool:
+        old = apis.ScramCredentialDeletion(name, scram.NUMBERS[mechanism])
+        try:
+            await self._results(ALTER_USERS, apis.AlterUserScramCredentialsRequest(deletions=[old]), "results")
+        except ResourceNotFoundError:
+            return False
+        return True
+
+    async def acls(self, **selection: Unpack[AclFilter]) -> list[Acl]:
+        """The selected ACLs, sorted. Raises SecurityDisabledError if the broker has no authorizer."""
+        answer = checked_result(await self.call(DESCRIBE_ACLS, request_for(selection)))
+        return sorted(acl_of(resource, entry) for resource in answer.resources for entry in resource.acls)
+
+    async def create_acls(self, acls: Iterable[Acl]) -> None:
+        """Creates the ACLs that do not exist yet. After an error, some of the other ACLs may have been created."""
+        for some in _portions(acls):
+            request = apis.CreateAclsRequest([apis.AclCreation(*fields_of(acl)) for acl in some])
+            await self._results(CREATE_ACLS, request, "results")
+
+    async def delete_acls(self, acls: Iterable[Acl]) -> list[Acl]:
+        """Deletes exactly these ACLs, and returns those that existed. ``acls(…)`` finds ACLs to delete."""
+        deleted = []
+        for some in _portions(acls):
+            request = apis.DeleteAclsRequest([apis.DeleteAclsFilter(*fields_of(acl)) for acl in some])
+            results = await self._results(DELETE_ACLS, request, "filter_results")
+            deleted += [acl for acl, result in zip(some, results, strict=True) if result.matching_acls]
+        return deleted
+
+    async def quotas(self) -> list[Quota]:
+        """All quotas, sorted by user, client id and address."""
+        found = []
+        for entry in checked_result(await self.call(DESCRIBE_QUOTAS, apis.DescribeClientQuotasRequest())).entries or ():
+            names = {one.entity_type: DEFAULT if one.entity_name is None else one.entity_name for one in entry.entity}
+            values = {one.key: one.value for one in entry.values}
+            found.append(Quota(values, names.get("user"), names.get("client-id"), names.get("ip")))
+        return sorted(found, key=lambda one: (one.user or "", one.client_id or "", one.ip or ""))
+
+    async def set_quota(
+        self,
+        values: Mapping[str, float | None],
+        *,
+        user: str | None = None,
+        client_id: str | None = None,
+        ip: str | None = None,
+    ) -> None:
+        """Sets quotas by Kafka's names, such as ``producer_byte_rate``; the value None removes a quota.
+
+        The name ``"<default>"`` stands for each user, client id or address without a quota of its own.
+        """
+        names = {"user": user, "client-id": client_id, "ip": ip}
+        entity = [
+            apis.QuotaEntity(kind, None if name == DEFAULT else name)
+            for kind, name in names.items()
+            if name is not None
+        ]
+        changes = [apis.QuotaOperation(key, value or 0.0, remove=value is None) for key, value in values.items()]
+        request = apis.AlterClientQuotasRequest([apis.QuotaAlteration(entity, changes)])
+        await self._results(ALTER_QUOTAS, request, "entries")
+
+    async def _results(self, api_key: int, request: apis.Struct, field: str) -> list[Any]:
+        """The results in this field of the response; raises the first error. All these changes may be repeated."""
+
+        async def ask() -> list[Any]:
+            return [checked_result(result) for result in getattr(await self._ask(api_key, request), field)]
+
+        return await self._cluster.retrying(ask, what="an administrative request")
+
+
+def _portions(acls: Iterable[Acl]) -> list[list[Acl]]:
+    once = list(dict.fromkeys(acls))
+    return [once[at : at + ACLS_AT_ONCE] for at in range(0, len(once), ACLS_AT_ONCE)]

@@ -1,0 +1,482 @@
+"""Cluster operations: describe and change nodes, replicas, leaders and the metadata quorum.
+
+They work against any Kafka. What an older broker does not report is None here, or comes from an older request.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable, Mapping, Sequence
+from typing import TypeVar, cast
+
+import msgspec
+
+from logeion.wire.apis import (
+    ZERO_UUID,
+    AddRaftVoterRequest,
+    AddRaftVoterResponse,
+    AlterPartitionReassignmentsRequest,
+    AlterPartitionReassignmentsResponse,
+    ApiVersionsRequest,
+    ApiVersionsResponse,
+    DescribeClusterRequest,
+    DescribeClusterResponse,
+    DescribeConfigsRequest,
+    DescribeConfigsResource,
+    DescribeConfigsResponse,
+    DescribeQuorumRequest,
+    DescribeQuorumResponse,
+    DescribeTopicPartitionsRequest,
+    DescribeTopicPartitionsResponse,
+    ElectLeadersRequest,
+    ElectLeadersResponse,
+    FeatureUpdate,
+    ListPartitionReassignmentsRequest,
+    ListPartitionReassignmentsResponse,
+    MetadataRequest,
+    MetadataRequestTopic,
+    MetadataResponse,
+    QuorumPartition,
+    QuorumReplica,
+    QuorumTopic,
+    ReassignablePartition,
+    ReassignableTopic,
+    RemoveRaftVoterRequest,
+    RemoveRaftVoterResponse,
+    TopicPartitionsToElect,
+    TopicRequest,
+    UnregisterBrokerRequest,
+    UnregisterBrokerResponse,
+    UpdateFeaturesRequest,
+    UpdateFeaturesResponse,
+)
+from logeion.wire.errors import KafkaError, LogeionError, UnsupportedVersionError, for_code
+from logeion.wire.fields import Struct
+
+from ..net.cluster import METADATA, Cluster
+from ..positions import TopicPartition
+
+API_VERSIONS, DESCRIBE_CONFIGS, ELECT_LEADERS = 18, 32, 43
+ALTER_REASSIGNMENTS, LIST_REASSIGNMENTS = 45, 46
+DESCRIBE_QUORUM, UPDATE_FEATURES, DESCRIBE_CLUSTER, DESCRIBE_TOPIC_PARTITIONS = 55, 57, 60, 75
+UNREGISTER_BROKER, ADD_VOTER, REMOVE_VOTER = 64, 80, 81
+TOPIC_RESOURCE = 2
+MIN_INSYNC = "min.insync.replicas"
+# Topics whose configuration is asked for in one request.
+TOGETHER = 200
+
+R = TypeVar("R", bound=Struct)
+
+
+class NodeState(msgspec.Struct, frozen=True):
+    """One broker. ``fenced`` is None if the cluster does not report it."""
+
+    node: int
+    host: str
+    port: int
+    rack: str | None
+    fenced: bool | None
+
+
+class ClusterState(msgspec.Struct, frozen=True):
+    """The brokers, with fenced ones if the cluster reports them, and the controller's node id (-1: none)."""
+
+    cluster_id: str | None
+    controller_id: int
+    nodes: tuple[NodeState, ...]
+
+
+class PartitionState(msgspec.Struct, frozen=True):
+    """One partition and the state of its replicas. ``leader`` is -1 if the partition has none.
+
+    ``eligible`` replicas may become leader although they are out of sync (KIP-966); None if the cluster does not report
+    them. ``offline`` replicas are on nodes that are down or failed.
+    """
+
+    topic: str
+    internal: bool
+    partition: int
+    leader: int
+    epoch: int
+    replicas: tuple[int, ...]
+    in_sync: tuple[int, ...]
+    eligible: tuple[int, ...] | None
+    offline: tuple[int, ...]
+
+
+class Reassignment(msgspec.Struct, frozen=True):
+    """A partition that is being moved: its replicas during the move, and which of them are added and removed."""
+
+    topic: str
+    partition: int
+    replicas: tuple[int, ...]
+    adding: tuple[int, ...]
+    removing: tuple[int, ...]
+
+
+class QuorumMember(msgspec.Struct, frozen=True):
+    """One replica of the metadata log. ``end`` is its log end offset; times are in ms since 1970, -1 if unknown."""
+
+    node: int
+    end: int
+    last_fetch_ms: int
+    last_caught_up_ms: int
+
+
+class QuorumState(msgspec.Struct, frozen=True):
+    """The metadata quorum as its leader reports it. ``leader`` is -1 if there is none."""
+
+    leader: int
+    epoch: int
+    high_watermark: int
+    voters: tuple[QuorumMember, ...]
+    observers: tuple[QuorumMember, ...]
+
+
+class Feature(msgspec.Struct, frozen=True):
+    """A feature: the levels that the answering broker supports, and the finalised level (0: none)."""
+
+    name: str
+    lowest: int
+    highest: int
+    level: int
+
+
+class Operations:
+    """Operations on a cluster. Each call raises the broker's error as a KafkaError, or a ClientError.
+
+    With ``node``, that broker answers all calls.
+    """
+
+    def __init__(self, cluster: Cluster, node: int | None = None) -> None:
+        self._cluster = cluster
+        self._node = node
+
+    # Describing
+
+    async def describe(self) -> ClusterState:
+        """The cluster's registered brokers. Fenced ones are included if the answering broker reports them."""
+        request = DescribeClusterRequest(include_fenced_brokers=True)
+
+        async def ask() -> ClusterState:
+            connection = await self._cluster.any_connection()
+            try:
+                version = connection.version_of(DESCRIBE_CLUSTER)
+            except UnsupportedVersionError:
+                return await self._by_metadata()
+            answer = cast(DescribeClusterResponse, await self._any(DESCRIBE_CLUSTER, request))
+            _raise_for(answer.error_code, answer.error_message)
+            nodes = tuple(
+                NodeState(one.broker_id, one.host, one.port, one.rack, one.is_fenced if version >= 2 else None)
+                for one in sorted(answer.brokers, key=lambda one: one.broker_id)
+            )
+            return ClusterState(answer.cluster_id, answer.controller_id, nodes)
+
+        return await self._cluster.retrying(ask, what="the list of nodes")
+
+    async def _by_metadata(self) -> ClusterState:
+        await self._cluster.refresh(())
+        known = self._cluster.metadata
+        nodes = tuple(
+            NodeState(node, address.host, address.port, known.racks.get(node), None)
+            for node, address in sorted(known.brokers.items())
+        )
+        return ClusterState(known.cluster_id, known.controller_id, nodes)
+
+    async def silent(self, nodes: Iterable[NodeState]) -> list[int]:
+        """The ids of those ``nodes`` that do not answer now."""
+
+        async def answers(node: int) -> bool:
+            try:
+                connection = await self._cluster.connection(node)
+                await connection.request(
+                    API_VERSIONS,
+                    ApiVersionsRequest(client_software_name="logeion", client_software_version="1"),
+                    timeout_s=self._cluster.connect_timeout_s,
+                )
+            except LogeionError:
+                return False
+            return True
+
+        await self._cluster.refresh(())
+        asked = [one.node for one in nodes]
+        return [
+            node for node, answer in zip(asked, await asyncio.gather(*map(answers, asked)), strict=True) if not answer
+        ]
+
+    async def partitions(self, topics: Sequence[str] | None = None) -> list[PartitionState]:
+        """The partitions of these topics (default: all), in order. Raises UnknownTopicOrPartitionError."""
+
+        async def ask() -> list[PartitionState]:
+            try:
+                return await self._described(topics)
+            except UnsupportedVersionError:
+                return await self._from_metadata(topics)
+
+        return await self._cluster.retrying(ask, what="the list of partitions")
+
+    async def _described(self, topics: Sequence[str] | None) -> list[PartitionState]:
+        found = []
+        request = DescribeTopicPartitionsRequest(topics=[TopicRequest(name=name) for name in sorted(topics or ())])
+        while True:
+            answer = cast(DescribeTopicPartitionsResponse, await self._any(DESCRIBE_TOPIC_PARTITIONS, request))
+            for topic in answer.topics:
+                _raise_for(topic.error_code, f"topic {topic.name!r}")
+                found += [
+                    PartitionState(
+                        topic.name or "",
+                        topic.is_internal,
+                        one.partition_index,
+                        one.leader_id,
+                        one.leader_epoch,
+                        tuple(one.replica_nodes),
+                        tuple(one.isr_nodes),
+                        tuple(one.eligible_leader_replicas or ()),
+                        tuple(one.offline_replicas),
+                    )
+                    for one in topic.partitions
+                ]
+            if answer.next_cursor is None:
+                return found
+            request = msgspec.structs.replace(request, cursor=answer.next_cursor)
+
+    async def _from_metadata(self, topics: Sequence[str] | None) -> list[PartitionState]:
+        wanted = None if topics is None else [MetadataRequestTopic(name=name) for name in topics]
+        answer = cast(
+            MetadataResponse, await self._any(METADATA, MetadataRequest(topics=wanted, allow_auto_topic_creation=False))
+        )
+        found = []
+        for topic in answer.topics:
+            _raise_for(topic.error_code, f"topic {topic.name!r}")
+            found += [
+                PartitionState(
+                    topic.name or "",
+                    topic.is_internal,
+                    one.partition_index,
+                    one.leader_id,
+                    one.leader_epoch,
+                    tuple(one.replica_nodes),
+                    tuple(one.isr_nodes),
+                    None,
+                    tuple(one.offline_replicas),
+                )
+                for one in topic.partitions
+            ]
+        return sorted(found, key=lambda one: (one.topic, one.partition))
+
+    async def min_in_sync(self, topics: Iterable[str]) -> dict[str, int]:
+        """``min.insync.replicas`` by topic. A topic that was deleted meanwhile is left out."""
+        names = sorted(set(topics))
+        found = {}
+        for at in range(0, len(names), TOGETHER):
+            request = DescribeConfigsRequest(
+                resources=[
+                    DescribeConfigsResource(
+                        resource_type=TOPIC_RESOURCE, resource_name=name, configuration_keys=[MIN_INSYNC]
+                    )
+                    for name in names[at : at + TOGETHER]
+                ]
+            )
+
+            async def ask(request: DescribeConfigsRequest = request) -> DescribeConfigsResponse:
+                return cast(DescribeConfigsResponse, await self._any(DESCRIBE_CONFIGS, request))
+
+            answer = await self._cluster.retrying(ask, what="the topics' configuration")
+            for result in answer.results:
+                for config in result.configs:
+                    if config.name == MIN_INSYNC and config.value is not None:
+                        found[result.resource_name] = int(config.value)
+        return found
+
+    async def quorum(self) -> QuorumState:
+        """The state of the metadata quorum.
+
+        Raises UnsupportedVersionError if the broker cannot describe one, and NotControllerError while it has no leader.
+        """
+        topic = QuorumTopic(topic_name="__cluster_metadata", partitions=[QuorumPartition(partition_index=0)])
+        answer = cast(DescribeQuorumResponse, await self._any(DESCRIBE_QUORUM, DescribeQuorumRequest(topics=[topic])))
+        _raise_for(answer.error_code, answer.error_message)
+        described = answer.topics[0].partitions[0]
+        _raise_for(described.error_code, described.error_message)
+        return QuorumState(
+            described.leader_id,
+            described.leader_epoch,
+            described.high_watermark,
+            tuple(map(_member, described.current_voters)),
+            tuple(map(_member, described.observers)),
+        )
+
+    async def features(self) -> list[Feature]:
+        """The cluster's features, sorted by name."""
+        request = ApiVersionsRequest(client_software_name="logeion", client_software_version="1")
+
+        async def ask() -> ApiVersionsResponse:
+            return cast(ApiVersionsResponse, await self._any(API_VERSIONS, request))
+
+        answer = await self._cluster.retrying(ask, what="the cluster's features")
+        levels = {one.name: one.max_version_level for one in answer.finalized_features}
+        found = [
+            Feature(one.name, one.min_version, one.max_version, levels.get(one.name, 0))
+            for one in answer.supported_features
+        ]
+        return sorted(found, key=lambda one: one.name)
+
+    # Changing
+
+    async def elect(
+        self, partitions: Iterable[TopicPartition] | None = None, *, unclean: bool = False
+    ) -> dict[TopicPartition, KafkaError | None]:
+        """Makes the preferred replica the leader of these partitions (default: all that need an election).
+
+        ``unclean`` allows any live replica, which may lose records. Returns each partition's error, None for success.
+        """
+        wanted = None
+        if partitions is not None:
+            grouped = _grouped((where, where.partition) for where in partitions)
+            wanted = [TopicPartitionsToElect(topic=topic, partitions=numbers) for topic, numbers in grouped.items()]
+        request = ElectLeadersRequest(election_type=int(unclean), topic_partitions=wanted, timeout_ms=self._timeout_ms)
+        answer = await self._change(ELECT_LEADERS, request, ElectLeadersResponse)
+        results = {
+            TopicPartition(topic.topic, one.partition_id): _error(one.error_code, one.error_message)
+            for topic in answer.replica_election_results
+            for one in topic.partition_result
+        }
+        if not results:
+            _raise_for(answer.error_code, None)
+        return results
+
+    async def reassign(
+        self, replicas: Mapping[TopicPartition, Sequence[int] | None]
+    ) -> dict[TopicPartition, KafkaError | None]:
+        """Starts moving partitions to these nodes, the preferred leader first. None cancels a partition's move.
+
+        Does not wait for the end of the moves. Returns each partition's error, None for success.
+        """
+        grouped = _grouped(
+            (
+                where,
+                ReassignablePartition(partition_index=where.partition, replicas=None if nodes is None else list(nodes)),
+            )
+            for where, nodes in replicas.items()
+        )
+        request = AlterPartitionReassignmentsRequest(
+            timeout_ms=self._timeout_ms,
+            topics=[ReassignableTopic(name=topic, partitions=partitions) for topic, partitions in grouped.items()],
+        )
+        answer = await self._change(ALTER_REASSIGNMENTS, request, AlterPartitionReassignmentsResponse)
+        _raise_for(answer.error_code, answer.error_message)
+        return {
+            TopicPartition(topic.name, one.partition_index): _error(one.error_code, one.error_message)
+            for topic in answer.responses
+            for one in topic.partitions
+        }
+
+    async def reassignments(self) -> list[Reassignment]:
+        """The partitions that are being moved, in order."""
+        request = ListPartitionReassignmentsRequest(timeout_ms=self._timeout_ms)
+        answer = await self._change(LIST_REASSIGNMENTS, request, ListPartitionReassignmentsResponse)
+        _raise_for(answer.error_code, answer.error_message)
+        found = [
+            Reassignment(
+                topic.name,
+                one.partition_index,
+                tuple(one.replicas),
+                tuple(one.adding_replicas),
+                tuple(one.removing_replicas),
+            )
+            for topic in answer.topics
+            for one in topic.partitions
+        ]
+        return sorted(found, key=lambda one: (one.topic, one.partition))
+
+    async def add_voter(self, node: int) -> None:
+        """Makes this node a voter of the metadata quorum. Raises DuplicateVoterError."""
+        request = AddRaftVoterRequest(
+            cluster_id=None, timeout_ms=self._timeout_ms, voter_id=node, voter_directory_id=ZERO_UUID
+        )
+        answer = await self._change(ADD_VOTER, request, AddRaftVoterResponse)
+        _raise_for(answer.error_code, answer.error_message)
+
+    async def remove_voter(self, node: int) -> None:
+        """Removes this node from the voters of the metadata quorum. Raises VoterNotFoundError."""
+        directory = ZERO_UUID
+        request = RemoveRaftVoterRequest(cluster_id=None, voter_id=node, voter_directory_id=directory)
+        answer = await self._change(REMOVE_VOTER, request, RemoveRaftVoterResponse)
+        _raise_for(answer.error_code, answer.error_message)
+
+    async def unregister(self, node: int) -> None:
+        """Removes a node that is gone for good from the cluster.
+
+        The node's replicas stay missing until they are reassigned. A node that still runs registers again. Raises
+        BrokerIdNotRegisteredError.
+        """
+        request = UnregisterBrokerRequest(broker_id=node)
+        answer = await self._change(UNREGISTER_BROKER, request, UnregisterBrokerResponse)
+        _raise_for(answer.error_code, answer.error_message)
+
+    async def set_features(self, levels: Mapping[str, int], *, downgrade: bool = False) -> None:
+        """Finalises these feature levels, all or none. Raises InvalidUpdateVersionError, FeatureUpdateFailedError."""
+        request = UpdateFeaturesRequest(
+            timeout_ms=self._timeout_ms,
+            feature_updates=[
+                FeatureUpdate(
+                    feature=name, max_version_level=level, allow_downgrade=downgrade, upgrade_type=2 if downgrade else 1
+                )
+                for name, level in levels.items()
+            ],
+        )
+        answer = await self._change(UPDATE_FEATURES, request, UpdateFeaturesResponse)
+        for result in answer.results:
+            _raise_for(result.error_code, result.error_message)
+        _raise_for(answer.error_code, answer.error_message)
+
+    # Requests
+
+    @property
+    def _timeout_ms(self) -> int:
+        return int(self._cluster.request_timeout_s * 1000)
+
+    async def _any(self, api_key: int, request: Struct) -> Struct:
+        return await self._cluster.call(api_key, request, node=self._node)
+
+    async def _change(self, api_key: int, request: Struct, kind: type[R]) -> R:
+        """Sends a request to the controller, or to any broker if metadata has no address of the controller.
+
+        Any Logeion node passes such a request on to the controller.
+        """
+
+        async def ask() -> R:
+            known = self._cluster.metadata
+            node = known.controller_id if known.controller_id in known.brokers else None
+            node = node if self._node is None else self._node
+            timeout_s = self._cluster.request_timeout_s + 1.0
+            return cast(R, await self._cluster.call(api_key, request, node=node, timeout_s=timeout_s))
+
+        return await self._cluster.retrying(ask, what="a change of the cluster")
+
+
+T = TypeVar("T")
+
+
+def _grouped(entries: Iterable[tuple[TopicPartition, T]]) -> dict[str, list[T]]:
+    topics: dict[str, list[T]] = {}
+    for where, entry in entries:
+        topics.setdefault(where.topic, []).append(entry)
+    return topics
+
+
+def _member(one: QuorumReplica) -> QuorumMember:
+    return QuorumMember(one.replica_id, one.log_end_offset, one.last_fetch_timestamp, one.last_caught_up_timestamp)
+
+
+def _error(code: int, message: str | None) -> KafkaError | None:
+    if not code:
+        return None
+    kind = for_code(code)
+    return kind(message or (kind.__doc__ or "").strip())
+
+
+def _raise_for(code: int, message: str | None) -> None:
+    error = _error(code, message)
+    if error is not None:
+        raise error

@@ -1,0 +1,87 @@
+"""Asks the leaders of partitions whether they could take records, and where their records end. Nothing is written."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from typing import cast
+
+from logeion.wire.apis import (
+    PROBE_REPLICA_ID,
+    RECORDS_END_REPLICA_ID,
+    ListOffsetsPartition,
+    ListOffsetsPartitionResponse,
+    ListOffsetsRequest,
+    ListOffsetsResponse,
+    ListOffsetsTopic,
+)
+from logeion.wire.errors import KafkaStorageError, LogeionError, RequestTimedOutError, for_code
+
+from .. import clock
+from ..consumer.consumer import LATEST, LIST_OFFSETS
+from ..net.cluster import Cluster
+from ..positions import by_topic
+from .health import Stalled
+from .operations import Operations, PartitionState
+
+# The probe ends when no further leader has answered for this long.
+PATIENCE_S = 5.0
+AGAIN_S = 0.2
+
+
+async def stalled(cluster: Cluster, partitions: Sequence[PartitionState]) -> list[Stalled]:
+    """Those of the partitions whose leader could take no record now.
+
+    A leader that starts or moves is asked again. A partition that is deleted meanwhile is left out.
+    """
+    patience_s = min(PATIENCE_S, cluster.deadline_s)
+    began = progress_at = clock.now()
+    while True:
+        leaders = {(one.topic, one.partition): one.leader for one in partitions}
+        answers = await _latest(cluster, leaders, PROBE_REPLICA_ID)
+        codes = {where: one.error_code for where, one in answers.items() if one.error_code}
+        if len(codes) < len(partitions):
+            progress_at = clock.now()
+        is_late = clock.now() >= min(progress_at + patience_s, began + cluster.deadline_s)
+        if is_late or all(code == KafkaStorageError.code for code in codes.values()):
+            found = ((one, codes.get((one.topic, one.partition))) for one in partitions)
+            return [Stalled(one, for_code(code).name) for one, code in found if code]
+        await clock.sleep(AGAIN_S)
+        partitions = [one for one in await Operations(cluster).partitions() if (one.topic, one.partition) in codes]
+
+
+async def records_ends(cluster: Cluster, partitions: Iterable[tuple[str, int]]) -> dict[tuple[str, int], int]:
+    """The offset behind the last record that is not aborted, for the partitions whose leaders answer.
+
+    Other brokers than Logeion tell the end of the log.
+    """
+    leaders = {}
+    for where in partitions:
+        with suppress(LogeionError):
+            leaders[where] = cluster.metadata.leader(*where)
+    answers = await _latest(cluster, leaders, RECORDS_END_REPLICA_ID)
+    return {where: one.offset for where, one in answers.items() if not one.error_code}
+
+
+async def _latest(
+    cluster: Cluster, leaders: Mapping[tuple[str, int], int], replica_id: int
+) -> dict[tuple[str, int], ListOffsetsPartitionResponse]:
+    """Each leader's answer to ListOffsets, by one request a node. Without an answer, the error is a time-out."""
+    found = dict.fromkeys(leaders, ListOffsetsPartitionResponse(error_code=RequestTimedOutError.code))
+    # The broker must give up first, because only its answer tells the silent leaders from the others.
+    timeout_ms = int(min(PATIENCE_S, cluster.deadline_s) * 500)
+
+    async def ask(node: int) -> None:
+        topics = [
+            ListOffsetsTopic(name, [ListOffsetsPartition(number, timestamp=LATEST) for number in numbers])
+            for name, numbers in by_topic(where for where, leader in leaders.items() if leader == node).items()
+        ]
+        request = ListOffsetsRequest(replica_id=replica_id, topics=topics, timeout_ms=timeout_ms)
+        with suppress(LogeionError):
+            answer = await cluster.call(LIST_OFFSETS, request, node=node, timeout_s=cluster.request_timeout_s + 1)
+            for topic in cast(ListOffsetsResponse, answer).topics:
+                found.update(((topic.name, one.partition_index), one) for one in topic.partitions)
+
+    await asyncio.gather(*map(ask, set(leaders.values())))
+    return found

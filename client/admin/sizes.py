@@ -1,0 +1,94 @@
+"""How large topics are. Each broker gets three requests, however many topics there are."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple, cast
+
+from logeion.wire.apis import (
+    DescribableLogDirTopic,
+    DescribeLogDirsRequest,
+    DescribeLogDirsResponse,
+    ListOffsetsPartition,
+    ListOffsetsRequest,
+    ListOffsetsResponse,
+    ListOffsetsTopic,
+)
+from logeion.wire.errors import LogeionError
+
+from .. import clock
+from ..consumer.consumer import EARLIEST, LATEST, LIST_OFFSETS
+from ..net.cluster import Cluster
+from ..net.metadata import TopicInfo
+
+DESCRIBE_LOG_DIRS = 35
+
+# A number for each topic and partition.
+Figures = dict[tuple[str, int], int]
+
+
+class TopicSize(NamedTuple):
+    """One copy of a topic. A figure is None if the leader of a partition did not tell it.
+
+    ``records`` counts offsets, so it includes compacted records and the markers of transactions.
+    """
+
+    records: int | None
+    size_bytes: int | None
+
+
+async def topic_sizes(cluster: Cluster, topics: Sequence[TopicInfo], within_s: float) -> dict[str, TopicSize]:
+    """The size of each topic, as far as its leaders tell it in this time."""
+    led: dict[int, dict[str, list[int]]] = {}
+    for topic in topics:
+        for partition in topic.partitions:
+            led.setdefault(partition.leader, {}).setdefault(topic.name, []).append(partition.index)
+    records: Figures = {}
+    sizes: Figures = {}
+
+    async def ask(node: int) -> None:
+        with contextlib.suppress(LogeionError, TimeoutError):
+            async with clock.timeout(within_s):
+                starts = await _offsets(cluster, node, led[node], EARLIEST)
+                ends = await _offsets(cluster, node, led[node], LATEST)
+                records.update({where: ends[where] - starts[where] for where in starts.keys() & ends.keys()})
+                sizes.update(await _sizes(cluster, node, led[node]))
+
+    await asyncio.gather(*map(ask, led))
+    return {topic.name: TopicSize(_total(topic, records), _total(topic, sizes)) for topic in topics}
+
+
+def _total(topic: TopicInfo, figures: Figures) -> int | None:
+    try:
+        return sum(figures[topic.name, partition.index] for partition in topic.partitions)
+    except KeyError:
+        return None
+
+
+async def _offsets(cluster: Cluster, node: int, led: Mapping[str, list[int]], which: int) -> Figures:
+    topics = [
+        ListOffsetsTopic(name=name, partitions=[ListOffsetsPartition(partition_index=n, timestamp=which) for n in some])
+        for name, some in led.items()
+    ]
+    request = ListOffsetsRequest(replica_id=-1, topics=topics, timeout_ms=int(cluster.request_timeout_s * 1000))
+    answer = cast(ListOffsetsResponse, await cluster.call(LIST_OFFSETS, request, node=node))
+    return {
+        (topic.name, one.partition_index): one.offset
+        for topic in answer.topics
+        for one in topic.partitions
+        if not one.error_code
+    }
+
+
+async def _sizes(cluster: Cluster, node: int, led: Mapping[str, list[int]]) -> Figures:
+    request = DescribeLogDirsRequest(topics=[DescribableLogDirTopic(topic=t, partitions=p) for t, p in led.items()])
+    answer = cast(DescribeLogDirsResponse, await cluster.call(DESCRIBE_LOG_DIRS, request, node=node))
+    return {
+        (topic.name, one.partition_index): one.partition_size
+        for directory in answer.results
+        for topic in directory.topics
+        for one in topic.partitions
+        if not one.is_future_key
+    }

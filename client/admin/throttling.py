@@ -1,0 +1,116 @@
+"""Throttles for reassignments (KIP-73): sets and removes the same settings as Kafka's own tool."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import cast
+
+from logeion.wire.apis import (
+    IncrementalAlterableConfig,
+    IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResource,
+    IncrementalAlterConfigsResponse,
+)
+from logeion.wire.errors import UnknownTopicOrPartitionError, for_code
+
+from ..net.cluster import Cluster
+from ..positions import TopicPartition
+from .operations import PartitionState
+
+INCREMENTAL_ALTER_CONFIGS = 44
+TOPIC_RESOURCE, BROKER_RESOURCE = 2, 4
+SET, DELETE, APPEND, SUBTRACT = 0, 1, 2, 3
+LEADERS, FOLLOWERS = "leader.replication.throttled.replicas", "follower.replication.throttled.replicas"
+RATES = "leader.replication.throttled.rate", "follower.replication.throttled.rate"
+
+Change = tuple[str, int, str | None]
+Moves = Mapping[TopicPartition, tuple[Sequence[int], Sequence[int]]]
+
+
+def moves_of(partitions: Iterable[PartitionState], target: Sequence[int]) -> Moves:
+    """The moves of these partitions to the nodes in ``target``: by partition, (nodes before, nodes after)."""
+    return {TopicPartition(one.topic, one.partition): (one.replicas, target) for one in partitions}
+
+
+def named(moves: Moves, operation: int) -> dict[str, list[Change]]:
+    """The settings to change, by topic: nodes that have the data are throttled as leaders, new ones as followers."""
+    lists: dict[str, tuple[list[str], list[str]]] = {}
+    for where, (before, after) in sorted(moves.items()):
+        leaders, followers = lists.setdefault(where.topic, ([], []))
+        leaders += (f"{where.partition}:{node}" for node in before)
+        followers += (f"{where.partition}:{node}" for node in after if node not in before)
+    return {
+        topic: [
+            (key, operation, ",".join(found)) for key, found in ((LEADERS, leaders), (FOLLOWERS, followers)) if found
+        ]
+        for topic, (leaders, followers) in lists.items()
+    }
+
+
+class Throttling:
+    """Sets and lifts throttles. Throttles of other moves stay, except that a broker has only one rate for all."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+
+    async def limit(self, moves: Moves, rate: int) -> None:
+        """Limits each broker to ``rate`` bytes a second for these moves. Call it before the moves begin."""
+        nodes = sorted({node for both in moves.values() for side in both for node in side})
+        await self._brokers(nodes, [(key, SET, str(rate)) for key in RATES])
+        await self._topics(named(moves, APPEND))
+
+    async def lift(self, moves: Moves, *, rates: bool) -> None:
+        """Lifts the throttles of these moves. ``rates`` removes the brokers' rates, too: only if no other move runs."""
+        await self._topics(named(moves, SUBTRACT))
+        if rates:
+            await self._brokers(
+                sorted({node for both in moves.values() for side in both for node in side}),
+                [(key, DELETE, None) for key in RATES],
+            )
+
+    async def lift_all(self, topics: Iterable[str], nodes: Iterable[int]) -> None:
+        """Lifts all throttles of these topics and brokers, including those that other tools have set."""
+        await self._topics({topic: [(key, DELETE, None) for key in (LEADERS, FOLLOWERS)] for topic in sorted(topics)})
+        await self._brokers(sorted(nodes), [(key, DELETE, None) for key in RATES])
+
+    async def _topics(self, changes: Mapping[str, list[Change]]) -> None:
+        if changes:
+            known = self._cluster.metadata
+            node = known.controller_id if known.controller_id in known.brokers else None
+            await _alter(self._cluster, [_resource(TOPIC_RESOURCE, *one) for one in changes.items()], node)
+
+    async def _brokers(self, nodes: Iterable[int], changes: list[Change]) -> None:
+        """Changes settings of these brokers, each by a request to the broker itself, as Kafka requires.
+
+        A broker that is down is skipped: it copies nothing either.
+        """
+        for node in nodes:
+            if node in self._cluster.metadata.brokers:
+                await alter_broker(self._cluster, node, changes)
+
+
+async def alter_broker(cluster: Cluster, node: int, changes: list[Change]) -> None:
+    """Changes settings of one broker. If that broker is down, another one is asked, which only Logeion allows."""
+    asked = node if node in cluster.metadata.brokers else None
+    await _alter(cluster, [_resource(BROKER_RESOURCE, str(node), changes)], asked)
+
+
+async def _alter(cluster: Cluster, resources: list[IncrementalAlterConfigsResource], node: int | None) -> None:
+    request = IncrementalAlterConfigsRequest(resources=resources)
+
+    async def ask() -> None:
+        answer = cast(
+            IncrementalAlterConfigsResponse,
+            await cluster.call(INCREMENTAL_ALTER_CONFIGS, request, node=node),
+        )
+        for one in answer.responses:
+            # A topic that was deleted meanwhile has no throttle, and needs none.
+            if one.error_code not in (0, UnknownTopicOrPartitionError.code):
+                raise for_code(one.error_code)(one.error_message or f"the settings of {one.resource_name!r}")
+
+    await cluster.retrying(ask, what="a change of settings")
+
+
+def _resource(kind: int, name: str, changes: list[Change]) -> IncrementalAlterConfigsResource:
+    configs = [IncrementalAlterableConfig(name=key, config_operation=how, value=value) for key, how, value in changes]
+    return IncrementalAlterConfigsResource(resource_type=kind, resource_name=name, configs=configs)

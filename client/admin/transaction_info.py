@@ -1,0 +1,92 @@
+"""What coordinators and partitions say about transactions, and which transactions hang. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import msgspec
+
+from ..positions import TopicPartition
+
+OPEN_STATES = ("Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence")
+STATES: tuple[str, ...] = ("Empty", *OPEN_STATES, "CompleteCommit", "CompleteAbort", "Dead")
+# The longest timeout that brokers allow by default (transaction.max.timeout.ms).
+HANGING_AFTER_S = 900.0
+# The time that a coordinator gets to end a transaction after its timeout.
+GRACE_MS = 60_000
+
+
+class TransactionListing(msgspec.Struct, frozen=True):
+    """One transactional id. ``state`` is one of ``STATES``, ``coordinator`` a node id."""
+
+    transactional_id: str
+    state: str
+    producer_id: int
+    coordinator: int
+
+
+class TransactionInfo(TransactionListing, frozen=True):
+    """A transaction as its coordinator knows it. ``started_ms`` is in milliseconds since 1970."""
+
+    producer_epoch: int
+    timeout_ms: int
+    started_ms: int | None
+    partitions: list[TopicPartition]
+
+    def open_ms(self, now_ms: int) -> int | None:
+        """For how long the transaction has been open; None if it is not open."""
+        return None if self.started_ms is None or self.state not in OPEN_STATES else max(now_ms - self.started_ms, 0)
+
+
+class ProducerInfo(msgspec.Struct, frozen=True):
+    """A producer as one partition knows it. ``open_from`` is the first offset of its open transaction, or None."""
+
+    topic: str
+    partition: int
+    producer_id: int
+    producer_epoch: int
+    last_sequence: int
+    last_timestamp_ms: int
+    coordinator_epoch: int
+    open_from: int | None
+
+    @property
+    def tp(self) -> TopicPartition:
+        return TopicPartition(self.topic, self.partition)
+
+    def open_for(self, seconds: float, now_ms: int) -> bool:
+        """Whether a transaction is open, and its last record is at least this old."""
+        return self.open_from is not None and max(now_ms - self.last_timestamp_ms, 0) >= seconds * 1000
+
+
+class HangingTransaction(msgspec.Struct, frozen=True):
+    """A transaction that stays open in one partition. ``transactional_id`` is None if no coordinator has it."""
+
+    producer: ProducerInfo
+    transactional_id: str | None
+
+    @property
+    def reason(self) -> str:
+        """Why the transaction counts as hanging."""
+        if self.transactional_id is None:
+            return "no coordinator knows it"
+        return f"the coordinator of {self.transactional_id!r} has not ended it after its timeout"
+
+    def __str__(self) -> str:
+        one = self.producer
+        return f"{one.topic}-{one.partition} has a hanging transaction from offset {one.open_from}: {self.reason}"
+
+
+def hanging(
+    producers: Iterable[ProducerInfo], coordinated: Iterable[TransactionInfo], now_ms: int
+) -> list[HangingTransaction]:
+    """The open transactions of ``producers`` that are not among the ``coordinated`` ones, or are overdue there."""
+    known = {(one.producer_id, tp): one for one in coordinated if one.state in OPEN_STATES for tp in one.partitions}
+    found = []
+    for producer in producers:
+        info = known.get((producer.producer_id, producer.tp))
+        if info is None:
+            found.append(HangingTransaction(producer, None))
+        elif (info.open_ms(now_ms) or 0) > info.timeout_ms + GRACE_MS:
+            found.append(HangingTransaction(producer, info.transactional_id))
+    return found

@@ -1,0 +1,270 @@
+"""The public asyncio producer and consumer: made directly or from a client, and started at their first use."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import AsyncIterator, Mapping, Sequence
+from typing import Any, Protocol, TypeVar, Unpack, overload
+
+from ..consumer.member import Callback
+from ..consumer.subscriber import Subscriber, typed
+from ..errors import ClosedError
+from ..net.cluster import Cluster, lone_cluster
+from ..producer.producer import Producer as CoreProducer
+from ..producer.transaction_offsets import GroupIdentity, Offsets, Source
+from ..settings import StandaloneConsumerSettings, StandaloneProducerSettings, checked
+from ..topics import Topic
+
+K = TypeVar("K")
+V = TypeVar("V")
+
+
+class Closable(Protocol):
+    """A producer or consumer that was started by its first use, so that no ``async with`` closes it."""
+
+    async def close(self) -> None: ...
+
+
+class Left:
+    """The open producers and consumers of a client that have no ``async with``: the client closes them at its end."""
+
+    def __init__(self) -> None:
+        self._all: set[Closable] = set()
+
+    def add(self, one: Closable) -> None:
+        """Adds a producer or consumer that was started by its first use."""
+        self._all.add(one)
+
+    def discard(self, one: Closable) -> None:
+        """Removes a producer or consumer that is closed, or has its own ``async with``."""
+        self._all.discard(one)
+
+    async def close(self, *, flush: bool) -> None:
+        """Closes all of them, even if one of them raises."""
+        async with contextlib.AsyncExitStack() as ends:
+            for one in self._all:
+                if isinstance(one, CoreProducer):
+                    ends.push_async_callback(one.close, flush=flush)
+                else:
+                    ends.push_async_callback(one.close)
+
+
+class Producer(CoreProducer):
+    """Publishes records. It starts at ``async with``, which flushes at the end, or at the first ``send``.
+
+    By default the producer is idempotent, with acks="all". Retries and failovers then neither lose nor duplicate a
+    record, and they keep the order within a partition. A record that is not acknowledged within ``delivery_timeout_ms``
+    fails. Create the producer inside a running event loop.
+    """
+
+    _own_cluster: Cluster | None
+    _left: Left | None
+
+    def __init__(
+        self, *, config: Mapping[str, Any] | None = None, **settings: Unpack[StandaloneProducerSettings]
+    ) -> None:
+        """A producer with its own connection; ``Client.producer`` shares the client's. Raises ConfigError."""
+        taken = checked(StandaloneProducerSettings, settings, config)
+        cluster = lone_cluster(taken)
+        super().__init__(cluster, **taken)
+        self._own_cluster, self._left = cluster, None
+
+    @classmethod
+    def of(cls, cluster: Cluster, left: Left, settings: Mapping[str, Any]) -> Producer:
+        """A producer on a shared connection, from settings that are already ``checked``. Raises ConfigError."""
+        self = cls.__new__(cls)
+        CoreProducer.__init__(self, cluster, **settings)
+        self._own_cluster, self._left = None, left
+        return self
+
+    async def __aenter__(self) -> Producer:
+        await self._start()
+        if self.transaction_state is not None:
+            try:
+                await self.init_transactions()
+            except BaseException:
+                await self.close(flush=False)
+                raise
+        return self
+
+    async def _start(self) -> None:
+        if self._closed:
+            raise ClosedError("the producer was closed", "create another producer")
+        if self._own_cluster is not None:
+            try:
+                await self._own_cluster.start()
+            except BaseException:
+                await self._own_cluster.close()
+                raise
+        if not self._sender.started:
+            await super().__aenter__()
+
+    async def _start_by_use(self) -> None:
+        if not self._sender.started:
+            await self._start()
+            if self._left is not None:
+                self._left.add(self)
+
+    async def prepare(self, topic: str, *, auto_create: bool = True) -> int:
+        """Fetches the topic's metadata, which ``send_nowait`` needs, and returns the number of partitions.
+
+        Raises KafkaError.
+        """
+        await self._start_by_use()  # no record can be placed before ``prepare``, so the sender is started in time
+        return await super().prepare(topic, auto_create=auto_create)
+
+    @contextlib.asynccontextmanager
+    async def transaction(self, *consumers: Subscriber[Any, Any]) -> AsyncIterator[None]:
+        """A block whose records are committed together at its end. An exception aborts them all.
+
+        The transaction also commits the offsets of all records that ``consumers`` have handed out. After an abort the
+        consumers hand out these records again. Raises TransactionFailedError (aborted: repeat the work),
+        TransactionPendingError (call ``commit_transaction``) and TransactionFatalError (close the producer).
+        """
+        await self.begin_transaction(*consumers)
+        try:
+            yield
+            await self.commit_transaction()
+        except BaseException as error:
+            await self.transactions.abort_after(error)
+            raise
+
+    async def init_transactions(self) -> None:
+        """Fences earlier producers with this ``transactional_id``, and ends their open transaction.
+
+        The producer's own ``with`` and its first transaction do this, too. Raises TransactionError.
+        """
+        await self._start_by_use()
+        await self.transactions.init()
+
+    async def begin_transaction(self, *consumers: Subscriber[Any, Any]) -> None:
+        """Opens a transaction; see ``transaction`` for ``consumers``. Raises TransactionError, ConfigError."""
+        await self._start_by_use()
+        await self.transactions.begin([Source(one) for one in consumers])
+
+    async def send_offsets_to_transaction(self, offsets: Offsets, group: str | GroupIdentity) -> None:
+        """Commits these offsets of ``group`` with the open transaction. Raises TransactionError.
+
+        For programs that assign partitions themselves. Pass a member of a group to ``transaction`` instead.
+        """
+        await self.transactions.send_offsets(offsets, group)
+
+    async def commit_transaction(self) -> None:
+        """Sends the remaining records and commits the transaction. Raises TransactionError."""
+        await self.transactions.commit()
+
+    async def abort_transaction(self) -> None:
+        """Aborts the transaction, if one is open. Raises TransactionError."""
+        await self.transactions.abort()
+
+    async def close(self, *, flush: bool = True, told: bool = False) -> None:
+        """Closes the producer. Records that are not flushed fail with ClosedError.
+
+        A warning with their number is logged, unless ``told`` says that the caller has logged one.
+        """
+        try:
+            await super().close(flush=flush, told=told)
+        finally:
+            if self._left is not None:
+                self._left.discard(self)
+            if self._own_cluster is not None:
+                await self._own_cluster.close()
+
+
+class Consumer(Subscriber[K, V]):
+    """Reads records: iterate over the consumer, or over its ``batches()``.
+
+    A record counts as finished when the loop asks for the next one. The consumer starts when it is first asked for a
+    record. Leaving its ``async with``, calling ``close`` or closing its client commits the finished records and leaves
+    the group. See ``Subscriber`` for groups and commits.
+    """
+
+    _own_cluster: Cluster | None
+    _left: Left | None
+
+    @overload
+    def __init__(
+        self,
+        *topics: Topic[K, V],
+        on_assigned: Callback | None = None,
+        on_revoked: Callback | None = None,
+        on_lost: Callback | None = None,
+        config: Mapping[str, Any] | None = None,
+        **settings: Unpack[StandaloneConsumerSettings],
+    ) -> None: ...
+
+    @overload
+    def __init__(
+        self: Consumer[bytes, bytes],
+        *topics: str,
+        on_assigned: Callback | None = None,
+        on_revoked: Callback | None = None,
+        on_lost: Callback | None = None,
+        config: Mapping[str, Any] | None = None,
+        **settings: Unpack[StandaloneConsumerSettings],
+    ) -> None: ...
+
+    def __init__(
+        self,
+        *topics: Any,
+        on_assigned: Callback | None = None,
+        on_revoked: Callback | None = None,
+        on_lost: Callback | None = None,
+        config: Mapping[str, Any] | None = None,
+        **settings: Unpack[StandaloneConsumerSettings],
+    ) -> None:
+        """A consumer with its own connection; ``Client.consume`` shares the client's. Raises ConfigError."""
+        taken = checked(StandaloneConsumerSettings, settings, config)
+        cluster = lone_cluster(taken)
+        taken.pop("request_timeout_ms", None)
+        super().__init__(
+            cluster, typed(topics), on_assigned=on_assigned, on_revoked=on_revoked, on_lost=on_lost, **taken
+        )
+        self._own_cluster, self._left = cluster, None
+
+    @classmethod
+    def of(
+        cls,
+        cluster: Cluster,
+        left: Left,
+        topics: Sequence[Any],
+        told: tuple[Callback | None, Callback | None, Callback | None],
+        settings: Mapping[str, Any],
+    ) -> Consumer[Any, Any]:
+        """A consumer on a shared connection, from settings that are already ``checked``. Raises ConfigError."""
+        self = cls.__new__(cls)
+        assigned, revoked, lost = told
+        Subscriber.__init__(
+            self, cluster, typed(topics), on_assigned=assigned, on_revoked=revoked, on_lost=lost, **settings
+        )
+        self._own_cluster, self._left = None, left
+        return self
+
+    async def __aenter__(self) -> Consumer[K, V]:
+        await super().__aenter__()
+        if self._left is not None:
+            self._left.discard(self)
+        return self
+
+    async def _start(self) -> None:
+        if self._started:
+            return
+        if self._own_cluster is not None:
+            try:
+                await self._own_cluster.start()
+            except BaseException:
+                await self._own_cluster.close()
+                raise
+        await super()._start()
+        if self._left is not None:
+            self._left.add(self)
+
+    async def close(self) -> None:
+        """Commits the finished records (not the current one), leaves the group and stops reading."""
+        try:
+            await super().close()
+        finally:
+            if self._left is not None:
+                self._left.discard(self)
+            if self._own_cluster is not None:
+                await self._own_cluster.close()

@@ -1,0 +1,134 @@
+"""``connect`` and the asyncio ``Client`` that it returns."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, TypeVar, Unpack, overload
+
+from logeion.wire.errors import ConfigError
+
+from ..consumer.consumer import Consumer
+from ..consumer.member import Callback
+from ..net.cluster import Cluster
+from ..settings import (
+    ClientSettings,
+    ConsumerSettings,
+    FetchSettings,
+    ProducerSettings,
+    checked,
+    cluster_settings,
+)
+from ..topics import Topic
+from .admin import Admin
+from .clients import Consumer as GroupConsumer
+from .clients import Left, Producer
+
+K = TypeVar("K")
+V = TypeVar("V")
+
+
+class Client:
+    """A connection to a cluster, shared by the producers, consumers and admin calls made from it.
+
+    Leaving its ``async with`` closes the producers and consumers that were used without an ``async with`` of their own.
+    """
+
+    def __init__(self, cluster: Cluster) -> None:
+        self.cluster = cluster
+        self.admin: Admin = Admin.of(cluster)
+        self._left = Left()
+
+    async def __aenter__(self) -> Client:
+        try:
+            await self.cluster.start()
+        except BaseException:
+            await self.cluster.close()
+            raise
+        return self
+
+    async def __aexit__(self, kind: type[BaseException] | None, error: object, traceback: object) -> None:
+        try:
+            # After a cancellation, closing must not wait for a flush.
+            await self._left.close(flush=kind is None or issubclass(kind, Exception))
+        finally:
+            await self.cluster.close()
+
+    def producer(self, *, config: Mapping[str, Any] | None = None, **settings: Unpack[ProducerSettings]) -> Producer:
+        """A producer on this client's connection; see ``ProducerSettings`` for the settings.
+
+        ``config`` takes settings by Kafka's dotted names. Raises ConfigError.
+        """
+        return Producer.of(self.cluster, self._left, checked(ProducerSettings, settings, config))
+
+    def consumer(self, *, config: Mapping[str, Any] | None = None, **settings: Unpack[FetchSettings]) -> Consumer:
+        """A consumer without a group, for partitions that you ``assign``; see ``Consumer`` for the settings.
+
+        Raises ConfigError.
+        """
+        return Consumer(self.cluster, **checked(FetchSettings, settings, config))
+
+    @overload
+    def consume(
+        self,
+        *topics: Topic[K, V],
+        group: str | None = None,
+        on_assigned: Callback | None = None,
+        on_revoked: Callback | None = None,
+        on_lost: Callback | None = None,
+        config: Mapping[str, Any] | None = None,
+        **settings: Unpack[ConsumerSettings],
+    ) -> GroupConsumer[K, V]: ...
+
+    @overload
+    def consume(
+        self,
+        *topics: str,
+        group: str | None = None,
+        on_assigned: Callback | None = None,
+        on_revoked: Callback | None = None,
+        on_lost: Callback | None = None,
+        config: Mapping[str, Any] | None = None,
+        **settings: Unpack[ConsumerSettings],
+    ) -> GroupConsumer[bytes, bytes]: ...
+
+    def consume(
+        self,
+        *topics: Any,
+        group: str | None = None,
+        on_assigned: Callback | None = None,
+        on_revoked: Callback | None = None,
+        on_lost: Callback | None = None,
+        config: Mapping[str, Any] | None = None,
+        **settings: Unpack[ConsumerSettings],
+    ) -> GroupConsumer[Any, Any]:
+        """A consumer of these topics: a member of ``group``, or without a group the reader of every partition.
+
+        Raises ConfigError.
+        """
+        if group is not None:
+            settings["group_id"] = group
+        taken = checked(ConsumerSettings, settings, config)
+        return GroupConsumer.of(self.cluster, self._left, topics, (on_assigned, on_revoked, on_lost), taken)
+
+
+def connect(
+    bootstrap: str | None = None, *, config: Mapping[str, Any] | None = None, **settings: Unpack[ClientSettings]
+) -> Client:
+    """A client of the cluster that the ``bootstrap`` brokers (``host:port,…``; default localhost:9092) belong to.
+
+    The client connects at ``async with``, which raises ConnectError if no broker answers. Raises ConfigError.
+    """
+    return Client(cluster_of(bootstrap, config, settings))
+
+
+def cluster_of(bootstrap: str | None, config: Mapping[str, Any] | None, settings: Mapping[str, Any]) -> Cluster:
+    """A cluster from a client's arguments, not connected yet. Raises ConfigError."""
+    taken = checked(ClientSettings, settings, config)
+    if bootstrap is not None:
+        if "bootstrap_servers" in taken:
+            raise ConfigError(
+                "the brokers are given twice, as the first argument and as bootstrap_servers: leave one out"
+            )
+        taken["bootstrap_servers"] = bootstrap
+    addresses, options = cluster_settings(taken)
+    return Cluster(addresses, **options)

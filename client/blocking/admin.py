@@ -1,0 +1,194 @@
+"""The blocking admin client: the calls of ``admin.Admin`` and ``groups.Groups``, each of which waits for its answer."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Any, Unpack
+
+from logeion.wire import scram
+
+from ..acls import Acl, AclFilter
+from ..admin.access import MECHANISMS, Quota, User
+from ..admin.access import AccessAdmin as Core
+from ..admin.admin import ClusterInfo, ConfigValue
+from ..admin.groups import GroupInfo, GroupListing, Groups
+from ..admin.transactions import TransactionAdmin
+from ..net.cluster import Cluster
+from ..net.metadata import TopicInfo
+from ..positions import TopicPartition
+from ..settings import ClientSettings, checked
+from .background import Background, own_cluster
+from .transaction_admin import TransactionCalls
+
+
+class Admin(TransactionCalls):
+    """Administrative calls. Each raises the broker's error as a KafkaError, or a ClientError."""
+
+    _own_cluster: Cluster | None
+
+    def __init__(self, *, config: Mapping[str, Any] | None = None, **settings: Unpack[ClientSettings]) -> None:
+        """An admin client with its own connection; ``Client.admin`` shares the client's.
+
+        Raises ConfigError, ConnectError.
+        """
+        loop, cluster = own_cluster(checked(ClientSettings, settings, config))
+        self._begin(cluster, loop)
+        self._own_cluster = cluster
+
+    @classmethod
+    def of(cls, cluster: Cluster, background: Background) -> Admin:
+        """An admin client on a shared connection."""
+        self = cls.__new__(cls)
+        self._begin(cluster, background)
+        return self
+
+    def _begin(self, cluster: Cluster, background: Background) -> None:
+        self._core = Core(cluster)
+        self._groups = Groups(cluster)
+        self._run = background.run
+        self._background, self._transactions = background, TransactionAdmin(cluster)
+        self._end = background.end
+        self._own_cluster = None
+
+    def __enter__(self) -> Admin:
+        return self
+
+    def __exit__(self, kind: object, error: object, traceback: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Disconnects, unless the connection is shared."""
+        if self._own_cluster is not None:
+            self._end(self._own_cluster.close())
+
+    def create_topic(
+        self,
+        name: str,
+        *,
+        partitions: int = -1,
+        replication_factor: int = -1,
+        configs: Mapping[str, str] | None = None,
+        validate_only: bool = False,
+    ) -> None:
+        """Creates a topic and returns once all of its partitions have leaders.
+
+        -1 stands for the broker's default (KIP-464). ``validate_only`` checks the request and creates nothing.
+        Raises TopicAlreadyExistsError.
+        """
+        self._run(
+            self._core.create_topic(
+                name,
+                partitions=partitions,
+                replication_factor=replication_factor,
+                configs=configs,
+                validate_only=validate_only,
+            )
+        )
+
+    def delete_topic(self, name: str) -> None:
+        """Deletes a topic and its records. Raises UnknownTopicOrPartitionError."""
+        self._run(self._core.delete_topic(name))
+
+    def grow_topic(self, name: str, partitions: int) -> None:
+        """Increases the topic's number of partitions to ``partitions``. Raises InvalidPartitionsError.
+
+        New records of a key may then go to another partition than its old ones.
+        """
+        self._run(self._core.grow_topic(name, partitions))
+
+    def topics(self) -> list[TopicInfo]:
+        """All topics, sorted by name, including internal ones."""
+        return self._run(self._core.topics())
+
+    def topic(self, name: str) -> TopicInfo:
+        """One topic with its partitions. Raises UnknownTopicOrPartitionError."""
+        return self._run(self._core.topic(name))
+
+    def topic_configs(self, name: str) -> list[ConfigValue]:
+        """The topic's settings, sorted by name."""
+        return self._run(self._core.topic_configs(name))
+
+    def broker_configs(self, node: int, keys: Iterable[str] | None = None) -> list[ConfigValue]:
+        """The settings of broker ``node``, sorted by name: those in ``keys``, or all."""
+        return self._run(self._core.broker_configs(node, keys))
+
+    def alter_topic(self, name: str, *, set_values: Mapping[str, str] | None = None, unset: Iterable[str] = ()) -> None:
+        """Sets some settings of a topic and resets others to their defaults. Raises InvalidConfigError."""
+        self._run(self._core.alter_topic(name, set_values=set_values, unset=unset))
+
+    def delete_records(self, topic: str, partition: int, before: int) -> int:
+        """Deletes the records below offset ``before`` (-1: the high watermark). Returns the new log start offset."""
+        return self._run(self._core.delete_records(topic, partition, before))
+
+    def cluster(self) -> ClusterInfo:
+        """The cluster's id, controller and current brokers."""
+        return self._run(self._core.cluster())
+
+    def users(self) -> list[User]:
+        """The users that have SCRAM credentials, sorted by name."""
+        return self._run(self._core.users())
+
+    def set_user(
+        self,
+        name: str,
+        password: str,
+        *,
+        mechanisms: Iterable[str] = MECHANISMS,
+        iterations: int = scram.ITERATIONS_MIN,
+    ) -> None:
+        """Creates a user, or replaces the user's password. The old password ends for other mechanisms too."""
+        self._run(self._core.set_user(name, password, mechanisms=mechanisms, iterations=iterations))
+
+    def delete_user(self, name: str) -> None:
+        """Deletes the user's credentials; ACLs, quotas and open connections stay. Raises ResourceNotFoundError."""
+        self._run(self._core.delete_user(name))
+
+    def acls(self, **selection: Unpack[AclFilter]) -> list[Acl]:
+        """The selected ACLs, sorted. Raises SecurityDisabledError if the broker has no authorizer."""
+        return self._run(self._core.acls(**selection))
+
+    def create_acls(self, acls: Iterable[Acl]) -> None:
+        """Creates the ACLs that do not exist yet. After an error, some of the other ACLs may have been created."""
+        self._run(self._core.create_acls(acls))
+
+    def delete_acls(self, acls: Iterable[Acl]) -> list[Acl]:
+        """Deletes exactly these ACLs, and returns those that existed. ``acls(…)`` finds ACLs to delete."""
+        return self._run(self._core.delete_acls(acls))
+
+    def quotas(self) -> list[Quota]:
+        """All quotas, sorted by user, client id and address."""
+        return self._run(self._core.quotas())
+
+    def set_quota(
+        self,
+        values: Mapping[str, float | None],
+        *,
+        user: str | None = None,
+        client_id: str | None = None,
+        ip: str | None = None,
+    ) -> None:
+        """Sets quotas by Kafka's names, such as ``producer_byte_rate``; the value None removes a quota.
+
+        The name ``"<default>"`` stands for each user, client id or address without a quota of its own.
+        """
+        self._run(self._core.set_quota(values, user=user, client_id=client_id, ip=ip))
+
+    def groups(self) -> list[GroupListing]:
+        """The consumer groups of all brokers, sorted by name."""
+        return self._run(self._groups.ls())
+
+    def group(self, name: str) -> GroupInfo:
+        """One group with its members. Raises GroupIdNotFoundError."""
+        return self._run(self._groups.describe(name))
+
+    def group_offsets(self, name: str) -> dict[TopicPartition, int]:
+        """The group's committed offsets by partition."""
+        return self._run(self._groups.offsets(name))
+
+    def commit_group_offsets(self, name: str, offsets: Mapping[TopicPartition, int]) -> None:
+        """Sets committed offsets of a group without members. Raises UnknownMemberIdError if the group has members."""
+        self._run(self._groups.commit(name, offsets))
+
+    def delete_group(self, name: str) -> None:
+        """Deletes a group and its committed offsets. Raises GroupIdNotFoundError, NonEmptyGroupError."""
+        self._run(self._groups.delete(name))

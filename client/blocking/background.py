@@ -1,0 +1,285 @@
+"""The background thread with the event loop that all blocking clients of a process share."""
+
+from __future__ import annotations
+
+import asyncio
+import atexit
+import contextlib
+import logging
+import os
+import queue
+import sys
+import threading
+from collections.abc import Callable, Coroutine
+from concurrent.futures import Future
+from typing import Any, Generic, Protocol, TypeVar
+
+from .. import clock
+from ..errors import ClosedError
+from ..forks import closed_here, headless, not_picklable, of_the_parent, watch
+from ..net.cluster import Cluster, lone_cluster
+
+T = TypeVar("T")
+log: logging.Logger = logging.getLogger("logeion.client")
+
+# How long the interpreter's exit waits for unacknowledged records.
+EXIT_S = 10.0
+
+
+def leaving_s(kind: object) -> float | None:
+    """How long the end of a ``with`` may wait for unacknowledged records (None: no limit).
+
+    The limit applies after KeyboardInterrupt, SystemExit and the like: a program that is told to exit must not hang.
+    """
+    return None if kind is None or (isinstance(kind, type) and issubclass(kind, Exception)) else EXIT_S
+
+
+class Closable(Protocol):
+    """A producer or consumer that must be closed when the interpreter exits."""
+
+    def close_at_exit(self, timeout_s: float) -> None: ...
+
+
+class _Job(Generic[T]):
+    """Work for another thread. Calling the job never raises: ``done`` gets the result or the error."""
+
+    def __init__(self, work: Callable[[], T]) -> None:
+        self._work = work
+        self.done: Future[T] = Future()
+
+    def __call__(self) -> None:
+        with self:
+            self.done.set_result(self._work())
+
+    def __enter__(self) -> None: ...
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> bool:
+        if error is not None:
+            self.done.set_exception(error)
+        return True
+
+
+class _Call(Generic[T]):
+    """A coroutine on the loop that another thread waits for.
+
+    The end of the coroutine releases a plain lock. A signal handler may interrupt the waiting thread anywhere and then
+    wait for the loop itself. So the loop must not need anything that the interrupted thread holds, such as the
+    condition of a ``Future``.
+    """
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, work: Coroutine[Any, Any, T]) -> None:
+        self._loop = loop
+        self._work = work
+        self._task: asyncio.Task[T] | None = None
+        self._ended = threading.Lock()
+        self._ended.acquire()
+        self.when_done: Callable[[], object] = self._ended.release
+
+    def begin(self) -> None:
+        self._loop.call_soon_threadsafe(self._begin)
+
+    def _begin(self) -> None:
+        self._task = self._loop.create_task(self._work)
+        self._task.add_done_callback(self._end)
+
+    def _end(self, task: asyncio.Task[T]) -> None:
+        if not task.cancelled():
+            task.exception()  # marks it as retrieved: the waiting thread may have been interrupted
+        self.when_done()
+
+    @property
+    def done(self) -> bool:
+        return self._task is not None and self._task.done()
+
+    def wait(self, timeout_s: float | None) -> None:
+        """Raises TimeoutError, and what a signal handler raises."""
+        if not self._ended.acquire(timeout=-1 if timeout_s is None else max(timeout_s, 0.0)):
+            raise TimeoutError
+
+    def result(self) -> T:
+        assert self._task is not None
+        return self._task.result()
+
+    def cancel(self) -> None:
+        self._loop.call_soon_threadsafe(lambda: self._task is not None and self._task.cancel())
+
+
+class Background:
+    """An event loop in a daemon thread. It runs until the process ends."""
+
+    def __init__(self) -> None:
+        self.loop: asyncio.AbstractEventLoop = asyncio.new_event_loop()
+        clock.keep_going(self.loop)
+        self.pid: int = os.getpid()
+        self.thread: threading.Thread = threading.Thread(target=self._run, name="logeion-client", daemon=True)
+        # At the interpreter's exit no thread can be started, so the thread that waits for the loop runs these jobs.
+        self._jobs: queue.SimpleQueue[Callable[[], object]] | None = None
+        self._last_thread = 0
+        watch(self)
+        self.thread.start()
+        if headless():
+            threading.Thread(target=self._end_with, args=(threading.main_thread(),), daemon=True).start()
+
+    @property
+    def elsewhere(self) -> bool:
+        """Whether the loop runs in the parent of this forked process: work given to it here would never run."""
+        return os.getpid() != self.pid
+
+    def forked(self) -> None:
+        """Replaces the lock in a forked child: another thread of the parent may have held it."""
+        global _lock
+        _lock = threading.Lock()
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        raise not_picklable()
+
+    def exiting(self) -> None:
+        """Makes ``run`` do the work of ``in_thread`` in the calling thread, while that thread waits."""
+        self._last_thread = threading.get_ident()
+        self._jobs = queue.SimpleQueue()
+
+    async def in_thread(self, work: Callable[[], T]) -> T:
+        """Runs ``work`` in another thread, where it may wait for this loop."""
+        jobs = self._jobs
+        if jobs is None:
+            return await asyncio.to_thread(work)
+        job = _Job(work)
+        jobs.put(job)
+        return await asyncio.wrap_future(job.done)
+
+    def _end_with(self, last: threading.Thread) -> None:
+        """Waits for the end of thread ``last``, then closes all clients and stops the loop.
+
+        For a ``headless`` process: Python calls no exit handlers there, and this loop's thread would keep it alive.
+        """
+        last.join()
+        _at_exit()
+        self.loop.call_soon_threadsafe(self.loop.stop)
+
+    def _run(self) -> None:
+        asyncio.set_event_loop(self.loop)
+        while True:
+            try:
+                self.loop.run_forever()
+                return
+            except (
+                SystemExit,
+                KeyboardInterrupt,
+            ):  # such an error ends asyncio's loop, and all clients of the process would wait for ever
+                log.exception("a callback tried to exit the program on the client's own thread, which continues")
+
+    def run(self, work: Coroutine[Any, Any, T], timeout_s: float | None = None) -> T:
+        """Runs ``work`` on the loop and waits for its result. If the wait is interrupted, ``work`` is cancelled.
+
+        Raises what ``work`` raises, TimeoutError, and ClosedError in a forked child.
+        """
+        if self.elsewhere:
+            work.close()
+            raise of_the_parent()
+        if threading.current_thread() is self.thread:
+            work.close()
+            raise ClosedError(
+                "a callback of the client cannot wait for the client", "use logeion.aio, or wait in another thread"
+            )
+        call = _Call(self.loop, work)
+        # Only the exiting thread runs jobs. Other threads are daemons, which may wait until the process ends.
+        jobs = self._jobs if threading.get_ident() == self._last_thread else None
+        if jobs is not None:
+            call.when_done = lambda: jobs.put(lambda: None)
+        try:
+            call.begin()
+            if jobs is None:
+                call.wait(timeout_s)
+            else:
+                until = clock.now() + (EXIT_S if timeout_s is None else timeout_s)
+                while not call.done:
+                    try:
+                        jobs.get(timeout=max(until - clock.now(), 0.0))()
+                    except queue.Empty:
+                        raise TimeoutError(f"not done within {EXIT_S:g} s of the interpreter's exit") from None
+            return call.result()
+        except asyncio.CancelledError:
+            raise ClosedError("the client was closed while this call waited") from None
+        finally:
+            if not call.done:
+                call.cancel()
+
+    def end(self, work: Coroutine[Any, Any, object], timeout_s: float | None = None) -> None:
+        """Runs ``work``, which closes a client, and waits. Does nothing in a forked child: the parent owns it."""
+        if self.elsewhere:
+            work.close()
+            closed_here()
+        else:
+            self.run(work, timeout_s)
+
+
+_lock = threading.Lock()
+_current: Background | None = None
+_open: dict[int, Closable] = {}
+
+
+def background() -> Background:
+    """This process's background loop, started at the first call."""
+    global _current
+    with _lock:
+        if _current is None or _current.elsewhere:
+            _open.clear()
+            _current = Background()
+            _end_with_worker()
+        return _current
+
+
+def own_cluster(settings: dict[str, Any]) -> tuple[Background, Cluster]:
+    """The background loop and a started cluster, for a producer, consumer or admin client with its own connection.
+
+    Removes the cluster's own settings from ``settings``, which are already ``checked``. Raises ConfigError,
+    ConnectError.
+    """
+    loop = background()
+    cluster = lone_cluster(settings)
+    try:
+        loop.run(cluster.start())
+    except BaseException:
+        loop.run(cluster.close())
+        raise
+    return loop, cluster
+
+
+def opened(one: Closable) -> None:
+    """Keeps a producer or consumer alive until ``closed``, so that the interpreter's exit can close it."""
+    _open[id(one)] = one
+
+
+def closed(one: Closable) -> None:
+    """Removes a closed producer or consumer from those that the interpreter's exit closes."""
+    _open.pop(id(one), None)
+
+
+def _end_with_worker() -> None:
+    """Registers the exit handler with ``multiprocessing``, if this process is one of its workers.
+
+    A forked worker does not call Python's own exit handlers.
+    """
+    process, util = sys.modules.get("multiprocessing.process"), sys.modules.get("multiprocessing.util")
+    if process is not None and util is not None and process.parent_process() is not None:
+        util.Finalize(None, _at_exit, exitpriority=0)
+
+
+@atexit.register
+def _at_exit() -> None:
+    if _current is None or _current.elsewhere:
+        return
+    _current.exiting()
+    limit_s = EXIT_S
+
+    def end(one: Closable) -> None:
+        nonlocal limit_s
+        try:
+            one.close_at_exit(limit_s)
+        except KeyboardInterrupt:  # the user does not want to wait: other producers only log their unsent records
+            limit_s = 0.0
+
+    # In reverse order, and each even if another one raises: the others may still have records to send.
+    with contextlib.ExitStack() as ends:
+        for one in list(_open.values()):
+            ends.callback(end, one)

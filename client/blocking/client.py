@@ -1,0 +1,140 @@
+"""The blocking client: each call runs the asyncio client on a background thread and waits for it."""
+
+from __future__ import annotations
+
+import contextlib
+import weakref
+from collections.abc import Mapping
+from typing import Any, TypeVar, Unpack, overload
+
+from ..aio.connecting import cluster_of
+from ..settings import ClientSettings, ConsumerSettings, ProducerSettings, checked
+from ..topics import Topic
+from .admin import Admin as Admin
+from .background import background, leaving_s
+from .consumer import Consumer as Consumer
+from .consumer import Told
+from .producer import Producer as Producer
+
+K = TypeVar("K")
+V = TypeVar("V")
+
+
+class Client:
+    """A connection to a cluster, shared by the producers, consumers and admin calls made from it.
+
+    The client connects when it is made. Leaving its ``with`` closes the producers and consumers made from it.
+    """
+
+    def __init__(
+        self,
+        bootstrap: str | None = None,
+        *,
+        config: Mapping[str, Any] | None = None,
+        **settings: Unpack[ClientSettings],
+    ) -> None:
+        """Connects to ``bootstrap`` (``host:port,…``, default localhost:9092). Raises ConfigError, ConnectError."""
+        self._background = background()
+        self._cluster = cluster_of(bootstrap, config, settings)
+        # Weak: ``background.opened`` keeps started consumers and producers alive, and the others need no closing.
+        self._made: weakref.WeakSet[Producer | Consumer[Any, Any]] = weakref.WeakSet()
+        self._closed = False
+        try:
+            self._background.run(self._cluster.start())
+        except BaseException:
+            self._background.run(self._cluster.close())
+            raise
+        self.admin: Admin = Admin.of(self._cluster, self._background)
+
+    def __enter__(self) -> Client:
+        return self
+
+    def __exit__(self, kind: object, error: object, traceback: object) -> None:
+        self._close(leaving_s(kind))
+
+    def producer(self, *, config: Mapping[str, Any] | None = None, **settings: Unpack[ProducerSettings]) -> Producer:
+        """A producer on this client's connection. ``config`` takes settings by Kafka's dotted names.
+
+        Raises ConfigError.
+        """
+        producer = Producer.of(self._cluster, self._background, checked(ProducerSettings, settings, config))
+        self._made.add(producer)
+        return producer
+
+    @overload
+    def consume(
+        self,
+        *topics: Topic[K, V],
+        group: str | None = None,
+        on_assigned: Told | None = None,
+        on_revoked: Told | None = None,
+        on_lost: Told | None = None,
+        config: Mapping[str, Any] | None = None,
+        **settings: Unpack[ConsumerSettings],
+    ) -> Consumer[K, V]: ...
+
+    @overload
+    def consume(
+        self,
+        *topics: str,
+        group: str | None = None,
+        on_assigned: Told | None = None,
+        on_revoked: Told | None = None,
+        on_lost: Told | None = None,
+        config: Mapping[str, Any] | None = None,
+        **settings: Unpack[ConsumerSettings],
+    ) -> Consumer[bytes, bytes]: ...
+
+    def consume(
+        self,
+        *topics: Any,
+        group: str | None = None,
+        on_assigned: Told | None = None,
+        on_revoked: Told | None = None,
+        on_lost: Told | None = None,
+        config: Mapping[str, Any] | None = None,
+        **settings: Unpack[ConsumerSettings],
+    ) -> Consumer[Any, Any]:
+        """A consumer of these topics: a member of ``group``, or without a group the reader of every partition.
+
+        Raises ConfigError.
+        """
+        if group is not None:
+            settings["group_id"] = group
+
+        consumer: Consumer[Any, Any] = Consumer.of(
+            self._cluster,
+            self._background,
+            topics,
+            (on_assigned, on_revoked, on_lost),
+            checked(ConsumerSettings, settings, config),
+        )
+        self._made.add(consumer)
+        return consumer
+
+    def close(self) -> None:
+        """Flushes and closes the client's producers, closes its consumers, and disconnects."""
+        self._close(None)
+
+    def _close(self, flush_s: float | None) -> None:
+        if self._closed:
+            return
+        self._closed = True
+        # Every producer and consumer is closed even if closing another one raises (in a rebalance callback, say).
+        with contextlib.ExitStack() as ends:
+            ends.callback(lambda: self._background.end(self._cluster.close()))
+            for one in list(self._made):
+                if isinstance(one, Producer):
+                    ends.callback(one.close, flush_s)
+                else:
+                    ends.callback(one.close)
+
+
+def connect(
+    bootstrap: str | None = None, *, config: Mapping[str, Any] | None = None, **settings: Unpack[ClientSettings]
+) -> Client:
+    """A client of the cluster that the ``bootstrap`` brokers (``host:port,…``; default localhost:9092) belong to.
+
+    Raises ConnectError if no broker answers, and ConfigError.
+    """
+    return Client(bootstrap, config=config, **settings)

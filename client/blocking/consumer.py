@@ -1,0 +1,277 @@
+"""The blocking consumer: it iterates over a ``Subscriber`` that runs on the background loop."""
+
+from __future__ import annotations
+
+import contextlib
+import inspect
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from typing import Any, Generic, TypeVar, Unpack, overload
+
+from logeion.wire.errors import LogeionError
+
+from .. import clock
+from ..consumer.subscriber import Subscriber, typed
+from ..net.cluster import Cluster
+from ..positions import TopicPartition
+from ..settings import StandaloneConsumerSettings, checked
+from ..topics import Record, Topic
+from .background import Background, closed, log, opened, own_cluster
+
+K = TypeVar("K")
+V = TypeVar("V")
+Told = Callable[[list[TopicPartition]], object]
+# The steps of closing have their own deadlines; this one is for a background loop too busy to reach them.
+CLOSE_S = 10.0
+
+
+class Batch(list[Record[K, V]]):
+    """Records that count as finished together: when the loop asks for the next batch, or at ``commit``."""
+
+    def __init__(self, records: Iterable[Record[K, V]], consumer: Consumer[K, V]) -> None:
+        super().__init__(records)
+        self._consumer = consumer
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return list, (list(self),)  # unpickled as a plain list: another process has no consumer to commit with
+
+    def __copy__(self) -> Batch[K, V]:
+        return Batch(self, self._consumer)
+
+    def commit(self) -> None:
+        """Marks these records as finished and commits them now. Does nothing without a group. Raises KafkaError."""
+        self._consumer.commit()
+
+
+class Consumer(Generic[K, V]):
+    """Reads records: iterate over the consumer. A record counts as finished when the loop asks for the next one.
+
+    Make one directly, with its own connection, or with ``Client.consume``. The consumer starts at its first use.
+    Leaving its ``with`` or closing the client closes it and commits the finished records. Use a consumer in one thread
+    only; ``close`` may come from any thread. Rebalance callbacks run on other threads, while your loop waits for its
+    next record.
+    """
+
+    _own_cluster: Cluster | None
+
+    @overload
+    def __init__(
+        self,
+        *topics: Topic[K, V],
+        on_assigned: Told | None = None,
+        on_revoked: Told | None = None,
+        on_lost: Told | None = None,
+        config: Mapping[str, Any] | None = None,
+        **settings: Unpack[StandaloneConsumerSettings],
+    ) -> None: ...
+
+    @overload
+    def __init__(
+        self: Consumer[bytes, bytes],
+        *topics: str,
+        on_assigned: Told | None = None,
+        on_revoked: Told | None = None,
+        on_lost: Told | None = None,
+        config: Mapping[str, Any] | None = None,
+        **settings: Unpack[StandaloneConsumerSettings],
+    ) -> None: ...
+
+    def __init__(
+        self,
+        *topics: Any,
+        on_assigned: Told | None = None,
+        on_revoked: Told | None = None,
+        on_lost: Told | None = None,
+        config: Mapping[str, Any] | None = None,
+        **settings: Unpack[StandaloneConsumerSettings],
+    ) -> None:
+        """A consumer with its own connection; ``Client.consume`` makes one that shares the client's.
+
+        Raises ConfigError, ConnectError.
+        """
+        taken = checked(StandaloneConsumerSettings, settings, config)
+        loop, cluster = own_cluster(taken)
+        taken.pop("request_timeout_ms", None)
+        try:
+            self._begin(cluster, loop, topics, (on_assigned, on_revoked, on_lost), taken)
+        except BaseException:
+            loop.run(cluster.close())
+            raise
+        self._own_cluster = cluster
+
+    @classmethod
+    def of(
+        cls,
+        cluster: Cluster,
+        background: Background,
+        topics: Sequence[Any],
+        told: tuple[Told | None, Told | None, Told | None],
+        settings: dict[str, Any],
+    ) -> Consumer[Any, Any]:
+        """A consumer on a shared connection, from settings that are already ``checked``. Raises ConfigError."""
+        self = cls.__new__(cls)
+        self._begin(cluster, background, topics, told, settings)
+        return self
+
+    def _begin(
+        self,
+        cluster: Cluster,
+        background: Background,
+        topics: Sequence[Any],
+        told: tuple[Told | None, Told | None, Told | None],
+        settings: dict[str, Any],
+    ) -> None:
+        assigned, revoked, lost = (on_thread(one, background) for one in told)
+
+        async def make() -> Subscriber[Any, Any]:
+            return Subscriber(
+                cluster, typed(topics), on_assigned=assigned, on_revoked=revoked, on_lost=lost, **settings
+            )
+
+        self._core: Subscriber[K, V] = background.run(make())
+        self._background = background
+        self._own_cluster = None
+        self._started = False
+        self._closed = False  # set once closing is complete
+
+    def __enter__(self) -> Consumer[K, V]:
+        self._start()
+        return self
+
+    def __exit__(self, kind: object, error: object, traceback: object) -> None:
+        self.close()
+
+    def _start(self) -> None:
+        if not self._started:
+            self._core.closing.check()
+            self._started = True
+            opened(self)
+            self._background.run(self._core.__aenter__())
+
+    def __iter__(self) -> Iterator[Record[K, V]]:
+        self._core.usable()
+        with self._core.closing:
+            self._start()
+            while True:
+                yield from self._core.here()
+                self._background.run(self._core.fill())
+
+    def batches(self, *, max_records: int | None = None, max_wait: float = 0.2) -> Iterator[Batch[K, V]]:
+        """Iterates over batches of up to ``max_records`` records (default: ``max_poll_records``).
+
+        A batch holds the records that arrive within ``max_wait`` seconds of its first one.
+        """
+        self._core.usable()
+        with self._core.closing:
+            self._start()
+            while True:
+                yield Batch(self._background.run(self._core.batch(max_records, max_wait)), self)
+
+    def poll(self, timeout: float = 0.0) -> Record[K, V] | None:
+        """The next record, or None if none arrives within ``timeout`` seconds or before the consumer is closed.
+
+        Raises ClosedError after ``close``.
+        """
+        self._core.closing.check()
+        with self._core.closing:
+            self._start()
+        record = self._core.take()
+        if record is None:
+            with contextlib.suppress(TimeoutError), self._core.closing:
+                self._background.run(self._fill(timeout))
+            record = self._core.take()
+        return record
+
+    async def _fill(self, timeout: float) -> None:
+        async with clock.timeout(timeout):
+            await self._core.fill()
+
+    @property
+    def subscriber(self) -> Subscriber[K, V]:
+        """The asyncio consumer behind this one. It runs on the client's own thread."""
+        return self._core
+
+    @property
+    def assignment(self) -> list[TopicPartition]:
+        """The partitions that the consumer reads now."""
+        return self._core.assignment
+
+    def commit(self) -> None:
+        """Commits all records handed out so far, including the current one.
+
+        Raises KafkaError if the coordinator refuses the commit, and ClosedError after ``close``.
+        """
+        self._background.run(self._core.commit())
+
+    def committed(self) -> dict[TopicPartition, int]:
+        """The group's committed offsets by partition; empty without a group."""
+        return self._background.run(self._core.committed())
+
+    def seek(self, tp: TopicPartition, offset: int) -> None:
+        """Continues reading partition ``tp`` at ``offset``. Raises KeyError if the partition is not assigned."""
+        self._background.run(self._core.seek(tp, offset))
+
+    def seek_to_time(self, timestamp_ms: int) -> None:
+        """Continues each assigned partition at its first record from ``timestamp_ms`` or later, else at its end."""
+        self._background.run(self._core.seek_to_time(timestamp_ms))
+
+    def seek_to_beginning(self) -> None:
+        """Continues each assigned partition at its first record."""
+        self._background.run(self._core.seek_to_beginning())
+
+    def pause(self, *partitions: TopicPartition) -> None:
+        """Stops reading these partitions (default: all) until ``resume``. Raises KeyError if one is not assigned."""
+        self._background.run(self._core.pause(*partitions))
+
+    def resume(self, *partitions: TopicPartition) -> None:
+        """Continues reading these paused partitions (default: all). Raises KeyError if one is not assigned."""
+        self._background.run(self._core.resume(*partitions))
+
+    def close(self) -> None:
+        """Commits the finished records (not the current one), leaves the group and stops reading.
+
+        Takes seconds at most, even if no broker answers. Another thread or a signal handler may call ``close``: a loop
+        that reads from the consumer then ends.
+        """
+        if self._closed:
+            return
+        closed(self)
+        try:
+            self._background.end(self._end(), CLOSE_S)
+        except TimeoutError:
+            log.warning("a consumer is not closed yet after %g s", CLOSE_S)
+        finally:
+            self._closed = True
+
+    async def _end(self) -> None:
+        try:
+            await self._core.close()
+        finally:
+            if self._own_cluster is not None:
+                await self._own_cluster.close()
+
+    def close_at_exit(self, timeout_s: float) -> None:
+        """Closes the consumer at the interpreter's exit.
+
+        Leaving the group spares the other members the wait for this member's session timeout.
+        """
+        try:
+            self.close()
+        except (LogeionError, TimeoutError) as error:
+            log.warning("a consumer could not be closed at exit: %s", error)
+
+
+def on_thread(told: Told | None, loop: Background) -> Any:
+    """The rebalance callback ``told``, wrapped for the background loop.
+
+    A plain function runs in a thread, because it may call the client and wait. A coroutine function runs on the
+    client's own loop, so it must not use this client's blocking calls.
+    """
+    if told is None or inspect.iscoroutinefunction(told):
+        return told
+
+    async def call(partitions: list[TopicPartition]) -> None:
+        result = await loop.in_thread(lambda: told(partitions))
+        if inspect.isawaitable(result):
+            await result
+
+    return call

@@ -1,0 +1,541 @@
+"""The blocking producer: ``send`` puts a record into a bounded queue, the stage, which the background loop empties."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import operator
+import threading
+import time
+from collections import deque
+from collections.abc import Callable, Iterator, Mapping
+from concurrent.futures import CancelledError
+from typing import Any, TypeVar, Unpack, overload
+
+from logeion.wire.errors import LogeionError
+
+from ..errors import BufferFullError, ClientError, ClosedError, TransactionStateError
+from ..forks import closed_here, of_the_parent, watch
+from ..net.cluster import Cluster
+from ..producer.batches import Batch
+from ..producer.deliveries import Delivery, RecordMetadata
+from ..producer.producer import Headers, unsent
+from ..producer.producer import Producer as Core
+from ..producer.record_bytes import checked_headers, checked_timestamp, size_bound
+from ..producer.transaction_offsets import GroupIdentity, Offsets, Source
+from ..producer.transaction_sender import ABORTED
+from ..settings import StandaloneProducerSettings, checked
+from ..topics import Topic
+from .background import Background, closed, leaving_s, log, opened, own_cluster
+from .consumer import Consumer
+
+K = TypeVar("K")
+V = TypeVar("V")
+
+STAGE_BYTES = 1024 * 1024
+STAGE_S = 0.001
+
+
+class SendFuture:
+    """The result of sending one record.
+
+    Callbacks run on the client's own thread, so they must not call anything of the client that waits.
+    """
+
+    __slots__ = ("_batch", "_error", "_index", "_producer", "_timestamp_ms", "_waiting")
+
+    def __init__(self, producer: Producer) -> None:
+        self._producer = producer
+        self._batch: Batch | None = None
+        self._error: BaseException | None = None
+        self._waiting: list[Callable[[], object]] | None = None  # made at the first callback: few records have one
+
+    def done(self) -> bool:
+        """Whether the record is acknowledged or has failed."""
+        return self._error is not None or (self._batch is not None and self._batch.part(self._index)[0].done)
+
+    def exception(self, timeout: float | None = None) -> BaseException | None:
+        """The record's error, or None if it was acknowledged.
+
+        Waits up to ``timeout`` seconds for the result (None: no limit), then raises TimeoutError.
+        """
+        if not self.done():
+            self._producer.await_future(self, timeout)
+        return self._error if self._batch is None else self._batch.part(self._index)[0].error
+
+    def result(self, timeout: float | None = None) -> RecordMetadata:
+        """The record's partition, offset and timestamp, once it is acknowledged.
+
+        Raises the record's error, or TimeoutError after ``timeout`` seconds (None: no limit).
+        """
+        error = self.exception(timeout)
+        if error is not None:
+            raise error
+        assert self._batch is not None
+        return Delivery(self._batch, self._index, self._timestamp_ms).result()
+
+    get = result
+
+    def succeeded(self) -> bool:
+        """Whether the record is already acknowledged. Does not wait."""
+        return self.done() and self.exception() is None
+
+    def add_callback(self, callback: Callable[..., object], *args: Any) -> SendFuture:
+        """Calls ``callback(*args, RecordMetadata)`` once the record is acknowledged, or now if it already is."""
+
+        def tell() -> None:
+            if self.exception() is None:
+                _told(lambda: callback(*args, self.result()))
+
+        return self._watch(tell)
+
+    def add_errback(self, callback: Callable[..., object], *args: Any) -> SendFuture:
+        """Calls ``callback(*args, error)`` if the record fails, or now if it already has."""
+
+        def tell() -> None:
+            error = self.exception()
+            if error is not None:
+                _told(lambda: callback(*args, error))
+
+        return self._watch(tell)
+
+    def _watch(self, tell: Callable[[], object]) -> SendFuture:
+        if self._producer.background.elsewhere:
+            raise of_the_parent()
+        self._producer.background.loop.call_soon_threadsafe(self.attach, tell)
+        return self
+
+    # On the background loop only
+
+    def attach(self, tell: Callable[[], object]) -> None:
+        """Calls ``tell`` once the record is acknowledged or has failed."""
+        if self._batch is not None:
+            batch, index = self._batch.part(self._index)
+            if batch.done:
+                tell()
+            else:
+                batch.when_done(lambda _: tell(), index)
+        elif self._error is not None:
+            tell()
+        elif self._waiting is None:
+            self._waiting = [tell]
+        else:
+            self._waiting.append(tell)
+
+    def given(self, batch: Batch, index: int, timestamp_ms: int) -> None:
+        """The core producer has put the record into ``batch``, at ``index``."""
+        self._index = index
+        self._timestamp_ms = timestamp_ms
+        self._batch = batch  # set last: other threads read the rest once ``_batch`` is set
+        if self._waiting is not None:
+            waiting, self._waiting = self._waiting, None
+            for tell in waiting:
+                self.attach(tell)
+
+    def abandon(self, error: BaseException) -> None:
+        """Fails the future in a forked child, without callbacks: the record belongs to the parent process."""
+        self._error, self._waiting = error, None
+
+    def refused(self, error: BaseException) -> None:
+        """The core producer has not taken the record."""
+        self._error = error
+        waiting, self._waiting = self._waiting, None
+        for tell in waiting or ():
+            tell()
+
+
+def _told(call: Callable[[], object]) -> None:
+    """Runs a callback on the loop. What the callback raises is logged, so that it cannot stop the sending."""
+
+    def told() -> None:
+        try:
+            call()
+        except (Exception, SystemExit, KeyboardInterrupt):
+            log.exception("a callback for a record raised an exception")
+
+    asyncio.get_running_loop().call_soon(told)
+
+
+# future, topic, value, key, headers, partition, timestamp in ms, bytes: a plain tuple, because one is made per record
+_Staged = tuple[SendFuture, str, bytes | None, bytes | None, Headers, int | None, int, int]
+
+
+class Producer:
+    """Publishes records. Make one directly, with its own connection, or with ``Client.producer``.
+
+    Leaving its ``with`` flushes, and so does the interpreter's exit. By default the producer is idempotent, with
+    acks="all". Several threads may use one producer at once.
+    """
+
+    _own_cluster: Cluster | None
+
+    def __init__(
+        self, *, config: Mapping[str, Any] | None = None, **settings: Unpack[StandaloneProducerSettings]
+    ) -> None:
+        """A producer with its own connection; ``Client.producer`` makes one that shares the client's.
+
+        Raises ConfigError, ConnectError.
+        """
+        taken = checked(StandaloneProducerSettings, settings, config)
+        loop, cluster = own_cluster(taken)
+        try:
+            self._begin(cluster, loop, taken)
+        except BaseException:
+            loop.run(cluster.close())
+            raise
+        self._own_cluster = cluster
+
+    @classmethod
+    def of(cls, cluster: Cluster, background: Background, settings: dict[str, Any]) -> Producer:
+        """A producer on a shared connection, from settings that are already ``checked``. Raises ConfigError."""
+        self = cls.__new__(cls)
+        self._begin(cluster, background, settings)
+        return self
+
+    def _begin(self, cluster: Cluster, background: Background, taken: dict[str, Any]) -> None:
+        self.background = background
+        self._own_cluster = None
+        buffer = taken.get("buffer_memory", 32 * 1024 * 1024)
+        self._stage_limit = min(STAGE_BYTES, max(buffer // 4, 1))
+        taken["buffer_memory"] = max(buffer - self._stage_limit, 1)
+        self._core = background.run(_start(cluster, taken))
+        self._plain = self._core.plain
+        self._transaction = self._core.transaction_state
+        self._ending = 0  # the number of the last transaction whose commit or abort has begun
+        self._stage: deque[_Staged] = deque()
+        self._staged_bytes = 0
+        self._staged = self._given = 0  # records put on and taken off the stage: ``flush`` waits for those before it
+        self._scheduled = False
+        # ``send`` takes the lock itself, not the condition: a condition enters its lock through Python code, which is
+        # slow for every record. Reentrant, because a signal handler may send while its own thread holds the lock.
+        self._lock = threading.RLock()
+        self._room = threading.Condition(self._lock)
+        self._topics: set[str] = set()
+        self._drainer: asyncio.Task[None] | None = None
+        self._closed = False
+        watch(self)
+        opened(self)
+
+    def forked(self) -> None:
+        """Makes every ``send`` in a forked child fail: with no topic known, ``send`` asks the loop, which raises."""
+        self._topics = set()
+        self._lock = threading.RLock()
+        self._room = threading.Condition(self._lock)
+        error = of_the_parent()
+        for future, *_ in self._stage:
+            future.abandon(error)
+        self._stage = deque()
+
+    def __enter__(self) -> Producer:
+        if self._transaction is not None:
+            try:
+                self.init_transactions()
+            except BaseException:
+                self.close()
+                raise
+        return self
+
+    def __exit__(self, kind: object, error: object, traceback: object) -> None:
+        self.close(leaving_s(kind))
+
+    @overload
+    def send(
+        self,
+        topic: str,
+        value: Any = None,
+        key: Any = None,
+        *,
+        headers: Headers = (),
+        partition: int | None = None,
+        timestamp_ms: int | None = None,
+    ) -> SendFuture: ...
+
+    @overload
+    def send(
+        self,
+        topic: Topic[K, V],
+        value: V | None = None,
+        key: K | None = None,
+        *,
+        headers: Headers = (),
+        partition: int | None = None,
+        timestamp_ms: int | None = None,
+    ) -> SendFuture: ...
+
+    def send(
+        self,
+        topic: Any,
+        value: Any = None,
+        key: Any = None,
+        *,
+        headers: Headers = (),
+        partition: int | None = None,
+        timestamp_ms: int | None = None,
+    ) -> SendFuture:
+        """Queues one record for sending and returns a future of its result.
+
+        Blocks at most ``max_block_ms`` for the topic's metadata (first record only) and for room in the buffer. Then it
+        raises KafkaError, DeadlineError or BufferFullError, and the record is not sent. Raises TypeError for a value of
+        the wrong type, TypeError or ValueError for invalid headers, partition or timestamp, and ClosedError after
+        ``close``. An error raised by your own partitioner becomes the future's error.
+        """
+        name: str
+        data: bytes | None
+        key_data: bytes | None
+        if self._plain and type(value) is bytes and (key is None or type(key) is bytes) and type(topic) is str:
+            name, data, key_data = topic, value, key
+        else:
+            name, data, key_data = self._core.encoded(topic, value, key)
+        if headers:
+            headers = checked_headers(headers)
+        stamp = time.time_ns() // 1_000_000 if timestamp_ms is None else checked_timestamp(timestamp_ms)
+        transaction = self._transaction
+        number = 0 if transaction is None else transaction.number
+        if name not in self._topics:
+            if self._closed:
+                raise ClosedError("the producer was closed")
+            self.background.run(self._core.prepare(name))
+            self._topics.add(name)
+        if partition is not None:
+            partition = operator.index(partition)
+            if self._core.lacks(name, partition) and threading.current_thread() is not self.background.thread:
+                self.background.run(self._core.look_up(name, partition))
+        if headers:
+            size = size_bound(key_data, data, headers)
+        else:
+            size = 24 + (len(key_data) if key_data else 0) + (len(data) if data else 0)
+        future = SendFuture(self)
+        with self._lock:
+            if self._closed:
+                raise ClosedError("the producer was closed")
+            if self._staged_bytes and self._staged_bytes + size > self._stage_limit:
+                self._wait_for_room(size)
+            if transaction is not None:
+                transaction.check_sending(number)
+                if number == self._ending:
+                    raise TransactionStateError("the transaction is ending", "finish each send before the commit")
+            self._stage.append((future, name, data, key_data, headers, partition, stamp, size))
+            self._staged_bytes += size
+            self._staged += 1
+            if not self._scheduled:
+                self._scheduled = True
+                self.background.loop.call_soon_threadsafe(self._soon)
+        return future
+
+    def _wait_for_room(self, size: int) -> None:
+        self.background.loop.call_soon_threadsafe(self._drain)
+        limit = self._core.max_block_s
+        if threading.current_thread() is self.background.thread:
+            limit = 0.0  # a callback sends: the loop cannot wait for itself
+
+        def room() -> bool:
+            return self._closed or not self._staged_bytes or self._staged_bytes + size <= self._stage_limit
+
+        if not self._room.wait_for(room, limit):
+            raise BufferFullError(
+                f"the producer's buffer (buffer_memory) is full, and had no room for another record within {limit:g} s "
+                "(max_block_ms)",
+                "check that the brokers answer, or raise buffer_memory",
+            )
+        if self._closed:
+            raise ClosedError("the producer was closed")
+
+    def flush(self, timeout: float | None = None) -> None:
+        """Waits until every record sent before is acknowledged or has failed.
+
+        Raises TimeoutError after ``timeout`` seconds (None: no limit).
+        """
+        with self._lock:
+            mark = self._staged
+        try:
+            self.background.run(self._flush(mark), timeout)
+        except TimeoutError:
+            left = f"{self._count()} records are not acknowledged"
+            raise TimeoutError(f"not flushed within {timeout or 0:g} s: {left}") from None
+
+    @contextlib.contextmanager
+    def transaction(self, *consumers: Consumer[Any, Any]) -> Iterator[None]:
+        """A block whose records are committed together at its end. An exception aborts them all.
+
+        The transaction also commits the offsets of all records that ``consumers`` have handed out. After an abort the
+        consumers hand out these records again. Raises TransactionFailedError (aborted: repeat the work),
+        TransactionPendingError (call ``commit_transaction``) and TransactionFatalError (close the producer).
+        """
+        self.begin_transaction(*consumers)
+        try:
+            yield
+            self.commit_transaction()
+        except BaseException as error:
+            self.background.run(self._abort(error))
+            raise
+
+    def init_transactions(self) -> None:
+        """Fences earlier producers with this ``transactional_id``, and ends their open transaction.
+
+        The producer's own ``with`` and its first transaction do this, too. Raises TransactionError.
+        """
+        self.background.run(self._core.transactions.init())
+
+    def begin_transaction(self, *consumers: Consumer[Any, Any]) -> None:
+        """Opens a transaction; see ``transaction`` for ``consumers``. Raises TransactionError, ConfigError."""
+        for one in consumers:
+            if not isinstance(one, Consumer):
+                raise TypeError(f"a transaction takes consumers from client.consume(…), not {type(one).__name__}")
+        self.background.run(self._core.transactions.begin([Source(one.subscriber) for one in consumers]))
+
+    def send_offsets_to_transaction(self, offsets: Offsets, group: str | GroupIdentity) -> None:
+        """Commits these offsets of ``group`` with the open transaction. Raises TransactionError.
+
+        For programs that assign partitions themselves. Pass a member of a group to ``transaction`` instead.
+        """
+        self.background.run(self._core.transactions.send_offsets(offsets, group))
+
+    def commit_transaction(self) -> None:
+        """Sends the remaining records and commits the transaction. Raises TransactionError."""
+        self.background.run(self._commit())
+
+    def abort_transaction(self) -> None:
+        """Aborts the transaction, if one is open. Raises TransactionError."""
+        self.background.run(self._abort(None))
+
+    def close(self, timeout: float | None = None) -> None:
+        """Flushes for at most ``timeout`` seconds (None: no limit), then closes the producer.
+
+        Records that are not acknowledged by then fail with ClosedError.
+        """
+        if self.background.elsewhere:
+            closed_here()
+            return
+        with self._lock:
+            if self._closed:
+                return
+            self._closed = True  # other threads can send no more; what they sent before is flushed
+            self._room.notify_all()
+        try:
+            self.flush(timeout)
+        except TimeoutError:
+            pass  # the unsent records are logged below, as after any other interruption of the flush
+        finally:
+            if left := self._count():
+                log.warning("a producer was closed with %s", unsent(left))
+            closed(self)
+            self.background.run(self._end())
+            if self._own_cluster is not None:
+                self.background.run(self._own_cluster.close())
+
+    def close_at_exit(self, timeout_s: float) -> None:
+        """Closes the producer at the interpreter's exit: sends what it can, and logs what it could not send."""
+        try:
+            self.close(timeout_s)
+        except (LogeionError, CancelledError) as error:
+            log.warning("a producer could not be closed at exit: %s", error)
+
+    def _count(self) -> int:
+        return len(self._stage) + self._core.unacknowledged
+
+    def await_future(self, future: SendFuture, timeout: float | None) -> None:
+        """Waits until the future's record is acknowledged or has failed. Raises TimeoutError."""
+        if self.background.elsewhere:
+            raise of_the_parent()
+        if threading.current_thread() is self.background.thread:
+            raise ClosedError(
+                "a callback of the client cannot wait for the client", "use add_callback, or wait in another thread"
+            )
+        known = threading.Event()
+        loop = self.background.loop
+        loop.call_soon_threadsafe(self._drain)
+        loop.call_soon_threadsafe(future.attach, known.set)
+        if not known.wait(timeout):
+            raise TimeoutError(f"the record was not acknowledged within {timeout:g} s")
+
+    # On the background loop only
+
+    def _soon(self) -> None:
+        self.background.loop.call_later(STAGE_S, self._drain)
+
+    def _drain(self) -> None:
+        if self._drainer is None:
+            self._give()
+            if self._stage:
+                self._drainer = self.background.loop.create_task(self._give_when_there_is_room())
+
+    def _give(self) -> bool:
+        """Moves staged records to the core producer. Returns False if its buffer has no room for the next one."""
+        place, stage = self._core.place, self._stage
+        freed, fits = 0, True
+        while stage:
+            future, topic, value, key, headers, partition, stamp, size = stage[0]
+            try:
+                batch, index = place(topic, value, key, headers, partition, stamp)
+                future.given(batch, index, stamp)
+            except BufferFullError:
+                fits = False
+                break
+            except (
+                Exception,
+                SystemExit,
+                KeyboardInterrupt,
+            ) as error:  # from the program's own partitioner: it fails this record only
+                future.refused(error)
+                if self._transaction is not None:
+                    self._core.transactions.fail(error)
+            stage.popleft()
+            self._given += 1
+            freed += size
+        with self._lock:
+            self._staged_bytes -= freed
+            self._scheduled = bool(stage)
+            if freed:
+                self._room.notify_all()
+        return fits
+
+    async def _give_when_there_is_room(self) -> None:
+        try:
+            while self._stage:
+                # A record may also be left because another thread has staged it just now.
+                if not self._give():
+                    *_, size = self._stage[0]
+                    await self._core.room(size)
+        finally:
+            self._drainer = None
+
+    async def _flush(self, mark: int) -> None:
+        while True:
+            self._drain()
+            given = self._given
+            await self._core.flush()
+            if given >= mark:
+                return
+            await asyncio.sleep(0)
+
+    def _seal(self) -> None:
+        """Lets no more records join the transaction."""
+        with self._lock:
+            self._ending = self._core.transactions.state.number
+
+    async def _commit(self) -> None:
+        self._seal()
+        self._drain()
+        if self._stage:
+            await self._flush(self._staged)
+        await self._core.transactions.commit()
+
+    async def _abort(self, error: BaseException | None) -> None:
+        transactions = self._core.transactions
+        self._seal()
+        if self._stage:
+            transactions.fail(ClientError(ABORTED))
+            self._give()  # refuses all staged records
+        await (transactions.abort() if error is None else transactions.abort_after(error))
+
+    async def _end(self) -> None:
+        if self._drainer is not None:
+            self._drainer.cancel()
+        await self._core.close(flush=False, told=True)
+        while self._stage:
+            future, *_ = self._stage.popleft()
+            future.refused(ClosedError("the producer was closed before this record was sent"))
+
+
+async def _start(cluster: Cluster, settings: dict[str, Any]) -> Core:
+    return await Core(cluster, **settings).__aenter__()

@@ -1,0 +1,219 @@
+"""The state of one member of a classic group: its next request to the coordinator, and what an answer means. Pure.
+
+The phases are "out" (join next) -> "syncing" -> "stable", and back to "out" when the group rebalances. Under an eager
+protocol the member releases all partitions before it joins again. Under a cooperative one (KIP-429) it keeps them.
+After the sync it releases only the partitions that have moved, and then joins once more.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from typing import NamedTuple
+
+from logeion.wire.apis import (
+    HeartbeatRequest,
+    JoinGroupRequest,
+    JoinGroupRequestProtocol,
+    JoinGroupResponse,
+    LeaveGroupRequest,
+    MemberIdentity,
+    SyncGroupRequest,
+    SyncGroupRequestAssignment,
+    SyncGroupResponse,
+)
+from logeion.wire.errors import (
+    ConfigError,
+    IllegalGenerationError,
+    KafkaError,
+    MemberIdRequiredError,
+    RebalanceInProgressError,
+    UnknownMemberIdError,
+    for_code,
+)
+
+from ..positions import TopicPartition
+from .assignors import (
+    ASSIGNORS,
+    Subscription,
+    decode_assignment,
+    decode_subscription,
+    encode_assignment,
+    encode_subscription,
+)
+
+
+class Change(NamedTuple):
+    """The changes by a new assignment. ``again``: the member must join once more after releasing ``revoked``."""
+
+    revoked: list[TopicPartition]
+    added: list[TopicPartition]
+    again: bool
+
+
+class ClassicMembership:
+    """A member's state. ``owned`` are the partitions that it may read now."""
+
+    def __init__(
+        self,
+        group: str,
+        topics: Collection[str],
+        *,
+        assignors: Sequence[str] = ("range", "cooperative-sticky"),
+        instance_id: str | None = None,
+        session_timeout_ms: int = 45_000,
+        rebalance_timeout_ms: int = 300_000,
+    ) -> None:
+        """Raises ConfigError."""
+        unknown = [name for name in assignors if name not in ASSIGNORS]
+        if unknown or not assignors:
+            raise ConfigError(f"partition_assignment_strategy={list(assignors)}: must be from {', '.join(ASSIGNORS)}")
+        self.group = group
+        self.topics: tuple[str, ...] = tuple(sorted(set(topics)))
+        self.assignors: tuple[str, ...] = tuple(assignors)
+        self.instance_id = instance_id
+        self.session_timeout_ms = session_timeout_ms
+        self.rebalance_timeout_ms = rebalance_timeout_ms
+        # Cooperative only if every strategy is, as in Java: a group that changes its strategy lists both kinds.
+        self.cooperative: bool = all(name == "cooperative-sticky" for name in assignors)
+        self.phase: str = "out"
+        self.member_id: str = ""
+        self.generation: int = -1
+        self.protocol: str = ""
+        self.leader: bool = False
+        self.owned: list[TopicPartition] = []
+
+    @property
+    def stable(self) -> bool:
+        """Whether this is a member of the current generation, which may commit."""
+        return self.phase == "stable"
+
+    def to_revoke(self) -> list[TopicPartition]:
+        """The partitions to release before joining again."""
+        return [] if self.cooperative else list(self.owned)
+
+    def released(self, partitions: Collection[TopicPartition]) -> None:
+        """Notes that these partitions were released."""
+        self.owned = [tp for tp in self.owned if tp not in partitions]
+
+    def rejoin(self) -> None:
+        """Makes the member join again next, with its member id."""
+        self.phase = "out"
+
+    def forget(self) -> None:
+        """Makes the member join next as a new one."""
+        self.phase = "out"
+        self.member_id = ""
+        self.generation = -1
+        self.owned = []
+
+    def join(self, reason: str = "") -> JoinGroupRequest:
+        """The request to join, or to join again."""
+        self.phase = "out"
+        data = encode_subscription(Subscription(self.topics, tuple(self.owned), self.generation))
+        return JoinGroupRequest(
+            group_id=self.group,
+            session_timeout_ms=self.session_timeout_ms,
+            rebalance_timeout_ms=self.rebalance_timeout_ms,
+            member_id=self.member_id,
+            group_instance_id=self.instance_id,
+            protocol_type="consumer",
+            protocols=[JoinGroupRequestProtocol(name=name, metadata=data) for name in self.assignors],
+            reason=reason or None,
+        )
+
+    def joined(self, answer: JoinGroupResponse) -> bool:
+        """Handles the answer to a join. True: sync next; False: join again. Raises KafkaError (see ``refused``)."""
+        if answer.error_code:
+            if for_code(answer.error_code) is MemberIdRequiredError:
+                self.member_id = answer.member_id
+                return False
+            raise for_code(answer.error_code)(f"joining group {self.group!r}")
+        self.member_id = answer.member_id
+        self.generation = answer.generation_id
+        self.protocol = answer.protocol_name or ""
+        self.leader = answer.leader == answer.member_id
+        self.phase = "syncing"
+        return True
+
+    def topics_of(self, answer: JoinGroupResponse) -> set[str]:
+        """The topics whose partition counts ``sync`` needs: all members' topics for the group's leader, else none."""
+        if not self.leader:
+            return set()
+        return {topic for one in self._members(answer).values() for topic in one.topics}
+
+    def sync(self, answer: JoinGroupResponse, counts: Mapping[str, int]) -> SyncGroupRequest:
+        """The request for this member's assignment. The group's leader sends everyone's in it. Raises WireError."""
+        given = []
+        if self.leader and not answer.skip_assignment:
+            assign = ASSIGNORS[self.protocol]
+            given = [
+                SyncGroupRequestAssignment(member_id=member, assignment=encode_assignment(tps))
+                for member, tps in assign(self._members(answer), counts).items()
+            ]
+        return SyncGroupRequest(
+            group_id=self.group,
+            generation_id=self.generation,
+            member_id=self.member_id,
+            group_instance_id=self.instance_id,
+            protocol_type="consumer",
+            protocol_name=self.protocol,
+            assignments=given,
+        )
+
+    def _members(self, answer: JoinGroupResponse) -> dict[str, Subscription]:
+        return {
+            one.member_id: decode_subscription(bytes(one.metadata), one.group_instance_id) for one in answer.members
+        }
+
+    def synced(self, answer: SyncGroupResponse) -> Change:
+        """Takes in the new assignment and returns what it changes. Raises KafkaError, WireError."""
+        if answer.error_code:
+            raise for_code(answer.error_code)(f"the assignment in group {self.group!r}")
+        now = decode_assignment(bytes(answer.assignment))
+        before = set(self.owned)
+        revoked = [tp for tp in self.owned if tp not in set(now)]
+        added = [tp for tp in now if tp not in before]
+        self.owned = now
+        self.phase = "stable"
+        return Change(revoked, added, self.cooperative and bool(revoked))
+
+    def heartbeat(self) -> HeartbeatRequest:
+        """The heartbeat, to be sent at every interval while stable. Pass an error in its answer to ``refused``."""
+        return HeartbeatRequest(
+            group_id=self.group,
+            generation_id=self.generation,
+            member_id=self.member_id,
+            group_instance_id=self.instance_id,
+        )
+
+    def leave(self) -> LeaveGroupRequest | None:
+        """The request to leave; None for a static member, which may come back, and for one that never joined."""
+        if self.instance_id is not None or not self.member_id:
+            return None
+        return LeaveGroupRequest(
+            group_id=self.group,
+            member_id=self.member_id,
+            members=[
+                MemberIdentity(member_id=self.member_id, group_instance_id=None, reason="the consumer was closed")
+            ],
+        )
+
+    def refused(self, error: KafkaError) -> str:
+        """What to do after an error of the coordinator.
+
+        "rejoin", "lost" (other members have the partitions: join again), "elsewhere" (look up the coordinator and
+        repeat the request), "again" (repeat the request) or "fatal".
+        """
+        if isinstance(error, RebalanceInProgressError):
+            self.phase = "out"
+            return "rejoin"
+        if isinstance(error, UnknownMemberIdError | IllegalGenerationError):
+            self.phase = "out"
+            self.generation = -1
+            self.owned = []
+            if isinstance(error, UnknownMemberIdError):
+                self.member_id = ""
+            return "lost"
+        if error.name in ("NOT_COORDINATOR", "COORDINATOR_NOT_AVAILABLE"):
+            return "elsewhere"
+        return "again" if error.retriable else "fatal"

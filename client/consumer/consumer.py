@@ -1,0 +1,513 @@
+"""The consumer without a group: the caller assigns partitions and start offsets. ``Subscriber`` builds on it."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Coroutine, Iterable
+from types import TracebackType
+from typing import Any, cast
+
+from logeion.wire.apis import (
+    FetchRequest,
+    FetchResponse,
+    ListOffsetsPartition,
+    ListOffsetsPartitionResponse,
+    ListOffsetsRequest,
+    ListOffsetsResponse,
+    ListOffsetsTopic,
+)
+from logeion.wire.errors import (
+    FencedLeaderEpochError,
+    KafkaError,
+    LogeionError,
+    OffsetOutOfRangeError,
+    UnknownTopicOrPartitionError,
+    for_code,
+)
+from logeion.wire.records import Record
+
+from .. import clock
+from ..errors import ClosedError, refusal
+from ..forks import watch
+from ..net.backoff import Troubles
+from ..net.cluster import Cluster
+from ..net.retries import advise
+from ..positions import Position, Start, TopicPartition, are_ids
+from .fetch_session import FetchSession
+from .resets import EARLIEST as EARLIEST
+from .resets import LATEST as LATEST
+from .resets import Resets
+from .scan import shifted
+
+FETCH, LIST_OFFSETS = 1, 2
+NO_LEADER = -1  # stands for the node id of a missing leader
+ISOLATION = {"read_uncommitted": 0, "read_committed": 1}
+# After a final error a partition is fetched again, and its error raised again, only after this time.
+QUIET_S = 1.0
+
+
+class Consumer:
+    """Reads partitions without a group. Use it with ``async with``, then call ``assign``.
+
+    Iterating yields (TopicPartition, Record) one by one; ``getmany`` returns many records at once. The consumer fetches
+    ahead from all leaders in parallel, up to ``buffer_bytes``.
+    """
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        *,
+        fetch_min_bytes: int = 1,
+        fetch_max_wait_ms: int = 500,
+        fetch_max_bytes: int = 8 * 1024 * 1024,
+        max_partition_fetch_bytes: int = 1024 * 1024,
+        buffer_bytes: int = 32 * 1024 * 1024,
+        auto_offset_reset: str = "latest",
+        isolation_level: str = "read_uncommitted",
+    ) -> None:
+        """Sizes are in bytes, times in milliseconds.
+
+        ``auto_offset_reset`` says where to continue if the position is no longer in the log: "earliest", "latest" or
+        "none" (raise an error). ``isolation_level="read_committed"`` leaves out records of aborted and unfinished
+        transactions.
+        """
+        self._cluster = cluster
+        self._purpose = cluster.own_purpose("fetch")
+        self._fetch_min_bytes = fetch_min_bytes
+        self._fetch_max_wait_ms = fetch_max_wait_ms
+        self._fetch_max_bytes = fetch_max_bytes
+        self._max_partition_fetch_bytes = max_partition_fetch_bytes
+        self._buffer_bytes = buffer_bytes
+        self._resets = Resets(cluster, auto_offset_reset, self.offsets)
+        self._isolation = ISOLATION[isolation_level]
+        # Partitions whose records are not handed out yet, because a rebalance callback may still seek in them.
+        self.held: set[TopicPartition] = set()
+        self._positions: dict[TopicPartition, Position] = {}
+        self.endless = False  # True: more partitions may be assigned later, so reading never finishes
+        self._buffered = 0
+        self._fetchers: dict[int, asyncio.Task[None]] = {}
+        self._sessions: dict[int, FetchSession] = {}
+        self._arrived = asyncio.Event()
+        self._wanted = asyncio.Event()
+        self._error: LogeionError | None = None
+        self._keeper: asyncio.Task[None] | None = None
+        self._stopped = asyncio.Event()
+        self._troubles = Troubles()
+        watch(self)
+
+    def forked(self) -> None:
+        """Drops fetched records and tasks in a forked child: they belong to the parent process."""
+        for position in self._positions.values():
+            position.gone = True
+        self._keeper, self._fetchers = None, {}
+
+    async def __aenter__(self) -> Consumer:
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        await self.close()
+
+    async def assign(
+        self, topic: str, start: Start, *, partitions: Iterable[int] | None = None, to_end: bool = False
+    ) -> None:
+        """Reads these partitions (default: all) from ``start``. With ``to_end``, stops at their current ends.
+
+        Raises UnknownTopicOrPartitionError and other errors of the broker, and OffsetOutOfRangeError for an offset
+        outside the log.
+        """
+        info = await self._cluster.retrying(
+            lambda: self._cluster.topic(topic, fresh=True), what=f"metadata of {topic!r}"
+        )
+        wanted = [entry.index for entry in info.partitions] if partitions is None else list(partitions)
+        for index in wanted:
+            if not 0 <= index < len(info.partitions):
+                raise UnknownTopicOrPartitionError(
+                    f"topic {topic!r} has {len(info.partitions)} partitions, but no partition {index}"
+                )
+        ends = await self.offsets(topic, wanted, LATEST)
+        begins = await self.offsets(topic, wanted, EARLIEST) if start.kind in ("start", "last", "offset") else {}
+        times = await self.offsets(topic, wanted, start.value) if start.kind == "time" else {}
+        spans = {TopicPartition(topic, n): (begins[n], ends[n]) for n in wanted if start.kind == "last"}
+        lasts = await shifted(self._cluster, spans, -start.value, committed=bool(self._isolation))
+        for index in wanted:
+            tp, end = TopicPartition(topic, index), ends[index]
+            match start.kind:
+                case "start":
+                    offset = begins[index]
+                case "last" if start.value:
+                    offset = lasts[tp]
+                case "time":
+                    offset = times[index] if times[index] >= 0 else end
+                case "offset":
+                    offset = min(max(start.value, begins[index]), end) if len(wanted) > 1 else start.value
+                    if not begins[index] <= offset <= end:
+                        raise OffsetOutOfRangeError(
+                            f"{topic}[{index}]: offset {offset} is not between {begins[index]} and {end}"
+                        )
+                case _:
+                    offset = end
+            self.place(tp, offset, end if to_end else None)
+
+    def place(self, tp: TopicPartition, offset: int, stop_at: int | None = None, *, epoch: int = -1) -> Position:
+        """Reads this partition from ``offset`` on, and drops what was fetched of it before.
+
+        ``epoch`` is the leader epoch of the record before that offset, if known.
+        """
+        return self._put(Position(tp, offset, stop_at, epoch))
+
+    def _put(self, position: Position) -> Position:
+        position.paused = self.drop(position.tp)
+        self._positions[position.tp] = position
+        if self._keeper is None:
+            self._keeper = asyncio.create_task(self._keep_fetching())
+        self._wanted.set()
+        return position
+
+    def drop(self, tp: TopicPartition) -> bool:
+        """Stops reading this partition. Returns whether it was paused."""
+        position = self._positions.pop(tp, None)
+        if position is None:
+            return False
+        position.gone = True
+        self._buffered -= position.buffered
+        return position.paused
+
+    def pause(self, tp: TopicPartition, paused: bool) -> None:
+        """Pauses or resumes this partition. Raises KeyError if it is not assigned."""
+        self._positions[tp].paused = paused
+        self._wanted.set()
+
+    def release(self, partitions: Iterable[TopicPartition]) -> None:
+        """Removes these partitions from ``held``, so that their records are handed out."""
+        self.held.difference_update(partitions)
+        self._arrived.set()
+
+    def at(self, tp: TopicPartition) -> Position | None:
+        """The Position in this partition; None if the partition is not assigned."""
+        return self._positions.get(tp)
+
+    @property
+    def positions(self) -> list[Position]:
+        """The Position of each assigned partition."""
+        return list(self._positions.values())
+
+    @property
+    def paused(self) -> set[TopicPartition]:
+        """The partitions that are paused."""
+        return {tp for tp, position in self._positions.items() if position.paused}
+
+    @property
+    def assignment(self) -> list[TopicPartition]:
+        """The partitions that the consumer reads now."""
+        return sorted(self._positions)
+
+    async def offsets(self, topic: str, partitions: Iterable[int], timestamp: int) -> dict[int, int]:
+        """By partition, the offset of the first record from ``timestamp`` or later; -1 if there is none.
+
+        ``timestamp`` is in milliseconds since 1970; -1 asks for the end, -2 for the start. Raises KafkaError.
+        """
+        found = await self.found_offsets(topic, partitions, timestamp)
+        return {index: one.offset for index, one in found.items()}
+
+    async def found_offsets(
+        self, topic: str, partitions: Iterable[int], timestamp: int
+    ) -> dict[int, ListOffsetsPartitionResponse]:
+        """Like ``offsets``, but with the timestamp and leader epoch of each record found."""
+        left = set(partitions)
+        found: dict[int, ListOffsetsPartitionResponse] = {}
+
+        async def ask() -> None:
+            await self._cluster.topic(topic)
+            by_leader: dict[int, list[int]] = {}
+            for index in sorted(left):
+                by_leader.setdefault(self._cluster.metadata.leader(topic, index), []).append(index)
+            for node, indexes in by_leader.items():
+                wanted = [ListOffsetsPartition(partition_index=index, timestamp=timestamp) for index in indexes]
+                request = ListOffsetsRequest(
+                    replica_id=-1,
+                    isolation_level=self._isolation,
+                    topics=[ListOffsetsTopic(name=topic, partitions=wanted)],
+                    timeout_ms=int(self._cluster.request_timeout_s * 1000),
+                )
+                answer = cast(ListOffsetsResponse, await self._cluster.call(LIST_OFFSETS, request, node=node))
+                for entry in (entry for answered in answer.topics for entry in answered.partitions):
+                    if entry.error_code:
+                        raise _about(topic, entry.partition_index, entry.error_code)
+                    found[entry.partition_index] = entry
+                    left.discard(entry.partition_index)
+
+        await self._cluster.retrying(ask, what=f"offsets of {topic!r}")
+        return found
+
+    def position(self, topic: str, partition: int) -> int:
+        """The offset of the next record to be handed out. Raises KeyError if the partition is not assigned."""
+        return self._positions[TopicPartition(topic, partition)].next_record
+
+    def high_watermark(self, tp: TopicPartition) -> int:
+        """The high watermark at the last fetch; -1 before the first. Raises KeyError if ``tp`` is not assigned."""
+        return self._positions[tp].high_watermark
+
+    @property
+    def finished(self) -> bool:
+        """Whether every partition was read to the end that ``to_end`` set."""
+        return not self.endless and all(position.finished for position in self._positions.values())
+
+    async def getmany(self, *, timeout_s: float | None = None) -> dict[TopicPartition, list[Record]]:
+        """Waits for records and returns them by partition, in order of their offsets.
+
+        Returns an empty dict if all partitions are ``finished``, after ``timeout_s`` seconds (None: no limit), or if
+        the consumer is closed meanwhile. Raises KafkaError if fetching fails for good, CorruptMessageError, and
+        ClosedError after ``close``.
+        """
+        return {position.tp: records for position, records in await self.getchunks(timeout_s=timeout_s)}
+
+    async def getchunks(
+        self, *, timeout_s: float | None = None, idle: bool = True
+    ) -> list[tuple[Position, list[Record]]]:
+        """The records of ``getmany``, each list with its Position.
+
+        Records are outdated once their ``Position.gone`` is set. ``idle`` says that the program has finished all of its
+        records. Only then may a position move to the offset that a reset has chosen: a commit of that offset would
+        otherwise skip records that the program is still working on.
+        """
+        self._cluster.check_here()
+        if self._stopped.is_set():
+            raise ClosedError("the consumer was closed", "create another consumer")
+        until = None if timeout_s is None else clock.now() + timeout_s
+        while not self._stopped.is_set():
+            if self._error is not None:
+                raise self._error
+            if idle and self._resets.ready:
+                for before, anew in self._resets.take():
+                    if not before.gone:
+                        anew.committed = -1 if before.remade else before.committed
+                        self._put(anew)
+            self._raise_trouble()
+            found = []
+            for position in self._positions.values():
+                if position.paused or position.tp in self.held:
+                    continue
+                # An answer may hold only markers or aborted records. Nothing announces the answers behind it again.
+                while position.batches:
+                    records, freed = position.take()
+                    self._buffered -= freed
+                    if records:
+                        found.append((position, records))
+                        break
+            if found:
+                self._wanted.set()
+                return found
+            self._raise_trouble()  # ``take`` may have found an unreadable batch
+            if self.finished:
+                return []
+            self._arrived.clear()
+            self._wanted.set()
+            try:
+                async with clock.timeout_at(until):
+                    await self._arrived.wait()
+            except TimeoutError:
+                break
+        return []
+
+    def _raise_trouble(self) -> None:
+        """Raises the error that stopped a partition, once all records before the error are handed out.
+
+        The same partition raises again only after ``QUIET_S``. A program that goes on after the error gets the other
+        partitions' records meanwhile.
+        """
+        now = clock.now()
+        for position in self._positions.values():
+            error = position.error
+            if error is None or position.batches or position.paused or now < position.quiet_until:
+                continue
+            position.quiet_until = now + QUIET_S
+            clock.Timer(position.quiet_until, self._look_again)
+            if not isinstance(error, OffsetOutOfRangeError):
+                position.error = None  # fetched again then; an offset out of range needs a seek
+            raise error
+
+    def _look_again(self) -> None:
+        self._wanted.set()
+        self._arrived.set()
+
+    async def __aiter__(self) -> AsyncIterator[tuple[TopicPartition, Record]]:
+        while not self._stopped.is_set() and (records := await self.getmany()):
+            for tp, some in records.items():
+                for record in some:
+                    if self._stopped.is_set():
+                        return
+                    yield tp, record
+
+    def stop(self) -> None:
+        """Hands out no more records and ends waiting reads. ``close`` does the rest."""
+        self._stopped.set()
+        for position in self._positions.values():
+            position.gone = True
+        self._arrived.set()
+
+    async def close(self) -> None:
+        """Stops fetching. A loop that reads from the consumer ends."""
+        self.stop()
+        tasks = [*self._fetchers.values(), *([self._keeper] if self._keeper is not None else [])]
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+        self._cluster.release(self._purpose)
+
+    # Fetching: one task keeps one fetch in flight at every leader of a partition that can be fetched
+
+    async def _keep_fetching(self) -> None:
+        while True:
+            leaderless = False
+            by_leader: dict[int, list[Position]] = {}
+            now = clock.now()
+            for position in self._positions.values():
+                if not position.fetchable or position.buffered >= 2 * self._max_partition_fetch_bytes:
+                    continue
+                if now < position.quiet_until:
+                    continue
+                try:
+                    node, epoch, topic_id = self._cluster.metadata.leading(*position.tp)
+                except KafkaError as error:
+                    if advise(error).retry:
+                        leaderless = True
+                    else:
+                        self._stop([position], error)
+                    continue
+                position.led(topic_id, epoch)
+                by_leader.setdefault(node, []).append(position)
+            if self._buffered < self._buffer_bytes:
+                for node, positions in by_leader.items():
+                    if node not in self._fetchers:
+                        self._begin(node, self._fetch(node, positions))
+            # In a task of its own, so that partitions with a leader are fetched meanwhile.
+            if leaderless and NO_LEADER not in self._fetchers:
+                self._begin(NO_LEADER, self._find_leaders())
+            await self._wanted.wait()
+            self._wanted.clear()
+
+    def _begin(self, node: int, work: Coroutine[Any, Any, None]) -> None:
+        task = self._fetchers[node] = asyncio.create_task(work)
+        task.add_done_callback(lambda done: self._fetched(node, done))
+
+    async def _find_leaders(self) -> None:
+        await clock.sleep(self._troubles.wait_s(NO_LEADER, clock.now()))
+        await self._refresh()
+
+    def _fetched(self, node: int, done: asyncio.Task[None]) -> None:
+        self._fetchers.pop(node, None)
+        self._wanted.set()
+        if not done.cancelled() and done.exception() is not None:
+            cause = done.exception()
+            self.fail(cause if isinstance(cause, LogeionError) else LogeionError(f"fetching stopped: {cause!r}"))
+
+    def fail(self, error: LogeionError) -> None:
+        """Makes every read raise this error from now on: the consumer does not recover from it."""
+        self._error = error
+        self._arrived.set()
+
+    def _stop(self, positions: Iterable[Position], error: LogeionError) -> None:
+        for position in positions:
+            position.error = error
+        self._arrived.set()
+
+    async def _refresh(self) -> None:
+        try:
+            await self._cluster.refresh({tp.topic for tp in self._positions})
+        except LogeionError as error:
+            if not advise(error).retry:
+                self._stop(self._positions.values(), error)
+
+    async def _fetch(self, node: int, positions: list[Position]) -> None:
+        unsure = [position for position in positions if position.doubtful or position.remade]
+        if unsure:
+            await self._reset(self._resets.settle(node, unsure, self._purpose), unsure)
+            return
+        # Partitions with the least buffered data go first: an answer is cut at fetch_max_bytes.
+        positions.sort(key=lambda position: position.buffered)
+        asked = {position.tp: (position, position.next_fetch) for position in positions}
+        most = self._max_partition_fetch_bytes
+        wanted = {tp: (offset, most, position.leader_epoch) for tp, (position, offset) in asked.items()}
+        session = self._sessions.setdefault(node, FetchSession())
+        # By name, an offset of a deleted topic would be looked up in the next topic of that name.
+        names = {position.topic_id: position.tp.topic for position in positions}
+        by_id = are_ids(names)
+        ask = session.ask(wanted, {name: topic_id for topic_id, name in names.items()} if by_id else None)
+        request = FetchRequest(
+            max_wait_ms=self._fetch_max_wait_ms,
+            min_bytes=self._fetch_min_bytes,
+            max_bytes=self._fetch_max_bytes,
+            isolation_level=self._isolation,
+            session_id=ask.session_id,
+            session_epoch=ask.session_epoch,
+            topics=ask.topics,
+            forgotten_topics_data=ask.forgotten,
+        )
+        timeout_s = self._cluster.request_timeout_s + self._fetch_max_wait_ms / 1000
+        try:
+            answered = await self._cluster.call(
+                FETCH, request, node=node, timeout_s=timeout_s, purpose=self._purpose, by_id=by_id
+            )
+            answer = cast(FetchResponse, answered)
+            if not session.answered(answer.error_code, answer.session_id):
+                return
+            if answer.error_code:
+                raise for_code(answer.error_code)(f"broker {node} refused a fetch")
+        except LogeionError as error:
+            session.broken()
+            await self._after(error, positions)
+            return
+        trouble: KafkaError | None = None
+        for topic_answer in answer.responses:
+            topic = topic_answer.topic or names.get(topic_answer.topic_id, "")
+            for entry in topic_answer.partitions:
+                tp = TopicPartition(topic, entry.partition_index)
+                if tp not in asked:
+                    continue
+                position, offset = asked[tp]
+                if position.gone or position.next_fetch != offset:
+                    continue  # the position was moved by a seek meanwhile
+                if entry.error_code:
+                    refused = _about(*tp, entry.error_code)
+                    if isinstance(refused, OffsetOutOfRangeError):
+                        await self._reset(self._resets.out_of_range(position, refused), [position])
+                    elif advise(refused).retry:
+                        trouble = refused
+                    else:
+                        self._stop([position], refused)
+                    continue
+                if entry.records is not None and len(cast(memoryview, entry.records)):
+                    gone = [(one.producer_id, one.first_offset) for one in entry.aborted_transactions or ()]
+                    try:
+                        more = position.fetched(cast(memoryview, entry.records), entry.high_watermark, gone)
+                    except LogeionError as unreadable:
+                        self._stop([position], unreadable)
+                        continue
+                    self._buffered += more
+                    self._arrived.set()
+        if trouble is not None:
+            await self._after(trouble, ())
+
+    async def _reset(self, work: Coroutine[Any, Any, None], positions: list[Position]) -> None:
+        try:
+            await work
+        except LogeionError as error:
+            await self._after(error, positions)
+        self._buffered = sum(position.buffered for position in self._positions.values())
+        self._arrived.set()
+
+    async def _after(self, error: LogeionError, positions: Iterable[Position]) -> None:
+        advice = advise(error)
+        if not advice.retry:
+            self._stop(positions, error)
+            return
+        if not isinstance(error, FencedLeaderEpochError):  # a fenced epoch: the new leader is known already
+            await clock.sleep(self._troubles.wait_s(str(error), clock.now()))
+        if advice.refresh:
+            await self._refresh()
+
+
+def _about(topic: str, partition: int, code: int) -> KafkaError:
+    return refusal(code, f"{topic}[{partition}]")

@@ -1,0 +1,164 @@
+"""The state of one group member under KIP-848, where the coordinator assigns the partitions. Pure.
+
+Heartbeats are the only requests. The coordinator answers with a target assignment. The member releases partitions that
+are not in the target, and reports that in its next heartbeat. Only then do other members get these partitions. In the
+same way this member gets a partition only after its old owner has released it. Member epoch 0 joins, -1 leaves, and -2
+leaves as a static member, which may come back.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+from logeion.wire.apis import (
+    ConsumerGroupHeartbeatRequest,
+    ConsumerGroupHeartbeatResponse,
+    ConsumerGroupHeartbeatTopicPartitions,
+)
+from logeion.wire.errors import (
+    FencedMemberEpochError,
+    KafkaError,
+    StaleMemberEpochError,
+    UnknownMemberIdError,
+    for_code,
+)
+
+from ..positions import TopicPartition
+from .classic_membership import Change
+
+JOIN, LEAVE, LEAVE_STATIC = 0, -1, -2
+
+
+class ConsumerMembership:
+    """A member's state. ``owned`` are the partitions that it may read now.
+
+    The client chooses ``member_id`` itself (a random UUID).
+    """
+
+    def __init__(
+        self,
+        group: str,
+        topics: Collection[str],
+        *,
+        member_id: str,
+        instance_id: str | None = None,
+        rebalance_timeout_ms: int = 300_000,
+        assignor: str | None = None,
+    ) -> None:
+        self.group = group
+        self.topics: tuple[str, ...] = tuple(sorted(set(topics)))
+        self.member_id: str = member_id
+        self.instance_id = instance_id
+        self.rebalance_timeout_ms = rebalance_timeout_ms
+        self.assignor = assignor
+        self.generation: int = JOIN
+        self.heartbeat_s: float = 0.0
+        self.owned: list[TopicPartition] = []
+        self._ids: dict[str, str] = {}
+        self._target: dict[str, frozenset[int]] | None = None
+        # The owned partitions as last reported to the coordinator; None: report them again.
+        self._told: frozenset[TopicPartition] | None = None
+
+    @property
+    def stable(self) -> bool:
+        """Whether this member has joined, and so may commit."""
+        return self.generation > JOIN
+
+    def heartbeat(self) -> ConsumerGroupHeartbeatRequest:
+        """The next heartbeat: complete when the member joins, later only with what has changed."""
+        request = ConsumerGroupHeartbeatRequest(
+            group_id=self.group, member_id=self.member_id, member_epoch=self.generation
+        )
+        if self.generation == JOIN:
+            request.instance_id = self.instance_id
+            request.rebalance_timeout_ms = self.rebalance_timeout_ms
+            request.subscribed_topic_names = list(self.topics)
+            request.server_assignor = self.assignor
+            request.topic_partitions = []
+            self._told = frozenset()
+        elif self._told != frozenset(self.owned):
+            request.instance_id = self.instance_id
+            request.topic_partitions = self._owned_by_id()
+            self._told = frozenset(self.owned)
+        return request
+
+    def unheard(self) -> None:
+        """Notes that the last heartbeat may not have arrived: the next one reports the owned partitions again."""
+        self._told = None
+
+    def leave(self) -> ConsumerGroupHeartbeatRequest | None:
+        """The heartbeat that leaves the group; None for a member that never joined."""
+        if not self.stable:
+            return None
+        return ConsumerGroupHeartbeatRequest(
+            group_id=self.group,
+            member_id=self.member_id,
+            instance_id=self.instance_id,
+            member_epoch=LEAVE if self.instance_id is None else LEAVE_STATIC,
+        )
+
+    def answered(self, answer: ConsumerGroupHeartbeatResponse) -> None:
+        """Takes in the answer to a heartbeat. Raises KafkaError (see ``refused``)."""
+        if answer.error_code:
+            kind = for_code(answer.error_code)
+            raise kind(answer.error_message or f"heartbeat in group {self.group!r}")
+        self.member_id = answer.member_id or self.member_id
+        self.generation = answer.member_epoch
+        self.heartbeat_s = answer.heartbeat_interval_ms / 1000
+        if answer.assignment is not None:
+            self._target = {one.topic_id: frozenset(one.partitions) for one in answer.assignment.topic_partitions}
+
+    def unknown_ids(self, names: Mapping[str, str]) -> bool:
+        """Whether the target assignment has a topic id that is not in ``names`` (topic id -> name)."""
+        return any(topic_id not in names for topic_id in self._target or ())
+
+    def change(self, names: Mapping[str, str]) -> Change:
+        """The change from the owned partitions to the target, without topics whose ids are not in ``names``."""
+        if self._target is None:
+            return Change([], [], False)
+        wanted = []
+        for topic_id, partitions in self._target.items():
+            name = names.get(topic_id)
+            if name is not None:
+                self._ids[name] = topic_id
+                wanted += [TopicPartition(name, partition) for partition in sorted(partitions)]
+        kept, target = set(self.owned), set(wanted)
+        return Change([tp for tp in self.owned if tp not in target], [tp for tp in wanted if tp not in kept], False)
+
+    def taken(self, partitions: Collection[TopicPartition]) -> None:
+        """Notes that this member now reads these partitions."""
+        self.owned = sorted({*self.owned, *partitions})
+
+    def released(self, partitions: Collection[TopicPartition]) -> None:
+        """Notes that these partitions were released."""
+        self.owned = [tp for tp in self.owned if tp not in partitions]
+
+    def forget(self) -> None:
+        """Drops the state of this membership, so that the next heartbeat joins."""
+        self.generation = JOIN
+        self.owned = []
+        self._target = self._told = None
+
+    def refused(self, error: KafkaError) -> str:
+        """What to do after an error of the coordinator; see ``ClassicMembership.refused``.
+
+        "lost" (other members have the partitions: join again), "behind" (get the new epoch by a heartbeat, then repeat
+        the request), "elsewhere", "again" or "fatal".
+        """
+        if isinstance(error, FencedMemberEpochError | UnknownMemberIdError):
+            self.forget()
+            return "lost"
+        if isinstance(error, StaleMemberEpochError):
+            return "behind"
+        if error.name in ("NOT_COORDINATOR", "COORDINATOR_NOT_AVAILABLE"):
+            return "elsewhere"
+        return "again" if error.retriable else "fatal"
+
+    def _owned_by_id(self) -> list[ConsumerGroupHeartbeatTopicPartitions]:
+        by_id: dict[str, list[int]] = {}
+        for tp in self.owned:
+            by_id.setdefault(self._ids[tp.topic], []).append(tp.partition)
+        return [
+            ConsumerGroupHeartbeatTopicPartitions(topic_id=topic_id, partitions=partitions)
+            for topic_id, partitions in by_id.items()
+        ]

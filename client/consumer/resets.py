@@ -1,0 +1,153 @@
+"""Offset resets: where a consumer continues when its position, or what it has read, is no longer in the log."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable, Iterable
+from typing import cast
+
+from logeion.wire.apis import (
+    OffsetForLeaderEpochRequest,
+    OffsetForLeaderEpochResponse,
+    OffsetForLeaderPartition,
+    OffsetForLeaderTopic,
+)
+from logeion.wire.errors import KafkaError, OffsetOutOfRangeError, UnsupportedVersionError, for_code
+
+from ..net.cluster import Cluster
+from ..net.retries import advise
+from ..positions import Position, TopicPartition
+
+OFFSET_FOR_LEADER_EPOCH = 23
+LATEST, EARLIEST = -1, -2
+log: logging.Logger = logging.getLogger("logeion.client")
+Find = Callable[[str, Iterable[int], int], Awaitable[dict[int, int]]]
+
+
+class Resets:
+    """Resets positions by ``auto_offset_reset``. With "none" the position gets an error, which lasts until a seek.
+
+    ``ready`` maps each such position to its replacement. The consumer replaces a position only after the program has
+    finished the records handed out before.
+    """
+
+    def __init__(self, cluster: Cluster, policy: str, find: Find) -> None:
+        self._cluster = cluster
+        self._policy = policy
+        self._find = find
+        self.ready: dict[Position, Position] = {}
+
+    def take(self) -> list[tuple[Position, Position]]:
+        """Empties ``ready`` and returns its (position, replacement) pairs."""
+        moves, self.ready = list(self.ready.items()), {}
+        return moves
+
+    async def settle(self, node: int, positions: Iterable[Position], purpose: str) -> None:
+        """Finds out whether this leader's log holds what was read, and resets positions where it does not.
+
+        Raises LogeionError if that is still unknown; then call it again.
+        """
+        doubtful = []
+        for position in positions:
+            if position.remade:
+                await self._made_again(position)
+            else:
+                doubtful.append(position)
+        if doubtful:
+            await self._compare(node, doubtful, purpose)
+
+    async def _made_again(self, position: Position) -> None:
+        tp = position.tp
+        told = f"{_name(tp)}: the topic was deleted and created again"
+        if position.next_record > 0 and self._policy == "none":
+            position.error = OffsetOutOfRangeError(f"{told}; offset {position.next_record} belongs to the old topic")
+            return
+        # From the start, even if the policy is "latest": all records of the new topic are new to the consumer.
+        offset = (await self._find(tp.topic, [tp.partition], EARLIEST))[tp.partition]
+        self._move(position, Position(tp, offset, _sooner(position.stop_at, offset)), told)
+
+    async def _compare(self, node: int, positions: list[Position], purpose: str) -> None:
+        asked = {position.tp: (position, position.next_fetch) for position in positions}
+        topics: dict[str, list[OffsetForLeaderPartition]] = {}
+        for tp, (position, offset) in asked.items():
+            entry = OffsetForLeaderPartition(
+                partition=tp.partition,
+                current_leader_epoch=position.leader_epoch,
+                leader_epoch=position.epoch_before(offset),
+            )
+            topics.setdefault(tp.topic, []).append(entry)
+        request = OffsetForLeaderEpochRequest(
+            replica_id=-1, topics=[OffsetForLeaderTopic(topic=name, partitions=rows) for name, rows in topics.items()]
+        )
+        try:
+            answer = await self._cluster.call(OFFSET_FOR_LEADER_EPOCH, request, node=node, purpose=purpose)
+        except UnsupportedVersionError:
+            for position in positions:
+                position.doubtful = False  # the broker is too old to be asked: assume that its log holds what was read
+            return
+        trouble: KafkaError | None = None
+        for topic in cast(OffsetForLeaderEpochResponse, answer).topics:
+            for one in topic.partitions:
+                position, offset = asked[TopicPartition(topic.topic, one.partition)]
+                if position.gone or position.next_fetch != offset:
+                    continue
+                if one.error_code:
+                    error = for_code(one.error_code)(
+                        f"{_name(position.tp)}: the leader cannot compare its log with the records that were read"
+                    )
+                    if advise(error).retry:
+                        trouble = error
+                    else:
+                        position.error = error
+                    continue
+                await self._compared(position, one.end_offset if one.leader_epoch >= 0 else -1)
+        if trouble is not None:
+            raise trouble
+
+    async def _compared(self, position: Position, end: int) -> None:
+        if position.compared(end):
+            return
+        tp, read = position.tp, position.next_record
+        told = f"{_name(tp)}: the leader of epoch {position.leader_epoch} lacks records read before offset {read}"
+        told += f": its log differs from offset {end} on" if end >= 0 else ""
+        if self._policy == "none":
+            position.error = OffsetOutOfRangeError(told)
+            return
+        offset = end if end >= 0 else await self._by_policy(tp)
+        anew = Position(tp, offset, _sooner(position.stop_at, offset))
+        if end >= 0:
+            anew.epochs = list(position.epochs)
+        self._move(position, anew, told)
+
+    async def out_of_range(self, position: Position, error: OffsetOutOfRangeError) -> None:
+        """Resets a position whose offset the leader does not have. Raises LogeionError if it has to be tried again."""
+        position.out_of_range = True
+        if position.batches:
+            return  # fetched records are handed out first; then the offset is fetched again
+        if self._policy == "none":
+            position.error = error
+            return
+        offset = await self._by_policy(position.tp)
+        stop_at = position.stop_at if self._policy == "earliest" else _sooner(position.stop_at, offset)
+        told = f"{_name(position.tp)}: offset {position.next_fetch} does not exist"
+        self._move(position, Position(position.tp, offset, stop_at), told)
+
+    async def _by_policy(self, tp: TopicPartition) -> int:
+        where = EARLIEST if self._policy == "earliest" else LATEST
+        return (await self._find(tp.topic, [tp.partition], where))[tp.partition]
+
+    def _move(self, position: Position, anew: Position, told: str) -> None:
+        if not position.gone:
+            log.warning("%s; reading continues at offset %d", told, anew.next_record)
+            position.moving = True
+            anew.done = anew.next_record
+            self.ready[position] = anew
+
+
+def _name(tp: TopicPartition) -> str:
+    return f"{tp.topic}[{tp.partition}]"
+
+
+def _sooner(stop_at: int | None, offset: int) -> int | None:
+    """``stop_at`` of a position that is reset to ``offset``: no higher, since the records up to it are gone."""
+    return None if stop_at is None else min(stop_at, offset)

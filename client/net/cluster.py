@@ -1,0 +1,423 @@
+"""The client's view of a cluster: a connection to each broker, the metadata, and the retry loop."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Callable, Collection, Iterable
+from typing import Any, TypeVar, cast
+
+from logeion.wire.apis import MetadataRequest, MetadataRequestTopic, MetadataResponse
+from logeion.wire.errors import LogeionError
+from logeion.wire.fields import Struct
+
+from .. import clock
+from ..errors import ClosedError, ConnectError, DeadlineError
+from ..forks import closed_here, not_picklable, of_the_parent, watch
+from ..security import PLAINTEXT, Security
+from ..settings import ClientSettings, cluster_settings
+from .addresses import Address, parse_bootstrap
+from .backoff import Pace
+from .connection import Connection
+from .metadata import Metadata, TopicInfo
+from .retries import advise, backoff_s
+
+METADATA = 3
+# A broker that is silent for this long may hang: the other brokers are asked whether it is still in the cluster.
+PATIENCE_S = 1.0
+# After this many such questions they are asked only every SELDOM_S: the broker may just be slow, or told to wait.
+ASKED_OFTEN, SELDOM_S = 30, 10.0
+# A call waits at most this long for the next attempt to connect to a broker that is down; then it fails.
+TOLD_S = 0.1
+ONE_LOOP = "create a new client in each event loop"
+T = TypeVar("T")
+# A bootstrap address, or a broker and what the connection is for.
+Key = Address | tuple[int, Address, str]
+
+
+class Cluster:
+    """The connections and metadata that a client's producers, consumers and admin calls share.
+
+    Use it in one event loop. ``request_timeout_s`` limits one request and ``connect_timeout_s`` one attempt to connect.
+    ``deadline_s`` limits a whole call with its retries, unless the call has its own deadline.
+    """
+
+    def __init__(
+        self,
+        bootstrap: str,
+        *,
+        client_id: str = "logeion",
+        request_timeout_s: float = 30.0,
+        connect_timeout_s: float = 5.0,
+        deadline_s: float = 60.0,
+        security: Security = PLAINTEXT,
+    ) -> None:
+        self.bootstrap: list[Address] = parse_bootstrap(bootstrap, security.protocol)
+        self.security = security
+        self.client_id = client_id
+        self.request_timeout_s = request_timeout_s
+        self.connect_timeout_s = connect_timeout_s
+        self.deadline_s = deadline_s
+        self.metadata: Metadata = Metadata()
+        self._connections: dict[Key, Connection] = {}
+        self._opening: dict[Key, asyncio.Task[Connection]] = {}
+        self._pace = Pace()
+        self._trying: dict[Address, asyncio.Task[Connection]] = {}
+        self._refreshing: dict[frozenset[str] | None, asyncio.Task[None]] = {}
+        self._closed = False
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self.elsewhere: bool = False  # True in a forked child: the cluster belongs to the parent process
+        self._purposes = 0
+        self._watch: clock.Timer | None = None
+        self._watched = 0
+        watch(self)
+
+    def forked(self) -> None:
+        """Makes every call in a forked child raise ClosedError: the tasks that it would wait for run in the parent."""
+        self.elsewhere = self._closed = True
+        self._connections, self._opening, self._trying, self._refreshing = {}, {}, {}, {}
+        self._watch = None
+
+    def check_here(self) -> None:
+        """Raises ClosedError in a forked child, and after the end of the event loop in which the cluster was used.
+
+        In both cases the tasks that a call waits for no longer run.
+        """
+        if self.elsewhere:
+            raise of_the_parent()
+        if self._loop is None:
+            self._loop = asyncio.get_running_loop()
+        elif self._loop.is_closed():
+            raise ClosedError("the event loop in which this client was used has ended", ONE_LOOP)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        raise not_picklable()
+
+    async def start(self) -> None:
+        """Connects to one broker and learns the others from it. Raises ConnectError at once if no address answers."""
+        await self.refresh(())
+
+    async def close(self) -> None:
+        """Closes every connection."""
+        if self.elsewhere:
+            closed_here()
+            return
+        self._closed = True
+        if self._loop is not None and self._loop.is_closed():
+            return  # connections and tasks ended with the loop
+        if self._watch is not None:
+            self._watch.cancel()
+        tasks = [*self._opening.values(), *self._refreshing.values()]
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+        connections = list(self._connections.values())
+        self._connections.clear()
+        for connection in connections:
+            connection.close()
+        for connection in connections:
+            await connection.wait_closed()
+
+    def own_purpose(self, kind: str) -> str:
+        """A new ``purpose`` for connections that are not shared (see ``call``); ``release`` them at the end."""
+        self._purposes += 1
+        return f"{kind} {self._purposes}"
+
+    def release(self, purpose: str) -> None:
+        """Closes the connections of this purpose."""
+        for key in [key for key in self._connections if len(key) == 3 and key[2] == purpose]:
+            self._connections.pop(key).close()
+
+    async def retrying(self, attempt: Callable[[], Awaitable[T]], *, what: str, deadline_s: float | None = None) -> T:
+        """Runs ``attempt`` until it succeeds, fails for good (see ``retries.advise``), or the deadline passes.
+
+        Raises the last attempt's error, or DeadlineError if the first attempt was still running.
+        """
+        limit = self.deadline_s if deadline_s is None else deadline_s
+        until = clock.now() + limit
+        tries = 0
+        last: LogeionError | None = None
+        while True:
+            tries += 1
+            try:
+                async with clock.timeout_at(until):
+                    return await attempt()
+            except TimeoutError:
+                if last is not None:
+                    raise last from None
+                raise DeadlineError(f"{what}: no result within {limit:g} s", "allow more time") from None
+            except LogeionError as error:
+                last = error
+                advice = advise(error)
+                wait = backoff_s(tries)
+                if not advice.retry or clock.now() + wait >= until:
+                    raise
+                await clock.sleep(wait)
+                if advice.refresh:
+                    # If the refresh fails, the next attempt meets the same error.
+                    with contextlib.suppress(LogeionError, TimeoutError):
+                        async with clock.timeout_at(until):
+                            await self.refresh(tuple(self.metadata.topics))
+
+    async def call(
+        self,
+        api_key: int,
+        body: Struct,
+        *,
+        node: int | None = None,
+        timeout_s: float | None = None,
+        purpose: str = "",
+        by_id: bool = False,
+    ) -> Struct:
+        """The answer to one request to this node, or to any node that answers. Does not retry.
+
+        A request that the broker may answer late (a waiting fetch, a join) names its ``purpose`` and gets its own
+        connection. Brokers answer each connection in order, so a produce request would have to wait behind it. See
+        ``Connection.request`` for ``by_id`` and for what is raised.
+        """
+        connection = await (self.any_connection() if node is None else self.connection(node, purpose))
+        return await connection.request(api_key, body, timeout_s=timeout_s or self.request_timeout_s, by_id=by_id)
+
+    async def refresh(self, topics: Iterable[str] | None = None, *, auto_create: bool = False) -> None:
+        """Refreshes the metadata of the brokers and these topics (None: all). Equal concurrent calls share a request.
+
+        Raises ConnectError, ConnectionLostError, DeadlineError.
+        """
+        self.check_here()
+        key = None if topics is None else frozenset(topics)
+        task = self._refreshing.get(key)
+        if task is None or auto_create:
+            task = asyncio.create_task(self._refresh(key, auto_create))
+            self._refreshing[key] = task
+            task.add_done_callback(lambda done: self._forget_refresh(key, done))
+        await asyncio.shield(task)
+
+    def _forget_refresh(self, key: frozenset[str] | None, done: asyncio.Task[None]) -> None:
+        if self._refreshing.get(key) is done:
+            del self._refreshing[key]
+        if not done.cancelled():
+            done.exception()
+
+    async def _refresh(self, names: frozenset[str] | None, auto_create: bool) -> None:
+        wanted = None if names is None else [MetadataRequestTopic(name=name) for name in sorted(names)]
+        request = MetadataRequest(topics=wanted, allow_auto_topic_creation=auto_create)
+        asked: dict[asyncio.Future[Struct], Connection] = {}
+        while True:
+            # If a broker stays silent, the next one is asked too, and the first answer counts.
+            try:
+                connection = await self.any_connection(set(asked.values()))
+                asked[connection.send(METADATA, request, timeout_s=self.request_timeout_s)] = connection
+                patience_s: float | None = PATIENCE_S
+            except ConnectError:
+                if not asked:
+                    raise
+                patience_s = None
+            done, _ = await clock.first_done(asked, patience_s)
+            for answer in done:
+                del asked[answer]
+                if answer.exception() is None or not asked:
+                    self.metadata.apply(cast(MetadataResponse, answer.result()), everything=names is None)
+                    return
+
+    async def topic(self, name: str, *, auto_create: bool = False, fresh: bool = False) -> TopicInfo:
+        """The topic, from known metadata unless ``fresh``. Raises the broker's error (see ``Metadata.topic``)."""
+        if fresh or name not in self.metadata.topics:
+            await self.refresh((name,), auto_create=auto_create)
+        return self.metadata.topic(name)
+
+    async def connection(self, node: int, purpose: str = "") -> Connection:
+        """The connection to this broker; opens it if necessary. Raises ConnectError."""
+        self.check_here()
+        address = self.metadata.brokers.get(node)
+        if address is None:
+            raise ConnectError(f"broker {node}", "metadata", "no live broker has this id", "check that the broker runs")
+        return await self._connection((node, address, purpose), address, "metadata")
+
+    def open_connection(self, node: int) -> Connection | None:
+        """The connection to this broker if it is already open, else None."""
+        address = self.metadata.brokers.get(node)
+        connection = None if address is None else self._connections.get((node, address, ""))
+        return None if connection is None or connection.closed else connection
+
+    async def any_connection(self, but: Collection[Connection] = ()) -> Connection:
+        """A connection to any broker, except those in ``but``. Raises ConnectError.
+
+        Prefers an open connection whose broker answers. Otherwise connects to the first broker that can be reached,
+        bootstrap addresses last. If there is none, returns an open connection whose broker is silent.
+        """
+        self.check_here()
+        shared = [
+            (key, one)
+            for key, one in self._connections.items()
+            if not one.closed and not (len(key) == 3 and key[2]) and one not in but
+        ]
+        shared.sort(key=lambda entry: entry[1].silent_s)
+        if shared and shared[0][1].silent_s < PATIENCE_S:
+            return shared[0][1]
+        had = {key for key, one in self._connections.items() if not one.closed}
+        wanted: list[tuple[Key, Address, str]] = [
+            ((node, address, ""), address, "metadata") for node, address in self.metadata.brokers.items()
+        ]
+        named = {address for _, address, _ in wanted}
+        wanted += [(address, address, "bootstrap") for address in self.bootstrap if address not in named]
+        now = clock.now()
+        wanted = sorted((one for one in wanted if one[0] not in had), key=lambda one: self._pace.wait_s(one[1], now))
+        try:
+            return await self._first_of(wanted)
+        except ConnectError:
+            if shared:
+                return shared[0][1]
+            raise
+
+    async def _first_of(self, wanted: list[tuple[Key, Address, str]]) -> Connection:
+        """The first connection that can be made. Tries the next address after a failure, or after PATIENCE_S."""
+        left = list(reversed(wanted))
+        trying: set[asyncio.Task[Connection]] = set()
+        failures: dict[str, ConnectError] = {}
+        try:
+            while left or trying:
+                if left:
+                    trying.add(asyncio.create_task(self._connection(*left.pop())))
+                done, trying = await clock.first_done(trying, PATIENCE_S if left else None)
+                reached = None
+                for task in done:
+                    error = task.exception()
+                    if error is None:
+                        reached = task.result()
+                    elif isinstance(error, ConnectError):
+                        failures.setdefault(error.address, error)
+                    else:
+                        raise error
+                if reached is not None:
+                    return reached
+        finally:
+            for task in trying:
+                task.cancel()
+        raise all_failed(list(failures.values()))
+
+    async def _connection(self, key: Key, address: Address, learned_from: str) -> Connection:
+        if self.elsewhere:
+            raise of_the_parent()
+        if self._closed:
+            raise ClosedError("the client was closed")
+        connection = self._connections.get(key)
+        if connection is not None:
+            if not connection.closed:
+                return connection
+            del self._connections[key]
+        task = self._opening.get(key)
+        if task is None:
+            task = asyncio.create_task(self._open(address, learned_from))
+            self._opening[key] = task
+            task.add_done_callback(lambda done: self._opened(key, done))
+        return await asyncio.shield(task)
+
+    async def _open(self, address: Address, learned_from: str) -> Connection:
+        """Connects to an address, with one attempt. Raises ConnectError.
+
+        If the last attempt failed, only one caller tries again, when ``Pace`` allows it; the other callers share its
+        error. If that time is more than TOLD_S away, the call fails after TOLD_S, so that the caller can ask whether
+        another broker has taken over.
+        """
+        while (trouble := self._pace.trouble(address)) is not None:
+            first = self._trying.get(address)
+            if first is not None:
+                await asyncio.wait([first])
+                if not first.cancelled() and isinstance(error := first.exception(), ConnectError):
+                    raise _as_known(error, learned_from)
+                continue
+            self._trying[address] = cast("asyncio.Task[Connection]", asyncio.current_task())
+            try:
+                wait_s = self._pace.wait_s(address, clock.now())
+                await clock.sleep(min(wait_s, TOLD_S))
+                if wait_s > TOLD_S:
+                    raise _as_known(trouble, learned_from)
+                return await self._try(address, learned_from)
+            finally:
+                self._trying.pop(address, None)
+        return await self._try(address, learned_from)
+
+    async def _try(self, address: Address, learned_from: str) -> Connection:
+        try:
+            connection = await Connection.open(
+                address,
+                client_id=self.client_id,
+                timeout_s=self.connect_timeout_s,
+                learned_from=learned_from,
+                security=self.security,
+            )
+        except ConnectError as error:
+            self._pace.failed(address, clock.now(), _as_known(error, learned_from))
+            raise
+        self._pace.reached(address)
+        return connection
+
+    def _opened(self, key: Key, done: asyncio.Task[Connection]) -> None:
+        self._opening.pop(key, None)
+        if done.cancelled() or done.exception() is not None:
+            return
+        if self._closed:
+            done.result().close()
+        else:
+            self._connections[key] = done.result()
+            if self._watch is None:
+                self._watch_on(PATIENCE_S)
+
+    # A broker that hangs keeps its connections open. Once the other brokers no longer list it, its connections are
+    # closed here. Its requests are then retried elsewhere, long before their own deadlines.
+
+    def _watch_on(self, after_s: float) -> None:
+        self._watch = clock.call_later(after_s, self._look)
+
+    def _look(self) -> None:
+        self._connections = {key: one for key, one in self._connections.items() if not one.closed}
+        self._watch = None
+        if not self._connections:
+            return
+        if all(one.silent_s < PATIENCE_S for one in self._connections.values()):
+            self._watched = 0
+            self._watch_on(PATIENCE_S)
+            return
+        self._watched += 1
+        self._watch_on(PATIENCE_S if self._watched < ASKED_OFTEN else SELDOM_S)
+        key: frozenset[str] = frozenset()
+        if key not in self._refreshing:
+            task = self._refreshing[key] = asyncio.create_task(self._refresh(key, False))
+            task.add_done_callback(self._looked)
+
+    def _looked(self, done: asyncio.Task[None]) -> None:
+        self._forget_refresh(frozenset(), done)
+        if done.cancelled() or done.exception() is not None or self._closed:
+            return
+        for key, one in list(self._connections.items()):
+            if len(key) == 3 and one.silent_s >= PATIENCE_S and self.metadata.brokers.get(key[0]) != key[1]:
+                one.close(f"{one.address} does not answer, and the other brokers do not list it any more")
+
+
+def _as_known(error: ConnectError, learned_from: str) -> ConnectError:
+    return ConnectError(error.address, learned_from, error.cause, error.hint)
+
+
+def all_failed(failures: list[ConnectError]) -> ConnectError:
+    """One error for all addresses that were tried. It names each address, its source and the system's error."""
+    if not failures:
+        return ConnectError("any broker", "metadata", "no broker answers", "check that the brokers run")
+    if len(failures) == 1:
+        return failures[0]
+    told = "; ".join(f"{one.address} (known from {one.learned_from}): {one.cause}" for one in failures)
+    origins = " and ".join(dict.fromkeys(one.learned_from for one in failures))
+    hints = "; ".join(dict.fromkeys(one.hint for one in failures))
+    return ConnectError(", ".join(one.address for one in failures), origins, told, hints)
+
+
+def lone_cluster(settings: dict[str, Any]) -> Cluster:
+    """A cluster, not connected yet, for a producer, consumer or admin client with its own connection.
+
+    Removes the cluster's own settings from ``settings``, which are already ``checked``. Raises ConfigError.
+    """
+    bootstrap, options = cluster_settings(settings)
+    cluster = Cluster(bootstrap, **options)
+    for name in ClientSettings.__annotations__:
+        if name != "request_timeout_ms":
+            settings.pop(name, None)
+    return cluster

@@ -1,0 +1,545 @@
+"""One connection to one broker: the only I/O of the client.
+
+Requests are pipelined and answered in order, each with a deadline. A request that passes its deadline ends the
+connection, because no later request can be answered before it. Versions are negotiated when the connection opens
+(ApiVersions, KIP-35, KIP-511). After an answer with a throttle time nothing is written until that time is over
+(KIP-219). Requests wait here meanwhile, and their deadlines begin when they are sent. Requests also wait while the
+connection authenticates again, shortly before its session ends (KIP-368).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import socket
+import ssl
+import struct
+from collections import deque
+from collections.abc import Callable
+from typing import NamedTuple, cast
+
+from logeion.addresses import canonical
+from logeion.wire.apis import APIS, ApiVersionsRequest, ApiVersionsResponse
+from logeion.wire.codec import decode_response, encode_request
+from logeion.wire.errors import LogeionError, UnsupportedVersionError, WireError, for_code
+from logeion.wire.fields import Struct
+
+from .. import clock
+from ..errors import ClientError, ConnectError, ConnectionLostError, DeadlineError, said
+from ..forks import cut_off, watch
+from ..security import PLAINTEXT, Login, Security
+from .addresses import Address
+from .authentication import authenticate
+
+API_VERSIONS = 18
+UNSUPPORTED_VERSION = 35
+FRAME_MAX = 256 * 1024 * 1024
+SCRATCH = 256 * 1024
+# A host that has lost its power has closed no connection, and a JoinGroup may wait for five minutes. So the system asks
+# after 3 s of silence, then every 2 s, and gives up after 15 questions. TCP_KEEPALIVE is macOS's name for TCP_KEEPIDLE.
+KEEPALIVE = {"TCP_KEEPIDLE": 3, "TCP_KEEPALIVE": 3, "TCP_KEEPINTVL": 2, "TCP_KEEPCNT": 15}
+
+# The last versions of these APIs that identify topics by name. The next one has only ids, and is used on request.
+LAST_BY_NAME = {0: 12, 1: 12, 8: 9, 9: 9}
+
+# From these versions on a throttled answer comes at once, and the client has to wait (KIP-219). In older versions the
+# broker has waited itself. APIs that are not listed are newer than KIP-219.
+THROTTLED_SINCE = {
+    0: 6, 1: 8, 2: 3, 3: 6, 8: 4, 9: 4, 10: 2, 11: 3, 12: 2, 13: 2, 14: 2, 15: 2, 16: 2, 18: 2, 19: 3, 20: 2, 21: 1,
+    22: 1, 24: 1, 25: 1, 26: 1, 28: 1, 29: 1, 30: 1, 31: 1, 32: 2, 33: 1, 34: 1, 35: 1, 37: 1, 42: 1,
+}  # fmt: skip
+# The longest throttle time obeyed. A broker asks for at most its quota window, ten seconds by default; a wrong value
+# must not stop the client for days.
+THROTTLE_MAX_S = 60.0
+# The part of a session after which the next request renews the session, and the time for each step of that.
+RENEW_AFTER, RENEW_S = 0.85, 60.0
+
+
+def throttle_s(api_key: int, version: int, body: Struct) -> float:
+    """For how many seconds this answer asks the client to send nothing.
+
+    >>> from logeion.wire.apis import MetadataResponse
+    >>> answer = MetadataResponse(throttle_time_ms=1500)
+    >>> throttle_s(3, 6, answer), throttle_s(3, 5, answer)
+    (1.5, 0.0)
+    """
+    asked_ms: int = getattr(body, "throttle_time_ms", 0)
+    if asked_ms <= 0 or version < THROTTLED_SINCE.get(api_key, 0):
+        return 0.0
+    return min(asked_ms / 1000, THROTTLE_MAX_S)
+
+
+class _Waiting(NamedTuple):
+    correlation_id: int
+    api_key: int
+    version: int
+    answer: asyncio.Future[Struct]
+    timer: clock.Timer
+    since: float  # when the request was sent, or will be
+    timeout_s: float
+
+
+class Connection(asyncio.BufferedProtocol):
+    """A connection to a broker, made by ``Connection.open``. ``request`` sends one request and awaits its answer."""
+
+    def __init__(self, address: Address, client_id: str, learned_from: str = "") -> None:
+        self.address = address
+        self._peer = f"{address} (known from {learned_from})" if learned_from else str(address)
+        self.client_id = client_id
+        self.closed: bool = False
+        self.versions: dict[int, int] = {}
+        self._takes_ids: set[int] = set()  # the APIs in which the broker identifies topics by id, too
+        self._loop = asyncio.get_running_loop()
+        self._transport: asyncio.Transport | None = None
+        self._socket: asyncio.Transport | None = None  # the same transport, or the one below TLS
+        self._login: Login | None = None
+        self._renew_at: float | None = None
+        self._renewing: asyncio.Task[None] | None = None
+        self._waiting: deque[_Waiting] = deque()
+        self._next_id = 0
+        self._throttled_until = 0.0
+        self._held: list[bytes] = []
+        self._held_requests = 0  # so many at the end of ``_waiting`` are not written yet
+        self._release_timer: clock.Timer | None = None
+        self._scratch = bytearray(SCRATCH)
+        self._scratch_view = memoryview(self._scratch)
+        self._used = 0
+        self._frame: bytearray | None = None
+        self._frame_view = memoryview(b"")
+        self._filled = 0
+        self._paused = False
+        self._writers: set[Callable[[], object]] = set()
+        self._ended = self._loop.create_future()
+
+    @classmethod
+    async def open(
+        cls, address: Address, *, client_id: str, timeout_s: float, learned_from: str, security: Security = PLAINTEXT
+    ) -> Connection:
+        """Connects, negotiates versions and authenticates.
+
+        Raises ConnectError (refused, not resolved, no answer in time, not trusted, or not a Kafka broker),
+        SaslAuthenticationFailedError and UnsupportedSaslMechanismError.
+        """
+        loop = asyncio.get_running_loop()
+        try:
+            async with clock.timeout(timeout_s):
+                _, connection = await loop.create_connection(
+                    lambda: cls(address, client_id, learned_from), address.host, address.port
+                )
+        except TimeoutError:
+            hint = "check the address and any firewall between here and there"
+            raise ConnectError(str(address), learned_from, f"no connection within {timeout_s:g} s", hint) from None
+        except OSError as cause:
+            raise ConnectError(str(address), learned_from, _said(cause), _hint(cause, address, learned_from)) from cause
+        except UnicodeError as cause:  # Python's own check of a name, before it is looked up
+            hint = _hint(socket.gaierror(), address, learned_from)
+            raise ConnectError(str(address), learned_from, "this is not a valid host name", hint) from cause
+        try:
+            if security.tls is not None:
+                await connection._start_tls(security.tls, timeout_s)
+            await connection._negotiate(timeout_s)
+            connection._login = security.login
+            await connection._authenticate(timeout_s)
+        except ssl.SSLCertVerificationError as cause:
+            why = f"its certificate is not trusted: {cause.verify_message}"
+            hint = "check that ssl_cafile has the broker's authority, and the certificate's names and dates"
+            raise ConnectError(str(address), learned_from, why, hint) from cause
+        except (ConnectionLostError, DeadlineError, WireError, OSError) as cause:
+            connection.close()
+            hint = f"check that a Kafka listener {'with' if security.tls else 'without'} TLS is at this port"
+            hint += (
+                ", and whether it wants another client certificate" if security.tls else ", or set security_protocol"
+            )
+            why = f"no broker answers there: {said(cause) or type(cause).__name__}"
+            raise ConnectError(str(address), learned_from, why, hint) from cause
+        except BaseException:
+            connection.close()
+            raise
+        return connection
+
+    async def request(self, api_key: int, body: Struct, *, timeout_s: float, by_id: bool = False) -> Struct:
+        """The answer to this request, in the newest version that both sides support.
+
+        ``by_id`` says that each topic in the request has its id beside its name. If the broker takes ids, only they are
+        sent, and the answer has no names.
+
+        Raises UnsupportedVersionError, ConnectionLostError, DeadlineError, WireError. The caller has to check the error
+        codes inside the answer.
+        """
+        if by_id and api_key in self._takes_ids:
+            return await self._send(api_key, LAST_BY_NAME[api_key] + 1, body, timeout_s)
+        return await self.send(api_key, body, timeout_s=timeout_s)
+
+    def send(
+        self, api_key: int, body: Struct, *, timeout_s: float, newest: int | None = None
+    ) -> asyncio.Future[Struct]:
+        """Like ``request``, but returns a future once the request is written, or queued until a throttle ends.
+
+        ``newest`` limits the version of the request.
+        """
+        version = self.version_of(api_key)
+        return self._send(api_key, version if newest is None else min(version, newest), body, timeout_s)
+
+    def send_unanswered(self, api_key: int, body: Struct) -> None:
+        """Sends a request that gets no answer: a Produce with acks=0."""
+        self._write(api_key, self.version_of(api_key), body)
+
+    def version_of(self, api_key: int) -> int:
+        """The version of this API that the connection uses. Raises UnsupportedVersionError."""
+        version = self.versions.get(api_key)
+        if version is None:
+            raise UnsupportedVersionError(
+                f"{self.address} supports no version of {APIS[api_key].name} that this client supports"
+            )
+        return version
+
+    @property
+    def in_flight(self) -> int:
+        """The number of requests without an answer."""
+        return len(self._waiting)
+
+    @property
+    def silent_s(self) -> float:
+        """Seconds since the oldest unanswered request was sent; 0 if there is none."""
+        return max(clock.now() - self._waiting[0].since, 0.0) if self._waiting else 0.0
+
+    @property
+    def throttled_s(self) -> float:
+        """Seconds until the broker's throttle ends; 0 if there is none."""
+        return max(self._throttled_until - clock.now(), 0.0) if self._release_timer is not None else 0.0
+
+    @property
+    def writable(self) -> bool:
+        """Whether the operating system has taken all bytes so far, and no request is held back."""
+        return not self._paused and not self._holding
+
+    @property
+    def _holding(self) -> bool:
+        return self._release_timer is not None or self._renewing is not None
+
+    def when_writable(self, tell: Callable[[], object]) -> None:
+        """Calls ``tell`` when the connection is ``writable`` or ends. Registered twice, ``tell`` is called once."""
+        if self.closed or self.writable:
+            self._loop.call_soon(tell)
+        else:
+            self._writers.add(tell)
+
+    async def drained(self) -> None:
+        """Waits until the connection is ``writable`` or ends."""
+        while not (self.closed or self.writable):
+            now = asyncio.Event()
+            self._writers.add(now.set)
+            await now.wait()
+        # asyncio does not tell when the transport below TLS has sent its last bytes.
+        while not self.closed and self._socket is not None and self._socket.get_write_buffer_size():
+            await clock.sleep(0.005)
+
+    def close(self, why: str = "") -> None:
+        """Ends the connection now. Unanswered requests raise ConnectionLostError."""
+        self._end(ConnectionLostError(why or f"the connection to {self._peer} was closed by this client"))
+
+    async def wait_closed(self) -> None:
+        """Waits until the socket is closed."""
+        if self._transport is not None:
+            await self._ended
+
+    def forked(self) -> None:
+        """Gives up the socket in a forked child: it belongs to the parent process."""
+        self.closed = True
+        if self._socket is not None:
+            cut_off(self._socket.get_extra_info("socket"))
+
+    # Called by asyncio
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = self._socket = cast(asyncio.Transport, transport)
+        watch(self)
+        # 0: asyncio then reports any buffered byte, so that ``writable`` means an empty buffer.
+        self._transport.set_write_buffer_limits(high=0)
+        sock = transport.get_extra_info("socket")
+        if sock is not None:
+            # macOS refuses this once the peer has gone, which the next read tells.
+            with contextlib.suppress(OSError):
+                for option in (socket.SO_RCVBUF, socket.SO_SNDBUF):
+                    sock.setsockopt(socket.SOL_SOCKET, option, 1 << 20)
+            with contextlib.suppress(OSError):
+                sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+                for name, value in KEEPALIVE.items():
+                    if hasattr(socket, name):
+                        sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
+
+    def get_buffer(self, sizehint: int) -> memoryview:
+        if self._frame is not None:
+            return self._frame_view[self._filled :]
+        return self._scratch_view[self._used :]
+
+    def buffer_updated(self, nbytes: int) -> None:
+        if self._frame is not None:
+            self._filled += nbytes
+            if self._filled == len(self._frame):
+                frame, self._frame = self._frame_view, None
+                self._answered(frame)
+            return
+        self._used += nbytes
+        self._parse()
+
+    def pause_writing(self) -> None:
+        self._paused = True
+
+    def resume_writing(self) -> None:
+        self._paused = False
+        self._tell_writers()
+
+    def eof_received(self) -> None:
+        self._end(ConnectionLostError(f"{self._peer} closed the connection", self._after_loss()))
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        said = f": {_said(exc)}" if isinstance(exc, OSError) else ""
+        self._end(ConnectionLostError(f"the connection to {self._peer} was lost{said}", self._after_loss()))
+        if not self._ended.done():
+            self._ended.set_result(None)
+
+    # TLS and SASL
+
+    async def _start_tls(self, context: ssl.SSLContext, timeout_s: float) -> None:
+        assert self._socket is not None
+        async with clock.timeout(timeout_s):
+            secured = await self._loop.start_tls(
+                self._socket, self, context, server_hostname=canonical(self.address.host)
+            )
+        if secured is None:
+            raise ConnectionLostError(f"{self._peer} closed the connection")
+        # This transport pauses at its limit, and not above it.
+        secured.set_write_buffer_limits(high=1, low=0)
+        self._transport = secured
+
+    async def _authenticate(self, timeout_s: float) -> None:
+        def ask(api_key: int, body: Struct) -> asyncio.Future[Struct]:
+            return self._send(api_key, self.version_of(api_key), body, timeout_s, ahead=True)
+
+        if self._login is not None and (session_s := await authenticate(ask, self._login, self._peer)):
+            self._renew_at = clock.now() + session_s * RENEW_AFTER
+
+    async def _renew(self) -> None:
+        try:
+            await self._authenticate(RENEW_S)
+        except LogeionError as error:
+            # The requests are tried again on a new connection, which raises the error if it lasts.
+            self.close(f"the session with {self._peer} could not be renewed: {said(error)}")
+        self._renewing = None
+        self._write_held()
+
+    def _after_loss(self) -> str:
+        """A listener with SASL answers ApiVersions, and closes the connection at any other request."""
+        if self._login is None and self._next_id == 2:
+            return (
+                "if this listener wants SASL, set security_protocol or use --profile; else look into the broker's log"
+            )
+        return "look into the broker's log"
+
+    # The rest
+
+    def _parse(self) -> None:
+        at = 0
+        view = self._scratch_view
+        while self._used - at >= 4 and not self.closed:
+            (size,) = _LENGTH.unpack_from(view, at)
+            if not 4 <= size <= FRAME_MAX:
+                self._end(
+                    ConnectionLostError(
+                        f"{self._peer} sent a frame of {size} bytes", "check that this is the address of a Kafka broker"
+                    )
+                )
+                return
+            at += 4
+            here = self._used - at
+            if here >= size:
+                # Copied, because records stay views of their frame, and the scratch buffer is reused.
+                self._answered(memoryview(bytes(view[at : at + size])))
+                at += size
+                continue
+            if size > SCRATCH // 4:
+                self._frame = bytearray(size)
+                self._frame_view = memoryview(self._frame)
+                self._frame_view[:here] = view[at : self._used]
+                self._filled = here
+                self._used = 0
+                return
+            at -= 4
+            break
+        if at:
+            rest = bytes(view[at : self._used])
+            self._used = len(rest)
+            view[: self._used] = rest
+
+    def _answered(self, frame: memoryview) -> None:
+        if not self._waiting:
+            self._end(
+                ConnectionLostError(
+                    f"{self._peer} sent an answer without a request", "check that this is the address of a Kafka broker"
+                )
+            )
+            return
+        waiting = self._waiting.popleft()
+        waiting.timer.cancel()
+        version = waiting.version
+        if waiting.api_key == API_VERSIONS and len(frame) >= 6 and bytes(frame[4:6]) == b"\x00\x23":
+            version = 0  # KIP-511: a version the broker does not know is refused in the form of version 0
+        try:
+            correlation_id, body = decode_response(waiting.api_key, version, frame)
+        except WireError as cause:
+            if not waiting.answer.done():
+                waiting.answer.set_exception(cause)
+            self._end(ConnectionLostError(f"an answer of {self._peer} cannot be read: {cause}"))
+            return
+        if correlation_id != waiting.correlation_id:
+            lost = ConnectionLostError(
+                f"{self._peer} answered request {correlation_id}, but request {waiting.correlation_id} was next"
+            )
+            if not waiting.answer.done():
+                waiting.answer.set_exception(lost)
+            self._end(lost)
+            return
+        if wait_s := throttle_s(waiting.api_key, version, body):
+            self._throttle(wait_s)
+        if not waiting.answer.done():
+            waiting.answer.set_result(body)
+
+    def _throttle(self, wait_s: float) -> None:
+        until = clock.now() + wait_s
+        if self.closed or until <= self._throttled_until:
+            return
+        if self._release_timer is not None:
+            self._release_timer.cancel()
+            # The throttle got longer: requests that are held back leave later, so their deadlines move as well.
+            held_from = self._throttled_until
+            self._waiting = deque(
+                self._postponed(entry, until) if entry.since >= held_from else entry for entry in self._waiting
+            )
+        self._throttled_until = until
+        self._release_timer = clock.Timer(until, self._release)
+
+    def _postponed(self, entry: _Waiting, until: float) -> _Waiting:
+        entry.timer.cancel()
+        timer = clock.Timer(until + entry.timeout_s, self._late, entry.api_key, entry.timeout_s)
+        return entry._replace(timer=timer, since=until)
+
+    def _release(self) -> None:
+        self._release_timer = None
+        self._write_held()
+
+    def _write_held(self) -> None:
+        if self._holding:
+            return
+        held, self._held, self._held_requests = self._held, [], 0
+        if held and not self.closed and self._transport is not None:
+            self._transport.writelines(held)
+        if not self._paused:
+            self._tell_writers()
+
+    def _tell_writers(self) -> None:
+        if self.writable or self.closed:
+            writers, self._writers = self._writers, set()
+            for tell in writers:
+                tell()
+
+    def _send(
+        self, api_key: int, version: int, body: Struct, timeout_s: float, *, ahead: bool = False
+    ) -> asyncio.Future[Struct]:
+        """``ahead``: the request passes those that are held back."""
+        correlation_id = self._write(api_key, version, body, ahead)
+        answer: asyncio.Future[Struct] = self._loop.create_future()
+        timeout_s = max(timeout_s, 0.001)
+        leaves = clock.now() if self._release_timer is None else self._throttled_until
+        timer = clock.Timer(leaves + timeout_s, self._late, api_key, timeout_s)
+        entry = _Waiting(correlation_id, api_key, version, answer, timer, leaves, timeout_s)
+        if ahead:
+            self._waiting.insert(len(self._waiting) - self._held_requests, entry)
+        else:
+            self._waiting.append(entry)
+            self._held_requests += bool(self._held)
+        return answer
+
+    def _write(self, api_key: int, version: int, body: Struct, ahead: bool = False) -> int:
+        transport = self._transport
+        if self.closed or transport is None:
+            raise ConnectionLostError(f"the connection to {self._peer} is closed")
+        correlation_id = self._next_id
+        self._next_id = (correlation_id + 1) & 0x7FFFFFFF
+        frame = encode_request(api_key, version, correlation_id, self.client_id, body)
+        if self._renew_at is not None and clock.now() >= self._renew_at:
+            self._renew_at = None
+            self._renewing = self._loop.create_task(self._renew())
+        if ahead or not self._holding:
+            transport.writelines(cast("list[bytes]", frame))
+        else:
+            self._held += cast("list[bytes]", frame)
+        return correlation_id
+
+    def _late(self, api_key: int, timeout_s: float) -> None:
+        name = APIS[api_key].name
+        self._end(
+            DeadlineError(
+                f"{self._peer} did not answer {name} within {timeout_s:g} s",
+                "check the broker's load, or allow more time (--timeout, request_timeout_ms)",
+            )
+        )
+
+    def _end(self, cause: ClientError) -> None:
+        if self.closed:
+            return
+        self.closed = True
+        self._held.clear()
+        if self._renewing is not None:
+            self._renewing.cancel()
+        if self._release_timer is not None:
+            self._release_timer.cancel()
+            self._release_timer = None
+        self._tell_writers()
+        waiting, self._waiting = self._waiting, deque()
+        for entry in waiting:
+            entry.timer.cancel()
+            if not entry.answer.done():
+                entry.answer.set_exception(cause)
+                entry.answer.exception()  # retrieved, or asyncio logs it if the caller has given up
+        if self._socket is not None:
+            self._socket.abort()
+
+    async def _negotiate(self, timeout_s: float) -> None:
+        request = ApiVersionsRequest(client_software_name="logeion", client_software_version="0.1.0")
+        answer = await self._send(API_VERSIONS, APIS[API_VERSIONS].max_version, request, timeout_s)
+        if cast(ApiVersionsResponse, answer).error_code == UNSUPPORTED_VERSION:
+            answer = await self._send(API_VERSIONS, 0, request, timeout_s)
+        spoken = cast(ApiVersionsResponse, answer)
+        if spoken.error_code:
+            raise for_code(spoken.error_code)(f"{self.address} refused ApiVersions")
+        for theirs in spoken.api_keys:
+            ours = APIS.get(theirs.api_key)
+            if ours is None:
+                continue
+            newest = min(ours.max_version, theirs.max_version, LAST_BY_NAME.get(ours.key, ours.max_version))
+            if newest >= max(ours.min_version, theirs.min_version):
+                self.versions[ours.key] = newest
+            if ours.key in LAST_BY_NAME and theirs.min_version <= LAST_BY_NAME[ours.key] + 1 <= theirs.max_version:
+                self._takes_ids.add(ours.key)
+
+
+def _said(cause: OSError) -> str:
+    if isinstance(cause, socket.gaierror | ssl.SSLError) or not cause.errno:
+        return cause.strerror or str(cause) or type(cause).__name__
+    return os.strerror(cause.errno)  # asyncio's own words repeat the address
+
+
+def _hint(cause: OSError, address: Address, learned_from: str) -> str:
+    if learned_from != "bootstrap":
+        return (
+            f"the bootstrap broker answered, but tells clients to use {address}, which this client cannot reach; "
+            "start the broker with an --advertise HOST:PORT that clients can reach"
+        )
+    if isinstance(cause, socket.gaierror):
+        return f"check the spelling of {address.host!r}, or add it to the hosts file"
+    return "start a broker with `logeion up`, or name a running broker with -b HOST:PORT"
+
+
+_LENGTH = struct.Struct(">i")

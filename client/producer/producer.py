@@ -1,0 +1,377 @@
+"""The asyncio producer: it puts records into a bounded accumulator, which one task, the sender, empties."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import operator
+import time
+from collections.abc import Callable
+from typing import Any, TypeVar, overload
+
+from logeion.wire.compression import CODECS
+from logeion.wire.errors import ConfigError, LogeionError, UnknownTopicOrPartitionError
+
+from .. import clock
+from ..errors import BufferFullError, ClosedError, TransactionStateError
+from ..net.cluster import Cluster
+from ..partitioner import Partitioner
+from ..topics import Topic
+from .accumulator import Accumulator, Batch
+from .deliveries import Delivery as Delivery
+from .deliveries import RecordMetadata as RecordMetadata
+from .deliveries import as_bytes
+from .placement import Placement
+from .record_bytes import Headers as Headers
+from .record_bytes import checked_headers, checked_timestamp, size_bound
+from .sender import REQUESTS_IN_FLIGHT, Sender
+from .sender import unsent as unsent
+from .transaction_accumulator import TransactionAccumulator
+from .transaction_requests import TransactionRequests
+from .transaction_sender import TransactionSender
+from .transaction_state import TransactionState, check_settings
+
+K = TypeVar("K")
+V = TypeVar("V")
+
+ACKS: dict[str | int, int] = {"all": -1, -1: -1, 1: 1, 0: 0}
+
+
+class Producer:
+    """Publishes records. Start it with ``async with``; leaving it flushes.
+
+    By default the producer is idempotent, with acks="all". Retries and failovers then neither lose nor duplicate a
+    record, and they keep the order within a partition. A record that is not acknowledged within ``delivery_timeout_ms``
+    fails. The broker may still have written that record if a request was under way (``request_timeout_ms``).
+    """
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        *,
+        acks: str | int = "all",
+        enable_idempotence: bool | None = None,
+        linger_ms: float = 5,
+        batch_size: int = 1_000_000,
+        max_request_size: int = 4 * 1024 * 1024,
+        buffer_memory: int = 32 * 1024 * 1024,
+        compression_type: str | None = None,
+        delivery_timeout_ms: int = 120_000,
+        request_timeout_ms: int = 30_000,
+        max_block_ms: int = 60_000,
+        partitioner: str | Partitioner = "murmur2",
+        key_serializer: Callable[[Any], bytes | None] | None = None,
+        value_serializer: Callable[[Any], bytes | None] | None = None,
+        transactional_id: str | None = None,
+        transaction_timeout_ms: int = 60_000,
+        max_transaction_version: int = 2,
+    ) -> None:
+        """Sizes are in bytes, times in milliseconds. Raises ConfigError."""
+        if acks not in ACKS:
+            raise ConfigError(f"acks={acks!r}: must be 'all', 1 or 0")
+        self._acks = ACKS[acks]
+        if enable_idempotence and self._acks != -1:
+            raise ConfigError(f"enable_idempotence=True needs acks='all', not {acks!r}")
+        codec = CODECS.get(compression_type or "none")
+        if codec is None:
+            raise ConfigError(f"compression_type={compression_type!r}: must be one of {', '.join(CODECS)}")
+        self._placement = Placement(cluster.metadata, partitioner)
+        self._cluster = cluster
+        self.max_block_s: float = max_block_ms / 1000
+        self._key_serializer = key_serializer
+        self._value_serializer = value_serializer
+        self.plain: bool = key_serializer is None and value_serializer is None
+        # Attributes that every record needs, looked up once.
+        self._partitions = self._placement.counts
+        self._sticky = self._placement.sticky
+        self._current = self._sticky.current
+        buffer: dict[str, Any] = {
+            "batch_bytes": batch_size,
+            "linger_s": linger_ms / 1000,
+            "buffer_bytes": buffer_memory,
+            "delivery_timeout_s": delivery_timeout_ms / 1000,
+            "codec": codec,
+            "idempotent": enable_idempotence if enable_idempotence is not None else self._acks == -1,
+            "in_flight_max": REQUESTS_IN_FLIGHT,
+            "request_bytes_max": max_request_size,
+        }
+        timeout_s = request_timeout_ms / 1000
+        self.transaction_state: TransactionState | None = None
+        if transactional_id is None:
+            self._accumulator = Accumulator(**buffer)
+            self._sender = Sender(
+                cluster, self._accumulator, self._placement, acks=self._acks, request_timeout_s=timeout_s
+            )
+        else:
+            check_settings(transactional_id, transaction_timeout_ms, max_transaction_version, buffer["idempotent"])
+            self.transaction_state = TransactionState(transactional_id)
+            self._accumulator = batches = TransactionAccumulator(self.transaction_state, **buffer)
+            requests = TransactionRequests(
+                cluster,
+                batches,
+                timeout_ms=int(transaction_timeout_ms),
+                max_version=max_transaction_version,
+                deadline_s=self.max_block_s,
+            )
+            self._sender = TransactionSender(cluster, batches, self._placement, requests, request_timeout_s=timeout_s)
+        self._loop = asyncio.get_running_loop()
+        self._clock = clock.now
+        self._append = self._accumulator.append
+        self._closed = False
+
+    async def __aenter__(self) -> Producer:
+        self._sender.start()
+        return self
+
+    async def __aexit__(self, kind: type[BaseException] | None, error: object, traceback: object) -> None:
+        # After an error in the body its records are still flushed; after a cancellation, closing must not wait.
+        await self.close(flush=kind is None or issubclass(kind, Exception))
+
+    async def prepare(self, topic: str, *, auto_create: bool = True) -> int:
+        """Fetches the topic's metadata, which ``send_nowait`` needs, and returns the number of partitions.
+
+        Raises KafkaError.
+        """
+        if not isinstance(topic, str):
+            raise TypeError(f"a topic is a str or a Topic, not {type(topic).__name__}")
+        if self._sender.ended:
+            raise ClosedError(self._sender.ended, self._sender.hint)
+
+        async def known() -> int:
+            info = await self._cluster.topic(topic, auto_create=auto_create)
+            if not info.partitions:
+                raise UnknownTopicOrPartitionError(f"topic {topic!r} has no partitions yet")
+            return len(info.partitions)
+
+        await self._cluster.retrying(known, what=f"metadata of {topic!r}", deadline_s=self.max_block_s)
+        return self._placement.known(topic)
+
+    def lacks(self, topic: str, partition: int | None) -> bool:
+        """Whether a record for this partition needs newer metadata: the topic is new, or may have grown."""
+        count = self._partitions.get(topic)
+        return count is None or (partition is not None and partition >= count)
+
+    async def look_up(self, topic: str, partition: int | None) -> None:
+        """Fetches once the metadata that the producer ``lacks``.
+
+        Raises KafkaError for a missing topic. For a missing partition, ``place`` raises the error later.
+        """
+        if topic not in self._partitions:
+            await self.prepare(topic)
+        if self.lacks(topic, partition):
+            with contextlib.suppress(LogeionError, TimeoutError):
+                async with clock.timeout(self.max_block_s):
+                    await self._cluster.refresh((topic,))
+            self._placement.recount()
+
+    @overload
+    async def send(
+        self,
+        topic: str,
+        value: Any = None,
+        key: Any = None,
+        *,
+        headers: Headers = (),
+        partition: int | None = None,
+        timestamp_ms: int | None = None,
+    ) -> RecordMetadata: ...
+
+    @overload
+    async def send(
+        self,
+        topic: Topic[K, V],
+        value: V | None = None,
+        key: K | None = None,
+        *,
+        headers: Headers = (),
+        partition: int | None = None,
+        timestamp_ms: int | None = None,
+    ) -> RecordMetadata: ...
+
+    async def send(
+        self,
+        topic: Any,
+        value: Any = None,
+        key: Any = None,
+        *,
+        headers: Headers = (),
+        partition: int | None = None,
+        timestamp_ms: int | None = None,
+    ) -> RecordMetadata:
+        """Publishes one record and waits until it is acknowledged; ``send_nowait`` gives more throughput.
+
+        If ``topic`` is a str, key and value are bytes, or what the serializers accept. A ``Topic`` has its own types.
+        Waits at most ``max_block_ms`` for metadata or room. Raises KafkaError, DeadlineError, BufferFullError.
+        """
+        topic, value, key = self.encoded(topic, value, key)
+        if headers:
+            headers = checked_headers(headers)
+        stamp = time.time_ns() // 1_000_000 if timestamp_ms is None else checked_timestamp(timestamp_ms)
+        state = self.transaction_state
+        number = 0 if state is None else state.number
+        if self.lacks(topic, partition):
+            await self.look_up(topic, partition)
+        until = clock.now() + self.max_block_s
+        while True:
+            if state is not None:
+                state.check_sending(number)  # a record that has waited must not join a later transaction
+            try:
+                batch, index = self.place(topic, value, key, headers, partition, stamp)
+                break
+            except BufferFullError as full:
+                try:
+                    async with clock.timeout_at(until):
+                        await self.room(size_bound(key, value, headers))
+                except TimeoutError:
+                    raise full from None
+        return await Delivery(batch, index, stamp)
+
+    def encoded(self, topic: Any, value: Any, key: Any) -> tuple[str, bytes | None, bytes | None]:
+        """(topic name, value, key) as they are sent. Raises what the serializers or the topic's codec raise."""
+        if self.plain and type(value) is bytes and (key is None or type(key) is bytes) and type(topic) is str:
+            return topic, value, key
+        if isinstance(topic, Topic):
+            return topic.name, *topic.encode(value, key)
+        if self._value_serializer is not None:
+            value = self._value_serializer(value)
+        if self._key_serializer is not None:
+            key = self._key_serializer(key)
+        return topic, as_bytes(value), as_bytes(key)
+
+    @overload
+    def send_nowait(
+        self,
+        topic: str,
+        value: Any = None,
+        key: Any = None,
+        *,
+        headers: Headers = (),
+        partition: int | None = None,
+        timestamp_ms: int | None = None,
+    ) -> Delivery: ...
+
+    @overload
+    def send_nowait(
+        self,
+        topic: Topic[K, V],
+        value: V | None = None,
+        key: K | None = None,
+        *,
+        headers: Headers = (),
+        partition: int | None = None,
+        timestamp_ms: int | None = None,
+    ) -> Delivery: ...
+
+    def send_nowait(
+        self,
+        topic: Any,
+        value: Any = None,
+        key: Any = None,
+        *,
+        headers: Headers = (),
+        partition: int | None = None,
+        timestamp_ms: int | None = None,
+    ) -> Delivery:
+        """Queues one record for sending, without waiting. Await the returned Delivery for the result.
+
+        Call ``prepare`` (or ``send``) for the topic first. Raises BufferFullError (await ``room()`` and try again),
+        UnknownTopicOrPartitionError, ClosedError.
+        """
+        topic, value, key = self.encoded(topic, value, key)
+        if headers:
+            headers = checked_headers(headers)
+        stamp = time.time_ns() // 1_000_000 if timestamp_ms is None else checked_timestamp(timestamp_ms)
+        batch, index = self.place(topic, value, key, headers, partition, stamp)
+        return Delivery(batch, index, stamp)
+
+    def place(
+        self,
+        topic: str,
+        value: bytes | None,
+        key: bytes | None,
+        headers: Headers,
+        partition: int | None,
+        timestamp_ms: int,
+    ) -> tuple[Batch, int]:
+        """Like ``send_nowait``, but for encoded records; returns the record's batch and its index there.
+
+        ``headers`` and ``timestamp_ms`` have passed ``checked_headers`` and ``checked_timestamp``. Raises what
+        ``send_nowait`` raises, and what the program's own partitioner raises.
+        """
+        count = self._partitions.get(topic)
+        if count is None:
+            raise UnknownTopicOrPartitionError(f"topic {topic!r} is not prepared: await producer.prepare({topic!r})")
+        if self._sender.ended:
+            raise ClosedError(self._sender.ended, self._sender.hint)
+        movable = False
+        if partition is None:
+            if key is None:
+                movable = count > 1
+                partition = self._current.get(topic, count)
+                if partition >= count:
+                    partition = self._sticky.partition(topic, count)
+            else:
+                partition = self._placement.by_key(key, count)
+        elif not 0 <= (partition := operator.index(partition)) < count:
+            self._no_partition(topic, partition)
+        batch, index, closed = self._append(topic, partition, key, value, headers, timestamp_ms, self._clock, movable)
+        if closed or not index:
+            if movable and closed:
+                self._placement.batch_closed((topic, partition))
+                partition = self._sticky.partition(topic, count)
+                batch, index, _ = self._append(topic, partition, key, value, headers, timestamp_ms, self._clock)
+            self._sender.wake.set()
+        return batch, index
+
+    def _no_partition(self, topic: str, partition: int) -> None:
+        """Raises UnknownTopicOrPartitionError, unless metadata received since then has the partition."""
+        self._placement.recount()
+        count = self._partitions[topic]
+        if not 0 <= partition < count:
+            self._sender.refresh_soon(topic)
+            raise UnknownTopicOrPartitionError(f"topic {topic!r} has {count} partitions, but no partition {partition}")
+
+    @property
+    def transactions(self) -> TransactionSender:
+        """The sender of a transactional producer. Raises TransactionStateError for any other producer."""
+        if not isinstance(self._sender, TransactionSender):
+            raise TransactionStateError("this producer has no transactions", "create it with transactional_id=…")
+        return self._sender
+
+    @property
+    def unacknowledged(self) -> int:
+        """The number of records that are neither acknowledged nor failed yet."""
+        return self._accumulator.records
+
+    @property
+    def has_room(self) -> bool:
+        """Whether the buffer has room for another record."""
+        return self._accumulator.used < self._accumulator.buffer_bytes
+
+    async def room(self, size: int = 0) -> None:
+        """Waits until the buffer is less than half full, so that ``size`` more bytes usually fit."""
+        await self._sender.room(size)
+
+    async def flush(self) -> None:
+        """Sends all records now and waits until each is acknowledged or has failed.
+
+        Does not wait for records that are sent meanwhile.
+        """
+        await self._sender.flush()
+
+    async def close(self, *, flush: bool = True, told: bool = False) -> None:
+        """Closes the producer. Records that are not flushed fail with ClosedError.
+
+        A warning with their number is logged, unless ``told`` says that the caller has logged one.
+        """
+        if self._closed:
+            return
+        if self._loop.is_closed():
+            self._closed = True  # the sender ended with the loop, and logged the unsent records
+            return
+        try:
+            if flush:
+                await self.flush()
+        finally:
+            self._closed = True
+            await self._sender.end(told=told)

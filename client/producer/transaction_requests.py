@@ -1,0 +1,166 @@
+"""The requests of a transactional producer to its coordinators, in both versions of the protocol."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+from logeion.wire.apis import (
+    AddOffsetsToTxnRequest,
+    AddPartitionsToTxnRequest,
+    AddPartitionsToTxnResponse,
+    AddPartitionsToTxnTopic,
+    ApiVersionsRequest,
+    EndTxnRequest,
+    InitProducerIdRequest,
+    TxnOffsetCommitRequest,
+    TxnOffsetCommitRequestPartition,
+    TxnOffsetCommitRequestTopic,
+    TxnOffsetCommitResponse,
+)
+from logeion.wire.errors import InvalidTxnStateError
+
+from ..admin.groups import CommittedOffset
+from ..net.cluster import Cluster
+from ..net.connection import API_VERSIONS
+from ..net.coordinators import GROUP, TRANSACTION, Coordinator
+from ..positions import by_topic
+from .accumulator import Slot
+from .sender import INIT_PRODUCER_ID, PRODUCE
+from .transaction_accumulator import TransactionAccumulator
+from .transaction_offsets import GroupIdentity, Offsets
+
+ADD_PARTITIONS, ADD_OFFSETS, END_TXN, TXN_OFFSET_COMMIT = 24, 25, 26, 28
+# The newest API versions of transaction version 1. A broker takes a newer request as one of transaction version 2.
+VERSION_1 = {PRODUCE: 11, ADD_PARTITIONS: 3, END_TXN: 4, TXN_OFFSET_COMMIT: 4}
+
+
+class TransactionRequests:
+    """Each call retries for ``deadline_s``, notes its result in the accumulator, and raises LogeionError."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        accumulator: TransactionAccumulator,
+        *,
+        timeout_ms: int,
+        max_version: int,
+        deadline_s: float,
+    ) -> None:
+        self._cluster = cluster
+        self._accumulator = accumulator
+        self._state = accumulator.state
+        self._timeout_ms = timeout_ms
+        self._max_version = max_version
+        self._deadline_s = deadline_s
+        self._purpose = cluster.own_purpose("transaction")
+        self._coordinator = self._coordinator_of(TRANSACTION, self._state.transactional_id)
+        self._groups: dict[str, Coordinator] = {}
+
+    def newest(self, api_key: int) -> int | None:
+        """The newest version of this API that the producer may use; None: any."""
+        return VERSION_1[api_key] if self._state.version == 1 else None
+
+    async def new_epoch(self) -> None:
+        """Gets an epoch, which fences all older epochs, and chooses the transaction version."""
+        hello = ApiVersionsRequest(client_software_name="logeion", client_software_version="0.1.0")
+        features = (await self._coordinator.ask(API_VERSIONS, hello)).finalized_features
+        level = next((one.max_version_level for one in features if one.name == "transaction.version"), 1)
+        request = InitProducerIdRequest(transaction_timeout_ms=self._timeout_ms, **self._producer())
+        answer = await self._coordinator.ask(INIT_PRODUCER_ID, request)
+        self._accumulator.set_producer_id(answer.producer_id, answer.producer_epoch)
+        self._state.version = max(1, min(level, self._max_version))
+        self._state.needs_epoch = False
+        for one in (self._coordinator, *self._groups.values()):
+            one.unanswered = 0
+
+    async def add_partitions(self, slots: list[Slot]) -> None:
+        """Adds partitions to a transaction of version 1."""
+        self._state.started = True
+        request = AddPartitionsToTxnRequest(
+            v3_and_below_transactional_id=self._state.transactional_id,
+            v3_and_below_producer_id=self._accumulator.producer_id,
+            v3_and_below_producer_epoch=self._accumulator.producer_epoch,
+            v3_and_below_topics=[
+                AddPartitionsToTxnTopic(name=name, partitions=some) for name, some in by_topic(slots).items()
+            ],
+        )
+        await self._coordinator.ask(ADD_PARTITIONS, request, _added, self.newest(ADD_PARTITIONS))
+        self._state.added.update(slots)
+
+    async def commit_offsets(self, offsets: Offsets, member: GroupIdentity) -> None:
+        """Adds a group's offsets to the transaction."""
+        if not offsets:
+            return
+        request = TxnOffsetCommitRequest(
+            group_id=member.group,
+            generation_id=member.generation,
+            member_id=member.member_id,
+            group_instance_id=member.instance_id,
+            topics=_offset_topics(offsets),
+            **self._producer(),
+        )
+        self._state.started = True
+        if self._state.version == 1:
+            await self._coordinator.ask(ADD_OFFSETS, AddOffsetsToTxnRequest(group_id=member.group, **self._producer()))
+        if member.group not in self._groups:
+            self._groups[member.group] = self._coordinator_of(GROUP, member.group)
+        await self._groups[member.group].ask(TXN_OFFSET_COMMIT, request, _committed, self.newest(TXN_OFFSET_COMMIT))
+
+    async def end(self, *, commit: bool) -> None:
+        """Commits or aborts the transaction."""
+        if not self._state.started:
+            return
+        request = EndTxnRequest(committed=commit, **self._producer())
+        try:
+            answer = await self._coordinator.ask(END_TXN, request, newest=self.newest(END_TXN))
+        except InvalidTxnStateError:
+            if commit:
+                raise
+            self._state.needs_epoch = True  # no request of this transaction has reached the coordinator
+            return
+        if self._state.version > 1:
+            self._accumulator.set_producer_id(answer.producer_id, answer.producer_epoch)
+        elif not commit or any(one.unanswered for one in (self._coordinator, *self._groups.values())):
+            # In the same epoch a late request would count for the next transaction, and sequences may have gaps.
+            self._state.needs_epoch = True
+
+    def close(self) -> None:
+        """Closes the connections to the coordinators."""
+        self._cluster.release(self._purpose)
+
+    def _coordinator_of(self, key_type: int, key: str) -> Coordinator:
+        return Coordinator(self._cluster, key_type, key, purpose=self._purpose, deadline_s=self._deadline_s)
+
+    def _producer(self) -> dict[str, Any]:
+        return {
+            "transactional_id": self._state.transactional_id,
+            "producer_id": self._accumulator.producer_id,
+            "producer_epoch": self._accumulator.producer_epoch,
+        }
+
+
+def _offset_topics(offsets: Offsets) -> list[TxnOffsetCommitRequestTopic]:
+    topics: dict[str, list[TxnOffsetCommitRequestPartition]] = {}
+    for (topic, partition), given in offsets.items():
+        one = given if isinstance(given, CommittedOffset) else CommittedOffset(given)
+        entry = TxnOffsetCommitRequestPartition(
+            partition_index=partition,
+            committed_offset=one.offset,
+            committed_leader_epoch=one.leader_epoch,
+            committed_metadata=one.metadata,
+        )
+        topics.setdefault(topic, []).append(entry)
+    return [TxnOffsetCommitRequestTopic(name=name, partitions=rows) for name, rows in topics.items()]
+
+
+def _added(answer: AddPartitionsToTxnResponse) -> Iterator[tuple[int, str]]:
+    for topic in answer.results_by_topic_v3_and_below:
+        for one in topic.results_by_partition:
+            yield one.partition_error_code, f"{topic.name}[{one.partition_index}]"
+
+
+def _committed(answer: TxnOffsetCommitResponse) -> Iterator[tuple[int, str]]:
+    for topic in answer.topics:
+        for one in topic.partitions:
+            yield one.error_code, f"the offset of {topic.name}[{one.partition_index}]"

@@ -1,0 +1,234 @@
+"""The sender of a transactional producer: it also begins, commits and aborts the transactions."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+
+from logeion.wire.apis import ProduceRequest
+from logeion.wire.errors import IllegalGenerationError, LogeionError, StaleMemberEpochError
+from logeion.wire.fields import Struct
+
+from .. import clock
+from ..admin.groups import CommittedOffset
+from ..consumer.member import GroupMember
+from ..errors import (
+    ClientError,
+    ClosedError,
+    TransactionFailedError,
+    TransactionFatalError,
+    TransactionPendingError,
+)
+from ..net.cluster import Cluster
+from ..net.connection import Connection
+from ..positions import TopicPartition
+from .accumulator import Slot
+from .placement import Placement
+from .sender import PRODUCE, Sender, log
+from .transaction_accumulator import TransactionAccumulator
+from .transaction_offsets import GroupIdentity, Offsets, Source
+from .transaction_requests import TransactionRequests
+from .transaction_state import Phase, TransactionState
+
+# How long a program that is ending waits for an abort. Without the abort, the transaction ends at its timeout.
+LAST_ABORT_S = 3.0
+ABORTED = "the program has aborted it"
+
+
+class TransactionSender(Sender):
+    """Sends one transaction after the other. The calls raise TransactionError and ClosedError."""
+
+    _accumulator: TransactionAccumulator
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        accumulator: TransactionAccumulator,
+        placement: Placement,
+        requests: TransactionRequests,
+        *,
+        request_timeout_s: float,
+    ) -> None:
+        super().__init__(cluster, accumulator, placement, acks=-1, request_timeout_s=request_timeout_s)
+        self.state: TransactionState = accumulator.state
+        self._ask = requests
+        self._turn = asyncio.Lock()  # one call at a time
+        self._sources: Sequence[Source] = ()
+        self._chosen: dict[str, dict[TopicPartition, CommittedOffset]] = {}  # by group, in this transaction
+        self._adding: asyncio.Task[None] | None = None
+
+    async def init(self) -> None:
+        """Fences earlier producers with this transactional id, and ends their transaction."""
+        async with self._turn:
+            self._expect("start", *Phase)
+            await self._init()
+
+    async def begin(self, sources: Sequence[Source]) -> None:
+        """Opens a transaction that will commit the offsets of ``sources``."""
+        async with self._turn:
+            self._expect("begin a transaction", Phase.IDLE, Phase.ABORTING)
+            try:
+                if self.state.phase is Phase.ABORTING:
+                    await self._abort()
+                await self._init()
+            except BaseException as error:
+                await _rewind(sources)  # or the next transaction would commit the offsets of unprocessed records
+                if isinstance(error, TransactionPendingError):
+                    raise TransactionFailedError(error.message, "begin the transaction again") from error.__cause__
+                raise
+            self._sources, self._chosen = sources, {}
+            self.state.begin()
+
+    async def send_offsets(self, offsets: Offsets, group: str | GroupIdentity) -> None:
+        """Adds a group's offsets to the open transaction."""
+        async with self._turn:
+            self._expect("send offsets", Phase.OPEN)
+            self.state.raise_failure()
+            member = GroupIdentity(group) if isinstance(group, str) else group
+            chosen = self._chosen.setdefault(member.group, {})
+            for tp, one in offsets.items():
+                chosen[tp] = one if isinstance(one, CommittedOffset) else CommittedOffset(one)
+            for source in self._sources:
+                if source.identity.group == member.group:
+                    source.choose(chosen)
+            try:
+                await self._ask.commit_offsets(offsets, member)
+            except LogeionError as error:
+                self.fail(error)
+            except asyncio.CancelledError:
+                self.fail(ClientError("the sending of offsets was interrupted"))
+                raise
+            self.state.raise_failure()
+
+    async def commit(self) -> None:
+        """Sends all records and offsets, and commits them. A repeated call continues an interrupted one."""
+        async with self._turn:
+            self._expect("commit", Phase.OPEN, Phase.FLUSHING, Phase.COMMITTING)
+            if self.state.phase is not Phase.COMMITTING:
+                self.state.phase = Phase.FLUSHING
+                self.state.raise_failure()
+                await self._send_all()
+                self.state.raise_failure()
+                self.state.phase = Phase.COMMITTING
+            try:
+                await self._ask.end(commit=True)
+            except LogeionError as error:
+                raise self.state.refused("commit_transaction", error) from error
+            for group, chosen in self._chosen.items():
+                GroupMember.note_chosen(self._cluster, group, chosen)
+            for source in self._sources:
+                source.committed()
+            self._sources = ()
+            self.state.end()
+
+    async def abort(self) -> None:
+        """Drops the unsent records, rewinds the consumers, and aborts the transaction if one is open."""
+        async with self._turn:
+            self._expect("abort", Phase.IDLE, Phase.OPEN, Phase.FLUSHING, Phase.ABORTING)
+            if self.state.phase is not Phase.IDLE:
+                await self._abort()
+
+    async def abort_after(self, error: BaseException | None) -> None:
+        """Aborts after ``error`` has ended the block of a transaction; None: the producer is being closed.
+
+        A failure of the abort does not hide the program's own error. The next ``begin`` finishes the abort.
+        """
+        if self.state.phase in (Phase.IDLE, Phase.COMMITTING) or self.ended:
+            return
+        try:
+            async with clock.timeout(None if isinstance(error, Exception) else LAST_ABORT_S):
+                await self.abort()
+        except TransactionFatalError:
+            if isinstance(error, TransactionFailedError):
+                raise
+        except (LogeionError, TimeoutError) as trouble:
+            why = str(trouble) or "the coordinator has not answered"
+            log.warning("the transaction of producer %r is not aborted yet: %s", self.state.transactional_id, why)
+
+    def fail(self, cause: BaseException) -> None:
+        """Keeps the current transaction from being committed."""
+        if self.state.phase is not Phase.IDLE:
+            self.state.fail(cause)
+            self.wake.set()
+
+    async def end(self, *, told: bool) -> None:
+        """Aborts an open transaction, so that readers need not wait for its timeout, and stops sending."""
+        try:
+            await self.abort_after(None)
+        finally:
+            await super().end(told=told)
+            self._ask.close()
+
+    def _expect(self, call: str, *phases: Phase) -> None:
+        if self.ended:
+            raise ClosedError(self.ended, self.hint)
+        self.state.expect(call, *phases)
+
+    async def _init(self) -> None:
+        if self.state.needs_epoch:
+            try:
+                await self._ask.new_epoch()
+            except LogeionError as error:
+                raise self.state.refused("init_transactions", error) from error
+
+    async def _send_all(self) -> None:
+        self._flushing += 1  # the records leave while the offsets are sent
+        self.wake.set()
+        try:
+            if not any(source.has_moved() for source in self._sources):
+                await self.flush()
+                if not self.state.started:
+                    return  # an empty transaction needs no fence, and costs no request
+            for source in self._sources:
+                await self._send_offsets_of(source)
+            await self.flush()
+        except LogeionError as error:
+            self.fail(error)
+        finally:
+            self._flushing -= 1
+
+    async def _send_offsets_of(self, source: Source) -> None:
+        member = source.identity
+        try:
+            await self._ask.commit_offsets(source.offsets(), member)
+        except (IllegalGenerationError, StaleMemberEpochError):
+            if source.identity == member:
+                raise
+            # The member has a new generation, and may have kept its partitions.
+            await self._ask.commit_offsets(source.offsets(), source.identity)
+
+    async def _abort(self) -> None:
+        self.state.phase = Phase.ABORTING
+        self.fail(ClientError(ABORTED))
+        sources, self._sources = self._sources, ()
+        await _rewind(sources)
+        if self._adding is not None:
+            self._adding.cancel()
+        await self.flush()
+        try:
+            await self._ask.end(commit=False)
+        except LogeionError as error:
+            raise self.state.refused("abort_transaction", error) from error
+        self.state.end()
+
+    # The steps of the sending task that differ from those without transactions
+
+    def _see_to_producer(self) -> None:
+        if (self._adding is None or self._adding.done()) and (slots := self._accumulator.to_add()):
+            self._adding = self._beside(self._add(slots))
+            self._adding.add_done_callback(lambda _: self.wake.set())
+
+    async def _add(self, slots: list[Slot]) -> None:
+        try:
+            await self._ask.add_partitions(slots)
+        except LogeionError as error:
+            self.fail(error)
+
+    def _produce(self, connection: Connection, request: ProduceRequest) -> asyncio.Future[Struct]:
+        request.transactional_id = self.state.transactional_id
+        return connection.send(PRODUCE, request, timeout_s=self._request_timeout_s, newest=self._ask.newest(PRODUCE))
+
+
+async def _rewind(sources: Sequence[Source]) -> None:
+    for source in sources:
+        await source.rewind()
