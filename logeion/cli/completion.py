@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 from click.shell_completion import get_completion_class
 
-from .terminal import writing
+from logeion.cli.kit.terminal import writing
 
 
 @click.command()

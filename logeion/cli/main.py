@@ -7,41 +7,41 @@ import sys
 
 import click
 
-from .common import FAILED, INTERRUPTED, OK, USAGE, CliError, end_quietly, profile_option
-from .examples import FIRST_STEPS, shown
-from .lazy import LazyGroup
-from .terminal import OutputError, flush, leave, note, set_up_streams
+from logeion.cli.kit.common import FAILED, INTERRUPTED, OK, USAGE, CliError, end_quietly, profile_option
+from logeion.cli.kit.examples import FIRST_STEPS, shown
+from logeion.cli.kit.lazy import LazyGroup
+from logeion.cli.kit.terminal import OutputError, flush, leave, note, set_up_streams
 
 # Command -> (module, what --help says). The command in the module has the command's name.
 COMMANDS = {
-    "up": ("logeion.cli.up", "Run a node, or a cluster on this machine, until Ctrl-C or SIGTERM."),
-    "serve": ("logeion.cli.serve", "Run one node of a cluster of several hosts until SIGTERM."),
-    "topic": ("logeion.cli.topic", "Create, list, describe, configure, grow and delete topics."),
-    "produce": ("logeion.cli.produce", "Publish lines or JSON records to a topic."),
-    "consume": ("logeion.cli.consume", "Read the records of topics."),
-    "cluster": ("logeion.cli.cluster", "Show health and nodes; rebalance, drain, restart, upgrade."),
-    "group": ("logeion.cli.group", "List, describe, watch, reset and delete consumer groups."),
-    "transaction": ("logeion.cli.transaction", "List, describe and abort transactions."),
-    "backup": ("logeion.cli.backup", "Save topics or a whole cluster into a folder, and restore them."),
-    "recover": ("logeion.cli.recover", "Bring a cluster back after most voters are lost."),
-    "shell": ("logeion.cli.shell", "Run commands at a prompt, with completion from the live cluster."),
-    "top": ("logeion.cli.top", "Show rates, lag and restarts on one screen."),
-    "tree": ("logeion.cli.tree", "Show the actor tree of all nodes, with restarts and last errors."),
-    "actor": ("logeion.cli.actor", "Show one actor or its log; move, restart, kill or pause it."),
-    "trace": ("logeion.cli.trace", "Show live what an actor is told and what it answers."),
-    "chaos": ("logeion.cli.chaos", "Cause faults on purpose, one by one or from a scenario."),
-    "user": ("logeion.cli.user", "Create, list and delete users, and change their passwords."),
-    "acl": ("logeion.cli.acl", "Allow and deny operations on topics, groups and the cluster."),
-    "quota": ("logeion.cli.quota", "Limit the bytes, request time and connections of clients."),
-    "actors": ("logeion.cli.actors", "Show the actors of every node."),
-    "profile": ("logeion.cli.profile", "Keep the addresses and credentials of clusters."),
-    "doctor": ("logeion.cli.doctor", "Check this host and the cluster, and say what to do."),
-    "debug": ("logeion.cli.debug", "Collect what a bug report needs."),
-    "config": ("logeion.cli.config", "Show the settings of a node and where each comes from."),
-    "log": ("logeion.cli.log", "Read, check or repair a partition's files, without a broker."),
-    "generate": ("logeion.cli.generate", "Write certificates, and files for other tools."),
+    "up": ("logeion.cli.node.up", "Run a node, or a cluster on this machine, until Ctrl-C or SIGTERM."),
+    "serve": ("logeion.cli.node.serve", "Run one node of a cluster of several hosts until SIGTERM."),
+    "topic": ("logeion.cli.admin.topic", "Create, list, describe, configure, grow and delete topics."),
+    "produce": ("logeion.cli.records.produce", "Publish lines or JSON records to a topic."),
+    "consume": ("logeion.cli.records.consume", "Read the records of topics."),
+    "cluster": ("logeion.cli.admin.cluster", "Show health and nodes; rebalance, drain, restart, upgrade."),
+    "group": ("logeion.cli.admin.group", "List, describe, watch, reset and delete consumer groups."),
+    "transaction": ("logeion.cli.admin.transaction", "List, describe and abort transactions."),
+    "backup": ("logeion.cli.backups.backup", "Save topics or a whole cluster into a folder, and restore them."),
+    "recover": ("logeion.cli.node.recover", "Bring a cluster back after most voters are lost."),
+    "shell": ("logeion.cli.shells.shell", "Run commands at a prompt, with completion from the live cluster."),
+    "top": ("logeion.cli.actors.top", "Show rates, lag and restarts on one screen."),
+    "tree": ("logeion.cli.actors.tree", "Show the actor tree of all nodes, with restarts and last errors."),
+    "actor": ("logeion.cli.actors.actor", "Show one actor or its log; move, restart, kill or pause it."),
+    "trace": ("logeion.cli.actors.trace", "Show live what an actor is told and what it answers."),
+    "chaos": ("logeion.cli.actors.chaos", "Cause faults on purpose, one by one or from a scenario."),
+    "user": ("logeion.cli.admin.user", "Create, list and delete users, and change their passwords."),
+    "acl": ("logeion.cli.admin.acl", "Allow and deny operations on topics, groups and the cluster."),
+    "quota": ("logeion.cli.admin.quota", "Limit the bytes, request time and connections of clients."),
+    "actors": ("logeion.cli.actors.actors", "Show the actors of every node."),
+    "profile": ("logeion.cli.admin.profile", "Keep the addresses and credentials of clusters."),
+    "doctor": ("logeion.cli.node.doctor", "Check this host and the cluster, and say what to do."),
+    "debug": ("logeion.cli.node.debug", "Collect what a bug report needs."),
+    "config": ("logeion.cli.node.config", "Show the settings of a node and where each comes from."),
+    "log": ("logeion.cli.node.log", "Read, check or repair a partition's files, without a broker."),
+    "generate": ("logeion.cli.generate.generate", "Write certificates, and files for other tools."),
     "completion": ("logeion.cli.completion", "Print the script for completion in bash, zsh or fish."),
-    "demo": ("logeion.cli.demo", "Publish Python's standard library, kill a leader, and count what is lost."),
+    "demo": ("logeion.cli.node.demo", "Publish Python's standard library, kill a leader, and count what is lost."),
 }
 
 

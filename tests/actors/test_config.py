@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from logeion.actors.settings.config import Config, keys, load, parse_address, show_address
-from logeion.cli.config import config as command
+from logeion.cli.node.config import config as command
 from logeion.errors import ConfigError
 
 

@@ -23,7 +23,7 @@ from logeion.actors.lanes.new_connection import NewConnection
 from logeion.actors.messages import Ping, Pong
 from logeion.actors.settings.config import ClusterSection, Config
 from logeion.certificates import files_of
-from logeion.cli.generate import generate
+from logeion.cli.generate.generate import generate
 from logeion.wire.apis import MetadataRequest
 from tests.actors.lanes.exchange_world import Actor, hello, until
 from tests.authentication.secured import Secrets, SecuredClient

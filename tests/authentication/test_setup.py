@@ -13,7 +13,7 @@ from logeion.actors.tree.options import located
 from logeion.actors.tree.ports import Ports
 from logeion.actors.tree.secured import check_hosts, check_listeners
 from logeion.actors.tree.several_nodes import plan
-from logeion.cli.generate import generate
+from logeion.cli.generate.generate import generate
 from logeion.wire.errors import ConfigError
 from tests.authentication.secured import Secrets
 

@@ -8,7 +8,7 @@ import zipfile
 import pytest
 from msgspec.structs import replace
 
-from logeion.cli import diagnosis, doctor
+from logeion.cli.node import diagnosis, doctor
 from logeion.client.admin.operations import Feature, NodeState
 from logeion.console.host_facts import host_facts
 from tests.cli.test_usage import run

@@ -9,9 +9,9 @@ import hypothesis.strategies as st
 import pytest
 from hypothesis import given, seed, settings
 
-from logeion.cli.items import BadLineError, Form, Items
-from logeion.cli.lines import Lines, UnreadableError, separator
-from logeion.cli.record_json import Item
+from logeion.cli.records.items import BadLineError, Form, Items
+from logeion.cli.records.lines import Lines, UnreadableError, separator
+from logeion.cli.records.record_json import Item
 
 MARKED = {
     "utf-8": codecs.BOM_UTF8,

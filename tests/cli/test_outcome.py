@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from logeion.cli.outcome import Outcome
+from logeion.cli.records.outcome import Outcome
 from logeion.client.producer.batches import Batch
 from logeion.errors import MessageTooLargeError
 

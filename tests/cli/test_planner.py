@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from logeion.actors.controller.placement import place
-from logeion.cli.common import CliError
+from logeion.cli.kit.common import CliError
 from logeion.cli.lifecycle import goals
 from logeion.cli.lifecycle.planner import Layout, Move, NoRoomError, Racks, racks_of, rebalance, vacate
 from logeion.cli.lifecycle.rolling import risks

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from logeion.cli import profiles
+from logeion.cli.kit import profiles
 from logeion.client.kafka_names import translated
 from tests.cli.test_usage import run
 
@@ -212,7 +212,7 @@ def test_other_keys_stay_accepted(tried, text):
 def test_a_mistake_in_a_script_does_not_choose_the_default_cluster(capsys, monkeypatch):
     monkeypatch.delenv("LOGEION_BOOTSTRAP", raising=False)
     monkeypatch.setenv("LOGEION_BOOTSTRAP_SERVERS", "127.0.0.2:1")
-    monkeypatch.setattr("logeion.cli.topic.run_client", lambda *_: pytest.fail("the command would connect"))
+    monkeypatch.setattr("logeion.cli.admin.topic.run_client", lambda *_: pytest.fail("the command would connect"))
     assert "call it LOGEION_BOOTSTRAP" in run("topic", "ls", capsys=capsys)[2]
     assert "it is empty" in run("topic", "ls", "--profile", "", capsys=capsys)[2]
 

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from logeion.cli.record_format import by_format
+from logeion.cli.records.record_format import by_format
 from logeion.client.positions import TopicPartition
 from logeion.wire.records import Record
 

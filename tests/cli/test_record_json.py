@@ -10,8 +10,8 @@ import hypothesis.strategies as st
 import pytest
 from hypothesis import given, seed, settings
 
-from logeion.cli.record_json import TIMESTAMP_MAX, Item, iso, read_line, write_line
-from logeion.cli.terminal import ACTING, harmless_json
+from logeion.cli.kit.terminal import ACTING, harmless_json
+from logeion.cli.records.record_json import TIMESTAMP_MAX, Item, iso, read_line, write_line
 from logeion.wire.records import Record
 
 CONTENT = st.none() | st.binary(max_size=20) | st.text(max_size=20).map(str.encode)

@@ -11,8 +11,8 @@ from pathlib import Path
 import click
 import pytest
 
-from logeion.cli.common import as_cli_error
-from logeion.cli.examples import EXAMPLES, FIRST_STEPS
+from logeion.cli.kit.common import as_cli_error
+from logeion.cli.kit.examples import EXAMPLES, FIRST_STEPS
 from logeion.cli.main import COMMANDS, cli, main
 from logeion.client.errors import ConnectError, DeadlineError
 from logeion.errors import ClusterAuthorizationFailedError, MessageTooLargeError, UnknownTopicOrPartitionError

@@ -200,8 +200,8 @@ for module, names in (
     for name in names:
         if hasattr(module, name):
             delattr(module, name)
-import logeion.client, logeion.aio, logeion.cli.main, logeion.cli.produce, logeion.cli.consume
-import logeion.cli.topic, logeion.cli.actors
+import logeion.client, logeion.aio, logeion.cli.main, logeion.cli.records.produce, logeion.cli.records.consume
+import logeion.cli.admin.topic, logeion.cli.actors.actors
 sys.exit(any(name.startswith(("logeion.log", "logeion.actors", "thespian")) for name in sys.modules))
 """
     assert subprocess.run([sys.executable, "-c", script]).returncode == 0

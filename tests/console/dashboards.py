@@ -20,7 +20,7 @@ from typing import Any
 
 import httpx
 
-from logeion.cli import grafana, prometheus
+from logeion.cli.generate import grafana, prometheus
 from logeion.testing.clusters import Cluster
 from tests.console.browser import address, running
 from tests.console.traffic import commit

@@ -16,7 +16,7 @@ from playwright.sync_api import Browser, Locator, Page, expect
 from prometheus_client.parser import text_string_to_metric_families
 
 import logeion
-from logeion.cli import grafana, prometheus
+from logeion.cli.generate import grafana, prometheus
 from logeion.testing.clusters import Cluster
 from tests.cluster.broker import until
 from tests.console import dashboards

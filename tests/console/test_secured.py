@@ -8,8 +8,8 @@ import httpx
 import pytest
 
 import logeion
-from logeion.cli.admin_http import AdminNode
-from logeion.cli.common import CliError
+from logeion.cli.kit.admin_http import AdminNode
+from logeion.cli.kit.common import CliError
 from logeion.console import tokens
 from tests.authentication.secured import PASSWORDS, Secrets
 from tests.cluster.broker import running_broker

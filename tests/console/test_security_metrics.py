@@ -11,7 +11,7 @@ import httpx
 import pytest
 
 import logeion
-from logeion.cli import prometheus
+from logeion.cli.generate import prometheus
 from tests.authentication.secured import Secrets, SecuredClient, addresses_of, secured_broker
 from tests.cluster.broker import until
 from tests.tools import require_tool

@@ -23,7 +23,7 @@ from msgspec.structs import replace
 
 from logeion import Acl, Client, TopicPartition, aio, connect
 from logeion.cli.backups import archive, cut, refill, restore, shared
-from logeion.cli.common import CliError, run_client
+from logeion.cli.kit.common import CliError, run_client
 from logeion.cli.main import cli
 from logeion.client.admin.operations import Operations
 from logeion.client.errors import DeadlineError

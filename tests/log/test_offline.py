@@ -9,7 +9,7 @@ import msgspec
 import pytest
 from click.testing import CliRunner, Result
 
-from logeion.cli.log import log as command
+from logeion.cli.node.log import log as command
 from logeion.log.verify import verify
 from tests.log.world import append, open_log
 

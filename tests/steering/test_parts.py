@@ -19,11 +19,11 @@ from logeion.actors.lanes.taps import LEASE_S, Taps
 from logeion.actors.node.chaos import targets
 from logeion.actors.runtime.recent_log import RecentLog, without_bytes
 from logeion.actors.tree.options import Options, settings
+from logeion.cli.actors.tree_lines import tree_lines
 from logeion.cli.scenarios.file import read_scenario
 from logeion.cli.scenarios.report import Played, Seen, make_report
 from logeion.cli.shells.completer import ShellCompleter
 from logeion.cli.shells.prompt import History
-from logeion.cli.tree_lines import tree_lines
 from logeion.console.steering import CHAOS_VERBS, ActorDetail, Fault, NodeTree, Target, Tree
 from tests.tools import ROOT
 

@@ -2,7 +2,7 @@
 
 import re
 
-from logeion.cli.top_lines import Top
+from logeion.cli.actors.top_lines import Top
 from logeion.console.steering import Tree
 
 NONE = {"total": 0}

@@ -15,14 +15,13 @@ from typing import Annotated
 
 import msgspec
 
+from logeion.cli.kit.common import NOT_FOUND, CliError
 from logeion.client.acls import Acl
 from logeion.client.admin.access import Quota, User
 from logeion.log.files import Files
 from logeion.volumes import contents
 from logeion.wire.batch import HEADER_SIZE, BatchHeader, read_header, verify_crc
 from logeion.wire.errors import ConfigError, CorruptMessageError
-
-from ..common import NOT_FOUND, CliError
 
 FORMAT = 1
 MANIFEST, SEAL, RECORDS = "manifest.json", "manifest.sha256", "records"

@@ -9,14 +9,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 
+from logeion.cli.kit.common import CliError
+from logeion.cli.kit.terminal import note
 from logeion.client.positions import RECORDS_BYTES_MAX
 from logeion.client.producer.record_bytes import size_bound
 from logeion.wire.batch import BatchHeader
 from logeion.wire.errors import CorruptMessageError, LogeionError
 from logeion.wire.records import Record, batch_records
 
-from ..common import CliError
-from ..terminal import note
 from . import archive
 
 

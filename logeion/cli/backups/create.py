@@ -15,6 +15,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import BinaryIO
 
+from logeion.cli.kit.progress import Progress
 from logeion.client.admin.admin import Admin
 from logeion.client.admin.groups import Groups
 from logeion.client.admin.operations import Operations
@@ -24,7 +25,6 @@ from logeion.client.net.metadata import TopicInfo
 from logeion.client.positions import Aborted, TopicPartition
 from logeion.wire.errors import LogeionError, OffsetOutOfRangeError
 
-from ..progress import Progress
 from . import archive, cut, shared
 from .archive import Manifest, SavedOffset, SavedPartition, SavedTopic, Shared
 from .source import END, START, Source

@@ -7,6 +7,7 @@ from functools import partial
 from pathlib import Path
 from typing import cast
 
+from logeion.cli.kit.common import CliError
 from logeion.client.errors import refusal
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
@@ -16,7 +17,6 @@ from logeion.wire import apis
 from logeion.wire.errors import for_code
 from logeion.wire.records import Record, build_batch
 
-from ..common import CliError
 from . import archive, contents
 
 PRODUCE, INIT_PRODUCER_ID = 0, 22

@@ -9,6 +9,10 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import cast
 
+from logeion.cli.kit.common import NOT_AUTHORISED, CliError, count
+from logeion.cli.kit.hints import again
+from logeion.cli.kit.progress import Progress
+from logeion.cli.kit.terminal import note, say
 from logeion.client.admin.access import AccessAdmin, checked_result
 from logeion.client.admin.admin import CREATE_TOPICS
 from logeion.client.admin.groups import Groups
@@ -18,10 +22,6 @@ from logeion.client.positions import TopicPartition
 from logeion.wire import apis
 from logeion.wire.errors import GroupIdNotFoundError, InvalidReplicationFactorError, TopicAlreadyExistsError
 
-from ..common import NOT_AUTHORISED, CliError, count
-from ..hints import again
-from ..progress import Progress
-from ..terminal import note, say
 from . import archive, shared
 from .archive import SavedOffset, SavedTopic, Shared
 from .refill import Refill, new_producer

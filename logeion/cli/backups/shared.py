@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Awaitable, Mapping
 
+from logeion.cli.kit.common import NOT_AUTHORISED, CliError, T
 from logeion.client.admin.access import AccessAdmin, User, checked_result
 from logeion.client.admin.admin import BROKER_RESOURCE, DESCRIBE_CONFIGS, INCREMENTAL_ALTER_CONFIGS, SET, TOPIC_RESOURCE
 from logeion.client.errors import refusal
@@ -14,7 +15,6 @@ from logeion.log.config import BROKER_NAMES
 from logeion.wire import apis
 from logeion.wire.errors import SecurityDisabledError, UnsupportedVersionError
 
-from ..common import NOT_AUTHORISED, CliError, T
 from .archive import SavedSettings, Shared
 
 LIST_CONFIG_RESOURCES = 74

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from typing import cast
 
+from logeion.cli.kit.common import CliError
 from logeion.client.consumer.scan import Scan, for_each
 from logeion.client.errors import refusal
 from logeion.client.net.cluster import Cluster
@@ -12,8 +13,6 @@ from logeion.client.net.metadata import TopicInfo
 from logeion.client.positions import TopicPartition, by_topic
 from logeion.wire import apis
 from logeion.wire.batch import BatchHeader, verify_crc
-
-from ..common import CliError
 
 LIST_OFFSETS = 2
 START, END = -2, -1

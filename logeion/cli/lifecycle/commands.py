@@ -7,11 +7,12 @@ from typing import Any
 
 import click
 
-from ..common import F, connection_options, output_option, print_json, run_client, yes_option
-from ..hints import again
-from ..reassign import rate_of
-from ..steering import Duration
-from ..terminal import say
+from logeion.cli.actors.steering import Duration
+from logeion.cli.admin.reassign import rate_of
+from logeion.cli.kit.common import F, connection_options, output_option, print_json, run_client, yes_option
+from logeion.cli.kit.hints import again
+from logeion.cli.kit.terminal import say
+
 from .job import Job, Pace
 
 NODE = click.IntRange(0, 2**31 - 1)

@@ -7,10 +7,10 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
 from logeion.actors.rules.offsets_topic import OFFSETS_TOPIC, partition_of
+from logeion.cli.kit.common import NOT_FOUND, UNHEALTHY, USAGE, CliError
+from logeion.cli.kit.hints import again
 from logeion.client.positions import TopicPartition
 
-from ..common import NOT_FOUND, UNHEALTHY, USAGE, CliError
-from ..hints import again
 from . import planner
 from .planner import Move
 from .survey import Survey, listed, named

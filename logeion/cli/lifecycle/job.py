@@ -6,8 +6,8 @@ import contextlib
 from collections.abc import Callable, Coroutine, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
-from ..common import confirm, print_json, run_client
-from ..terminal import note, say
+from logeion.cli.kit.common import confirm, print_json, run_client
+from logeion.cli.kit.terminal import note, say
 
 if TYPE_CHECKING:
     from logeion.client.net.cluster import Cluster

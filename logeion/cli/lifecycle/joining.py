@@ -10,8 +10,8 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from .. import profiles
-from ..terminal import note
+from logeion.cli.kit import profiles
+from logeion.cli.kit.terminal import note
 
 # This file in the data directory says that the node has got its share.
 JOINED = "joined"

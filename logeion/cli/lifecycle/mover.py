@@ -7,16 +7,16 @@ import time
 from collections import deque
 from collections.abc import Iterable, Sequence
 
+from logeion.cli.kit.common import CliError, count
+from logeion.cli.kit.hints import again
+from logeion.cli.kit.progress import Progress
+from logeion.cli.kit.terminal import note, person_at_stderr
 from logeion.client.admin.operations import Operations
 from logeion.client.admin.throttling import Moves, Throttling
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
 from logeion.errors import DuplicateVoterError, UnknownTopicOrPartitionError, VoterNotFoundError
 
-from ..common import CliError, count
-from ..hints import again
-from ..progress import Progress
-from ..terminal import note, person_at_stderr
 from .goals import Goal
 from .job import Pace
 from .planner import Move

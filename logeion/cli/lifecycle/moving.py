@@ -7,13 +7,13 @@ from collections import Counter
 from collections.abc import Sequence
 from functools import partial
 
+from logeion.cli.kit.common import count, print_table
+from logeion.cli.kit.terminal import note, say
 from logeion.client.admin.operations import Operations
 from logeion.client.admin.throttling import DELETE, SET, alter_broker
 from logeion.client.net.cluster import Cluster
 from logeion.errors import BrokerIdNotRegisteredError, InvalidConfigError, InvalidRequestError
 
-from ..common import count, print_table
-from ..terminal import note, say
 from . import goals
 from .goals import Goal, Plan
 from .job import Job, Pace, resumable

@@ -9,14 +9,14 @@ from functools import partial
 
 import click
 
+from logeion.cli.admin.cluster import examine
+from logeion.cli.kit.common import count
+from logeion.cli.kit.hints import again
+from logeion.cli.kit.terminal import note, person_at_stdin
 from logeion.client.admin.operations import NodeState, Operations
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
 
-from ..cluster import examine
-from ..common import count
-from ..hints import again
-from ..terminal import note, person_at_stdin
 from .job import Job, resumable
 from .survey import BROKER_EPOCH, Survey, named, setting, survey
 from .switch import Switch

@@ -6,6 +6,8 @@ import asyncio
 from collections.abc import Collection, Iterable
 from typing import NamedTuple, cast
 
+from logeion.cli.kit.common import NOT_AUTHORISED, NOT_FOUND, CliError, count
+from logeion.cli.kit.hints import again
 from logeion.client.admin.admin import Admin
 from logeion.client.admin.operations import TOPIC_RESOURCE, NodeState, Operations, PartitionState, Reassignment
 from logeion.client.net.cluster import Cluster
@@ -14,8 +16,6 @@ from logeion.errors import KafkaError, UnsupportedVersionError
 from logeion.wire.apis import ListConfigResourcesRequest, ListConfigResourcesResponse
 from logeion.wire.errors import for_code
 
-from ..common import NOT_AUTHORISED, NOT_FOUND, CliError, count
-from ..hints import again
 from .planner import Layout, Move, Racks
 
 CORDONED = "cordoned.log.dirs"

@@ -9,12 +9,11 @@ import sys
 
 import click
 
+from logeion.cli.actors.steering import AnyNode
+from logeion.cli.kit.common import NOT_FOUND, TIMEOUT, CliError
 from logeion.client.admin.operations import NodeState
 from logeion.client.net.cluster import Cluster
 from logeion.console.steering import NodeOrder
-
-from ..common import NOT_FOUND, TIMEOUT, CliError
-from ..steering import AnyNode
 
 
 class Switch:

@@ -6,13 +6,12 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable
 
+from logeion.cli.kit.common import TIMEOUT, CliError
+from logeion.cli.kit.hints import again
+from logeion.cli.kit.terminal import note
 from logeion.client.errors import said
 from logeion.client.net.retries import advise
 from logeion.errors import LogeionError
-
-from ..common import TIMEOUT, CliError
-from ..hints import again
-from ..terminal import note
 
 LOOK_S, TELL_S = 0.2, 10.0
 

@@ -10,13 +10,13 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 import logeion
+from logeion.cli.kit import profiles
+from logeion.cli.kit.common import CliError, as_cli_error
+from logeion.cli.kit.terminal import note
 from logeion.client.blocking.client import Client
 from logeion.console.steering import Fault, Order
 from logeion.errors import LogeionError
 
-from .. import profiles
-from ..common import CliError, as_cli_error
-from ..terminal import note
 from .file import Scenario, Step
 from .load import Load
 from .report import Played, Report, make_report

@@ -5,13 +5,13 @@ from __future__ import annotations
 import contextlib
 import time
 
+from logeion.cli.actors.steering import AnyNode
+from logeion.cli.kit.common import CliError, count, run_client
 from logeion.client.admin.admin import Admin
 from logeion.client.admin.groups import Groups
 from logeion.client.net.cluster import Cluster
 from logeion.console.steering import Tree
 
-from ..common import CliError, count, run_client
-from ..steering import AnyNode
 from .session import Session
 
 ASK_S = 3.0

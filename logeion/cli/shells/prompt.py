@@ -13,7 +13,8 @@ from prompt_toolkit import PromptSession
 from prompt_toolkit.formatted_text import StyleAndTextTuples
 from prompt_toolkit.history import FileHistory
 
-from ..terminal import in_line, say
+from logeion.cli.kit.terminal import in_line, say
+
 from .completer import ShellCompleter
 from .names import LiveNames
 from .session import Session

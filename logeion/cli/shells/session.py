@@ -13,11 +13,12 @@ from itertools import pairwise
 import click
 from rich.text import Text
 
-from .. import profiles, screen
-from ..common import FAILED, INTERRUPTED, OK, USAGE
+from logeion.cli.actors.steering import Duration
+from logeion.cli.kit import profiles, screen
+from logeion.cli.kit.common import FAILED, INTERRUPTED, OK, USAGE
+from logeion.cli.kit.terminal import note, say
+
 from ..main import COMMANDS, cli, main
-from ..steering import Duration
-from ..terminal import note, say
 
 OWN = {
     "watch": "watch SECONDS COMMAND: run the command again and again.",

@@ -18,7 +18,7 @@ from logeion.actors.controller.raft.state import Settings, Stored
 from logeion.actors.controller.storage import DIRECTORY, TOPIC_ID, VoterStorage, doubt_vote
 from logeion.actors.messages.quorum import Elapsed, Entry, Snapshot
 from logeion.actors.metadata.image import ClusterCreated, MetadataRecord, ProducerIdsReserved, TopicCreated
-from logeion.cli.log import log as cli
+from logeion.cli.node.log import log as cli
 from logeion.errors import StorageError
 from logeion.log.config import LogConfig
 from logeion.log.files import Files

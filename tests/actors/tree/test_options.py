@@ -10,7 +10,7 @@ from click.testing import CliRunner
 
 from logeion.actors.tree.claim import META, NODES, StartError
 from logeion.actors.tree.options import Options, check_kind, held_by
-from logeion.cli import up as module
+from logeion.cli.node import up as module
 
 
 def test_a_command_repeats_the_flags_that_were_given() -> None:

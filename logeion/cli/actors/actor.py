@@ -1,0 +1,117 @@
+"""``logeion actor``: look at one actor, and act on it."""
+
+from __future__ import annotations
+
+import click
+import msgspec
+
+from logeion.cli.actors import actor_lines
+from logeion.cli.actors.steering import AnyNode, Duration, act, time_text
+from logeion.cli.kit.common import connection_options, output_option, print_json, size_text, yes_option
+from logeion.cli.kit.terminal import note, say
+from logeion.cli.lifecycle.commands import move
+from logeion.console.steering import ActorDetail, Lines, Order
+
+PATH, LOG = "/api/actor", "/api/actor/log"
+_id_argument = click.argument("actor", metavar="ID")
+
+
+@click.group()
+def actor() -> None:
+    """Show one actor or its log; move, restart, kill or pause it.
+
+    ID is as `logeion tree` shows it, such as partition/orders-0 or worker/2.1. For a follower add its node:
+    replica/orders-0@3.
+    """
+
+
+actor.add_command(move)
+
+
+@actor.command()
+@_id_argument
+@output_option
+@connection_options
+def show(actor: str, output: str, bootstrap: str, timeout_s: float) -> None:
+    """Show where the actor runs, its figures and its last error."""
+    from logeion.cli.actors.tree_lines import last_error
+
+    found = AnyNode(bootstrap, timeout_s).get(PATH, ActorDetail, target=actor)
+    if output == "json":
+        print_json(msgspec.to_builtins(found))
+        return
+    say(f"{found.id}: {found.state}" + (f", {found.cause}" if found.cause else ""))
+    facts = {
+        "node": found.node,
+        "parent": found.parent,
+        "pid": found.pid,
+        "epoch": found.epoch,
+        "restarts": found.restarts,
+        "waiting messages": found.waiting,
+        "time in handlers": time_text(found.handler_s),
+        "memory": size_text(found.memory),
+        "last error": last_error(found) or "none",
+    }
+    for name, value in facts.items():
+        if value is not None:
+            say(f"  {name:<17} {value}")
+
+
+@actor.command()
+@_id_argument
+@click.option(
+    "-n", "--lines", type=click.IntRange(1), default=50, show_default=True, help="How many of the last lines."
+)
+@click.option("-f", "--follow", is_flag=True, help="Go on with new lines, until Ctrl-C.")
+@output_option
+@connection_options
+def log(actor: str, lines: int, follow: bool, output: str, bootstrap: str, timeout_s: float) -> None:
+    """Show the actor's newest log lines, also from before its restarts."""
+    cluster = AnyNode(bootstrap, timeout_s)
+    first = cluster.get(LOG, Lines, target=actor)
+    if not first.lines:
+        note(f"{first.target} has logged nothing lately")
+    for line in first.lines[-lines:]:
+        actor_lines.print_line(line, output)
+    for line in actor_lines.follow(cluster, LOG, actor, first) if follow else ():
+        actor_lines.print_line(line, output)
+
+
+@actor.command()
+@_id_argument
+@yes_option
+@output_option
+@connection_options
+def restart(actor: str, yes: bool, output: str, bootstrap: str, timeout_s: float) -> None:
+    """Let the actor finish cleanly. Its node starts it again."""
+    act(PATH, Order(verb="restart", targets=[actor]), yes, output, bootstrap, timeout_s)
+
+
+@actor.command()
+@_id_argument
+@yes_option
+@output_option
+@connection_options
+def kill(actor: str, yes: bool, output: str, bootstrap: str, timeout_s: float) -> None:
+    """End the actor at once. Its node starts it again."""
+    act(PATH, Order(verb="kill", targets=[actor]), yes, output, bootstrap, timeout_s)
+
+
+@actor.command()
+@_id_argument
+@click.option("--for", "seconds", type=Duration(), default="60s", show_default=True, help="Resume after this time.")
+@yes_option
+@output_option
+@connection_options
+def pause(actor: str, seconds: float, yes: bool, output: str, bootstrap: str, timeout_s: float) -> None:
+    """Let the actor stand still. Its node does not replace it, so its clients wait."""
+    act(PATH, Order(verb="pause", targets=[actor], seconds=seconds), yes, output, bootstrap, timeout_s)
+
+
+@actor.command()
+@_id_argument
+@output_option
+@connection_options
+def resume(actor: str, output: str, bootstrap: str, timeout_s: float) -> None:
+    """Let a paused actor go on."""
+    act(PATH, Order(verb="resume", targets=[actor]), True, output, bootstrap, timeout_s)

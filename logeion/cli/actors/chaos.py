@@ -1,0 +1,250 @@
+"""``logeion chaos``: faults on purpose."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import click
+
+from logeion.cli.actors.steering import AnyNode, Duration, act
+from logeion.cli.kit.common import (
+    FAILED,
+    OK,
+    F,
+    confirm,
+    connection_options,
+    count,
+    output_option,
+    print_json,
+    yes_option,
+)
+from logeion.cli.kit.paths import UserPath
+from logeion.console.steering import DESTROYING, Order, Verb
+
+PATH = "/api/chaos"
+
+
+@click.group()
+def chaos() -> None:
+    """Cause faults on purpose. The cluster must allow that (chaos.enabled), as `logeion up` does.
+
+    \b
+    A TARGET is one of:
+      2                       the whole node 2
+      worker/2.1, gateway/2   a process
+      partition/orders-0      an actor: this partition's leader
+      replica/orders-0@3      its follower on node 3
+      controller              the leader of the metadata quorum
+      node-of:ID              the node where this actor runs; also worker-of:ID
+    """
+
+
+def _fault_options(command: F) -> F:
+    targets = click.argument("targets", metavar="TARGET...", nargs=-1, required=True)
+    return targets(yes_option(output_option(connection_options(command))))
+
+
+_for_option = click.option(
+    "--for", "seconds", type=Duration(), default="10s", show_default=True, help="How long, unless `heal` comes first."
+)
+
+
+def _strike(verb: Verb, targets: tuple[str, ...], seconds: float = 10.0, by_s: float = 0.2, **options: Any) -> None:
+    amounts = {name: options.pop(name) for name in ("jump_ms", "factor", "percent") if name in options}
+    act(
+        PATH,
+        Order(verb=verb, targets=list(targets), seconds=seconds, delay_ms=round(by_s * 1000), **amounts),
+        **options,
+    )
+
+
+@chaos.command()
+@_for_option
+@_fault_options
+def kill(**options: Any) -> None:
+    """End the targets as kill -9 does.
+
+    Actors and workers start again at once. A node stays down for the time of --for.
+    """
+    _strike("kill", **options)
+
+
+@chaos.command()
+@_for_option
+@_fault_options
+def pause(**options: Any) -> None:
+    """Let the targets hang, with their connections open.
+
+    A node replaces a hung actor or worker as soon as it notices.
+    """
+    _strike("pause", **options)
+
+
+@chaos.command()
+@_fault_options
+def crash(**options: Any) -> None:
+    """Raise an exception in the targets, as a defect would.
+
+    A whole node dies, and starts again at once.
+    """
+    _strike("crash", **options)
+
+
+@chaos.command()
+@_fault_options
+def disconnect(**options: Any) -> None:
+    """Close the connections of the targets, once.
+
+    A node or a gateway also loses its clients' connections.
+    """
+    _strike("disconnect", **options)
+
+
+@chaos.command()
+@click.option("--by", "by_s", type=Duration(most_s=60), default="200ms", show_default=True, help="The delay.")
+@_for_option
+@_fault_options
+def delay(**options: Any) -> None:
+    """Let messages reach the targets late.
+
+    For a whole node these are the messages of other nodes.
+    """
+    _strike("delay", **options)
+
+
+@chaos.command()
+@_for_option
+@_fault_options
+def partition(**options: Any) -> None:
+    """Cut the targets off from the other nodes.
+
+    The targets still reach each other, and clients reach all nodes.
+    """
+    _strike("partition", **options)
+
+
+def _of_nodes(verb: Verb, text: str, *options: Callable[[Any], Any]) -> None:
+    """Add the command of a fault that strikes whole nodes for a time."""
+
+    @_for_option
+    @_fault_options
+    def command(**given: Any) -> None:
+        _strike(verb, **given)
+
+    for option in options:
+        command = option(command)
+    if verb in DESTROYING:
+        text += (
+            "\n\nA replica that meets the error is copied anew. A node with the last copy of a partition is refused."
+        )
+    chaos.command(verb, help=text)(command)
+
+
+def _amount(flag: str, name: str, kind: Any, default: object, text: str) -> Callable[[Any], Any]:
+    return click.option(flag, name, type=kind, default=default, show_default=True, help=text)
+
+
+_of_nodes("disk-full", "Let no file of these nodes grow.")
+_of_nodes(
+    "disk-slow",
+    "Let each sync of these nodes take longer.",
+    _amount("--by", "by_s", Duration(most_s=60), "200ms", "The delay."),
+)
+_of_nodes("disk-read-only", "Make the partitions of these nodes read-only.")
+_of_nodes("write-error", "Let writes to the partitions of these nodes fail.")
+_of_nodes("sync-error", "Let syncs of the partitions of these nodes fail.")
+_of_nodes(
+    "clock-drift",
+    "Let the clocks of these nodes run fast or slow.",
+    _amount("--percent", "percent", click.FloatRange(-100, 100), 10, "How much faster."),
+)
+_of_nodes(
+    "slow-cpu",
+    "Slow down the processes of these nodes.",
+    _amount("--factor", "factor", click.FloatRange(1, 20), 5, "How many times slower."),
+)
+_of_nodes("no-files", "Let these nodes open no file and accept no client.")
+_of_nodes("one-way", "Let these nodes send to the others, but not hear them.")
+_of_nodes(
+    "ring",
+    "Let each node reach only its neighbours in the list.\n\nOf three nodes, the first and the last are no neighbours.",
+)
+_of_nodes(
+    "flap",
+    "Cut these nodes off and connect them again, in turns.",
+    _amount("--every", "by_s", Duration(most_s=60), "1500ms", "The time of each turn."),
+)
+_of_nodes(
+    "loss",
+    "Lose packets between these nodes and the others.\n\nAs with TCP, a lost message arrives late.",
+    _amount("--percent", "percent", click.FloatRange(0, 100, min_open=True), 10, "The share that is lost."),
+)
+
+
+@chaos.command("clock-jump")
+@click.option("--by", "jump_s", type=Duration(most_s=86_400), default="1m", show_default=True, help="How far.")
+@click.option("--back", is_flag=True, help="Jump into the past.")
+@_for_option
+@_fault_options
+def clock_jump(jump_s: float, back: bool, **options: Any) -> None:
+    """Let the clocks of these nodes jump."""
+    _strike("clock-jump", jump_ms=round(jump_s * (-1000 if back else 1000)), **options)
+
+
+@chaos.command()
+@_fault_options
+def flip(**options: Any) -> None:
+    """Flip a bit in the log of one leader or follower.
+
+    The scrubber then reads that segment, and the replica is mended. The last sound copy is refused.
+    """
+    _strike("flip", **options)
+
+
+@chaos.command()
+@output_option
+@connection_options
+def heal(**options: Any) -> None:
+    """End all faults, and bring back killed and paused nodes."""
+    _strike("heal", (), yes=True, **options)
+
+
+@chaos.command()
+@click.argument("file", metavar="SCENARIO.toml", type=UserPath(dir_okay=False, path_type=Path))
+@yes_option
+@output_option
+@connection_options
+def run(file: Path, yes: bool, output: str, bootstrap: str, timeout_s: float) -> int:
+    """Run a scenario under load, and report what clients saw.
+
+    The load has a topic and a group of its own, which are deleted afterwards. The exit code is 1 if a record was lost,
+    doubled or out of order, if the cluster did not recover, or if a gap was longer than max_gap_ms.
+
+    \b
+      max_gap_ms = 3000
+      [[step]]
+      do = "kill"
+      target = "node-of:partition/{topic}-0"
+      seconds = 3
+    """
+    import msgspec
+
+    from logeion.cli.scenarios.file import read_scenario
+    from logeion.cli.scenarios.play import play
+    from logeion.cli.scenarios.report import print_report
+
+    scenario, cluster = read_scenario(file), AnyNode(bootstrap, timeout_s)
+    # A cluster that allows no faults refuses here, before a topic is created.
+    cluster.order(PATH, Order(verb="heal", dry_run=True))
+    warning = ", destroying data of replicas" * any(step.do in DESTROYING for step in scenario.step)
+    confirm(
+        f"Run {count(len(scenario.step), 'step')} against the cluster at {bootstrap}{warning}?", yes, unattended=False
+    )
+    report = play(scenario, bootstrap, lambda order: cluster.order(PATH, order))
+    if output == "json":
+        print_json(msgspec.to_builtins(report))
+    else:
+        print_report(report)
+    return FAILED if report.problems else OK

@@ -1,0 +1,109 @@
+"""What ``tree``, ``actor``, ``trace``, ``chaos`` and ``top`` share. Any one node answers for the whole cluster."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import re
+from typing import TypeVar
+from urllib.parse import urlencode
+
+import click
+import msgspec
+
+from logeion.cli.kit.admin_http import AdminNode, find_nodes
+from logeion.cli.kit.common import CliError, confirm, print_json
+from logeion.cli.kit.terminal import in_line, say
+from logeion.console.steering import Fault, Order
+
+T = TypeVar("T")
+
+# How long a node may take to show that it runs, before the next node is tried.
+PROBE_S = 1.0
+# How long the other brokers may take to tell their addresses, after the first one.
+OTHERS_S = 0.2
+READ_S = 10.0
+
+
+class AnyNode:
+    """Talks to one node, and turns to another node when that one goes away. The methods raise CliError."""
+
+    def __init__(self, bootstrap: str, timeout_s: float) -> None:
+        self._bootstrap = bootstrap
+        self._timeout_s = timeout_s
+        self._nodes: list[AdminNode] = []
+
+    def get(self, path: str, shape: type[T], **query: object) -> T:
+        """The answer to a question."""
+        asked = f"{path}?{urlencode(query, errors='replace')}"
+        return _decoded(self._running().request(asked, timeout_s=min(READ_S, self._timeout_s)), shape)
+
+    def order(self, path: str, order: Order) -> Fault:
+        """Have the order carried out. An order is never sent twice."""
+        return _decoded(self.post(path, order), Fault)
+
+    def post(self, path: str, body: msgspec.Struct) -> bytes:
+        """Send the body once, and return the answer."""
+        return self._running().request(path, msgspec.to_builtins(body))
+
+    def _running(self) -> AdminNode:
+        if not self._probe():
+            self._nodes = find_nodes(self._bootstrap, self._timeout_s, patience_s=OTHERS_S)
+            self._probe()
+        return self._nodes[0]
+
+    def _probe(self) -> bool:
+        """Put a node that answers first. False if none answers."""
+        for _ in range(len(self._nodes)):
+            with contextlib.suppress(CliError):
+                self._nodes[0].request("/livez", timeout_s=PROBE_S)
+                return True
+            self._nodes.append(self._nodes.pop(0))
+        return False
+
+
+def _decoded(answer: bytes, shape: type[T]) -> T:
+    try:
+        return msgspec.json.decode(answer, type=shape)
+    except msgspec.DecodeError as error:
+        raise CliError(f"the node's answer is not understood: {error}", "use the node's release of logeion") from error
+
+
+def act(path: str, order: Order, yes: bool, output: str, bootstrap: str, timeout_s: float) -> None:
+    """Ask for confirmation unless ``yes`` is set, have the order carried out, and print what was done."""
+    cluster = AnyNode(bootstrap, timeout_s)
+    if not yes:
+        planned = cluster.order(path, msgspec.structs.replace(order, dry_run=True))
+        confirm(in_line(f"{planned.text[0].upper()}{planned.text[1:]}?"), False, unattended=False)
+        # A leader may move meanwhile. Only what was confirmed is struck.
+        order = msgspec.structs.replace(order, targets=[one.name for one in planned.targets])
+    fault = cluster.order(path, order)
+    if output == "json":
+        print_json(msgspec.to_builtins(fault))
+    else:
+        say(f"done: {fault.text}")
+
+
+class Duration(click.types.FloatParamType):
+    """Seconds, from ``200ms``, ``5s``, ``2m``, ``1h`` or a plain number of seconds."""
+
+    name: str = "time"
+
+    def __init__(self, least_s: float = 0.001, most_s: float = 3600.0) -> None:
+        self._least_s, self._most_s = least_s, most_s
+
+    def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> float:
+        found = re.fullmatch(r"(\d*\.?\d+)(ms|s|m|h|)", str(value))
+        seconds = float(found[1]) * {"ms": 0.001, "m": 60, "h": 3600}.get(found[2], 1) if found else math.nan
+        if not self._least_s <= seconds <= self._most_s:
+            limits = f"{time_text(self._least_s)} to {time_text(self._most_s)}"
+            self.fail(f"{value!r} is no time from {limits}; write it as 200ms, 5s or 1m", param, ctx)
+        return seconds
+
+
+def time_text(seconds: float) -> str:
+    """``35 ms``, ``1.2 s``, ``40 s``, ``5 min``, ``3 h``, ``2 d``."""
+    for unit, size in (("d", 86_400), ("h", 3600), ("min", 60)):
+        if seconds >= 2 * size:
+            return f"{seconds / size:.0f} {unit}"
+    return f"{max(0.0, seconds) * 1000:.0f} ms" if seconds < 1 else f"{seconds:.{int(seconds < 10)}f} s"

@@ -1,0 +1,178 @@
+"""The picture of ``logeion top``, made of the admin HTTP's answers and of the answers before them."""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from collections.abc import Sequence
+from functools import partial
+from itertools import pairwise
+from typing import Any, NamedTuple
+
+from rich.text import Text
+
+from logeion.cli.actors.tree_lines import fault_lines, state_cell, trouble
+from logeion.cli.kit.common import count, size_text
+from logeion.cli.kit.screen import Picture, cell, columns
+from logeion.console.steering import NodeTree, Tree
+
+Answer = dict[str, Any]
+
+BARS = "▁▂▃▄▅▆▇█"
+CHART, SAMPLES, ROWS_MAX = 16, 40, 100
+# Consumers commit every five seconds by default.
+STUCK_MS = 15_000
+
+
+class Series:
+    """The last samples of one figure. An unknown value, or a counter that goes back, gives no rate."""
+
+    def __init__(self) -> None:
+        self.samples: deque[tuple[int, int | None]] = deque(maxlen=SAMPLES)
+
+    def rates(self) -> list[int | None]:
+        """The growth a second, from each sample to the next."""
+        return [
+            None if old is None or new is None or new < old or then <= at else round((new - old) * 1000 / (then - at))
+            for (at, old), (then, new) in pairwise(self.samples)
+        ]
+
+    def rate(self) -> int | None:
+        """The newest rate."""
+        return next(reversed(self.rates()), None)
+
+    def within(self, span_ms: int) -> list[int | None]:
+        """The values that cover the last ``span_ms``; none if the series is younger."""
+        old = [number for number, (at, _) in enumerate(self.samples) if at <= self.samples[-1][0] - span_ms]
+        return [value for _, value in self.samples][old[-1] :] if old else []
+
+
+class Section(NamedTuple):
+    """A table. It has ``total`` rows, of which ``rows`` are the first."""
+
+    heads: Sequence[str]
+    rows: list[list[Text]]
+    total: int
+
+
+class Top:
+    """Remembers the figures of the last pictures, and forgets those of names that are gone."""
+
+    def __init__(self) -> None:
+        self._series: dict[tuple[str, object], Series] = {}
+        self._before = self._series
+
+    def picture(self, overview: Answer, topics: Answer, groups: Answer, tree: Tree) -> Picture:
+        """The next picture."""
+        self._before, self._series = self._series, {}
+        trees = {one.node: one for one in tree.nodes}
+        nodes = [
+            self._node(row, overview["at_ms"], trees[row["node"]]) for row in overview["nodes"] if row["node"] in trees
+        ]
+        heads = ("NODE", "STATE", ">LEADS", ">CLIENTS", ">RECORDS/S", ">IN/S", ">OUT/S", ">MEMORY", ">RESTARTS")
+        lines = [_headline(overview, groups["total"]), *fault_lines(tree.faults), Text(), *columns(heads, nodes)]
+        lagging = [self._group(row, groups["at_ms"]) for row in groups["rows"]]
+        sections = [
+            self._topics(topics),
+            Section(("GROUP", ">MEMBERS", ">LAG", "", ""), lagging, groups["total"]),
+            _actors(tree),
+        ]
+        return partial(_fitted, lines, [one for one in sections if one.rows])
+
+    def _noted(self, name: object, row: Answer, figure: str, at_ms: int) -> Series:
+        series = self._series[figure, name] = self._before.get((figure, name)) or Series()
+        if not series.samples or series.samples[-1][0] != at_ms:
+            series.samples.append((at_ms, row[figure]))
+        return series
+
+    def _node(self, row: Answer, at_ms: int, tree: NodeTree) -> list[Text]:
+        records, *traffic = (
+            self._noted(row["node"], row, one, at_ms).rate() for one in ("records_in", "bytes_in", "bytes_out")
+        )
+        numbers = map(_number, (row["leads"], row["connections"], records))
+        sizes = (cell(size_text(one) or "-") for one in (*traffic, tree.memory))
+        return [
+            cell(row["node"]),
+            state_cell(tree.state),
+            *numbers,
+            *sizes,
+            _number(None if tree.error else tree.restarts),
+        ]
+
+    def _topics(self, topics: Answer) -> Section:
+        found = [(row, self._noted(row["name"], row, "written", topics["at_ms"])) for row in topics["rows"]]
+        found.sort(key=lambda one: (one[0]["problem"] != "offline", one[0]["internal"], -(one[1].rate() or 0)))
+        rows = [
+            [
+                cell(row["name"]),
+                cell(size_text(row["size"]) or "-"),
+                _number(series.rate()),
+                _chart(series.rates()),
+                cell(row["problem"].replace("_", "-"), "red"),
+            ]
+            for row, series in found[:ROWS_MAX]
+        ]
+        return Section(("TOPIC", ">SIZE", ">RECORDS/S", "", ""), rows, len(found))
+
+    def _group(self, row: Answer, at_ms: int) -> list[Text]:
+        lag, committed = (self._noted(row["name"], row, one, at_ms) for one in ("lag", "committed"))
+        stuck = row["members"] and len(set(committed.within(STUCK_MS))) == 1 and all(lag.within(STUCK_MS))
+        remark = (
+            cell("stuck", "bold red")
+            if stuck
+            else cell("no members" if row["lag"] and not row["members"] else "", "yellow")
+        )
+        return [
+            cell(row["name"]),
+            _number(row["members"]),
+            _number(row["lag"]),
+            _chart([one for _, one in lag.samples]),
+            remark,
+        ]
+
+
+def _headline(overview: Answer, groups: int) -> Text:
+    facts = [
+        f"{total} {name.replace('_', '-')}"
+        for name in ("offline", "stalled", "under_replicated")
+        if (total := overview.get(name, {}).get("total"))
+    ]
+    controller = "no controller" if overview["controller"] is None else f"controller {overview['controller']}"
+    partitions = count(overview["partitions"], "partition") + (f" ({', '.join(facts)})" if facts else "")
+    health = ("healthy", "bold green") if overview["healthy"] else ("unhealthy", "bold red")
+    return Text.assemble(
+        health, f": {count(overview['topics'], 'topic')}, {partitions}, {count(groups, 'group')}, {controller}"
+    )
+
+
+def _actors(tree: Tree) -> Section:
+    found = sorted((one for node in tree.nodes for one in node.actors if one.troubled), key=lambda one: -one.restarts)
+    rows = [
+        [cell(one.id), cell(one.node), _number(one.restarts), state_cell(one.state), cell(trouble(one), "red")]
+        for one in found
+    ]
+    return Section(("ACTOR", ">NODE", ">RESTARTS", "STATE", "LAST ERROR"), rows, len(rows))
+
+
+def _number(value: int | None) -> Text:
+    return cell("-" if value is None else f"{value:,}", "" if value else "dim")
+
+
+def _chart(values: Sequence[int | None]) -> Text:
+    most = max((one or 0 for one in values[-CHART:]), default=0) or 1
+    bars = (" " if one is None else BARS[math.ceil(one / most * (len(BARS) - 1))] for one in values[-CHART:])
+    return Text("".join(bars).ljust(CHART), "cyan")
+
+
+def _fitted(first: list[Text], sections: list[Section], width: int, height: int) -> list[Text]:
+    """Short sections are whole, and the others share the lines that are left."""
+    room = height - len(first) - 2 * len(sections)
+    most = max(
+        (one for one in range(1, ROWS_MAX + 1) if sum(min(one, len(s.rows)) for s in sections) <= room), default=1
+    )
+    lines = list(first)
+    for (head, *others), rows, total in sections:
+        shown = rows[:most]
+        title = head if len(shown) == total else f"{head} ({len(shown)} of {total})"
+        lines += [Text(), *columns((title.ljust(22), *others), shown, max(24, width // 3))]
+    return lines

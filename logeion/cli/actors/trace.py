@@ -1,0 +1,34 @@
+"""``logeion trace``: the messages of one actor, live."""
+
+from __future__ import annotations
+
+from itertools import islice
+
+import click
+
+from logeion.cli.actors.actor_lines import follow, print_line
+from logeion.cli.actors.steering import AnyNode
+from logeion.cli.kit.common import connection_options, output_option
+from logeion.cli.kit.terminal import note
+from logeion.console.steering import Lines
+
+PATH = "/api/actor/trace"
+
+
+@click.command()
+@click.argument("actor", metavar="ID")
+@click.option("-n", "--lines", type=click.IntRange(1, 10**9), metavar="N", help="End after this many lines.")
+@click.option("-m", "--match", default="", metavar="TEXT", help="Only lines with this text in the peer or the message.")
+@output_option
+@connection_options
+def trace(actor: str, lines: int | None, match: str, output: str, bootstrap: str, timeout_s: float) -> None:
+    """Show live what actor ID is told (←) and what it sends (→), until Ctrl-C.
+
+    A request and its answer have the same #number. Of records a trace shows only the size, of lists only the <length>.
+    """
+    cluster = AnyNode(bootstrap, timeout_s)
+    first = cluster.get(PATH, Lines, target=actor)
+    note(f"tracing {first.target}; Ctrl-C ends")
+    traced = follow(cluster, PATH, actor, first)
+    for line in islice((one for one in traced if match in f"{one.peer} {one.text}" or one.kind == "note"), lines):
+        print_line(line, output)

@@ -1,0 +1,63 @@
+"""``logeion tree``: the actors of all nodes, in the workers where they run."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import click
+import msgspec
+from msgspec.structs import replace
+
+from logeion.cli.actors.steering import AnyNode
+from logeion.cli.kit.common import NOT_FOUND, CliError, connection_options, output_option, print_json
+from logeion.cli.kit.terminal import on_terminal
+from logeion.console.steering import ACTORS_MAX, NodeTree, Tree
+
+# How many actors in workers a terminal shows for each node.
+SHOWN = 30
+WATCH_S = 1.0
+
+
+@click.command()
+@click.argument("match", default="")
+@click.option("-w", "--watch", is_flag=True, help="Show the tree again every second, until q or Ctrl-C.")
+@click.option("-p", "--problems", is_flag=True, help="Only actors that do not run, lag behind, or have failed.")
+@click.option("-a", "--all", "everything", is_flag=True, help=f"Do not stop at {SHOWN} actors a node on a terminal.")
+@output_option
+@connection_options
+def tree(
+    match: str, watch: bool, problems: bool, everything: bool, output: str, bootstrap: str, timeout_s: float
+) -> None:
+    """Show the actor tree of all nodes, or the actors with MATCH in their ids.
+
+    WAITING counts the messages that an actor has not answered yet. If actors are left out, those with problems stay.
+    """
+    from logeion.cli.actors.tree_lines import tree_lines
+    from logeion.cli.kit import screen
+
+    cluster = AnyNode(bootstrap, timeout_s)
+    limit = ACTORS_MAX if everything or output == "json" or not on_terminal() else SHOWN
+
+    def fetch() -> Tree:
+        found = cluster.get("/api/tree", Tree, match=match, limit=limit)
+        nodes = [_narrowed(node, match, problems) for node in found.nodes]
+        if not (watch or problems or any(node.actors or node.error for node in nodes)):
+            raise CliError(f"no actor has {match!r} in its id", "`logeion tree` shows all actors", NOT_FOUND)
+        return replace(found, nodes=nodes)
+
+    if output == "json" and watch:
+        screen.repeat(lambda: print_json(msgspec.to_builtins(fetch())), WATCH_S)
+    elif output == "json":
+        print_json(msgspec.to_builtins(fetch()))
+    elif watch:
+        screen.watch(f"tree {match}", lambda: partial(tree_lines, fetch()), WATCH_S)
+    else:
+        screen.show(partial(tree_lines, fetch()))
+
+
+def _narrowed(node: NodeTree, match: str, problems: bool) -> NodeTree:
+    """The wanted actors, and their parents."""
+    wanted = [one for one in node.actors if match in one.id and (one.troubled or not problems)]
+    kept = {name for one in wanted for name in (one.id, one.parent)}
+    omitted = node.omitted if len(wanted) >= SHOWN else 0
+    return replace(node, actors=[one for one in node.actors if one.id in kept], omitted=omitted)

@@ -1,0 +1,91 @@
+"""The actor tree as lines for a terminal."""
+
+from __future__ import annotations
+
+import textwrap
+import time
+from collections.abc import Iterator, Mapping, Sequence
+
+from rich.text import Text
+
+from logeion.cli.actors.steering import time_text
+from logeion.cli.kit.common import count, size_text
+from logeion.cli.kit.screen import cell, columns
+from logeion.console.steering import ActorDetail, Fault, NodeTree, Tree
+
+HEADS = ("ACTOR", "STATE", ">EPOCH", ">RESTARTS", ">WAITING", ">MEMORY")
+# The width of all columns but the first, and the least width of the first.
+FIGURES, NAME_MIN = 46, 24
+_COLOURS = {"running": "green", "starting": "yellow", "stopping": "yellow", "paused": "yellow", "fenced": "yellow"}
+
+_Row = tuple[list[Text], str, str]
+"""The cells, the guide lines below the row, and its error."""
+
+
+def state_cell(state: str) -> Text:
+    """The state of an actor or a node, in its colour."""
+    return cell(state, _COLOURS.get(state, "bold red"))
+
+
+def last_error(actor: ActorDetail) -> str:
+    """The actor's last error with its age; empty if there is none."""
+    if actor.last_error_ms is None:
+        return ""
+    return f"{actor.last_error} ({time_text(time.time() - actor.last_error_ms / 1000)} ago)"
+
+
+def trouble(actor: ActorDetail) -> str:
+    """What is wrong with the actor now, and its last error."""
+    return "; ".join(filter(None, (actor.cause, last_error(actor))))
+
+
+def fault_lines(faults: Sequence[Fault]) -> list[Text]:
+    """A line for each fault in force."""
+    left = (time_text(one.at_ms / 1000 + one.seconds - time.time()) for one in faults)
+    return [cell(f"on purpose: {one.text} ({rest} left)", "yellow") for one, rest in zip(faults, left, strict=True)]
+
+
+def tree_lines(tree: Tree, width: int, height: int) -> list[Text]:
+    """The tree. An error stands behind its row, or below the row if the terminal is too narrow."""
+    rows = [row for node in tree.nodes for row in _node_rows(node)]
+    head, *body = columns(HEADS, [cells for cells, _, _ in rows], max(NAME_MIN, width - FIGURES))
+    used = head.cell_len + 2
+    lines = [*fault_lines(tree.faults), head + Text("  LAST ERROR" if width - used >= 20 else "", "bold")]
+    for line, (_, guides, error) in zip(body, rows, strict=True):
+        said = cell(error, "red")
+        if error and said.cell_len <= width - used:
+            lines.append(line + " " * (used - line.cell_len) + said)
+            continue
+        parts = textwrap.wrap(said.plain, max(NAME_MIN, width - len(guides) - 2))
+        lines += [line, *(Text.assemble((guides, "dim"), "  ", (part, "red")) for part in parts)]
+    if omitted := sum(node.omitted for node in tree.nodes):
+        lines.append(cell(f"and {count(omitted, 'more actor')}: name a part of an id, or add --all", "dim"))
+    return lines
+
+
+def _node_rows(node: NodeTree) -> Iterator[_Row]:
+    """The row of a node also stands for its supervisor."""
+    name = cell(f"node {node.node}", "bold")
+    yield [name, state_cell(node.state), Text(), Text(), Text(), cell(size_text(node.memory), "bold")], "", node.error
+    workers = {one.id for one in node.actors if one.kind == "worker"}
+    children: dict[str | None, list[ActorDetail]] = {}
+    for one in node.actors:
+        if one.kind != "supervisor":
+            children.setdefault(one.parent if one.parent in workers else None, []).append(one)
+    children.get(None, []).sort(key=lambda one: (one.kind == "worker", one.id))
+    yield from _actor_rows(children, None, "")
+
+
+def _actor_rows(children: Mapping[str | None, list[ActorDetail]], parent: str | None, guides: str) -> Iterator[_Row]:
+    for one in children.get(parent, ()):
+        branch, below = ("└ ", "  ") if one is children[parent][-1] else ("├ ", "│ ")
+        cells = [
+            Text.assemble((guides + branch, "dim"), cell(one.id)),
+            state_cell(one.state),
+            cell(one.epoch),
+            cell(one.restarts, "bold yellow" if one.restarts else "dim"),
+            cell(one.waiting, "" if one.waiting else "dim"),
+            cell(size_text(one.memory)),
+        ]
+        yield cells, guides + below + ("│" if one.id in children else ""), trouble(one)
+        yield from _actor_rows(children, one.id, guides + below)

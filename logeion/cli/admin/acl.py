@@ -1,0 +1,215 @@
+"""``logeion acl``: what each user may do."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any, Literal
+
+import click
+
+from logeion.cli.admin.user import run_admin
+from logeion.cli.kit.common import (
+    NOT_FOUND,
+    CliError,
+    F,
+    confirm,
+    connection_options,
+    count,
+    output_option,
+    print_json,
+    print_table,
+    yes_option,
+)
+from logeion.cli.kit.hints import again
+from logeion.cli.kit.terminal import note
+
+if TYPE_CHECKING:
+    from logeion.client.acls import Acl
+    from logeion.client.admin.access import AccessAdmin
+
+# The operations that mean something for each type of resource, besides "all".
+OPERATIONS: dict[str, tuple[str, ...]] = {
+    "topic": ("read", "write", "create", "delete", "alter", "describe", "describe-configs", "alter-configs"),
+    "group": ("read", "delete", "describe", "describe-configs", "alter-configs"),
+    "transactional-id": ("write", "describe"),
+    "cluster": (
+        "create",
+        "delete",
+        "alter",
+        "describe",
+        "describe-configs",
+        "alter-configs",
+        "cluster-action",
+        "idempotent-write",
+    ),
+}
+_CHOICES = ["all", *dict.fromkeys(word for words in OPERATIONS.values() for word in words)]
+
+
+@click.group()
+def acl() -> None:
+    """Allow and deny operations on topics, groups and the cluster."""
+
+
+def _acl_options(command: F) -> F:
+    """The options that describe ACLs; ``_resources`` reads those that name resources."""
+    for option in (
+        connection_options,
+        output_option,
+        click.option("--host", metavar="ADDRESS", help="Only from this IP address, or from a network like 10.0.0.0/8."),
+        click.option("--prefixed", is_flag=True, help="The names are prefixes."),
+        click.option("--cluster", is_flag=True, help="The cluster itself."),
+        *(
+            click.option(
+                f"--{kind}", multiple=True, metavar="NAME", help=f"A {kind.replace('-', ' ')}, or *; may be repeated."
+            )
+            for kind in ("transactional-id", "group", "topic")
+        ),
+    ):
+        command = option(command)
+    return command
+
+
+def _operations(context: click.Context, parameter: click.Parameter, text: str | None) -> list[str]:
+    choice = click.Choice(_CHOICES, case_sensitive=False)
+    words = [] if text is None else text.replace("_", "-").split(",")
+    return [choice.convert(word, parameter, context) for word in words]
+
+
+def _resources(options: dict[str, Any]) -> list[tuple[str, str]]:
+    named = [(kind, name) for kind in OPERATIONS if kind != "cluster" for name in options[kind.replace("-", "_")]]
+    return [*named, ("cluster", "kafka-cluster")] if options["cluster"] else named
+
+
+def _print(acls: Sequence[Acl], output: str) -> None:
+    import msgspec
+
+    if output == "json":
+        print_json(msgspec.to_builtins(acls))
+        return
+    rows = [
+        (one.principal, "deny" if one.deny else "allow", one.operation, one.resource, one.name,
+         "prefixed" if one.prefixed else "literal", one.host)
+        for one in acls
+    ]  # fmt: skip
+    print_table(["principal", "permission", "operation", "resource", "name", "pattern", "host"], rows)
+
+
+def _wanted(operations: list[str], options: dict[str, Any]) -> list[tuple[str, str, str]]:
+    """Each operation with each resource that has it. Raises a usage error for an ACL that could never apply."""
+    resources = _resources(options)
+    if not resources:
+        raise click.UsageError("name a resource: --topic, --group, --transactional-id or --cluster")
+    found = [
+        (word, kind, name) for kind, name in resources for word in operations if word in ("all", *OPERATIONS[kind])
+    ]
+    unused = set(operations) - {word for word, _, _ in found}
+    for kind, name in resources:
+        if unused or not any(one[1] == kind for one in found):
+            raise click.UsageError(f"the operations of --{kind} are all, {', '.join(OPERATIONS[kind])}")
+        if kind == "topic" and "*" in name and (name != "*" or options["prefixed"]):
+            raise click.UsageError(f"no topic matches {name!r}: write * alone, or a prefix without * and --prefixed")
+    return found
+
+
+def _check_host(host: str) -> None:
+    import ipaddress
+
+    try:
+        if host != "*":
+            ipaddress.ip_network(host, strict=False)
+    except ValueError:
+        raise click.UsageError(f"--host {host!r}: write an IP address or a network, not a name") from None
+
+
+def _create(user: str, operations: list[str], options: dict[str, Any], *, deny: bool) -> None:
+    wanted, host = _wanted(operations, options), "*" if options["host"] is None else options["host"]
+    _check_host(host)
+
+    async def work(admin: AccessAdmin) -> list[Acl]:
+        from logeion.client.acls import Acl
+
+        acls = [Acl(user, *one, options["prefixed"] and one[1] != "cluster", deny, host) for one in wanted]
+        await admin.create_acls(acls)
+        return acls
+
+    _print(run_admin(options["bootstrap"], options["timeout_s"], work), options["output"])
+
+
+@acl.command(epilog=f"Operations: {', '.join(_CHOICES)}.")
+@click.argument("user")
+@click.argument("operations", callback=_operations)
+@_acl_options
+def allow(user: str, operations: list[str], **options: Any) -> None:
+    """Allow USER (or *) the OPERATIONS, separated by commas.
+
+    \b
+    A producer:  logeion acl allow shop write --topic orders
+    A consumer:  logeion acl allow billing read --topic orders --group billing
+    """
+    _create(user, operations, options, deny=False)
+
+
+@acl.command(epilog=allow.epilog)
+@click.argument("user")
+@click.argument("operations", callback=_operations)
+@_acl_options
+def deny(user: str, operations: list[str], **options: Any) -> None:
+    """Deny USER (or *) the OPERATIONS, whatever other ACLs allow."""
+    _create(user, operations, options, deny=True)
+
+
+def _select(
+    user: str | None, operations: list[str], pattern: Literal["literal", "match"], options: dict[str, Any]
+) -> list[Acl]:
+    async def work(admin: AccessAdmin) -> list[Acl]:
+        found: set[Acl] = set()
+        resources: Sequence[tuple[str | None, str | None]] = _resources(options)
+        for kind, name in resources or [(None, None)]:
+            found.update(
+                await admin.acls(
+                    principal=user,
+                    resource=kind,
+                    name=name,
+                    pattern="prefixed" if options["prefixed"] and kind != "cluster" else pattern if kind else None,
+                    deny=options["only"] and options["only"] == "deny",
+                    host=options["host"],
+                )
+            )
+        return sorted(one for one in found if not operations or one.operation.replace("_", "-") in operations)
+
+    return run_admin(options["bootstrap"], options["timeout_s"], work)
+
+
+def _selection(command: F) -> F:
+    for option in (
+        _acl_options,
+        click.option("--only", type=click.Choice(["allow", "deny"]), help="Only the ACLs that allow, or that deny."),
+        click.argument("operations", required=False, callback=_operations),
+        click.argument("user", required=False),
+    ):
+        command = option(command)
+    return command
+
+
+@acl.command()
+@_selection
+def ls(user: str | None, operations: list[str], **options: Any) -> None:
+    """List the ACLs. For a named resource, the ACLs of its prefixes and of * are listed too."""
+    _print(_select(user, operations, "match", options), options["output"])
+
+
+@acl.command()
+@_selection
+@yes_option
+def delete(user: str | None, operations: list[str], yes: bool, **options: Any) -> None:
+    """Delete the ACLs of a USER, of the named resources, or of both."""
+    if user is None and not _resources(options):
+        raise click.UsageError("name a user or a resource")
+    found = _select(user, operations, "literal", options)
+    if not found:
+        raise CliError("there is no such ACL", f"`{again('acl ls')}` lists the ACLs", NOT_FOUND)
+    _print(found, options["output"])
+    confirm(f"Delete {count(len(found), 'ACL')}?", yes, unattended=True)
+    deleted = run_admin(options["bootstrap"], options["timeout_s"], lambda admin: admin.delete_acls(found))
+    note(f"deleted {count(len(deleted), 'ACL')}")

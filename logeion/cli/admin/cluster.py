@@ -1,0 +1,503 @@
+"""``logeion cluster``: health, nodes, leaders, replicas and the metadata quorum."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from logeion.cli.admin.reassign import reassign, tell
+from logeion.cli.admin.transaction import OLDER_THAN_S, hanging_object, older_than_option
+from logeion.cli.kit.common import (
+    NO_CONNECTION,
+    TIMEOUT,
+    UNHEALTHY,
+    CliError,
+    confirm,
+    connection_options,
+    count,
+    output_option,
+    print_json,
+    print_table,
+    run_client,
+    yes_option,
+)
+from logeion.cli.kit.hints import again
+from logeion.cli.kit.terminal import note, person_at_stderr, say
+from logeion.cli.lifecycle.commands import OF_CLUSTER
+
+if TYPE_CHECKING:
+    from logeion.client.admin.health import Health
+    from logeion.client.admin.operations import Feature, Operations, PartitionState, QuorumState
+    from logeion.client.net.cluster import Cluster
+    from logeion.client.positions import TopicPartition
+    from logeion.errors import KafkaError
+
+# The pause between two checks while waiting, in seconds.
+LOOK_S = 0.25
+# How many problems are listed at most. JSON has all of them.
+SHOWN = 20
+
+
+@click.group()
+def cluster() -> None:
+    """Show health and nodes; rebalance, drain, restart, upgrade."""
+
+
+# Health -----------------------------------------------------------------------------------------------------------
+
+
+async def examine(cluster: Cluster, older_than_s: float | None = OLDER_THAN_S) -> Health:
+    """The cluster's health, from the brokers' answers to ordinary client requests.
+
+    If ``older_than_s`` is None, transactions are not checked.
+    """
+    from logeion.client.admin.health import judge
+    from logeion.client.admin.operations import Operations
+    from logeion.errors import KafkaError
+
+    operations = Operations(cluster)
+    state = await operations.describe()
+    partitions = await operations.partitions()
+    controller: int | None = state.controller_id if state.controller_id >= 0 else None
+    adding: dict[tuple[str, int], int] = {}
+    voting: set[int] = set()
+    try:
+        quorum = await operations.quorum()
+        controller = quorum.leader if quorum.leader >= 0 else None
+        voting = {one.node for one in quorum.voters}
+        adding = {(one.topic, one.partition): len(one.adding) for one in await operations.reassignments()}
+    except KafkaError as error:
+        if error.name == "CLUSTER_AUTHORIZATION_FAILED":
+            raise
+        # A broker without these APIs still has a controller. Any other error means that there is none.
+        if error.name != "UNSUPPORTED_VERSION":
+            controller = None
+    least = await operations.min_in_sync(one.topic for one in partitions)
+    silent = await operations.silent(node for node in state.nodes if not node.fenced)
+    found = await _with_unregistered(cluster, judge(state, controller, partitions, least, adding, silent), voting)
+    found = await _with_losses(cluster, found)
+    return await _with_hanging(cluster, await _with_stalled(cluster, found, partitions), older_than_s)
+
+
+async def _with_losses(cluster: Cluster, found: Health) -> Health:
+    from msgspec.structs import replace
+
+    from logeion.client.admin.admin import Admin
+    from logeion.errors import ClusterAuthorizationFailedError
+
+    try:
+        return replace(found, losses=tuple((await Admin(cluster).losses()).values()))
+    except ClusterAuthorizationFailedError as error:
+        note(f"warning: losses of data are not checked: {error}")
+        return found
+
+
+async def _with_stalled(cluster: Cluster, found: Health, partitions: list[PartitionState]) -> Health:
+    """Adds the leaders that could take no records. Without a controller, no leader can confirm that it still leads."""
+    from msgspec.structs import replace
+
+    from logeion.client.admin.probe import stalled
+
+    if found.controller is None:
+        return found
+    away = {-1, *found.fenced, *found.silent}
+    return replace(found, stalled=tuple(await stalled(cluster, [one for one in partitions if one.leader not in away])))
+
+
+async def _with_unregistered(cluster: Cluster, found: Health, voting: set[int]) -> Health:
+    """Adds the voters without a registration. Apache Kafka's voters need none, so a node must prove to be Logeion's."""
+    registered = {one.node for one in found.nodes}
+    answering = registered - {*found.fenced, *found.silent}
+    if voting <= registered or not answering:
+        return found
+    from msgspec.structs import replace
+
+    from logeion.cli.lifecycle.survey import BROKER_EPOCH, setting
+    from logeion.errors import ClusterAuthorizationFailedError
+
+    try:
+        ours = bool(await setting(cluster, min(answering), BROKER_EPOCH))
+    except ClusterAuthorizationFailedError:
+        ours = not voting.isdisjoint(registered)
+    return replace(found, unregistered=tuple(sorted(voting - registered))) if ours else found
+
+
+async def _with_hanging(cluster: Cluster, found: Health, older_than_s: float | None) -> Health:
+    """Adds the hanging transactions, if all leaders and coordinators can be asked."""
+    from msgspec.structs import replace
+
+    from logeion.client.admin.transactions import TransactionAdmin
+    from logeion.errors import (
+        TopicAuthorizationFailedError,
+        TransactionalIdAuthorizationFailedError,
+        UnsupportedVersionError,
+    )
+
+    if older_than_s is None or found.controller is None or found.silent or found.offline or found.stalled:
+        return found
+    try:
+        hanging = await TransactionAdmin(cluster).hanging_transactions(older_than_s=older_than_s)
+        return replace(found, hanging=tuple(hanging))
+    except (TopicAuthorizationFailedError, TransactionalIdAuthorizationFailedError, UnsupportedVersionError) as error:
+        note(f"warning: hanging transactions are not checked: {error}")
+        return found
+
+
+@cluster.command()
+@click.option(
+    "--wait",
+    "wait_s",
+    type=click.FloatRange(min=0),
+    metavar="SECONDS",
+    help="Wait until the cluster is healthy, at most this long.",
+)
+@older_than_option
+@output_option
+@connection_options
+def health(wait_s: float | None, older_than_s: float, output: str, bootstrap: str, timeout_s: float) -> int:
+    """Show whether the cluster is healthy.
+
+    The exit code is 0 for a healthy cluster. Otherwise it is 10, and the command lists the problems.
+
+    The cluster is healthy if the metadata quorum has a leader, every voter and node runs, all replicas are in sync,
+    every partition's leader answers and could take records, no transaction hangs, and no loss of data waits for its
+    acknowledgement. The check writes no record.
+    """
+    found = _healthy_within(wait_s, older_than_s, bootstrap, timeout_s)
+    if output == "json":
+        print_json(_health_object(found))
+    elif found.healthy:
+        say(f"healthy: {_counts(found)}, controller {found.controller}")
+    else:
+        say(f"unhealthy: {_counts(found)}")
+        for problem in found.problems[:SHOWN]:
+            say(f"  {problem}")
+        if len(found.problems) > SHOWN:
+            say(f"  and {len(found.problems) - SHOWN} more; -o json lists all")
+        if found.losses:
+            note(f"try: `{again('cluster losses --acknowledge')}` once you have dealt with the loss")
+        if found.hanging:
+            command = again(f"transaction abort --hanging --older-than {older_than_s:g}")
+            note(f"try: `{command}` lets the blocked readers go on")
+    return 0 if found.healthy else UNHEALTHY
+
+
+@cluster.command()
+@click.option("--acknowledge", is_flag=True, help="Take the listed losses out of health and alerts.")
+@output_option
+@connection_options
+def losses(acknowledge: bool, output: str, bootstrap: str, timeout_s: float) -> None:
+    """List where acknowledged data is lost, or may be."""
+
+    async def work(cluster: Cluster) -> dict[str, str]:
+        from logeion.client.admin.admin import Admin
+
+        found = await Admin(cluster).losses()
+        subjects = list(found) if acknowledge else []
+        for at in range(0, len(subjects), 100):
+            await Admin(cluster).acknowledge_losses(subjects[at : at + 100])
+        return found
+
+    found = run_client(bootstrap, timeout_s, work)
+    if output == "json":
+        print_json({"losses": found, "acknowledged": acknowledge})
+        return
+    for text in found.values():
+        say(f"acknowledged: {text}" if acknowledge else text)
+    if not found:
+        say("no loss waits for an acknowledgement")
+
+
+def _healthy_within(wait_s: float | None, older_than_s: float, bootstrap: str, timeout_s: float) -> Health:
+    """The cluster's health. Asks again until the cluster is healthy or ``wait_s`` is over."""
+    until = time.monotonic() + (wait_s or 0.0)
+    told = ""
+    while True:
+        left = until - time.monotonic()
+        try:
+            limit_s = timeout_s if wait_s is None else min(timeout_s, max(left, 1.0))
+            found = run_client(bootstrap, limit_s, lambda cluster: examine(cluster, older_than_s))
+            if found.healthy or left <= 0:
+                return found
+            trouble = found.problems[0]
+        except CliError as error:
+            if left <= 0 or error.exit_code not in (NO_CONNECTION, TIMEOUT):
+                raise
+            trouble = error.message
+        if trouble != told and person_at_stderr():
+            told = trouble
+            note(f"waiting: {told}")
+        time.sleep(LOOK_S)
+
+
+def _counts(found: Health) -> str:
+    return f"{count(len(found.nodes), 'node')}, {count(found.topics, 'topic')}, {count(found.partitions, 'partition')}"
+
+
+def _health_object(found: Health) -> dict[str, Any]:
+    return {
+        "healthy": found.healthy,
+        "cluster_id": found.cluster_id,
+        "controller": found.controller,
+        "nodes": [node.node for node in found.nodes],
+        "fenced": list(found.fenced),
+        "unregistered": list(found.unregistered),
+        "silent": list(found.silent),
+        "topics": found.topics,
+        "partitions": found.partitions,
+        "offline": [_partition_object(one) for one in found.offline],
+        "stalled": [{**_partition_object(one.state), "error": one.error} for one in found.stalled],
+        "under_min_isr": [_partition_object(one) for one in found.under_min_isr],
+        "under_replicated": [_partition_object(one) for one in found.under_replicated],
+        "hanging_transactions": [hanging_object(one) for one in found.hanging],
+        "losses": list(found.losses),
+        "problems": found.problems,
+    }
+
+
+def _partition_object(one: PartitionState) -> dict[str, Any]:
+    return {
+        "topic": one.topic,
+        "partition": one.partition,
+        "leader": one.leader if one.leader >= 0 else None,
+        "replicas": list(one.replicas),
+        "in_sync": list(one.in_sync),
+        "eligible": None if one.eligible is None else list(one.eligible),
+        "offline": list(one.offline),
+    }
+
+
+# Nodes ------------------------------------------------------------------------------------------------------------
+
+
+@cluster.command()
+@output_option
+@connection_options
+def nodes(output: str, bootstrap: str, timeout_s: float) -> None:
+    """Show each node's address, role and number of partitions."""
+    rows = run_client(bootstrap, timeout_s, _node_rows)
+    if output == "json":
+        print_json(rows)
+        return
+    columns = ["node", "address", "rack", "state", "role", "leads", "replicas"]
+    print_table(columns, [[row[column] for column in columns] for row in rows])
+
+
+async def _node_rows(cluster: Cluster) -> list[dict[str, Any]]:
+    from logeion.cli.lifecycle.survey import known_as_cordoned
+    from logeion.client.admin.operations import Operations
+
+    operations = Operations(cluster)
+    state = await operations.describe()
+    partitions = await operations.partitions()
+    quorum = await _quorum(operations)
+    voters = set() if quorum is None else {one.node for one in quorum.voters}
+    leader = state.controller_id if quorum is None else quorum.leader
+    cordoned = await known_as_cordoned(cluster)
+    return [
+        {
+            "node": one.node,
+            "address": f"{one.host}:{one.port}",
+            "rack": one.rack,
+            "state": "fenced" if one.fenced else _running_state(cordoned.get(one.node), one.node, partitions),
+            "role": "controller" if one.node == leader else "voter" if one.node in voters else "broker",
+            "leads": sum(partition.leader == one.node for partition in partitions),
+            "replicas": sum(one.node in partition.replicas for partition in partitions),
+        }
+        for one in state.nodes
+    ]
+
+
+def _running_state(cordoned: bool | None, node: int, partitions: list[PartitionState]) -> str:
+    if cordoned is None:
+        return "silent"
+    if not cordoned:
+        return "running"
+    return "draining" if any(node in one.replicas for one in partitions) else "drained"
+
+
+async def _quorum(operations: Operations) -> QuorumState | None:
+    """The metadata quorum; None if the cluster has none, or the quorum has no leader."""
+    from logeion.errors import KafkaError
+
+    try:
+        return await operations.quorum()
+    except KafkaError:
+        return None
+
+
+@cluster.command()
+@output_option
+@connection_options
+def describe(output: str, bootstrap: str, timeout_s: float) -> None:
+    """Show the cluster's id, size, features and metadata quorum."""
+
+    async def work(cluster: Cluster) -> tuple[Health, QuorumState | None, list[Feature]]:
+        from logeion.client.admin.operations import Operations
+
+        operations = Operations(cluster)
+        return await examine(cluster), await _quorum(operations), await operations.features()
+
+    found, quorum, features = run_client(bootstrap, timeout_s, work)
+    levels = {one.name: one.level for one in features}
+    if output == "json":
+        voters = None if quorum is None else [one.node for one in quorum.voters]
+        epoch = None if quorum is None else quorum.epoch
+        print_json({**_health_object(found), "voters": voters, "controller_epoch": epoch, "features": levels})
+        return
+    rows = [
+        ("cluster", found.cluster_id),
+        ("controller", found.controller),
+        ("voters", None if quorum is None else ",".join(str(one.node) for one in quorum.voters)),
+        ("nodes", ",".join(str(one.node) for one in found.nodes)),
+        ("topics", found.topics),
+        ("partitions", found.partitions),
+        ("under-replicated", len(found.under_replicated)),
+        ("offline", len(found.offline)),
+        *((name, level or None) for name, level in levels.items()),
+    ]
+    print_table(["what", "value"], rows)
+
+
+# Leaders and replicas ---------------------------------------------------------------------------------------------
+
+
+@cluster.command()
+@click.argument("partitions", nargs=-1, metavar="[TOPIC[:PARTITION]]…")
+@click.option("--unclean", is_flag=True, help="Elect any live replica. Acknowledged records may be lost.")
+@yes_option
+@output_option
+@connection_options
+def elect(partitions: tuple[str, ...], unclean: bool, yes: bool, output: str, bootstrap: str, timeout_s: float) -> None:
+    """Elect the preferred replicas as leaders. The default is all partitions."""
+    if unclean and not partitions:
+        raise click.UsageError("--unclean needs the names of the partitions: TOPIC or TOPIC:PARTITION")
+    if unclean:
+        confirm(
+            f"Elect any live replica as leader of {', '.join(partitions)}? Acknowledged records may be lost.",
+            yes,
+            unattended=False,
+        )
+
+    async def work(cluster: Cluster) -> dict[TopicPartition, KafkaError | None]:
+        from logeion.cli.kit.names import named
+        from logeion.client.admin.operations import Operations
+
+        wanted = await named(cluster, partitions) if partitions else None
+        return await Operations(cluster).elect(wanted, unclean=unclean)
+
+    results = run_client(bootstrap, timeout_s, work)
+    tell({where: error for where, error in results.items() if not _needless(error)}, "elected", output)
+
+
+def _needless(error: KafkaError | None) -> bool:
+    return error is not None and error.name == "ELECTION_NOT_NEEDED"
+
+
+for _command in (reassign, *OF_CLUSTER):
+    cluster.add_command(_command)
+
+
+@cluster.command()
+@click.argument("node", type=click.IntRange(min=0))
+@output_option
+@connection_options
+def unregister(node: int, output: str, bootstrap: str, timeout_s: float) -> None:
+    """Unregister NODE, which is gone for good. Stop the node first: a running node registers again.
+
+    The node's replicas count as missing until they are reassigned to other nodes.
+    """
+
+    async def work(cluster: Cluster) -> list[PartitionState]:
+        from logeion.client.admin.operations import Operations
+
+        operations = Operations(cluster)
+        await operations.unregister(node)
+        return [one for one in await operations.partitions() if node in one.replicas]
+
+    left = run_client(bootstrap, timeout_s, work)
+    if output == "json":
+        print_json({"unregistered": node, "partitions": [_partition_object(one) for one in left]})
+        return
+    say(f"node {node} is not registered any more")
+    if left:
+        replicas = count(len(left), "partition")
+        say(f"the node still counts as a replica of {replicas}; move the replicas: {again('cluster reassign')}")
+
+
+# The metadata quorum ----------------------------------------------------------------------------------------------
+
+
+@cluster.command()
+@click.option("--add", "added", type=click.IntRange(min=0), metavar="NODE", help="Make this node a voter.")
+@click.option("--remove", "removed", type=click.IntRange(min=0), metavar="NODE", help="Make this voter an observer.")
+@output_option
+@connection_options
+def voters(added: int | None, removed: int | None, output: str, bootstrap: str, timeout_s: float) -> None:
+    """Show or change the voters of the metadata quorum. They change one at a time."""
+    if added is not None and removed is not None:
+        raise click.UsageError("give either --add or --remove: the voters change one at a time")
+
+    async def work(cluster: Cluster) -> QuorumState:
+        from logeion.client.admin.operations import Operations
+
+        operations = Operations(cluster)
+        if added is not None:
+            await operations.add_voter(added)
+        if removed is not None:
+            await operations.remove_voter(removed)
+        return await cluster.retrying(operations.quorum, what="the metadata quorum")
+
+    quorum = run_client(bootstrap, timeout_s, work)
+    rows = [
+        {
+            "node": one.node,
+            "role": role if one.node != quorum.leader else "controller",
+            "end": one.end,
+            "behind": max(0, quorum.high_watermark - one.end),
+        }
+        for role, members in (("voter", quorum.voters), ("observer", quorum.observers))
+        for one in members
+    ]
+    if output == "json":
+        print_json(
+            {"leader": quorum.leader, "epoch": quorum.epoch, "committed": quorum.high_watermark, "members": rows}
+        )
+    else:
+        print_table(["node", "role", "end", "behind"], [list(row.values()) for row in rows])
+
+
+@cluster.command()
+@click.option(
+    "--set", "levels", multiple=True, metavar="NAME=LEVEL", help="Finalise a feature's level; may be repeated."
+)
+@click.option("--downgrade", is_flag=True, help="Allow --set to lower a level.")
+@output_option
+@connection_options
+def features(levels: tuple[str, ...], downgrade: bool, output: str, bootstrap: str, timeout_s: float) -> None:
+    """Show the features and their levels. After an upgrade of all nodes, raise a level with --set."""
+    from logeion.cli.kit.common import key_values
+
+    wanted = {}
+    for name, level in key_values(levels, "--set").items():
+        if not (level.isascii() and level.isdigit()):
+            raise click.UsageError(f"--set {name}={level}: a level is a number")
+        wanted[name] = int(level)
+
+    async def work(cluster: Cluster) -> list[Feature]:
+        from logeion.client.admin.operations import Operations
+
+        operations = Operations(cluster)
+        if wanted:
+            await operations.set_features(wanted, downgrade=downgrade)
+        return await operations.features()
+
+    found = run_client(bootstrap, timeout_s, work)
+    if output == "json":
+        print_json([{"name": o.name, "lowest": o.lowest, "highest": o.highest, "level": o.level} for o in found])
+    else:
+        print_table(
+            ["feature", "level", "supported"], [(o.name, o.level or None, f"{o.lowest}-{o.highest}") for o in found]
+        )

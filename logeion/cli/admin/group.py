@@ -1,0 +1,347 @@
+"""``logeion group``: list, describe, watch, reset and delete consumer groups."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
+
+import click
+
+from logeion.cli.kit.common import (
+    CliError,
+    confirm,
+    connection_options,
+    count,
+    delete_each,
+    milliseconds,
+    output_option,
+    print_json,
+    print_table,
+    run_client,
+    yes_option,
+)
+from logeion.cli.kit.hints import again
+from logeion.cli.kit.terminal import note, on_terminal, person_at_stdin, say
+
+if TYPE_CHECKING:
+    from logeion.cli.admin.lag import Row
+    from logeion.client.admin.groups import GroupInfo, GroupListing
+    from logeion.client.net.cluster import Cluster
+    from logeion.client.positions import TopicPartition
+
+WATCH_S = 2.0
+
+
+@click.group()
+def group() -> None:
+    """List, describe, watch, reset and delete consumer groups."""
+
+
+@group.command()
+@output_option
+@connection_options
+def ls(output: str, bootstrap: str, timeout_s: float) -> None:
+    """List the groups."""
+
+    async def work(cluster: Cluster) -> list[GroupListing]:
+        from logeion.client.admin.groups import Groups
+
+        return await Groups(cluster).ls()
+
+    shown = run_client(bootstrap, timeout_s, work)
+    if output == "json":
+        print_json(
+            [
+                {"group": one.group, "kind": one.kind, "state": one.state, "protocol_type": one.protocol_type}
+                for one in shown
+            ]
+        )
+        return
+    print_table(["group", "kind", "state"], [(one.group, one.kind, one.state) for one in shown])
+
+
+def _as_object(info: GroupInfo, rows: list[Row]) -> dict[str, object]:
+    return {
+        "group": info.group,
+        "kind": info.kind,
+        "state": info.state,
+        "assignor": info.assignor,
+        "coordinator": info.coordinator,
+        "members": len(info.members),
+        "lag": sum(row.lag or 0 for row in rows),
+        "partitions": [{**row._asdict(), "lag": row.lag} for row in rows],
+    }
+
+
+@group.command()
+@click.argument("name")
+@output_option
+@connection_options
+def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
+    """Show group NAME: state, positions, lag and members."""
+    from logeion.cli.admin.lag import rows as rows_of
+
+    info, rows = run_client(bootstrap, timeout_s, lambda cluster: rows_of(cluster, name))
+    if output == "json":
+        print_json(_as_object(info, rows))
+        return
+    say(
+        f"{info.group}: {info.kind}, {info.state}, {count(len(info.members), 'member')}"
+        + (f", {info.assignor}" if info.assignor else "")
+        + f", coordinated by node {info.coordinator}, lag {sum(row.lag or 0 for row in rows)}"
+    )
+    print_table(
+        ["topic", "partition", "committed", "end", "lag", "member", "host", "client"],
+        [(r.topic, r.partition, r.committed, r.end, r.lag, r.member, r.host, r.client) for r in rows],
+    )
+
+
+@group.command()
+@click.argument("names", metavar="[NAME]...", nargs=-1)
+@click.option("-w", "--watch", is_flag=True, help="Show the lag again every two seconds, until Ctrl-C.")
+@output_option
+@connection_options
+def lag(names: tuple[str, ...], watch: bool, output: str, bootstrap: str, timeout_s: float) -> None:
+    """Show how far the groups are behind. The default is all groups."""
+
+    async def work(cluster: Cluster) -> list[tuple[str, str, int, int, int]]:
+        from logeion.cli.admin.lag import all_rows
+        from logeion.cli.admin.lag import rows as rows_of
+
+        lines = []
+        for info, rows in [await rows_of(cluster, name) for name in names] or await all_rows(cluster):
+            topics: dict[str, list[Row]] = {}
+            for row in rows:
+                if row.end is not None:
+                    topics.setdefault(row.topic, []).append(row)
+            lines += [
+                (
+                    info.group,
+                    topic,
+                    len(some),
+                    sum(row.committed or 0 for row in some),
+                    sum(row.lag or 0 for row in some),
+                )
+                for topic, some in topics.items()
+            ]
+        return lines
+
+    while True:
+        began = time.monotonic()
+        lines = run_client(bootstrap, timeout_s, work)
+        if watch and on_terminal():
+            click.clear()
+        if output == "json":
+            keys = ("group", "topic", "partitions", "committed", "lag")
+            print_json([dict(zip(keys, line, strict=True)) for line in lines])
+        else:
+            print_table(
+                ["group", "topic", "partitions", "lag"], [(line[0], line[1], line[2], line[4]) for line in lines]
+            )
+        if not watch:
+            return
+        time.sleep(max(0.0, began + WATCH_S - time.monotonic()))
+
+
+@group.command()
+@click.argument("name")
+@output_option
+@connection_options
+def members(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
+    """Show the members of group NAME and the partitions of each."""
+
+    async def work(cluster: Cluster) -> GroupInfo:
+        from logeion.cli.admin.lag import describe
+
+        return await describe(cluster, name)
+
+    info = run_client(bootstrap, timeout_s, work)
+    if output == "json":
+        print_json(
+            [
+                {
+                    "member": one.member_id,
+                    "instance": one.instance_id,
+                    "client": one.client_id,
+                    "host": one.host,
+                    "partitions": [list(where) for where in one.partitions],
+                }
+                for one in info.members
+            ]
+        )
+        return
+    print_table(
+        ["member", "instance", "client", "host", "partitions"],
+        [(m.member_id, m.instance_id, m.client_id, m.host, _partitions(m.partitions)) for m in info.members],
+    )
+
+
+def _partitions(partitions: list[TopicPartition]) -> str:
+    topics: dict[str, list[str]] = {}
+    for where in partitions:
+        topics.setdefault(where.topic, []).append(str(where.partition))
+    return " ".join(f"{topic}[{','.join(numbers)}]" for topic, numbers in topics.items()) or "-"
+
+
+@group.command()
+@click.argument("name")
+@click.option(
+    "-t",
+    "--topic",
+    "topics",
+    multiple=True,
+    metavar="TOPIC[:PARTITION]",
+    help="Move only these partitions.  [default: all]",
+)
+@click.option("--to-earliest", is_flag=True, help="To the oldest record.")
+@click.option("--to-latest", is_flag=True, help="To the end, after the newest record.")
+@click.option("--to-offset", type=click.IntRange(min=0), metavar="N", help="To this offset.")
+@click.option("--to-time", metavar="TIME", help="To the first record from this time on, in ISO form or ms.")
+@click.option("--shift-by", type=int, metavar="N", help="Forward by N records, or back if N is negative.")
+@click.option(
+    "--committed", "read_committed", is_flag=True,
+    help="For a read_committed group: count no aborted records, and stop before open transactions.",
+)  # fmt: skip
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation. Without --yes, a script changes nothing.")
+@output_option
+@connection_options
+def reset(
+    name: str,
+    topics: tuple[str, ...],
+    to_earliest: bool,
+    to_latest: bool,
+    to_offset: int | None,
+    to_time: str | None,
+    shift_by: int | None,
+    read_committed: bool,
+    yes: bool,
+    output: str,
+    bootstrap: str,
+    timeout_s: float,
+) -> None:
+    """Move the committed positions of group NAME. The group must have no members."""
+    if [to_earliest, to_latest, to_offset is not None, to_time is not None, shift_by is not None].count(True) != 1:
+        raise click.UsageError("give exactly one of --to-earliest, --to-latest, --to-offset, --to-time and --shift-by")
+    when = _time(to_time) if to_time is not None else None
+
+    async def work(cluster: Cluster, do_it: bool) -> list[tuple[str, int, int | None, int]]:
+        from logeion.cli.admin.lag import bounds, describe
+        from logeion.client.admin.groups import Groups
+        from logeion.client.consumer.consumer import EARLIEST, LATEST
+        from logeion.client.consumer.scan import shifted
+
+        groups = Groups(cluster)
+        committed = await groups.offsets(name)
+        wanted = await _wanted(cluster, committed, topics)
+        if not committed and not topics:
+            await describe(cluster, name)
+        starts = await bounds(cluster, wanted, EARLIEST, all_of_them=True)
+        ends = await bounds(cluster, wanted, LATEST, all_of_them=True)
+        found = await bounds(cluster, wanted, when, all_of_them=True) if when is not None else {}
+        if read_committed:
+            ends = await _stable_ends(cluster, ends)
+        if shift_by is not None:
+            now = {tp: min(max(committed.get(tp, 0), starts[tp]), ends[tp]) for tp in ends}
+            spans = {tp: (starts[tp], at) if shift_by < 0 else (at, ends[tp]) for tp, at in now.items()}
+            found = await shifted(cluster, spans, shift_by, committed=read_committed)
+        moved = []
+        for where in sorted(wanted & ends.keys()):
+            if to_earliest:
+                target = starts[where]
+            elif to_offset is not None:
+                target = to_offset
+            else:
+                target = found.get(where, -1)
+                target = ends[where] if target < 0 else target
+            moved.append((where, committed.get(where), min(max(target, starts[where]), ends[where])))
+        if do_it:
+            info = await _state(groups, name)
+            if info is not None and info.members:
+                raise CliError(
+                    f"group {name!r} has {len(info.members)} members, whose commits would overwrite the new positions",
+                    f"stop the group's consumers first; `{again(f'group members {name}')}` shows them",
+                )
+            await groups.commit(name, {where: target for where, _, target in moved})
+        return [(where.topic, where.partition, before, target) for where, before, target in moved]
+
+    moved = run_client(bootstrap, timeout_s, lambda cluster: work(cluster, yes))
+    if output == "json":
+        keys = ("topic", "partition", "committed", "new")
+        print_json({"group": name, "done": yes, "partitions": [dict(zip(keys, row, strict=True)) for row in moved]})
+        return
+    print_table(["topic", "partition", "committed", "new"], moved)
+    if not moved:
+        note(f"group {name!r} has no committed positions; name topics with -t")
+    elif not yes:
+        if person_at_stdin() and on_terminal() and click.confirm("Move these positions?"):
+            run_client(bootstrap, timeout_s, lambda cluster: work(cluster, True))
+            return
+        note("nothing was changed; add --yes to move the positions")
+
+
+async def _stable_ends(cluster: Cluster, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
+    from logeion.client.consumer.consumer import LATEST, Consumer
+    from logeion.client.positions import TopicPartition, by_topic
+
+    async with Consumer(cluster, isolation_level="read_committed") as reader:
+        return {
+            TopicPartition(topic, index): end
+            for topic, indexes in by_topic(partitions).items()
+            for index, end in (await reader.offsets(topic, indexes, LATEST)).items()
+        }
+
+
+async def _state(groups: object, name: str) -> GroupInfo | None:
+    """The group, or None if it does not exist: a reset may also create a group."""
+    from logeion.client.admin.groups import Groups
+    from logeion.errors import KafkaError
+
+    assert isinstance(groups, Groups)
+    try:
+        return await groups.describe(name)
+    except KafkaError as error:
+        if error.name == "GROUP_ID_NOT_FOUND":
+            return None
+        raise
+
+
+async def _wanted(
+    cluster: Cluster, committed: dict[TopicPartition, int], topics: tuple[str, ...]
+) -> set[TopicPartition]:
+    """The partitions that ``topics`` names, or without any all in which the group has a position."""
+    from logeion.cli.kit.names import named
+
+    return set(await named(cluster, topics)) if topics else set(committed)
+
+
+def _time(text: str) -> int:
+    """Milliseconds since 1970. A time without a zone is local time. Raises click.UsageError."""
+    try:
+        return milliseconds(text)
+    except ValueError as cause:
+        raise click.UsageError(
+            f"--to-time {text!r}: {cause}; write 2026-11-01T12:30, or milliseconds since 1970"
+        ) from None
+
+
+@group.command()
+@click.argument("names", metavar="NAME...", nargs=-1, required=True)
+@yes_option
+@output_option
+@connection_options
+def delete(names: tuple[str, ...], yes: bool, output: str, bootstrap: str, timeout_s: float) -> None:
+    """Delete groups without members and their positions. Asks first on a terminal."""
+    confirm(f"Delete {', '.join(names)} and all committed positions?", yes, unattended=True)
+
+    async def one(cluster: Cluster, name: str) -> None:
+        from logeion.cli.kit.names import no_group
+        from logeion.client.admin.groups import Groups
+        from logeion.errors import GroupIdNotFoundError
+
+        try:
+            await Groups(cluster).delete(name)
+        except GroupIdNotFoundError:
+            raise await no_group(cluster, name) from None
+
+    delete_each(names, one, output, bootstrap, timeout_s)

@@ -1,0 +1,163 @@
+"""The lag of consumer groups: their committed positions compared with the ends of the partitions."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING, NamedTuple, TypeVar
+
+from logeion.cli.kit.common import count
+from logeion.cli.kit.names import no_group
+from logeion.cli.kit.terminal import note
+from logeion.client.admin.groups import GroupInfo, GroupMember, Groups
+from logeion.client.admin.probe import records_ends
+from logeion.client.consumer.consumer import EARLIEST, LATEST, Consumer
+from logeion.client.positions import TopicPartition
+from logeion.errors import (
+    GroupAuthorizationFailedError,
+    GroupIdNotFoundError,
+    LogeionError,
+    UnknownTopicOrPartitionError,
+)
+
+if TYPE_CHECKING:
+    from logeion.client.net.cluster import Cluster
+
+# How long to wait for the leaders of one topic, in seconds. After that the positions are shown without its offsets.
+OFFSETS_S = 5.0
+# How many requests about groups are sent at a time.
+AT_ONCE = 50
+
+T = TypeVar("T")
+
+
+class Row(NamedTuple):
+    """One partition in which a group has a position or a member."""
+
+    topic: str
+    partition: int
+    committed: int | None
+    end: int | None
+    member: str | None
+    host: str | None
+    client: str | None
+    start: int | None = None
+    # The offsets of markers and aborted records just before ``end``. They are asked for only if a group lags.
+    trailing: int = 0
+
+    @property
+    def lag(self) -> int | None:
+        """The records from the committed position to the end; without a position, all records of the partition."""
+        if self.end is None:
+            return None
+        return max(0, self.end - self.trailing - max(self.committed or 0, self.start or 0))
+
+
+async def describe(cluster: Cluster, name: str) -> GroupInfo:
+    """The group. Raises a CliError with the nearest name if it does not exist."""
+    try:
+        return await Groups(cluster).describe(name)
+    except GroupIdNotFoundError:
+        raise await no_group(cluster, name) from None
+
+
+async def rows(cluster: Cluster, name: str) -> tuple[GroupInfo, list[Row]]:
+    """The group and its partitions, in order. Raises CliError."""
+    info = await describe(cluster, name)
+    return info, (await rows_of([info], cluster))[0]
+
+
+async def all_rows(cluster: Cluster) -> list[tuple[GroupInfo, list[Row]]]:
+    """Every group that the user may describe with its partitions, by name."""
+    groups = Groups(cluster)
+    denied = []
+
+    async def known(name: str) -> GroupInfo | None:
+        try:
+            return await groups.describe(name)
+        except GroupIdNotFoundError:
+            return None  # it was deleted after it was listed
+        except GroupAuthorizationFailedError:
+            # The right to describe the cluster lists all groups.
+            denied.append(name)
+            return None
+
+    found = await _together(known, [one.group for one in await groups.ls()])
+    if denied:
+        names = ", ".join(map(repr, sorted(denied)[:5])) + ", …" * (len(denied) > 5)
+        note(f"warning: this user may not describe {count(len(denied), 'group')}: {names}")
+    infos = [info for info in found if info is not None]
+    return list(zip(infos, await rows_of(infos, cluster), strict=True))
+
+
+async def rows_of(infos: Sequence[GroupInfo], cluster: Cluster) -> list[list[Row]]:
+    """The partitions of each group, in order. A partition of several groups is requested only once."""
+    positions = await _together(Groups(cluster).offsets, [info.group for info in infos])
+    owners = [{where: member for member in info.members for where in member.partitions} for info in infos]
+    known = set[TopicPartition]().union(*positions, *owners)
+    starts, ends = await asyncio.gather(bounds(cluster, known, EARLIEST), bounds(cluster, known, LATEST))
+    behind = {
+        where
+        for committed, owned in zip(positions, owners, strict=True)
+        for where in (*committed, *owned)
+        if committed.get(where, 0) < ends.get(where, 0)
+    }
+    last = await records_ends(cluster, behind)
+
+    def row(where: TopicPartition, committed: int | None, owner: GroupMember | None) -> Row:
+        return Row(
+            where.topic,
+            where.partition,
+            committed,
+            ends.get(where),
+            None if owner is None else owner.member_id,
+            None if owner is None else owner.host,
+            None if owner is None else owner.client_id,
+            starts.get(where),
+            max(0, ends[where] - last[where]) if where in last else 0,
+        )
+
+    return [
+        [row(where, committed.get(where), owned.get(where)) for where in sorted(committed.keys() | owned.keys())]
+        for committed, owned in zip(positions, owners, strict=True)
+    ]
+
+
+async def _together(ask: Callable[[str], Awaitable[T]], names: Sequence[str]) -> list[T]:
+    """The answers in the order of ``names``, with AT_ONCE requests at a time."""
+    found: list[T] = []
+    for start in range(0, len(names), AT_ONCE):
+        found += await asyncio.gather(*map(ask, names[start : start + AT_ONCE]))
+    return found
+
+
+async def bounds(
+    cluster: Cluster, partitions: Iterable[TopicPartition], timestamp: int, *, all_of_them: bool = False
+) -> dict[TopicPartition, int]:
+    """The offset in each partition of the first record that is not older than ``timestamp`` (or EARLIEST, LATEST).
+
+    Deleted partitions are left out. So are those without a leader, unless ``all_of_them`` is set: then this raises
+    KafkaError.
+    """
+    topics: dict[str, list[int]] = {}
+    for where in partitions:
+        topics.setdefault(where.topic, []).append(where.partition)
+    found: dict[TopicPartition, int] = {}
+
+    async def ask(topic: str, numbers: list[int]) -> None:
+        try:
+            info = await cluster.topic(topic, fresh=True)
+        except UnknownTopicOrPartitionError:
+            return
+        there = {one.index for one in info.partitions if all_of_them or one.leader >= 0}
+        offsets = await Consumer(cluster).offsets(topic, there.intersection(numbers), timestamp)
+        found.update((TopicPartition(topic, number), offset) for number, offset in offsets.items())
+
+    async def ask_briefly(topic: str, numbers: list[int]) -> None:
+        with suppress(LogeionError, TimeoutError):
+            async with asyncio.timeout(min(OFFSETS_S, cluster.deadline_s / 2)):
+                await ask(topic, numbers)
+
+    await asyncio.gather(*((ask if all_of_them else ask_briefly)(*one) for one in topics.items()))
+    return found

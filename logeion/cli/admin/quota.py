@@ -1,0 +1,117 @@
+"""``logeion quota``: how much each user, client id and address may use."""
+
+from __future__ import annotations
+
+import re
+from decimal import Decimal
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from logeion.cli.admin.user import run_admin
+from logeion.cli.kit.common import (
+    NOT_FOUND,
+    CliError,
+    F,
+    connection_options,
+    output_option,
+    print_json,
+    print_table,
+    setting_values,
+)
+from logeion.cli.kit.hints import again
+from logeion.cli.kit.terminal import say
+
+if TYPE_CHECKING:
+    from logeion.client.admin.access import AccessAdmin
+
+_TYPES = {"user": "user", "client-id": "client id", "ip": "IP address"}
+_FACTORS = {"": 1, "k": 10**3, "m": 10**6, "g": 10**9, "ki": 2**10, "mi": 2**20, "gi": 2**30}
+
+
+@click.group()
+def quota() -> None:
+    """Limit the bytes, request time and connections of clients."""
+
+
+def _entity_options(command: F) -> F:
+    command = connection_options(command)
+    text = "The default: for each user, client id or address without a quota of its own."
+    command = click.option("--default", multiple=True, type=click.Choice(list(_TYPES)), help=text)(command)
+    for kind, noun in reversed(_TYPES.items()):
+        command = click.option(f"--{kind}", help=f"For this {noun}.")(command)
+    return command
+
+
+def _entity(default: tuple[str, ...], **names: str | None) -> dict[str, str | None]:
+    from logeion.client.admin.access import DEFAULT
+
+    for kind in set(default):
+        if names[key := kind.replace("-", "_")] is not None:
+            raise click.UsageError(f"give --{kind} or --default {kind}, not both")
+        names[key] = DEFAULT
+    if all(name is None for name in names.values()):
+        raise click.UsageError("say whom the quota is for: --user, --client-id, --ip or --default")
+    return names
+
+
+def _number(key: str, text: str) -> float:
+    found = re.fullmatch(r"([0-9]+(?:\.[0-9]+)?) ?([kmg]i?|)b?", text.lower())
+    if found is None:
+        raise click.UsageError(f"{key}={text!r}: write a number, such as 50, 10MB or 512KiB")
+    return float(Decimal(found[1]) * _FACTORS[found[2]])
+
+
+@quota.command("set")
+@click.argument("quotas", nargs=-1, required=True, metavar="KEY=VALUE…")
+@_entity_options
+def set_quotas(quotas: tuple[str, ...], bootstrap: str, timeout_s: float, **options: Any) -> None:
+    """Set quotas. Each node counts for itself.
+
+    \b
+    producer_byte_rate=10MB       bytes a second that a user or client id may produce
+    consumer_byte_rate=10MB       bytes a second that it may fetch
+    request_percentage=20         its share of the Gateway's core
+    connection_creation_rate=50   new connections a second of an address
+    """
+    values, entity = (
+        {key: _number(key, text) for key, text in setting_values(quotas, "quota").items()},
+        _entity(**options),
+    )
+    run_admin(bootstrap, timeout_s, lambda admin: admin.set_quota(values, **entity))
+    say(f"set {', '.join(f'{key}={value:.15g}' for key, value in values.items())}")
+
+
+@quota.command()
+@output_option
+@connection_options
+def ls(output: str, bootstrap: str, timeout_s: float) -> None:
+    """List the quotas."""
+    import msgspec
+
+    found = run_admin(bootstrap, timeout_s, lambda admin: admin.quotas())
+    if output == "json":
+        print_json(msgspec.to_builtins(found))
+        return
+    rows = [
+        (one.user, one.client_id, one.ip, key, f"{value:.15g}") for one in found for key, value in one.values.items()
+    ]
+    print_table(["user", "client-id", "ip", "quota", "value"], rows)
+
+
+@quota.command()
+@click.argument("keys", nargs=-1)
+@_entity_options
+def delete(keys: tuple[str, ...], bootstrap: str, timeout_s: float, **options: Any) -> None:
+    """Delete the quotas KEYS of a user, client id or address; without KEYS, all of its quotas."""
+    entity = _entity(**options)
+
+    async def work(admin: AccessAdmin) -> list[str]:
+        own = [one for one in await admin.quotas() if all(getattr(one, kind) == name for kind, name in entity.items())]
+        present = [key for one in own for key in one.values]
+        if not present or not set(keys).issubset(present):
+            raise CliError("there is no such quota", f"`{again('quota ls')}` lists the quotas", NOT_FOUND)
+        await admin.set_quota(dict.fromkeys(keys or present), **entity)
+        return [*(keys or present)]
+
+    say(f"deleted {', '.join(run_admin(bootstrap, timeout_s, work))}")

@@ -1,0 +1,303 @@
+"""``logeion topic``: create, list, describe, configure, grow and delete topics."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+import click
+
+from logeion.cli.kit.common import (
+    confirm,
+    connection_options,
+    count,
+    delete_each,
+    output_option,
+    print_json,
+    print_table,
+    run_client,
+    setting_values,
+    size_text,
+    yes_option,
+)
+from logeion.cli.kit.terminal import say
+
+if TYPE_CHECKING:
+    from logeion.client.admin.admin import ConfigValue
+    from logeion.client.admin.operations import PartitionState
+    from logeion.client.admin.sizes import TopicSize
+    from logeion.client.net.cluster import Cluster
+    from logeion.client.net.metadata import TopicInfo
+
+# How long `ls` and `describe` wait for the offsets of one leader, in seconds. Then the table is shown without them.
+OFFSETS_S = 5.0
+
+
+@click.group()
+def topic() -> None:
+    """Create, list, describe, configure, grow and delete topics."""
+
+
+@topic.command()
+@click.argument("name")
+@click.option(
+    "-p", "--partitions", type=click.IntRange(min=1), help="The number of partitions.  [default: the broker's]"
+)
+@click.option(
+    "-r",
+    "--replication-factor",
+    type=click.IntRange(min=1),
+    help="The replicas of each partition.  [default: the broker's]",
+)
+@click.option("-c", "--config", "configs", multiple=True, metavar="KEY=VALUE", help="A setting; may be repeated.")
+@output_option
+@connection_options
+def create(
+    name: str,
+    partitions: int | None,
+    replication_factor: int | None,
+    configs: tuple[str, ...],
+    output: str,
+    bootstrap: str,
+    timeout_s: float,
+) -> None:
+    """Create topic NAME."""
+    settings = setting_values(configs, "--config")
+
+    async def work(cluster: Cluster) -> TopicInfo:
+        from logeion.client.admin.admin import Admin
+
+        admin = Admin(cluster)
+        await admin.create_topic(
+            name, partitions=partitions or -1, replication_factor=replication_factor or -1, configs=settings
+        )
+        return await admin.topic(name)
+
+    info = run_client(bootstrap, timeout_s, work)
+    if output == "json":
+        print_json(_as_object(info))
+    else:
+        say(f"created {name} with {count(len(info.partitions), 'partition')}")
+
+
+@topic.command()
+@click.option("--internal", is_flag=True, help="Show internal topics too.")
+@output_option
+@connection_options
+def ls(internal: bool, output: str, bootstrap: str, timeout_s: float) -> None:
+    """List the topics, with their number of offsets and the size of one copy.
+
+    Each record takes an offset, also an aborted or a compacted one. So does the end of a transaction.
+    """
+
+    async def work(cluster: Cluster) -> tuple[list[TopicInfo], dict[str, TopicSize]]:
+        from logeion.client.admin.admin import Admin
+        from logeion.client.admin.sizes import topic_sizes
+
+        shown = [info for info in await Admin(cluster).topics() if internal or not info.internal]
+        return shown, await topic_sizes(cluster, shown, min(OFFSETS_S, timeout_s / 2))
+
+    shown, sizes = run_client(bootstrap, timeout_s, work)
+    if output == "json":
+        print_json([_as_object(info) | sizes[info.name]._asdict() for info in shown])
+        return
+    print_table(
+        ["topic", "partitions", "replicas", "leaderless", "offsets", "size"],
+        [
+            (
+                info.name,
+                len(info.partitions),
+                max((len(partition.replicas) for partition in info.partitions), default=0),
+                sum(partition.leader < 0 for partition in info.partitions),
+                sizes[info.name].records,
+                size_text(sizes[info.name].size_bytes),
+            )
+            for info in shown
+        ],
+    )
+
+
+@topic.command()
+@click.argument("name")
+@output_option
+@connection_options
+def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
+    """Show the partitions of topic NAME. An eligible replica may lead although it is not in sync."""
+
+    async def work(cluster: Cluster) -> tuple[TopicInfo, list[PartitionState], int, dict[int, int], dict[int, int]]:
+        import asyncio
+
+        from logeion.cli.kit.names import existing_topic
+        from logeion.client.admin.operations import Operations
+        from logeion.client.consumer.consumer import EARLIEST, LATEST, Consumer
+        from logeion.errors import LogeionError
+
+        info = await existing_topic(cluster, name)
+        operations = Operations(cluster)
+        partitions = await operations.partitions([name])
+        least = (await operations.min_in_sync([name])).get(name, 1)
+        consumer = Consumer(cluster)
+        starts: dict[int, int] = {}
+        ends: dict[int, int] = {}
+
+        async def ask(leader: int) -> None:
+            # If one leader does not answer, the other partitions are still shown.
+            led = [one.partition for one in partitions if one.leader == leader]
+            with suppress(LogeionError, TimeoutError):
+                async with asyncio.timeout(min(OFFSETS_S, timeout_s / 2)):
+                    starts.update(await consumer.offsets(name, led, EARLIEST))
+                    ends.update(await consumer.offsets(name, led, LATEST))
+
+        await asyncio.gather(*map(ask, {one.leader for one in partitions if one.leader >= 0}))
+        return info, partitions, least, starts, ends
+
+    info, partitions, least, starts, ends = run_client(bootstrap, timeout_s, work)
+    if output == "json":
+        described = _as_object(info)
+        described["min_in_sync"] = least
+        described["partitions"] = [
+            {
+                "partition": one.partition,
+                "leader": one.leader if one.leader >= 0 else None,
+                "epoch": one.epoch,
+                "replicas": list(one.replicas),
+                "in_sync": list(one.in_sync),
+                "eligible": None if one.eligible is None else list(one.eligible),
+                "offline": list(one.offline),
+                "state": _state(one, least),
+                "start": starts.get(one.partition),
+                "end": ends.get(one.partition),
+            }
+            for one in partitions
+        ]
+        print_json(described)
+        return
+    print_table(
+        ["partition", "leader", "epoch", "replicas", "in sync", "eligible", "state", "start", "end"],
+        [
+            (
+                one.partition,
+                one.leader if one.leader >= 0 else None,
+                one.epoch,
+                ",".join(map(str, one.replicas)),
+                ",".join(map(str, one.in_sync)) or None,
+                ",".join(map(str, one.eligible or ())) or None,
+                _state(one, least),
+                starts.get(one.partition),
+                ends.get(one.partition),
+            )
+            for one in partitions
+        ],
+    )
+
+
+def _state(partition: PartitionState, least: int) -> str:
+    """The partition's most serious problem, or "ok"."""
+    if partition.leader < 0:
+        return "offline"
+    if len(partition.in_sync) < min(least, len(partition.replicas)):
+        return "under min ISR"
+    return "under-replicated" if len(partition.in_sync) < len(partition.replicas) else "ok"
+
+
+@topic.command()
+@click.argument("name")
+@click.option("--set", "changes", multiple=True, metavar="KEY=VALUE", help="Change a setting; may be repeated.")
+@click.option("--unset", multiple=True, metavar="KEY", help="Reset a setting to its default; may be repeated.")
+@output_option
+@connection_options
+def config(
+    name: str, changes: tuple[str, ...], unset: tuple[str, ...], output: str, bootstrap: str, timeout_s: float
+) -> None:
+    """Show or change the settings of topic NAME."""
+    wanted = setting_values(changes, "--set")
+    keys = ",".join(unset).replace(",", " ").split()
+
+    async def work(cluster: Cluster) -> list[ConfigValue]:
+        from logeion.cli.kit.names import existing_topic
+        from logeion.client.admin.admin import Admin
+
+        admin = Admin(cluster)
+        await existing_topic(cluster, name)
+        # A broker accepts the reset of any name.
+        if keys and (unknown := set(keys) - {one.name for one in await admin.topic_configs(name)}):
+            raise click.UsageError(f"--unset {min(unknown)}: a topic has no such setting")
+        if wanted or keys:
+            await admin.alter_topic(name, set_values=wanted, unset=keys)
+        return await admin.topic_configs(name)
+
+    values = run_client(bootstrap, timeout_s, work)
+    if output == "json":
+        print_json([{"name": one.name, "value": one.value, "source": one.source} for one in values])
+    else:
+        print_table(["name", "value", "source"], [(one.name, one.value, one.source) for one in values])
+
+
+@topic.command()
+@click.argument("name")
+@click.argument("partitions", type=click.IntRange(min=1))
+@output_option
+@connection_options
+def grow(name: str, partitions: int, output: str, bootstrap: str, timeout_s: float) -> None:
+    """Grow topic NAME to PARTITIONS in all. New records of a key may go to another partition; old records stay."""
+
+    async def work(cluster: Cluster) -> None:
+        from logeion.cli.kit.names import existing_topic
+        from logeion.client.admin.admin import Admin
+
+        await existing_topic(cluster, name)
+        await Admin(cluster).grow_topic(name, partitions)
+
+    run_client(bootstrap, timeout_s, work)
+    if output == "json":
+        print_json({"topic": name, "partitions": partitions})
+    else:
+        say(f"{name} has {count(partitions, 'partition')}")
+
+
+@topic.command()
+@click.argument("names", nargs=-1, required=True, metavar="NAME…")
+@yes_option
+@output_option
+@connection_options
+def delete(names: tuple[str, ...], yes: bool, output: str, bootstrap: str, timeout_s: float) -> None:
+    """Delete topics with all their records. Asks first on a terminal.
+
+    A NAME with * ? or [] is a pattern; quote it. A pattern matches no internal topic, and needs --yes in a script.
+    """
+    from logeion.cli.kit.names import is_pattern, matching_topics
+
+    by_pattern = any(map(is_pattern, names))
+    if by_pattern:
+        names = run_client(bootstrap, timeout_s, lambda cluster: matching_topics(cluster, names))
+    confirm(f"Delete {', '.join(names)} and all records?", yes, unattended=not by_pattern)
+
+    async def one(cluster: Cluster, name: str) -> None:
+        from logeion.cli.kit.names import no_topic
+        from logeion.client.admin.admin import Admin
+        from logeion.errors import UnknownTopicOrPartitionError
+
+        try:
+            await Admin(cluster).delete_topic(name)
+        except UnknownTopicOrPartitionError:
+            raise await no_topic(cluster, name) from None
+
+    delete_each(names, one, output, bootstrap, timeout_s)
+
+
+def _as_object(info: TopicInfo) -> dict[str, object]:
+    return {
+        "topic": info.name,
+        "topic_id": info.topic_id,
+        "internal": info.internal,
+        "partitions": [
+            {
+                "partition": partition.index,
+                "leader": partition.leader if partition.leader >= 0 else None,
+                "epoch": partition.epoch,
+                "replicas": list(partition.replicas),
+                "in_sync": list(partition.in_sync),
+            }
+            for partition in info.partitions
+        ],
+    }

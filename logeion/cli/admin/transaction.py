@@ -1,0 +1,165 @@
+"""``logeion transaction``: list, describe and abort transactions."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Coroutine
+from typing import TYPE_CHECKING, Any, TypeVar
+
+import click
+
+from logeion.cli.kit.common import (
+    CliError,
+    F,
+    confirm,
+    connection_options,
+    count,
+    output_option,
+    print_json,
+    print_table,
+    run_client,
+    yes_option,
+)
+from logeion.cli.kit.hints import again
+from logeion.cli.kit.terminal import note, say
+
+if TYPE_CHECKING:
+    from logeion.client.admin.transaction_info import HangingTransaction
+    from logeion.client.admin.transactions import TransactionAdmin
+
+T = TypeVar("T")
+# The longest transaction timeout that brokers allow by default.
+OLDER_THAN_S = 900.0
+
+
+def older_than_option(command: F) -> F:
+    """--older-than, for commands that look for hanging transactions."""
+    return click.option(
+        "--older-than", "older_than_s", type=click.FloatRange(min=0), default=OLDER_THAN_S, show_default=True,
+        metavar="SECONDS", help="Count a transaction as hanging only if its last record is this old.",
+    )(command)  # fmt: skip
+
+
+@click.group()
+def transaction() -> None:
+    """List, describe and abort transactions."""
+
+
+def _run(bootstrap: str, timeout_s: float, work: Callable[[TransactionAdmin], Coroutine[Any, Any, T]]) -> T:
+    from logeion.client.admin.transactions import TransactionAdmin
+
+    return run_client(bootstrap, timeout_s, lambda cluster: work(TransactionAdmin(cluster)))
+
+
+def hanging_object(found: HangingTransaction) -> dict[str, object]:
+    """A hanging transaction for JSON."""
+    from msgspec.structs import asdict
+
+    return {**asdict(found.producer), "transactional_id": found.transactional_id, "reason": found.reason}
+
+
+def _print(rows: list[dict[str, Any]], columns: list[str], output: str) -> None:
+    if output == "json":
+        print_json(rows)
+    else:
+        print_table([name.replace("_", "-") for name in columns], [[row[name] for name in columns] for row in rows])
+
+
+@transaction.command()
+@click.option("--open", "only_open", is_flag=True, help="List only the ids with an open transaction.")
+@click.option("--hanging", is_flag=True, help="List the transactions that block readers and that no timeout will end.")
+@older_than_option
+@output_option
+@connection_options
+def ls(only_open: bool, hanging: bool, older_than_s: float, output: str, bootstrap: str, timeout_s: float) -> None:
+    """List the transactional ids and their states."""
+    from msgspec.structs import asdict
+
+    from logeion.client.admin.transaction_info import OPEN_STATES
+
+    if hanging:
+        found = _run(bootstrap, timeout_s, lambda admin: admin.hanging_transactions(older_than_s=older_than_s))
+        columns = ["topic", "partition", "open_from", "producer_id", "reason"]
+        _print([hanging_object(one) for one in found], columns, output)
+    else:
+        ids = _run(bootstrap, timeout_s, lambda admin: admin.transactions(states=OPEN_STATES if only_open else ()))
+        _print([asdict(one) for one in ids], ["transactional_id", "state", "producer_id", "coordinator"], output)
+
+
+@transaction.command()
+@click.argument("name", metavar="ID")
+@output_option
+@connection_options
+def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
+    """Show the transaction of transactional id ID: state, age and partitions."""
+    from msgspec.structs import asdict
+
+    info = _run(bootstrap, timeout_s, lambda admin: admin.transaction(name))
+    open_ms = info.open_ms(time.time_ns() // 1_000_000)
+    if output == "json":
+        print_json({**asdict(info), "open_ms": open_ms, "partitions": [tp._asdict() for tp in info.partitions]})
+        return
+    age = "" if open_ms is None else f", open for {open_ms / 1000:.1f} s"
+    say(
+        f"{name}: {info.state}{age}, timeout {info.timeout_ms / 1000:g} s, "
+        f"producer {info.producer_id} in epoch {info.producer_epoch}, coordinated by node {info.coordinator}"
+    )
+    if info.partitions:
+        print_table(["topic", "partition"], info.partitions)
+
+
+@transaction.command()
+@click.argument("name", metavar="[ID]", required=False)
+@click.option("--hanging", is_flag=True, help="Abort the hanging transactions that no coordinator knows.")
+@older_than_option
+@yes_option
+@output_option
+@connection_options
+def abort(
+    name: str | None, hanging: bool, older_than_s: float, yes: bool, output: str, bootstrap: str, timeout_s: float
+) -> None:
+    """Abort the open transaction of transactional id ID, and fence its producer.
+
+    A transaction whose commit has reached the coordinator stays committed.
+    """
+    if hanging == (name is not None):
+        raise click.UsageError("give either a transactional id or --hanging")
+    if name is None:
+        _abort_hanging(older_than_s, yes, output, bootstrap, timeout_s)
+        return
+    info = _run(bootstrap, timeout_s, lambda admin: admin.transaction(name))
+    if info.state != "Ongoing":
+        raise CliError(
+            f"{name!r} has no transaction to abort: its state is {info.state}",
+            f"`{again('transaction ls --open')}` lists the open transactions",
+        )
+    confirm(f"Abort the transaction of {name!r} and fence its producer?", yes, unattended=False)
+    _run(bootstrap, timeout_s, lambda admin: admin.abort_transaction(name))
+    if output == "json":
+        print_json({"transactional_id": name, "fenced_producer_id": info.producer_id})
+    else:
+        say(f"fenced the producer of {name}: its uncommitted records are aborted")
+
+
+def _abort_hanging(older_than_s: float, yes: bool, output: str, bootstrap: str, timeout_s: float) -> None:
+    found = _run(bootstrap, timeout_s, lambda admin: admin.hanging_transactions(older_than_s=older_than_s))
+    orphans = [one for one in found if one.transactional_id is None]
+    for one in found:
+        note(str(one))
+
+    async def work(admin: TransactionAdmin) -> None:
+        for orphan in orphans:
+            await admin.abort_hanging_transaction(orphan)
+
+    if orphans:
+        confirm(f"Abort {count(len(orphans), 'hanging transaction')}?", yes, unattended=False)
+        _run(bootstrap, timeout_s, work)
+    if output == "json":
+        print_json([hanging_object(one) for one in orphans])
+    else:
+        say(f"aborted {count(len(orphans), 'hanging transaction')}")
+    if left := len(found) - len(orphans):
+        raise CliError(
+            f"{count(left, 'transaction')} can only be ended by a coordinator",
+            f"`{again('cluster health')}` says what the coordinator may be waiting for",
+        )

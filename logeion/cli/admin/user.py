@@ -1,0 +1,136 @@
+"""``logeion user``: the users that log in with a password."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING
+
+import click
+
+from logeion.cli.kit.common import (
+    NOT_FOUND,
+    CliError,
+    F,
+    T,
+    confirm,
+    connection_options,
+    delete_each,
+    output_option,
+    print_json,
+    print_table,
+    run_client,
+    yes_option,
+)
+from logeion.cli.kit.hints import again
+from logeion.cli.kit.terminal import person_at_stdin, say
+
+if TYPE_CHECKING:
+    from logeion.client.admin.access import AccessAdmin
+    from logeion.client.net.cluster import Cluster
+
+MECHANISMS = ("SCRAM-SHA-256", "SCRAM-SHA-512")
+PASSWORD_MAX = 4_096
+
+
+def _admin(cluster: Cluster) -> AccessAdmin:
+    from logeion.client.admin.access import AccessAdmin
+
+    return AccessAdmin(cluster)
+
+
+def run_admin(bootstrap: str, timeout_s: float, work: Callable[[AccessAdmin], Awaitable[T]]) -> T:
+    """``run_client`` with the admin client for users, ACLs and quotas."""
+
+    async def connected(cluster: Cluster) -> T:
+        return await work(_admin(cluster))
+
+    return run_client(bootstrap, timeout_s, connected)
+
+
+@click.group()
+def user() -> None:
+    """Create, list and delete users, and change their passwords."""
+
+
+def _password_options(command: F) -> F:
+    for option in (
+        connection_options,
+        click.option(
+            "--iterations",
+            type=click.IntRange(4096, 16384),
+            default=4096,
+            show_default=True,
+            help="The rounds of hashing.",
+        ),
+        click.option("--mechanism", type=click.Choice(MECHANISMS), help="Only this mechanism.  [default: both]"),
+        click.argument("name"),
+    ):
+        command = option(command)
+    return command
+
+
+def _read_password(name: str) -> str:
+    """There is no option for the password, because all users of a machine can read command lines."""
+    if person_at_stdin():
+        return str(click.prompt(f"Password of {name}", hide_input=True, confirmation_prompt=True, err=True))
+    line = sys.stdin.buffer.readline(PASSWORD_MAX + 1).rstrip(b"\r\n") if sys.stdin else b""
+    if not 0 < len(line) <= PASSWORD_MAX:
+        raise click.UsageError(f"the first line of stdin must be the password, of 1 to {PASSWORD_MAX} bytes")
+    try:
+        return line.decode("utf-8-sig")
+    except UnicodeDecodeError:
+        raise click.UsageError("the password on stdin is not UTF-8") from None
+
+
+def _set(name: str, mechanism: str | None, iterations: int, bootstrap: str, timeout_s: float, *, new: bool) -> None:
+    secret = _read_password(name)
+
+    async def work(admin: AccessAdmin) -> None:
+        exists = any(one.name == name for one in await admin.users())
+        if new and exists:
+            raise CliError(f"user {name!r} exists already", f"`{again('user password NAME')}` changes the password")
+        if not new and not exists:
+            raise CliError(f"there is no user {name!r}", f"`{again('user ls')}` lists the users", NOT_FOUND)
+        await admin.set_user(name, secret, mechanisms=[mechanism] if mechanism else MECHANISMS, iterations=iterations)
+
+    run_admin(bootstrap, timeout_s, work)
+
+
+@user.command()
+@_password_options
+def create(name: str, mechanism: str | None, iterations: int, bootstrap: str, timeout_s: float) -> None:
+    """Create user NAME. The password is asked for, or read from stdin."""
+    _set(name, mechanism, iterations, bootstrap, timeout_s, new=True)
+    say(f"created {name}")
+
+
+@user.command()
+@_password_options
+def password(name: str, mechanism: str | None, iterations: int, bootstrap: str, timeout_s: float) -> None:
+    """Change the password of user NAME. The password is asked for, or read from stdin."""
+    _set(name, mechanism, iterations, bootstrap, timeout_s, new=False)
+    say(f"changed the password of {name}")
+
+
+@user.command()
+@output_option
+@connection_options
+def ls(output: str, bootstrap: str, timeout_s: float) -> None:
+    """List the users. Users of sasl.users_file, of certificates and of tokens are not listed."""
+    users = run_admin(bootstrap, timeout_s, lambda admin: admin.users())
+    if output == "json":
+        print_json([{"name": one.name, "mechanisms": one.mechanisms} for one in users])
+    else:
+        print_table(["user", "mechanisms"], [(one.name, ",".join(sorted(one.mechanisms))) for one in users])
+
+
+@user.command()
+@click.argument("names", nargs=-1, required=True)
+@yes_option
+@output_option
+@connection_options
+def delete(names: tuple[str, ...], yes: bool, output: str, bootstrap: str, timeout_s: float) -> None:
+    """Delete users. Their ACLs, quotas and open connections stay."""
+    confirm(f"Delete {', '.join(names)}?", yes, unattended=True)
+    delete_each(names, lambda cluster, name: _admin(cluster).delete_user(name), output, bootstrap, timeout_s)

@@ -1,0 +1,200 @@
+"""``logeion backup``: saves topics or a whole cluster into a folder, and restores them."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from logeion.cli.kit.common import (
+    NOT_FOUND,
+    CliError,
+    connection_options,
+    count,
+    file_errors,
+    print_table,
+    run_client,
+    setting_values,
+    size_text,
+)
+from logeion.cli.kit.names import existing_topic, matching_topics
+from logeion.cli.kit.paths import UserPath
+from logeion.cli.kit.terminal import note, say
+
+if TYPE_CHECKING:
+    from logeion.cli.backups.archive import Manifest, SavedTopic, Shared
+    from logeion.client.net.cluster import Cluster
+
+SHARED = ("settings", "acls", "quotas", "users")
+NOT_KEPT = "not kept: passwords, open and aborted transactions, producer ids, the nodes' own files and settings"
+
+_folder = click.argument("folder", type=UserPath(file_okay=False, path_type=Path))
+
+
+@click.group()
+def backup() -> None:
+    """Save topics or a whole cluster into a folder, and restore them."""
+
+
+@backup.command()
+@_folder
+@click.argument("topics", nargs=-1)
+@connection_options
+def create(folder: Path, topics: tuple[str, ...], bootstrap: str, timeout_s: float) -> None:
+    """Save records, settings and group offsets into a new folder.
+
+    TOPICS are names or patterns. Without TOPICS, all topics are saved, and also the cluster's settings, ACLs, quotas
+    and user names. Clients may keep running. --timeout counts for each request.
+    """
+
+    from logeion.cli.backups.create import create as save
+    from logeion.cli.backups.shared import all_topics
+
+    async def work(cluster: Cluster) -> Manifest:
+        if not topics:
+            return await save(cluster, folder, await all_topics(cluster), whole=True)
+        found = [await existing_topic(cluster, name) for name in sorted(set(await matching_topics(cluster, topics)))]
+        for topic in found:
+            if topic.internal:
+                raise CliError(f"{topic.name} is internal", "leave it out: group offsets are saved with their topics")
+        return await save(cluster, folder, found, whole=False)
+
+    with file_errors(folder):
+        manifest = run_client(bootstrap, timeout_s, work)
+    say(f"saved {_summary(manifest.topics, manifest.shared)} in {folder}")
+    say(NOT_KEPT)
+    _warn(manifest)
+
+
+@backup.command()
+@_folder
+def verify(folder: Path) -> None:
+    """Check every byte and record of a back-up and list its topics, without a broker."""
+    from logeion.cli.backups import archive, contents
+
+    with file_errors(folder):
+        manifest = archive.read_manifest(folder)
+        contents.check(folder, manifest.topics)
+    rows = [(one.name, len(one.partitions), one.replicas, size_text(one.size)) for one in manifest.topics]
+    print_table(["topic", "partitions", "replicas", "size"], rows)
+    say(f"intact: {_summary(manifest.topics, manifest.shared)}, saved at {manifest.created}")
+    _warn(manifest)
+
+
+@backup.command()
+@_folder
+@click.argument("topics", nargs=-1, metavar="[TOPIC[=NEW_NAME]]...")
+@click.option("-r", "--replicas", type=click.IntRange(1, 32767), help="Copies of each partition.  [default: as saved]")
+@click.option(
+    "-c", "--config", "configs", multiple=True, metavar="KEY=VALUE", help="A setting for all restored topics."
+)
+@click.option(
+    "--skip", multiple=True, type=click.Choice(("existing", "groups", "unreadable", *SHARED)),
+    help="Leave out existing topics, group offsets, unreadable batches, or a part of the cluster. Can be repeated.",
+)  # fmt: skip
+@click.option(
+    "--passwords",
+    type=UserPath(dir_okay=False, path_type=Path),
+    help="A file with a line NAME=PASSWORD for each user.",
+)
+@click.option("--dry-run", is_flag=True, help="Only check the back-up and the cluster.")
+@connection_options
+def restore(
+    folder: Path,
+    topics: tuple[str, ...],
+    replicas: int | None,
+    configs: tuple[str, ...],
+    skip: tuple[str, ...],
+    passwords: Path | None,
+    dry_run: bool,
+    bootstrap: str,
+    timeout_s: float,
+) -> None:
+    """Restore a whole back-up, or some of its topics.
+
+    The topics must not exist. Records are numbered from 0 again, and each group goes on with the record that was its
+    next. --timeout counts for each request.
+    """
+    from msgspec.structs import replace
+
+    from logeion.cli.backups import archive, contents
+    from logeion.cli.backups.restore import Restore, existing
+    from logeion.cli.backups.shared import new_users
+    from logeion.client.admin.access import AccessAdmin
+
+    async def work(cluster: Cluster) -> None:
+        there = await existing(cluster, chosen) if "existing" in skip else set()
+        for name in sorted(there):
+            say(f"skipped {name}: it exists")
+        wanted = [
+            replace(
+                one,
+                replicas=replicas or one.replicas,
+                settings=one.settings | settings,
+                offsets=[] if "groups" in skip else one.offsets,
+            )
+            for one in chosen
+            if one.name not in there
+        ]
+        shared = replace(manifest.shared, **{part: [] for part in SHARED if topics or part in skip})
+        job = Restore(cluster, folder, wanted, shared)
+        await job.check()
+        users = [one for one in await new_users(AccessAdmin(cluster), shared) if one.name in known]
+        if not dry_run:
+            await job.run(known, largest)
+        say(f"{'would restore' if dry_run else 'restored'} {_summary(wanted, replace(shared, users=users), 'user')}")
+
+    settings = setting_values(configs, "--config")
+    with file_errors(folder):
+        known = _passwords(passwords) if passwords else {}
+        manifest = archive.read_manifest(folder)
+        chosen = _chosen(manifest, topics) if topics else manifest.topics
+        largest = contents.check(folder, chosen, skip_unreadable="unreadable" in skip)
+        _warn(manifest)
+        run_client(bootstrap, timeout_s, work)
+
+
+def _chosen(manifest: Manifest, arguments: tuple[str, ...]) -> list[SavedTopic]:
+    """The named topics, under their new names."""
+    from msgspec.structs import replace
+
+    saved = {one.name: one for one in manifest.topics}
+    chosen = {}
+    for argument in arguments:
+        name, _, new = argument.partition("=")
+        new = new or name
+        if name not in saved:
+            raise CliError(f"the back-up has no topic {name}", "`logeion backup verify FOLDER` lists them", NOT_FOUND)
+        if new in chosen:
+            raise click.UsageError(f"{new} is named twice")
+        chosen[new] = replace(saved[name], name=new)
+    return list(chosen.values())
+
+
+def _passwords(file: Path) -> dict[str, str]:
+    found = {}
+    for number, line in enumerate(file.read_text("utf-8-sig", "replace").splitlines(), 1):
+        name, _, password = (part.strip() for part in line.partition("="))
+        if line.strip() and not name.startswith("#"):
+            if not password or "\ufffd" in line:
+                raise CliError(f"{file}: line {number} is not NAME=PASSWORD in UTF-8")
+            found[name] = password
+    return found
+
+
+def _summary(topics: list[SavedTopic], shared: Shared, user: str = "user name") -> str:
+    numbers = {
+        "group": len({one.group for topic in topics for one in topic.offsets}),
+        "cluster setting": sum(len(one.values) for one in shared.settings),
+        "ACL": len(shared.acls),
+        "quota": len(shared.quotas),
+        user: len(shared.users),
+    }
+    first = f"{count(len(topics), 'topic')} ({size_text(sum(topic.size for topic in topics))})"
+    return ", ".join([first, *(count(number, noun) for noun, number in numbers.items() if number)])
+
+
+def _warn(manifest: Manifest) -> None:
+    for warning in manifest.warnings:
+        note(f"warning: {warning}")

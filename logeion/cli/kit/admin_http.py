@@ -1,0 +1,162 @@
+"""The commands' client of the admin HTTP. Brokers tell its addresses; the profile has the token and the authority."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+from typing import TYPE_CHECKING, Any
+from urllib.parse import urlsplit
+
+import click
+
+from logeion.addresses import is_loopback
+from logeion.cli.kit import profiles
+from logeion.cli.kit.common import (
+    FAILED,
+    NO_CONNECTION,
+    NOT_AUTHORISED,
+    NOT_FOUND,
+    TIMEOUT,
+    USAGE,
+    CliError,
+    run_client,
+)
+from logeion.console import tokens
+
+if TYPE_CHECKING:
+    import http.client
+
+    from logeion.client.admin.admin import Admin
+    from logeion.client.net.cluster import Cluster
+
+ADMIN_LISTENER, DATA_DIR = "logeion.admin.listener", "log.dirs"
+ANSWER_MAX = 64 * 1024 * 1024
+_EXIT_CODES = {400: USAGE, 401: NOT_AUTHORISED, 403: NOT_AUTHORISED, 404: NOT_FOUND}
+_NO_TOKEN = f"set {tokens.ENVIRONMENT}, or admin.token in the profile; the token is in the node's file {tokens.ADMIN}"
+_ON_LOOPBACK = "the admin HTTP listens on loopback by default: run this command on the broker's host"
+
+
+class AdminNode:
+    """The admin HTTP of one node. ``broker_host`` and ``data_dir`` are what the node's Kafka port has told."""
+
+    def __init__(
+        self, address: str, timeout_s: float, *, node: int = -1, broker_host: str = "", data_dir: str = ""
+    ) -> None:
+        try:
+            where = urlsplit(address if "://" in address else f"http://{address}")
+            self._port = where.port or (443 if where.scheme == "https" else 80)
+        except ValueError as error:
+            raise click.UsageError(f"{address!r} is no address of an admin HTTP: {error}") from None
+        host = where.hostname or "localhost"
+        self._host = broker_host if broker_host and host in ("0.0.0.0", "::") else host
+        self.node: int = node
+        self.url: str = f"{where.scheme}://{f'[{self._host}]' if ':' in self._host else self._host}:{self._port}"
+        self._timeout_s = timeout_s
+        self._broker_host = broker_host
+        self._data_dir = data_dir
+        self._profile = profiles.current()
+
+    def json(self, path: str, body: object = None) -> Any:
+        """The decoded answer of ``request``. Raises CliError."""
+        try:
+            return json.loads(self.request(path, body))
+        except ValueError as cause:
+            raise CliError(f"{self.url}{path} did not answer with JSON: {cause}") from cause
+
+    def request(self, path: str, body: object = None, *, timeout_s: float | None = None) -> bytes:
+        """GET this path, or POST ``body`` as JSON. Raises CliError unless the status is 200."""
+        import http.client
+        import ssl
+
+        token = self._token()
+        headers = {"content-type": "application/json"} | ({"authorization": f"Bearer {token}"} if token else {})
+        method, data = ("GET", None) if body is None else ("POST", json.dumps(body))
+        try:
+            with contextlib.closing(self._connection(timeout_s or self._timeout_s)) as connection:
+                connection.request(method, path, data, headers)
+                answer = connection.getresponse()
+                text = answer.read(ANSWER_MAX)
+        except ssl.SSLCertVerificationError as cause:
+            message = f"the certificate of the admin HTTP at {self.url} is not trusted: {cause.verify_message}"
+            hint = "check ssl.ca.location in the profile, and the names and dates of the node's http.cert_file"
+            raise CliError(message, hint, NO_CONNECTION) from cause
+        except (OSError, http.client.HTTPException) as cause:
+            code = TIMEOUT if isinstance(cause, TimeoutError) else NO_CONNECTION
+            hint = "check that the node runs, and that its setting http.bind lets this host connect"
+            raise CliError(f"no answer from the admin HTTP at {self.url}: {cause}", hint, code) from cause
+        if answer.status != 200:
+            raise _refusal(f"{self.url}{path} answered {answer.status} {answer.reason}", answer.status, text)
+        return text
+
+    def _connection(self, timeout_s: float) -> http.client.HTTPConnection:
+        import http.client
+
+        if self._broker_host and is_loopback(self._host) and not _is_here(self._broker_host):
+            # Another cluster may listen at this port of our own host.
+            message = f"node {self.node} at {self._broker_host} has its admin HTTP at {self.url}"
+            raise CliError(message, _ON_LOOPBACK, NO_CONNECTION)
+        if not self.url.startswith("https:"):
+            return http.client.HTTPConnection(self._host, self._port, timeout=timeout_s)
+        context = self._profile.security(security_protocol="SSL").tls
+        return http.client.HTTPSConnection(self._host, self._port, timeout=timeout_s, context=context)
+
+    def _token(self) -> str:
+        given = (os.environ.get(tokens.ENVIRONMENT) or self._profile.admin_token).strip()
+        token = given or (self._data_dir and tokens.find(self._data_dir, self._host, self._port))
+        if not (token.isascii() and token.isprintable()):
+            raise CliError("the admin token has characters that no token has", _NO_TOKEN, USAGE)
+        return token
+
+
+def _refusal(message: str, status: int, body: bytes) -> CliError:
+    hint = ""
+    with contextlib.suppress(ValueError, KeyError, TypeError):
+        said = json.loads(body)
+        message, hint = str(said["error"]), str(said.get("hint", ""))
+    return CliError(message, _NO_TOKEN if status == 401 else hint, _EXIT_CODES.get(status, FAILED))
+
+
+def _is_here(host: str) -> bool:
+    """Whether this is a name or an address of our own host."""
+    import socket
+
+    with contextlib.suppress(OSError), socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as sock:
+        sock.bind((host, 0))
+        return True
+    return False
+
+
+def find_nodes(bootstrap: str, timeout_s: float, *, patience_s: float = 5.0) -> list[AdminNode]:
+    """The admin HTTP of each broker that answers, by node id. Raises CliError if there is none.
+
+    After the first broker has answered, the others have ``patience_s``.
+    """
+
+    async def ask(admin: Admin, node: int, host: str) -> AdminNode:
+        told = {one.name: one.value or "" for one in await admin.broker_configs(node, [ADMIN_LISTENER, DATA_DIR])}
+        if not told.get(ADMIN_LISTENER):
+            raise CliError(
+                f"the brokers at {bootstrap} have no setting {ADMIN_LISTENER}",
+                "this command needs a Logeion broker with its admin HTTP on; see `logeion up --admin-port`",
+            )
+        return AdminNode(told[ADMIN_LISTENER], timeout_s, node=node, broker_host=host, data_dir=told.get(DATA_DIR, ""))
+
+    async def work(cluster: Cluster) -> list[AdminNode]:
+        import asyncio
+
+        from logeion.client.admin.admin import Admin
+
+        admin = Admin(cluster)
+        brokers = (await admin.cluster()).brokers
+        if not brokers:
+            raise CliError(f"the cluster at {bootstrap} lists no broker", "start most of its nodes", NO_CONNECTION)
+        tasks = [asyncio.create_task(ask(admin, node, brokers[node].host)) for node in sorted(brokers)]
+        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        done, late = await asyncio.wait(tasks, timeout=patience_s)
+        for task in late:
+            task.cancel()
+        found = [task.result() for task in tasks if task in done and not task.exception()]
+        return found or [done.pop().result()]
+
+    return run_client(bootstrap, timeout_s, work)

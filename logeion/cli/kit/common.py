@@ -1,0 +1,349 @@
+"""Shared parts of the commands: options, errors, exit codes and output."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import sys
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
+from typing import TYPE_CHECKING, Any, TypeVar
+
+import click
+from click.core import ParameterSource
+
+from logeion.cli.kit import profiles
+from logeion.cli.kit.hints import again, hint_for, hint_for_no_connection
+from logeion.cli.kit.terminal import in_line, leave, note, on_terminal, person_at_stdin, say, say_json, writing
+from logeion.spelling import table
+
+if TYPE_CHECKING:
+    from logeion.client.net.cluster import Cluster
+
+OK, FAILED, USAGE, NOT_FOUND, TIMEOUT, NO_CONNECTION, NOT_AUTHORISED = 0, 1, 2, 3, 4, 5, 6
+UNHEALTHY = 10
+INTERRUPTED = 130
+_MISTAKEN_VARIABLES = ("LOGEION_BOOTSTRAP_SERVERS", "LOGEION_BOOTSTRAP_SERVER", "LOGEION_BROKERS")
+
+F = TypeVar("F", bound=Callable[..., Any])
+T = TypeVar("T")
+
+
+class CliError(click.ClickException):
+    """An error that ends a command: a line with the cause, a "try:" line if there is a hint, and an exit code."""
+
+    def __init__(self, message: str, hint: str = "", exit_code: int = FAILED) -> None:
+        super().__init__(message)
+        self.hint = hint
+        self.exit_code = exit_code  # type: ignore[misc]
+
+    def show(self, file: Any = None) -> None:
+        """Writes both lines to stderr."""
+        note(f"error: {' '.join(self.message.split())}")
+        if self.hint:
+            note(f"try: {' '.join(self.hint.split())}")
+
+
+@contextlib.contextmanager
+def file_errors(path: os.PathLike[str]) -> Iterator[None]:
+    """Turns an OSError into a CliError that names the error's file, or else ``path``."""
+    try:
+        yield
+    except BrokenPipeError:
+        raise
+    except OSError as error:
+        raise CliError(
+            f"{error.filename or path}: {error.strerror or error}", "check the path, its rights and the free space"
+        ) from error
+
+
+def check_system() -> None:
+    """Raises CliError on a system that cannot run the broker."""
+    if not hasattr(os, "fork"):
+        raise CliError(
+            f"the broker does not run on {sys.platform}",
+            "run the broker on Linux, for example in a virtual machine, and connect from here with -b HOST:PORT",
+        )
+
+
+def _addresses(context: click.Context, option: click.Parameter, text: str) -> str:
+    """The value of ``-b``, separated by commas.
+
+    White space separates addresses too, for ``-b "$(cat FILE)"``: the ready file of ``up`` has one address a line.
+    The address of a profile counts unless ``-b`` is typed.
+    """
+    if not context.resilient_parsing and context.get_parameter_source("bootstrap") is not ParameterSource.COMMANDLINE:
+        profile = profiles.current()
+        profile.check_address()
+        text = profile.bootstrap or text
+        if not profile.bootstrap and context.get_parameter_source("bootstrap") is ParameterSource.DEFAULT:
+            for name in filter(os.environ.get, _MISTAKEN_VARIABLES):
+                raise click.UsageError(f"{name} in the environment is not read: call it LOGEION_BOOTSTRAP, or add -b")
+    return ",".join(text.replace(",", " ").split())
+
+
+def profile_option(command: F) -> F:
+    """--profile; see ``profiles.current``."""
+    return click.option(
+        "--profile", "--command-config", metavar="NAME|FILE", is_eager=True, expose_value=False,
+        callback=profiles.choose,
+        help="Address and credentials: a profile, or a client.properties file.  [env var: LOGEION_PROFILE]",
+    )(command)  # fmt: skip
+
+
+def connection_options(command: F) -> F:
+    """-b/--bootstrap, --timeout and --profile, for commands that talk to brokers."""
+    command = profile_option(command)
+    command = click.option(
+        "--timeout", "timeout_s", type=click.FloatRange(min=0.01), default=30.0, show_default=True, metavar="SECONDS",
+        help="How long the command may wait in all.",
+    )(command)  # fmt: skip
+    return click.option(
+        "-b", "--bootstrap", default="localhost:9092", show_default=True, metavar="HOST:PORT,…",
+        envvar="LOGEION_BOOTSTRAP", callback=_addresses, help="Brokers to ask first.", show_envvar=True,
+    )(command)  # fmt: skip
+
+
+def output_option(command: F) -> F:
+    """-o/--output table|json."""
+    return click.option(
+        "-o",
+        "--output",
+        type=click.Choice(["table", "json"]),
+        default="table",
+        show_default=True,
+        help="Print a table or JSON.",
+    )(command)
+
+
+def yes_option(command: F) -> F:
+    """-y/--yes, for commands that ask before they delete data."""
+    return click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")(command)
+
+
+def confirm(question: str, yes: bool, *, unattended: bool) -> None:
+    """Asks for confirmation unless ``yes`` is set. Raises click.Abort or a usage error without it.
+
+    If stdin is not a terminal, ``unattended`` continues without asking; otherwise the answer is read from stdin.
+    """
+    if yes or (unattended and not person_at_stdin()):
+        return
+    try:
+        agreed = sys.stdin is not None and click.confirm(question, err=True)
+    except click.Abort:
+        if person_at_stdin():
+            raise
+        agreed = False
+    if not agreed:
+        if person_at_stdin():
+            raise click.Abort
+        raise click.UsageError(f"{question} This needs a confirmation: add --yes")
+
+
+def new_cluster(bootstrap: str, timeout_s: float) -> Cluster:
+    """A Cluster with the credentials of the command's profile, not connected yet. Raises ConfigError."""
+    from logeion.client.net.cluster import Cluster
+
+    profile = profiles.current()
+    return Cluster(
+        bootstrap,
+        client_id=profile.values.get("client.id", "logeion-cli"),
+        request_timeout_s=timeout_s,
+        connect_timeout_s=min(5.0, timeout_s),
+        deadline_s=timeout_s,
+        security=profile.security(),
+    )
+
+
+def run_client(bootstrap: str, timeout_s: float, work: Callable[[Cluster], Coroutine[Any, Any, T]]) -> T:
+    """Runs ``work`` with a connected Cluster and closes it. Turns the client's errors into CliErrors."""
+    _check_text()
+    import asyncio
+
+    from logeion.errors import LogeionError
+
+    async def main() -> T:
+        cluster = new_cluster(bootstrap, timeout_s)
+        try:
+            await cluster.start()
+            return await work(cluster)
+        finally:
+            await cluster.close()
+
+    try:
+        return asyncio.run(main())
+    except LogeionError as error:
+        raise as_cli_error(error) from error
+
+
+def _check_text() -> None:
+    """Raises a usage error for an argument that is not valid UTF-8, the encoding of all names in the protocol."""
+    context = click.get_current_context(silent=True)
+    for value in context.params.values() if context is not None else ():
+        for text in value if isinstance(value, tuple) else (value,):
+            if isinstance(text, str):
+                try:
+                    text.encode()
+                except UnicodeEncodeError:
+                    raise click.UsageError(f"{text!r} is not UTF-8; check the encoding of your terminal") from None
+
+
+def delete_each(
+    names: Sequence[str],
+    delete: Callable[[Cluster, str], Coroutine[Any, Any, None]],
+    output: str,
+    bootstrap: str,
+    timeout_s: float,
+) -> None:
+    """Deletes the names one after the other and prints the result of each. Raises the last error as a CliError."""
+
+    async def work(cluster: Cluster) -> dict[str, CliError | None]:
+        from logeion.errors import KafkaError
+
+        results: dict[str, CliError | None] = {}
+        for name in names:
+            results[name] = None
+            try:
+                await delete(cluster, name)
+            except KafkaError as error:
+                results[name] = as_cli_error(error)
+            except CliError as error:
+                results[name] = error
+            if output != "json" and results[name] is None:
+                say(f"deleted {name}")
+        return results
+
+    results = run_client(bootstrap, timeout_s, work)
+    if output == "json":
+        print_json([{"name": name, "error": error and error.message} for name, error in results.items()])
+    failed = [error for error in results.values() if error is not None]
+    for error in failed[:-1]:
+        error.show()
+    if failed:
+        raise failed[-1]
+
+
+def as_cli_error(error: Exception) -> CliError:
+    """The CliError, with message, hint and exit code, for an error of the client."""
+    from logeion.client.errors import ClientError, ConnectError, ConnectionLostError, DeadlineError, said
+    from logeion.errors import KafkaError
+
+    code = FAILED
+    hint = ""
+    if isinstance(error, ClientError):
+        hint = error.hint
+        if isinstance(error, ConnectError | ConnectionLostError):
+            code = NO_CONNECTION
+            hint = hint_for_no_connection(hint)
+        elif isinstance(error, DeadlineError):
+            code = TIMEOUT
+            hint = f"`{again('cluster health')}` says whether all is well; --timeout SECONDS waits longer"
+    elif isinstance(error, KafkaError):
+        hint = hint_for(error.name, error.hint)
+        if error.name in _NOT_FOUND:
+            code = NOT_FOUND
+        elif error.name == "REQUEST_TIMED_OUT":
+            code = TIMEOUT
+        elif error.name.endswith("AUTHORIZATION_FAILED") or error.name == "SASL_AUTHENTICATION_FAILED":
+            code = NOT_AUTHORISED
+    return CliError(said(error), hint, code)
+
+
+_NOT_FOUND = {
+    "UNKNOWN_TOPIC_OR_PARTITION",
+    "UNKNOWN_TOPIC_ID",
+    "GROUP_ID_NOT_FOUND",
+    "TRANSACTIONAL_ID_NOT_FOUND",
+    "RESOURCE_NOT_FOUND",
+}
+
+
+def print_json(value: object) -> None:
+    """Prints one indented JSON document and a newline."""
+    # If stdout cannot hold UTF-8, all other characters than ASCII are written as JSON escapes.
+    encoding = getattr(sys.stdout, "encoding", None) or "utf-8"
+    say_json(json.dumps(value, indent=2, ensure_ascii=encoding.lower() not in ("utf-8", "utf8")))
+
+
+def print_table(columns: Sequence[str], rows: Iterable[Sequence[object]]) -> None:
+    """Prints a table: by rich on a terminal, otherwise as aligned plain text with one line for each row, for grep."""
+    texts = [["-" if cell is None else str(cell) for cell in row] for row in rows]
+    with writing():
+        if on_terminal():
+            _rich_table(columns, [[in_line(cell) for cell in row] for row in texts])
+            return
+        lines = [[column.upper() for column in columns], *texts]
+        widths = [max(len(line[number]) for line in lines) for number in range(len(columns))]
+        for line in lines:
+            click.echo("  ".join(cell.ljust(width) for cell, width in zip(line, widths, strict=True)).rstrip())
+
+
+def _rich_table(columns: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
+    from rich.console import Console
+    from rich.table import Table
+
+    table = Table(box=None, pad_edge=False, header_style="bold")
+    for number, column in enumerate(columns):
+        numeric = bool(rows) and all(row[number].lstrip("-").isdigit() or row[number] == "-" for row in rows)
+        table.add_column(column.upper(), justify="right" if numeric else "left", overflow="fold")
+    for row in rows:
+        table.add_row(*row)
+    Console(no_color="NO_COLOR" in os.environ or None, highlight=False, markup=False).print(table)
+
+
+def count(number: int, noun: str) -> str:
+    """``1 record``, ``2 records``."""
+    return f"{number} {noun}" if number == 1 else f"{number} {noun}s"
+
+
+def size_text(size: int | None) -> str | None:
+    """``312 B``, ``1.5 kB``, ``20.0 GB``; None for an unknown size."""
+    if size is None:
+        return None
+    power = min((len(str(size)) - 1) // 3, 4)
+    return f"{size / 1000**power:.1f} {' kMGT'[power]}B" if power else f"{size} B"
+
+
+def milliseconds(text: str) -> int:
+    """Milliseconds since 1970, from a number or a time in ISO form. Raises ValueError.
+
+    A time without a zone is local time. Times before 1970 become 0, because negative timestamps have special meanings
+    in Kafka's protocol.
+    """
+    from datetime import datetime
+
+    if text.removeprefix("-").isdecimal():
+        found = int(text)
+    else:
+        when = datetime.fromisoformat(text)
+        found = int(when.timestamp() * 1000) if when.year >= 1970 else 0
+    if found >= 1 << 63:
+        raise ValueError("the time is too large for milliseconds since 1970")
+    return max(0, found)
+
+
+def key_values(pairs: Iterable[str], option: str) -> dict[str, str]:
+    """``key=value`` arguments as a dictionary. Raises a usage error that names the option."""
+    found = {}
+    for pair in pairs:
+        key, equals, value = pair.partition("=")
+        if not equals or not key:
+            raise click.UsageError(f"{option} {pair!r}: write KEY=VALUE")
+        found[key] = value
+    return found
+
+
+def setting_values(lists: Iterable[str], option: str) -> dict[str, str]:
+    """Like ``key_values``, but each argument may have several pairs, as for kafka-configs."""
+    found: dict[str, str] = {}
+    for text in lists:
+        try:
+            found |= table(text)
+        except ValueError as error:
+            raise click.UsageError(f"{option} {text!r}: {error}") from None
+    return found
+
+
+def end_quietly() -> None:
+    """Exits with 0 after the reader of stdout has gone, without an error message about the output that is left."""
+    leave(OK)

@@ -1,0 +1,149 @@
+"""Checks the names of topics and groups, and suggests the nearest existing name for a mistyped one."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from fnmatch import fnmatchcase
+from typing import TYPE_CHECKING
+
+from logeion.cli.kit.common import NOT_FOUND, USAGE, CliError, count
+from logeion.cli.kit.hints import again
+from logeion.cli.kit.terminal import note
+from logeion.client.positions import TopicPartition
+from logeion.errors import LogeionError, UnknownTopicOrPartitionError
+
+if TYPE_CHECKING:
+    from logeion.client.net.cluster import Cluster
+    from logeion.client.net.metadata import TopicInfo
+
+# How long to look for a topic: one that was just created may not be known to every broker yet.
+NEW_TOPIC_S = 0.4
+# How many names are compared at most. More would take too long for a mere suggestion.
+COMPARED = 20_000
+# New topics often have names similar to existing ones, so only a very similar name counts as a typing error.
+MISTYPED = 0.8
+AUTO_CREATE = "auto.create.topics.enable"
+
+
+def nearest(name: str, names: Iterable[str], alike: float = 0.6) -> str | None:
+    """The most similar of ``names``, if its similarity is at least ``alike`` (1 means equal)."""
+    import difflib
+
+    by_form = {other.casefold(): other for other in sorted(names)[:COMPARED]}
+    close = difflib.get_close_matches(name.casefold(), by_form, 1, alike)
+    return by_form[close[0]] if close else None
+
+
+async def _soon(cluster: Cluster, name: str) -> TopicInfo:
+    if len(cluster.metadata.brokers) == 1:
+        return await cluster.topic(name, fresh=True)  # the only broker knows every topic at once
+    return await cluster.retrying(
+        lambda: cluster.topic(name, fresh=True), what=f"topic {name!r}", deadline_s=NEW_TOPIC_S
+    )
+
+
+async def existing_topic(cluster: Cluster, name: str) -> TopicInfo:
+    """The topic. Raises a CliError with the nearest name if it does not exist, KafkaError for other errors."""
+    try:
+        return await _soon(cluster, name)
+    except UnknownTopicOrPartitionError:
+        raise await no_topic(cluster, name) from None
+
+
+async def near_topic(cluster: Cluster, name: str, alike: float = 0.6) -> str | None:
+    """The existing topic with the most similar name; None if none is similar or the topics cannot be listed."""
+    from logeion.client.admin.admin import Admin
+
+    try:
+        return nearest(name, [info.name for info in await Admin(cluster).topics() if not info.internal], alike)
+    except LogeionError:
+        return None  # the caller's error about the topic is more useful than this one
+
+
+async def no_topic(cluster: Cluster, name: str) -> CliError:
+    """The error for a topic that does not exist, with the nearest name."""
+    near = await near_topic(cluster, name)
+    meant = f"; did you mean {near!r}?" if near else ""
+    return CliError(f"there is no topic {name!r}{meant}", f"`{again('topic ls')}` lists the topics", NOT_FOUND)
+
+
+def is_pattern(name: str) -> bool:
+    """Whether the name has a wildcard. Kafka allows none of these characters in a topic's name."""
+    return any(wildcard in name for wildcard in "*?[")
+
+
+async def matching_topics(cluster: Cluster, names: Iterable[str]) -> tuple[str, ...]:
+    """The names, each pattern replaced by its topics. Raises CliError for a pattern that matches no topic."""
+    from logeion.client.admin.admin import Admin
+
+    existing = sorted(info.name for info in await Admin(cluster).topics() if not info.internal)
+    found = []
+    for name in names:
+        matches = [one for one in existing if fnmatchcase(one, name)] if is_pattern(name) else [name]
+        if not matches:
+            raise CliError(f"no topic matches {name!r}", f"`{again('topic ls')}` lists the topics", NOT_FOUND)
+        found += matches
+    return tuple(dict.fromkeys(found))
+
+
+async def no_group(cluster: Cluster, name: str) -> CliError:
+    """The error for a group that does not exist, with the nearest name."""
+    from logeion.client.admin.groups import Groups
+
+    try:
+        near = nearest(name, [one.group for one in await Groups(cluster).ls()])
+    except LogeionError:
+        near = None
+    meant = f"; did you mean {near!r}?" if near else ""
+    return CliError(f"there is no group {name!r}{meant}", f"`{again('group ls')}` lists the groups", NOT_FOUND)
+
+
+async def topic_to_write(cluster: Cluster, name: str) -> None:
+    """Has the brokers create the topic if it does not exist, and says so, because the name may be mistyped.
+
+    Raises CliError if the brokers do not create topics automatically.
+    """
+    try:
+        await _soon(cluster, name)
+        return
+    except UnknownTopicOrPartitionError:
+        pass
+    if await _auto_create(cluster) == "false":
+        missing = await no_topic(cluster, name)
+        raise CliError(missing.message, f"`{again(f'topic create {name}')}` creates the topic", NOT_FOUND)
+    near = await near_topic(cluster, name, MISTYPED)
+    info = await cluster.retrying(lambda: cluster.topic(name, auto_create=True, fresh=True), what=f"topic {name!r}")
+    meant = f"; did you mean {near!r}?" if near else ""
+    note(f"created topic {name} with {count(len(info.partitions), 'partition')}{meant}")
+
+
+async def _auto_create(cluster: Cluster) -> str | None:
+    """The value of auto.create.topics.enable on a broker; None if the broker does not tell it."""
+    from logeion.client.admin.admin import Admin
+
+    try:
+        for one in await Admin(cluster).broker_configs(min(cluster.metadata.brokers), [AUTO_CREATE]):
+            return one.value
+    except LogeionError:
+        pass  # a client may be allowed to write, but not to read settings
+    return None
+
+
+async def named(cluster: Cluster, names: Iterable[str]) -> list[TopicPartition]:
+    """The partitions that TOPIC (all of its partitions) and TOPIC:PARTITION name. Raises CliError."""
+    found: list[TopicPartition] = []
+    for name in names:
+        topic, colon, number = name.partition(":")
+        if colon and not (number.isascii() and number.isdigit()):
+            raise CliError(
+                f"{name!r} is not TOPIC:PARTITION", "write the partition as a number, such as orders:0", USAGE
+            )
+        indexes = [one.index for one in (await existing_topic(cluster, topic)).partitions]
+        if colon and int(number) not in indexes:
+            raise CliError(
+                f"topic {topic!r} has {count(len(indexes), 'partition')}, but no partition {int(number)}",
+                f"`{again(f'topic describe {topic}')}` shows the partitions",
+                NOT_FOUND,
+            )
+        found += [TopicPartition(topic, index) for index in ([int(number)] if colon else indexes)]
+    return found

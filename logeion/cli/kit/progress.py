@@ -1,0 +1,63 @@
+"""A progress bar for long work. It is shown only if stderr is a terminal."""
+
+from __future__ import annotations
+
+import time
+from types import TracebackType
+from typing import TYPE_CHECKING
+
+from logeion.cli.kit.terminal import person_at_stderr
+
+if TYPE_CHECKING:
+    from rich.progress import Progress as Bar
+
+# The bar appears only after SHOWN_AFTER_S and is then redrawn every DRAWN_EVERY_S.
+SHOWN_AFTER_S = 0.5
+DRAWN_EVERY_S = 0.1
+
+
+class Progress:
+    """The progress of one piece of work. ``at`` may be called very often. Without a ``total`` there is no bar."""
+
+    def __init__(self, total: int | None) -> None:
+        self._total = total if total and person_at_stderr() else None
+        self._next = time.monotonic() + SHOWN_AFTER_S
+        self._bar: Bar | None = None
+        self._done = 0
+
+    def __enter__(self) -> Progress:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        if self._bar is not None:
+            self._bar.stop()
+
+    def advance(self, step: int, told: str) -> None:
+        """Like ``at``, for work whose parts each report their own steps."""
+        self._done += step
+        self.at(self._done, told)
+
+    def at(self, done: int, told: str) -> None:
+        """Reports that ``done`` of the total is finished; the bar shows ``told`` beside it."""
+        now = time.monotonic()
+        if self._total is None or now < self._next:
+            return
+        self._next = now + DRAWN_EVERY_S
+        if self._bar is None:
+            self._bar = _bar(self._total)
+        (task,) = self._bar.task_ids
+        self._bar.update(task, completed=done, description=told, refresh=True)
+
+
+def _bar(total: int) -> Bar:
+    from rich.console import Console
+    from rich.progress import BarColumn, TaskProgressColumn, TextColumn, TimeRemainingColumn
+    from rich.progress import Progress as Bar
+
+    columns = (BarColumn(), TaskProgressColumn(), TextColumn("{task.description}", markup=False), TimeRemainingColumn())
+    bar = Bar(*columns, console=Console(stderr=True), transient=True, auto_refresh=False)
+    bar.add_task("", total=total)
+    bar.start()
+    return bar

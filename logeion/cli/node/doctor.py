@@ -1,0 +1,138 @@
+"""``logeion doctor``: looks at this host and at a running cluster. The rules are in ``diagnosis``."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Iterator
+from itertools import groupby
+from pathlib import Path
+
+import click
+import msgspec
+
+from logeion.actors.settings.config import Config, load
+from logeion.cli.admin.cluster import examine
+from logeion.cli.kit.admin_http import AdminNode, find_nodes
+from logeion.cli.kit.common import (
+    OK,
+    UNHEALTHY,
+    CliError,
+    as_cli_error,
+    connection_options,
+    count,
+    output_option,
+    print_json,
+    run_client,
+)
+from logeion.cli.kit.paths import UserPath
+from logeion.cli.kit.terminal import in_line, say, writing
+from logeion.cli.node import diagnosis
+from logeion.cli.node.diagnosis import Finding
+from logeion.client.admin.operations import Feature, Operations
+from logeion.client.net.cluster import Cluster
+from logeion.console.host_facts import HostFacts, host_facts
+from logeion.errors import ClusterAuthorizationFailedError, ConfigError, TopicAuthorizationFailedError
+
+HERE = "this host"
+COLOURS = {"ok": "green", "warning": "yellow", "problem": "red"}
+
+
+@click.command()
+@click.option(
+    "--config", "file", metavar="FILE", type=UserPath(dir_okay=False, path_type=Path),
+    help="The settings of this host's node.",
+)  # fmt: skip
+@click.option("--host-only", is_flag=True, help="Ask no cluster, for a host whose node does not run yet.")
+@output_option
+@connection_options
+def doctor(file: Path | None, host_only: bool, output: str, bootstrap: str, timeout_s: float) -> int:
+    """Check this host and the cluster, and say what to do.
+
+    The checks: settings, open files, disk, stray directories, load, certificates, clocks, health, addresses and
+    versions. The exit code is 10 if there is a problem, and 0 if there are only warnings.
+    """
+    found = findings(file, "" if host_only else bootstrap, timeout_s)
+    verdicts = [one.verdict for one in found]
+    if output == "json":
+        print_json([one._asdict() for one in found])
+    else:
+        _show(found)
+        say(f"{count(verdicts.count('problem'), 'problem')}, {count(verdicts.count('warning'), 'warning')}")
+    return UNHEALTHY if "problem" in verdicts else OK
+
+
+def findings(file: Path | None, bootstrap: str, timeout_s: float) -> list[Finding]:
+    """The results of all checks, by host. Without ``bootstrap`` only this host is checked."""
+    found = []
+    try:
+        config = load(file, os.environ).config
+    except ConfigError as error:
+        config = Config()
+        found.append(Finding(HERE, "settings", "problem", str(error), "correct this; no node starts with it"))
+    here = host_facts(config.node.data_dir, config.cert_files())
+    # The nodes of a cluster tell of their own disks. The default directory depends on where this command runs.
+    is_default = config.node.data_dir == Config().node.data_dir and not os.path.exists(here.data_dir)
+    found += diagnosis.of_host(HERE, here, has_data=not (bootstrap and is_default))
+    if bootstrap:
+        found += _of_cluster(bootstrap, timeout_s, {HERE: here.version})
+    order = list(dict.fromkeys(one.where for one in found))
+    return sorted(found, key=lambda one: order.index(one.where))
+
+
+def _of_cluster(bootstrap: str, timeout_s: float, versions: dict[str, str]) -> Iterator[Finding]:
+    async def work(cluster: Cluster) -> tuple[list[Finding], list[Feature] | None]:
+        operations = Operations(cluster)
+        nodes = [node for node in (await operations.describe()).nodes if not node.fenced]
+        silent = await operations.silent(nodes)
+        found = list(diagnosis.of_addresses(nodes, silent, [address.host for address in cluster.bootstrap]))
+        if nodes and len(silent) == len(nodes):
+            return found, None  # the other checks would wait for these addresses
+        return [await _of_health(cluster), *found], await operations.features()
+
+    try:
+        found, features = run_client(bootstrap, timeout_s, work)
+    except CliError as error:
+        found, features = [Finding("cluster", "connection", "problem", error.message, error.hint)], None
+    yield from found
+    if features is None:
+        return
+    try:
+        for node in find_nodes(bootstrap, min(timeout_s, 5.0)):
+            yield from _of_node(node, versions)
+    except CliError as error:
+        yield Finding("cluster", "hosts", "warning", f"not checked: {error.message}", error.hint)
+    yield from diagnosis.of_versions(versions, features)
+
+
+async def _of_health(cluster: Cluster) -> Finding:
+    try:
+        return diagnosis.of_health(await examine(cluster))
+    except (ClusterAuthorizationFailedError, TopicAuthorizationFailedError) as error:
+        refusal = as_cli_error(error)
+        return Finding("cluster", "health", "warning", f"not checked: {refusal.message}", refusal.hint)
+
+
+def _of_node(node: AdminNode, versions: dict[str, str]) -> Iterator[Finding]:
+    """Also adds the node's release to ``versions``."""
+    where, asked = f"node {node.node}", time.time()
+    try:
+        host = msgspec.convert(node.json("/api/host"), HostFacts)
+    except (CliError, msgspec.ValidationError) as error:
+        yield Finding(where, "host", "warning", f"not checked: {error}", "run `logeion doctor` on that host")
+        return
+    yield diagnosis.of_clock(where, host.now, asked, time.time())
+    yield from diagnosis.of_host(where, host)
+    versions[where] = host.version
+
+
+def _show(found: list[Finding]) -> None:
+    colour = False if "NO_COLOR" in os.environ else None
+    with writing():
+        for where, some in groupby(found, lambda one: one.where):
+            click.secho(where, bold=True, color=colour)
+            for one in some:
+                verdict = click.style(f"{one.verdict:8}", fg=COLOURS[one.verdict])
+                click.echo(f"  {verdict} {one.check:12} {in_line(one.found)}", color=colour)
+                if one.advice:
+                    click.echo(f"{'':24}try: {in_line(one.advice)}")

@@ -1,0 +1,220 @@
+"""``logeion log``: reads a partition's files without a broker.
+
+All commands but ``accept-cut`` and ``accept-loss`` only read, and can be used while the broker runs.
+"""
+
+from __future__ import annotations
+
+import itertools
+import shlex
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import click
+import msgspec
+
+from logeion.actors.controller.storage import doubt_vote
+from logeion.cli.kit.common import FAILED as FAILED_COMMAND
+from logeion.cli.kit.common import NOT_FOUND, CliError, confirm, output_option, print_json, yes_option
+from logeion.cli.kit.paths import UserPath
+from logeion.cli.kit.terminal import say, say_json
+from logeion.log import mending
+from logeion.log.config import LogConfig
+from logeion.log.dump import dump as dump_batches
+from logeion.log.files import Files
+from logeion.log.log import Log
+from logeion.log.names import DAMAGED, FAILED
+from logeion.log.store import Store
+from logeion.log.verify import Report
+from logeion.log.verify import verify as verify_directory
+from logeion.wire.errors import StorageError
+
+ONE_PARTITION = "name the directory of one partition, such as ./logeion-data/orders-0"
+_DIRECTORY = click.argument("directory", metavar="DIR", type=UserPath(path_type=Path))
+
+_COLUMNS = (
+    "segment",
+    "position",
+    "size",
+    "base_offset",
+    "last_offset",
+    "count",
+    "leader_epoch",
+    "codec",
+    "max_timestamp",
+)
+
+
+@click.group()
+def log() -> None:
+    """Read or repair a partition's log on disk. DIR is the partition's directory, such as ./logeion-data/orders-0."""
+
+
+@log.command()
+@_DIRECTORY
+@output_option
+@click.option("--records", is_flag=True, help="Show the records too, not only their batches.")
+def dump(directory: Path, output: str, records: bool) -> None:
+    """Print every batch of the log in DIR."""
+    rows = _read(directory, records)
+    damaged = False
+    try:
+        if output == "json":
+            damaged = _print_json(rows)
+        else:
+            damaged = _print_table(rows, records)
+    except StorageError as error:
+        raise CliError(str(error), f"`{_verify(directory)}` finds all other damage") from error
+    if damaged:
+        raise CliError(f"{directory} is damaged", f"`{_verify(directory)}` lists all damage")
+
+
+@log.command()
+@_DIRECTORY
+@output_option
+def verify(directory: Path, output: str) -> None:
+    """Check all files of the log in DIR.
+
+    The check covers every CRC, the offsets, the indexes, the leader epochs, the snapshots and the checkpoints. The
+    exit code is 0 if all is well, 1 if something is damaged, 3 if there is no log.
+    """
+    _must_exist(directory)
+    try:
+        report = verify_directory(directory)
+    except StorageError as error:
+        code = NOT_FOUND if "no segment" in str(error) else FAILED_COMMAND
+        raise CliError(str(error), ONE_PARTITION, code) from error
+    if output == "json":
+        say_json(msgspec.json.encode(report).decode())
+    else:
+        _print_report(report)
+    if report.problems:
+        first = report.problems[0]
+        raise CliError(
+            f"damaged places: {len(report.problems)}; the first: {first.path}: {first.what}",
+            "restore the file from a replica; or delete all indexes and snapshots: the next start writes them again",
+        )
+
+
+@log.command("accept-cut")
+@_DIRECTORY
+@yes_option
+@output_option
+def accept_cut(directory: Path, yes: bool, output: str) -> None:
+    """Use the log in DIR again after a failed sync.
+
+    Stop the broker first. The log will end at the last offset that is surely on the device. Later records are deleted;
+    with flush=ack none of them was acknowledged. If the first sync after a crash failed, many more records may be lost.
+    A voter of the metadata quorum votes again only after it has copied its log from the others.
+    """
+    _must_exist(directory)
+    marker = directory / FAILED
+    if not marker.exists():
+        raise CliError(
+            f"no sync has failed in {directory} (there is no {marker})",
+            f"`{_verify(directory)}` looks for other faults",
+        )
+    confirm("Delete all records after the last synced offset?", yes, unattended=False)
+    try:
+        doubt_vote(directory)
+        opened = Log.open(directory, LogConfig(), now_ms=time.time_ns() // 1_000_000, create=False, accept_cut=True)
+        end = opened.end_offset
+        opened.close()
+    except StorageError as error:
+        raise CliError(str(error), "stop the broker if it runs, or restore the directory from a replica") from error
+    if output == "json":
+        print_json({"directory": str(directory), "end": end})
+    else:
+        say(f"the log in {directory} now ends at offset {end}")
+
+
+@log.command("accept-loss")
+@_DIRECTORY
+@yes_option
+@output_option
+def accept_loss(directory: Path, yes: bool, output: str) -> None:
+    """Give up the damaged records in DIR.
+
+    Use it when the event replica.unrestored says that no replica has these records. All other records keep their
+    offsets. The broker may run: it takes the log back at its next attempt to restore it.
+    """
+    _must_exist(directory)
+    if not (directory / DAMAGED).exists():
+        raise CliError(f"no broker has found damage in {directory}", f"`{_verify(directory)}` looks for damage")
+    confirm("Delete the damaged records for good?", yes, unattended=False)
+    try:
+        lost = mending.accept_loss(Store(Files(), str(directory.resolve())), LogConfig())
+    except StorageError as error:
+        raise CliError(str(error), "try again, or stop the broker first") from error
+    if output == "json":
+        print_json({"directory": str(directory), "lost": [{"start": one.start, "end": one.end} for one in lost]})
+    else:
+        offsets = ", ".join(f"{one.start} to {one.end - 1}" for one in lost if one.end > one.start)
+        say(f"the log in {directory} can be used again; lost offsets: {offsets or 'none'}")
+
+
+def _must_exist(directory: Path) -> None:
+    if not directory.is_dir():
+        raise CliError(f"there is no directory {directory}", ONE_PARTITION, NOT_FOUND)
+
+
+def _read(directory: Path, records: bool) -> Iterator[dict[str, Any]]:
+    _must_exist(directory)
+    rows = dump_batches(directory, records=records)
+    try:
+        first = next(rows, None)
+    except StorageError as error:
+        raise CliError(str(error), ONE_PARTITION, NOT_FOUND) from error
+    return itertools.chain([first] if first is not None else [], rows)
+
+
+def _print_json(rows: Iterator[dict[str, Any]]) -> bool:
+    """Prints a JSON list row by row, because a log may not fit into memory. Returns whether anything is damaged."""
+    damaged = False
+    separator = "["
+    for row in rows:
+        damaged |= _is_damage(row)
+        say_json(separator + msgspec.json.encode(row).decode(), nl=False)
+        separator = ",\n "
+    say_json("[]" if separator == "[" else "]")
+    return damaged
+
+
+def _print_table(rows: Iterator[dict[str, Any]], records: bool) -> bool:
+    damaged = False
+    say(" ".join(f"{name:>14}" for name in _COLUMNS))
+    for row in rows:
+        if "base_offset" in row:
+            say(" ".join(f"{row[name]:>14}" for name in _COLUMNS))
+        if row.get("transactional"):
+            what = f"{row['marker']} by coordinator epoch {row['coordinator_epoch']}" if "marker" in row else "records"
+            say(f"    transaction of producer {row['producer_id']} epoch {row['producer_epoch']}: {what}")
+        for record in row.get("records", ()) if records and "marker" not in row else ():
+            say(f"    {record['offset']} @{record['timestamp']} {record['key']!r}: {record['value']!r}")
+        if "error" in row:
+            damaged |= _is_damage(row)
+            say(f"    byte {row['position']} of segment {row['segment']}: {row['error']}")
+    return damaged
+
+
+def _is_damage(row: dict[str, Any]) -> bool:
+    # An incomplete batch at the end is a write in progress, or the next start removes it.
+    return "error" in row and not row["error"].endswith(": torn")
+
+
+def _print_report(report: Report) -> None:
+    say(
+        f"{report.directory}: offsets {report.start_offset} to {report.end_offset}, {report.records} records in "
+        f"{report.batches} batches, {report.segments} segments, {report.bytes} bytes"
+    )
+    for note in report.notes:
+        say(f"note: {note}")
+    for problem in report.problems:
+        where = "" if problem.position < 0 else f" byte {problem.position}"
+        say(f"damaged: {problem.path}{where}: {problem.what}")
+
+
+def _verify(directory: Path) -> str:
+    return shlex.join(["logeion", "log", "verify", str(directory)])

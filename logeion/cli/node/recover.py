@@ -1,0 +1,193 @@
+"""``logeion recover``: the way back after most voters of the metadata quorum are lost for good."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from logeion.cli.kit.common import (
+    CliError,
+    F,
+    check_system,
+    confirm,
+    connection_options,
+    count,
+    file_errors,
+    run_client,
+    yes_option,
+)
+from logeion.cli.kit.paths import UserPath
+from logeion.cli.kit.terminal import say
+
+if TYPE_CHECKING:
+    from logeion.actors.controller.recovery import Report
+    from logeion.actors.tree.survivor import Survivor
+
+FINDINGS = {
+    "without_copy": "no survivor has a copy",
+    "out_of_sync": "no survivor is known to have been in sync, so records may be missing",
+    "adopted": "unknown to the metadata, and kept without retention; check settings, partitions and replicas",
+    "strays": "unknown to the metadata, and will be set aside as *.stray",
+    "damaged": "torn or damaged on the node after the @; see `logeion log verify` there before you go on",
+    "unclean": "unclean.leader.election.enable is turned off; turn it on again when the cluster is healthy",
+}
+_FILE = UserPath(dir_okay=False, path_type=Path)
+
+
+@click.group()
+def recover() -> None:
+    """Bring a cluster back after most voters are lost.
+
+    \b
+    1. Stop all surviving nodes, and run `inspect` on each.
+    2. Raise cluster.generation by one in the settings of every node.
+    3. Run `apply` on each survivor, with the reports of all survivors.
+    4. Start the nodes, and add voters with `logeion cluster voters --add`.
+    """
+
+
+def _node_options(command: F) -> F:
+    folder = UserPath(file_okay=False, path_type=Path)
+    command = click.option("--data", type=folder, help="The data directory, instead of node.data_dir.")(command)
+    return click.option("--config", "config_file", required=True, type=_FILE, help="The node's settings.")(command)
+
+
+@contextlib.contextmanager
+def _stopped(config_file: Path, data: Path | None) -> Iterator[Survivor]:
+    check_system()
+    from logeion.actors.tree.options import Options, located, settings
+    from logeion.actors.tree.survivor import Survivor
+    from logeion.errors import LogeionError
+
+    try:
+        config, directory = located(settings(Options(data=data, config_file=config_file, guarded=True)).config)
+        if not config.cluster.voters:
+            raise CliError(f"{config_file} has no cluster.voters", "name the file of `logeion serve`")
+        with file_errors(directory), contextlib.closing(Survivor(config, directory)) as survivor:
+            yield survivor
+    except LogeionError as error:
+        raise CliError(str(error), getattr(error, "hint", "")) from error
+
+
+@recover.command()
+@_node_options
+def inspect(config_file: Path, data: Path | None) -> None:
+    """Print the report of a stopped node, as JSON."""
+    import msgspec
+
+    with _stopped(config_file, data) as survivor:
+        say(msgspec.json.encode(survivor.report()).decode())
+
+
+@recover.command()
+@click.argument("files", nargs=-1, required=True, type=_FILE, metavar="REPORT...")
+@click.option(
+    "--lost",
+    required=True,
+    multiple=True,
+    type=click.IntRange(0),
+    metavar="NODE",
+    help="A node without a report. Repeat it for each such node.",
+)
+@_node_options
+@yes_option
+def apply(files: tuple[Path, ...], lost: tuple[int, ...], config_file: Path, data: Path | None, yes: bool) -> None:
+    """Prepare a stopped survivor for the recovered cluster.
+
+    Give every survivor the same reports. The survivor with the newest metadata becomes the only voter. The newest
+    surviving copy of each partition will lead.
+    """
+    from logeion.actors.controller.recovery import first_voter
+
+    with _stopped(config_file, data) as survivor:
+        reports = [_report(file) for file in files]
+        node, voter = survivor.config.node.id, first_voter(reports)
+        _check_generation(survivor, max(survivor.generation, *(one.generation for one in reports)))
+        if survivor.report() not in reports:
+            raise CliError(f"the report of node {node} is missing or out of date", "run `logeion recover inspect` here")
+        if both := {one.node for one in reports}.intersection(lost):
+            raise click.UsageError(f"node {min(both)} has a report, so it is not lost")
+        if voter not in survivor.config.voters():
+            raise CliError(f"cluster.voters lacks node {voter}, the only voter from now on", "add it on every node")
+        say(f"node {voter} has the newest metadata, and becomes the only voter")
+        if node == voter:
+            _lead(survivor, reports, set(lost), yes)
+        else:
+            _follow(survivor, yes)
+
+
+@recover.command()
+@_node_options
+@click.option("--discard", is_flag=True, help="Do not ask the cluster, and give up the records that it lacks.")
+@yes_option
+@connection_options
+def rejoin(config_file: Path, data: Path | None, discard: bool, yes: bool, bootstrap: str, timeout_s: float) -> None:
+    """Let a lost node join the recovered cluster with its old disk.
+
+    The command refuses if the disk has records that the cluster lacks.
+    """
+    with _stopped(config_file, data) as survivor:
+        _check_generation(survivor, survivor.generation)
+        if not discard:
+            _check_no_loss(survivor.report(), bootstrap, timeout_s)
+        _follow(survivor, yes)
+
+
+def _check_no_loss(report: Report, bootstrap: str, timeout_s: float) -> None:
+    from logeion.cli.node.rejoining import only_here
+
+    if found := run_client(bootstrap, timeout_s, lambda cluster: only_here(cluster, report)):
+        for line in found:
+            say(line)
+        raise CliError(
+            f"this disk may have the only copy of records in {count(len(found), 'partition')}",
+            "copy the data directory, which `logeion log dump --records` reads; then add --discard",
+        )
+    say("the cluster has all records of this disk, or will get them from it")
+
+
+def _report(file: Path) -> Report:
+    import msgspec
+
+    from logeion.actors.controller.recovery import Report
+
+    try:
+        return msgspec.json.decode(file.read_bytes(), type=Report)
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise CliError(f"{file} is no report: {error}", "`logeion recover inspect` prints a report") from error
+
+
+def _check_generation(survivor: Survivor, old: int) -> None:
+    wanted = survivor.config.cluster.generation
+    if wanted <= old:
+        hint = f"set cluster.generation = {old + 1} on every node, which keeps the lost nodes out"
+        raise CliError(
+            f"cluster.generation is {wanted}, and the data has generation {old} already",
+            f"if this node is prepared, start it; for a further recovery, {hint}" if old else hint,
+        )
+
+
+def _lead(survivor: Survivor, reports: list[Report], lost: set[int], yes: bool) -> None:
+    from logeion.actors.controller.recovery import rewrite
+
+    image = survivor.image()
+    # Two survivors that each saw only their own report would become two clusters.
+    if forgotten := image.brokers.keys() - lost - {one.node for one in reports}:
+        raise CliError(f"node {min(forgotten)} has no report", f"add its report, or --lost {min(forgotten)}")
+    findings = rewrite(image, reports)
+    for kind, names in findings._asdict().items():
+        if names:
+            say(f"{FINDINGS[kind]}: {' '.join(names)}")
+    confirm("Give up the records and settings that only the lost nodes have?", yes, unattended=False)
+    survivor.become_only_voter(image)
+    say(f"prepared: start this node. The old metadata log is in {survivor.old_metadata}")
+
+
+def _follow(survivor: Survivor, yes: bool) -> None:
+    confirm("Give up this node's vote, and its records that the new leaders lack?", yes, unattended=False)
+    survivor.give_up_vote()
+    say("prepared: start this node")

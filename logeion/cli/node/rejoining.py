@@ -1,0 +1,67 @@
+"""Compares the disk of a lost node with the recovered cluster, for ``logeion recover rejoin``."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import cast
+from uuid import UUID
+
+from logeion.actors.controller.recovery import EPOCH_LEAP, Copy, Report
+from logeion.cli.kit.common import CliError
+from logeion.client.admin.operations import Operations, PartitionState
+from logeion.client.consumer.resets import OFFSET_FOR_LEADER_EPOCH
+from logeion.client.net.cluster import Cluster
+from logeion.wire.apis import (
+    OffsetForLeaderEpochRequest,
+    OffsetForLeaderEpochResponse,
+    OffsetForLeaderPartition,
+    OffsetForLeaderTopic,
+)
+from logeion.wire.errors import for_code
+
+
+async def only_here(cluster: Cluster, report: Report) -> list[str]:
+    """The records that the node would give up, one line for each partition. Raises CliError for a wrong cluster."""
+    operations = Operations(cluster)
+    if (await operations.describe()).cluster_id != report.cluster_id:
+        raise CliError(f"the brokers are not of the cluster {report.cluster_id}", "name a survivor with -b")
+    term, _ = report.metadata or (0, 0)
+    if (
+        await cluster.retrying(operations.quorum, what="the metadata quorum")
+    ).epoch // EPOCH_LEAP <= term // EPOCH_LEAP:
+        raise CliError(
+            "the brokers are not recovered", "run `logeion recover apply` on the survivors, and name one with -b"
+        )
+    states = await operations.partitions()
+    await cluster.refresh({one.topic for one in states})
+    topics = cluster.metadata.topics
+    by_id = {(UUID(topics[one.topic].topic_id), one.partition): one for one in states if one.topic in topics}
+    found = []
+    for copy in report.copies:
+        kept = await _kept_end(cluster, report.node, copy, by_id.get((UUID(copy.topic_id), copy.partition)))
+        if kept < copy.end:
+            found.append(f"{copy.topic}-{copy.partition}: offsets {kept} to {copy.end - 1}")
+    return found
+
+
+async def _kept_end(cluster: Cluster, node: int, copy: Copy, state: PartitionState | None) -> int:
+    """The offset from which the cluster lacks the records of this copy."""
+    if state is None or copy.start == copy.end:
+        return copy.start
+    if state.leader < 0:
+        return copy.end if node in (state.eligible or ()) else copy.start
+    epoch, end = await cluster.retrying(partial(_end_of_epoch, cluster, copy, state.leader), what="the leader's log")
+    # If the leader never had the copy's last epoch, the two logs may part anywhere.
+    return max(copy.start, end) if epoch == copy.epoch else copy.start
+
+
+async def _end_of_epoch(cluster: Cluster, copy: Copy, leader: int) -> tuple[int, int]:
+    row = OffsetForLeaderPartition(partition=copy.partition, current_leader_epoch=-1, leader_epoch=copy.epoch)
+    request = OffsetForLeaderEpochRequest(
+        replica_id=-1, topics=[OffsetForLeaderTopic(topic=copy.topic, partitions=[row])]
+    )
+    answer = cast(OffsetForLeaderEpochResponse, await cluster.call(OFFSET_FOR_LEADER_EPOCH, request, node=leader))
+    one = answer.topics[0].partitions[0]
+    if one.error_code:
+        raise for_code(one.error_code)(f"{copy.topic}-{copy.partition}: the leader cannot compare the two logs")
+    return one.leader_epoch, one.end_offset

@@ -1,0 +1,226 @@
+"""``logeion consume``: prints the records of topics to stdout."""
+
+from __future__ import annotations
+
+import select
+import sys
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Literal
+
+import click
+
+from logeion.cli.kit.common import CliError, connection_options, milliseconds, output_option, run_client
+from logeion.cli.kit.progress import Progress
+from logeion.cli.kit.terminal import note, on_terminal, writing
+
+if TYPE_CHECKING:
+    from logeion.cli.records.record_format import Printer
+    from logeion.client.consumer.consumer import Consumer
+    from logeion.client.net.cluster import Cluster
+    from logeion.client.positions import Start
+
+LOOK_AGAIN_S = 0.5
+
+Isolation = Literal["read_uncommitted", "read_committed"]
+
+
+class _Command(click.Command):
+    """``-f`` is ``--follow``, but ``--format`` before a text with a ``%``, as in kcat. No topic has such a name."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        pairs = zip(args, [*args[1:], ""], strict=False)
+        return super().parse_args(
+            ctx, ["--format" if word == "-f" and _is_format(after) else word for word, after in pairs]
+        )
+
+
+def _is_format(word: str) -> bool:
+    return "%" in word and not word.startswith("--format=")
+
+
+@click.command(cls=_Command)
+@click.argument("topics", nargs=-1, required=True, metavar="TOPIC…")
+@click.option(
+    "--from", "begin", metavar="start|end|N|-N|@TIME", default=None,
+    help="Where to begin: an offset N, the last N records of each partition, or a time in ISO form or ms.  "
+    "[default: start; end with --follow]",
+)  # fmt: skip
+@click.option("-n", "--count", type=click.IntRange(min=1), help="Stop after this many records.")
+@click.option("-f", "--follow", is_flag=True, help="Wait for new records at the end.")
+@click.option(
+    "-p",
+    "--partition",
+    "partitions",
+    type=click.IntRange(min=0),
+    multiple=True,
+    help="Read only this partition; may be repeated.",
+)
+@click.option(
+    "-g", "--group", help="Read as a member of this group: go on from its offsets, commit, and wait for more."
+)
+@click.option("--committed", is_flag=True, help="Leave out the records of open and aborted transactions.")
+@click.option(
+    "--format", "form", metavar="TEXT",
+    help="Print each record by TEXT, also as -f TEXT: %v value, %k key, %h headers, %t topic, %p partition, %o offset, "
+    "%d time, %T time in ms, %V and %K lengths, \\n a new line.",
+)  # fmt: skip
+@output_option
+@connection_options
+def consume(
+    topics: tuple[str, ...],
+    begin: str | None,
+    count: int | None,
+    follow: bool,
+    partitions: tuple[int, ...],
+    group: str | None,
+    committed: bool,
+    form: str | None,
+    output: str,
+    bootstrap: str,
+    timeout_s: float,
+) -> None:
+    """Print the records of topics: each value on a line; with -o json an object for each record."""
+    start = parse_start(begin if begin is not None else "end" if follow and group is None else "start")
+    if group is not None and (partitions or start.kind not in ("start", "end")):
+        raise click.UsageError("with --group the group chooses partitions and offsets; `logeion group reset` moves it")
+    line = _printer(form, output)
+    isolation: Isolation = "read_committed" if committed else "read_uncommitted"
+
+    async def work(cluster: Cluster) -> None:
+        from logeion.cli.kit.names import existing_topic
+        from logeion.client.consumer.consumer import Consumer
+
+        for topic in topics:
+            await existing_topic(cluster, topic)
+        if group is not None:
+            await _print_as_member(cluster, topics, group, start, isolation, line, count or sys.maxsize)
+            return
+        async with Consumer(cluster, auto_offset_reset="earliest", isolation_level=isolation) as consumer:
+            for topic in dict.fromkeys(topics):
+                await consumer.assign(topic, start, partitions=partitions or None, to_end=not follow)
+            _check_offset(consumer, ", ".join(topics), start)
+            if not await _print(consumer, follow, line, count or sys.maxsize) and begin and start.kind == "time":
+                note(f"note: {', '.join(topics)!r} has no record from {begin.removeprefix('@')} or later")
+
+    with writing():
+        pass  # reports a closed stdout before anything is read
+    run_client(bootstrap, timeout_s, work)
+
+
+def _printer(form: str | None, output: str) -> Printer:
+    from logeion.cli.records.record_format import by_format, by_output
+
+    if form is None:
+        return by_output(output, on_terminal())
+    if output == "json":
+        raise click.UsageError("--format and -o json both say how to print: leave one out")
+    try:
+        return by_format(form, on_terminal())
+    except ValueError as cause:
+        raise click.UsageError(f"--format: {cause}") from None
+
+
+async def _print(consumer: Consumer, follow: bool, line: Printer, most: int) -> int:
+    """Returns the number of printed records."""
+    total = _to_read(consumer) if not follow and not on_terminal() else 0
+    done = 0
+    with Progress(min(total, most)) as progress:
+        while (some := await consumer.getmany(timeout_s=LOOK_AGAIN_S if follow else None)) or follow:
+            if follow and reader_gone():
+                raise BrokenPipeError
+            for tp, records in some.items():
+                shown = records[: most - done]
+                _write(b"".join([line(tp, record) for record in shown]))
+                done += len(shown)
+                if done == most:
+                    return done
+            progress.at(done if most < total else total - _to_read(consumer), f"{done:,} records")
+    return done
+
+
+async def _print_as_member(
+    cluster: Cluster, topics: Sequence[str], group: str, start: Start, isolation: Isolation, line: Printer, left: int
+) -> None:
+    """Only records that were printed are committed. ``start`` applies where the group has no offset."""
+    from logeion.client.consumer.subscriber import Subscriber, typed
+    from logeion.client.positions import TopicPartition
+    from logeion.wire.records import Record
+
+    async with Subscriber(
+        cluster,
+        typed(topics),
+        group_id=group,
+        auto_offset_reset="earliest" if start.kind == "start" else "latest",
+        isolation_level=isolation,
+    ) as member:
+        while left:
+            if reader_gone():
+                raise BrokenPipeError
+            lines = [
+                line(
+                    TopicPartition(one.topic, one.partition),
+                    Record(one.offset, one.timestamp_ms, one.key, one.value, one.headers),
+                )
+                for one in member.ready_batch(min(left, member.max_records))
+            ]
+            _write(b"".join(lines))
+            member.finish()
+            left -= len(lines)
+            if not lines:
+                await member.fill(LOOK_AGAIN_S)
+
+
+def _to_read(consumer: Consumer) -> int:
+    """The number of offsets from the positions to the ends of the partitions."""
+    return sum(max(0, (one.stop_at or 0) - one.next_record) for one in consumer.positions)
+
+
+def _check_offset(consumer: Consumer, topic: str, start: Start) -> None:
+    """Raises CliError for an offset that no partition has reached."""
+    positions = consumer.positions
+    if start.kind == "offset" and all(one.next_record < start.value for one in positions):
+        ends = max(one.next_record for one in positions)
+        raise CliError(
+            f"offset {start.value} is past the end of all {len(positions)} partitions of {topic!r}: "
+            f"the longest ends at {ends}",
+            "--from -10 begins with the last ten records of each",
+        )
+
+
+def _write(lines: bytes) -> None:
+    with writing() as stdout:
+        if hasattr(stdout, "buffer") and not on_terminal():
+            stdout.buffer.write(lines)
+        else:
+            stdout.write(lines.decode(errors="backslashreplace"))
+        stdout.flush()
+
+
+def reader_gone() -> bool:
+    """Whether stdout is a pipe whose reader has gone. While no records arrive, no write would notice that."""
+    try:
+        watched = select.poll()
+        watched.register(sys.stdout.fileno(), 0)
+    except (AttributeError, OSError, ValueError):
+        return False  # this system has no poll, or stdout is not a file
+    return any(events & (select.POLLERR | select.POLLHUP) for _, events in watched.poll(0))
+
+
+def parse_start(text: str) -> Start:
+    """``start``, ``end``, an offset, ``-N`` or ``@TIME``. Raises click.UsageError."""
+    from logeion.client.positions import Start
+
+    if text in ("start", "end"):
+        return Start(text)
+    if text.startswith("@"):
+        try:
+            return Start("time", milliseconds(text[1:]))
+        except ValueError as cause:
+            raise click.UsageError(
+                f"--from {text!r}: {cause}; write @2026-11-01T12:30, or @ and milliseconds since 1970"
+            ) from None
+    if text.isdecimal():
+        return Start("offset", int(text))
+    if text.startswith("-") and text[1:].isdecimal():
+        return Start("last", int(text[1:]))
+    raise click.UsageError(f"--from {text!r}: write start, end, an offset, -N for the last N, or @TIME")

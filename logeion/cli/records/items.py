@@ -1,0 +1,141 @@
+"""Turns lines of text into records. Pure: it is given what was read."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from typing import NamedTuple
+
+from logeion.cli.kit.common import count
+from logeion.cli.records.lines import Lines, UnreadableError
+from logeion.cli.records.record_json import Item, read_line
+from logeion.wire.error_base import Portable
+
+JSON_FORM = 'write {"value": "…", "key": "…", "headers": [["name", "value"]], "partition": 0, "timestamp": ms}'
+
+
+class BadLineError(Portable, ValueError):
+    """A line that is not a valid record. ``hint`` says how to correct it."""
+
+    def __init__(self, message: str, hint: str) -> None:
+        super().__init__(message)
+        self.hint = hint
+
+
+class Form(NamedTuple):
+    """The format of the lines. ``separator`` divides key and value; ``key`` and ``partition`` apply to every line."""
+
+    json: bool = False
+    separator: bytes | None = None
+    key: bytes | None = None
+    partition: int | None = None
+
+
+class Items:
+    """The records of several texts, one after the other. Messages name a text by its entry in ``names`` ("": stdin)."""
+
+    def __init__(self, names: Sequence[str], form: Form) -> None:
+        self.notes: list[str] = []
+        self._names = names
+        self._form = form
+        self._file = 0
+        self._lines = Lines()
+        self._number = 0  # of the line that was returned last
+        self._left: list[bytes] = []  # lines that were not returned yet, the next one last
+
+    @property
+    def where(self) -> str:
+        """The place, for messages, of the line that was returned last."""
+        name = self._names[self._file]
+        return f"line {self._number}" + (f" of {name}" if name else "")
+
+    @property
+    def begun(self) -> bool:
+        """Whether only a part of the last line has been read."""
+        return self._lines.begun
+
+    def take(self, data: bytes) -> Iterator[Item]:
+        """The records in the next part of the text. An empty part ends the text.
+
+        Raises BadLineError after it has yielded the records before the bad line.
+        """
+        self._read(data)
+        left, form = self._left, self._form
+        read = self._json if form.json else self._keyed if form.separator is not None else None
+        while left:
+            self._number += 1
+            line = left.pop()
+            if read is None:
+                yield Item(line, form.key, (), form.partition)
+            elif line and (item := read(line)) is not None:
+                yield item
+        if not data:
+            self._end()
+
+    def skip(self, data: bytes | None = None) -> int:
+        """Drops the records that ``take`` has not returned, and those of ``data`` if given. Returns their count."""
+        if data is not None:
+            with suppress(BadLineError):
+                self._read(data)
+            if not data:
+                self._end()
+        plain = not self._form.json and self._form.separator is None
+        some = sum(plain or bool(line.strip()) for line in self._left)
+        self._left.clear()
+        return some
+
+    def _read(self, data: bytes) -> None:
+        try:
+            lines = self._lines.feed(data) if data else self._lines.end()
+        except UnreadableError as error:
+            self._number += 1
+            raise BadLineError(f"{self.where}: {error}", error.hint) from None
+        lines.reverse()
+        self._left[:0] = lines
+
+    def _end(self) -> None:
+        lines, name = self._lines, self._names[self._file] or "the text"
+        if lines.encoding is not None:
+            self.notes.append(f"{name} is {lines.encoding}; published as UTF-8: {count(self._number, 'line')}")
+        if lines.blank_end and self._number > 1 and not self._form.json and self._form.separator is None:
+            self.notes.append(f"the last line of {name} is empty: it was published as an empty record")
+        if lines.carriage_returns:
+            self.notes.append(f"{name} was published as one record: a carriage return alone does not end a line")
+        self._lines, self._number = Lines(), 0
+        self._file += 1
+
+    def _keyed(self, line: bytes) -> Item | None:
+        assert self._form.separator is not None
+        key, found, value = line.partition(self._form.separator)
+        if not found:
+            if not line.strip():
+                return None
+            told = self._form.separator.decode(errors="backslashreplace")
+            raise BadLineError(f"{self.where} has no {told!r}", "correct the line, or leave out -K")
+        return Item(value, key, (), self._form.partition)
+
+    def _json(self, line: bytes) -> Item | None:
+        if not line.strip():
+            return None
+        try:
+            item = read_line(line)
+        except ValueError as cause:
+            raise BadLineError(f"{self.where}: {cause}", _json_hint(line.strip(), str(cause))) from None
+        if self._form.partition is not None:
+            item = item._replace(partition=self._form.partition)
+        if item.key is None and self._form.key is not None:
+            item = item._replace(key=self._form.key)
+        return item
+
+
+def _json_hint(line: bytes, cause: str) -> str:
+    """The hint for the most likely reason why a line is not a record."""
+    if "UTF-8" in cause:
+        return "convert the text to UTF-8 first; from Windows' usual encoding: iconv -f CP1252 -t UTF-8"
+    if line in (b"{", b"[") or line.startswith(b"[{"):
+        return "write each object on one line: `jq -c .` does so for objects, `jq -c '.[]'` for a list of objects"
+    if b"\r" in line:
+        return "end the lines with a line feed: tr '\\r' '\\n'"
+    if "unknown field" in cause or "Expected `object`" in cause:
+        return f"{JSON_FORM}; without --input json, each line is published as a value"
+    return JSON_FORM

@@ -1,0 +1,66 @@
+"""Counts published and failed records for ``produce``. It counts by batch, so that a million records cost little."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from logeion.cli.kit.common import count
+
+if TYPE_CHECKING:
+    from logeion.client.producer.batches import Batch
+
+
+class Outcome:
+    """The counts of one run. ``published`` and ``failed`` are up to date after ``settle``."""
+
+    def __init__(self) -> None:
+        self.published: int = 0
+        self.failed: int = 0
+        self.first_error: Exception | None = None
+        self.unsent: int = 0  # read, but not given to the producer
+        self.unanswered: int = 0  # sent without an answer: the brokers may have stored them
+        self.more: bool = False  # there are more unsent records than were counted
+        self._counts: dict[Batch, int] = {}
+
+    def add(self, batch: Batch, index: int) -> None:
+        """Records that the producer has put a record into this batch, at this index."""
+        self._counts[batch] = index + 1
+
+    def settle(self) -> None:
+        """Counts the records of the batches that were answered."""
+        left = {}
+        for whole, all_of_it in self._counts.items():
+            for batch, records in _parts(whole, all_of_it):
+                if not batch.done:
+                    left[batch] = records
+                elif batch.error is None:
+                    self.published += records
+                else:
+                    self.failed += records
+                    self.first_error = self.first_error or batch.error
+        self._counts = left
+
+    def give_up(self) -> None:
+        """Counts all records that have no answer yet as unanswered."""
+        self.settle()
+        self.unanswered += sum(self._counts.values())
+        self._counts.clear()
+
+    def told(self) -> str:
+        """A text with the number of published and of other records."""
+        lost = self.failed + self.unanswered + self.unsent
+        told = f"{count(self.published, 'record')} published, {'at least ' if self.more else ''}{lost} not"
+        if self.unanswered:
+            told += f" ({self.unanswered} without an answer: the brokers may have stored them)"
+        return told
+
+
+def _parts(batch: Batch, records: int) -> Iterator[tuple[Batch, int]]:
+    """The batches that now hold these records, with their counts: the producer splits batches that are too large."""
+    if not batch.parts:
+        yield batch, records
+        return
+    ends = [start for start, _ in batch.parts[1:]] + [records]
+    for (start, part), end in zip(batch.parts, ends, strict=True):
+        yield from _parts(part, end - start)

@@ -1,0 +1,143 @@
+"""``logeion produce``: publishes lines or JSON records from files or stdin to a topic."""
+
+from __future__ import annotations
+
+import os
+import sys
+from typing import IO, TYPE_CHECKING
+
+import click
+
+from logeion.cli.kit.common import (
+    FAILED,
+    CliError,
+    as_cli_error,
+    connection_options,
+    count,
+    output_option,
+    print_json,
+    run_client,
+)
+from logeion.cli.kit.paths import UserFile
+from logeion.cli.kit.terminal import note, on_terminal, person_at_stdin
+
+if TYPE_CHECKING:
+    from logeion.cli.records.outcome import Outcome
+    from logeion.client.net.cluster import Cluster
+
+# The exit code that shells use for a command ended by SIGTERM.
+TERMINATED = 143
+
+
+def _separator(context: click.Context, option: click.Parameter, text: str | None) -> bytes | None:
+    from logeion.cli.records.lines import separator
+
+    if text is None:
+        return None
+    if not text:
+        raise click.BadParameter("the separator is empty; write the text between key and value, such as ':'")
+    return separator(text)
+
+
+def _bytes(context: click.Context, option: click.Parameter, text: str | None) -> bytes | None:
+    """The bytes of the argument as they were typed: a key may be no valid text."""
+    return None if text is None else os.fsencode(text)
+
+
+@click.command()
+@click.argument("topic")
+@click.argument("files", nargs=-1, type=UserFile("rb"), metavar="[FILE…]")
+@click.option(
+    "--input", "form", type=click.Choice(["lines", "json"]), default="lines", show_default=True,
+    help='Each line is a value; json: an object with value, key, headers, partition, timestamp, as of consume -o json.',
+)  # fmt: skip
+@click.option("-k", "--key", callback=_bytes, help="The key of every record.")
+@click.option(
+    "-K",
+    "--key-separator",
+    metavar="TEXT",
+    callback=_separator,
+    help=r"Each line is a key, TEXT and a value; '\t' is a tab.",
+)
+@click.option("-p", "--partition", type=click.IntRange(min=0), help="Publish to this partition.  [default: by key]")
+@click.option("-z", "--compression", type=click.Choice(["none", "gzip", "snappy", "lz4", "zstd"]), default="none")
+@click.option("--acks", type=click.Choice(["all", "1", "0"]), default="all", show_default=True)
+@output_option
+@connection_options
+def produce(
+    topic: str,
+    files: tuple[IO[bytes], ...],
+    form: str,
+    key: bytes | None,
+    key_separator: bytes | None,
+    partition: int | None,
+    compression: str,
+    acks: str,
+    output: str,
+    bootstrap: str,
+    timeout_s: float,
+) -> None:
+    """Publish a record for each line of the FILEs (default: stdin) to TOPIC.
+
+    Each line is sent as soon as it is read. Ctrl-C ends the command, which says how many records are published.
+    """
+    from asyncio import CancelledError
+
+    from logeion.cli.records.feed import total_bytes
+    from logeion.cli.records.items import BadLineError, Form
+    from logeion.cli.records.publishing import Publishing
+
+    if form == "json" and key_separator is not None:
+        raise click.UsageError("-K is for lines of text; with --input json, each object has its own key")
+    if not files and person_at_stdin():
+        note("type a record on each line; end with Ctrl-D")
+    # A service may run with stdin closed. That counts as empty input.
+    sources = files or ((sys.stdin.buffer,) if sys.stdin is not None else ())
+    shape = Form(form == "json", key_separator, key, partition)
+    total = total_bytes(sources)
+    # The place of each record is only printed for input that is typed or piped, not for files.
+    each = on_terminal() and total is None and output != "json"
+    publishing = Publishing(topic, sources, [file.name if files else "" for file in sources], shape, each, total)
+    outcome = publishing.outcome
+
+    async def work(cluster: Cluster) -> None:
+        from logeion.cli.kit.names import named, topic_to_write
+        from logeion.client.producer.producer import Producer
+
+        await topic_to_write(cluster, topic)
+        if partition is not None:
+            await named(cluster, [f"{topic}:{partition}"])
+        settings = {"acks": acks if acks == "all" else int(acks), "compression_type": compression}
+        async with Producer(cluster, delivery_timeout_ms=int(timeout_s * 1000), **settings) as producer:  # type: ignore[arg-type]
+            await producer.prepare(topic)
+            await publishing.run(producer)
+
+    try:
+        run_client(bootstrap, timeout_s, work)
+    except KeyboardInterrupt:
+        note(f"interrupted: {outcome.told()}")
+        raise
+    except CancelledError:
+        note(f"terminated: {outcome.told()}")
+        sys.exit(TERMINATED)
+    except BadLineError as error:
+        raise CliError(f"{error}; {outcome.told()}", error.hint) from error
+    finally:
+        if output == "json":
+            print_json({"topic": topic, "records": outcome.published, "failed": outcome.failed})
+    for told in publishing.items.notes:
+        note(f"note: {told}")
+    if output != "json" and not each:
+        note(f"{count(outcome.published, 'record')} -> {topic}")
+    _raise_refused(outcome)
+
+
+def _raise_refused(outcome: Outcome) -> None:
+    if outcome.first_error is None:
+        return
+    shown = as_cli_error(outcome.first_error)
+    raise CliError(
+        f"not published: {outcome.failed} of {outcome.failed + outcome.published} records; the first: {shown.message}",
+        shown.hint,
+        FAILED,
+    )

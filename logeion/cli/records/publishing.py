@@ -1,0 +1,161 @@
+"""Publishes records while their input is being read, and counts the results."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import IO
+
+from logeion.cli.kit.hints import again
+from logeion.cli.kit.progress import Progress
+from logeion.cli.kit.terminal import flush, note, say
+from logeion.cli.records.feed import Feed
+from logeion.cli.records.items import BadLineError, Form, Items
+from logeion.cli.records.outcome import Outcome
+from logeion.cli.records.record_json import Item
+from logeion.client.errors import BufferFullError, said
+from logeion.client.producer.batches import Batch
+from logeion.client.producer.producer import Delivery, Producer
+from logeion.client.producer.record_bytes import size_bound
+from logeion.errors import UnknownTopicOrPartitionError
+
+# The time after Ctrl-C, in seconds, for outstanding answers and for counting the rest of a file.
+LAST_ANSWERS_S = 0.5
+COUNTING_S = 0.3
+
+
+class Publishing:
+    """Publishes the records of some files. ``outcome`` has the counts, even if ``run`` was interrupted.
+
+    ``each`` prints the place of each record. ``total`` is the size of the input in bytes, None for a pipe or terminal.
+    """
+
+    def __init__(
+        self, topic: str, sources: Sequence[IO[bytes]], names: Sequence[str], form: Form, each: bool, total: int | None
+    ) -> None:
+        self.outcome: Outcome = Outcome()
+        self.items: Items = Items(names, form)
+        self._topic = topic
+        self._sources = sources
+        self._each = each
+        self._total = total
+        self._said: list[Delivery] = []
+        self._warned = each  # with ``each`` every refused record is reported anyway
+
+    async def run(self, producer: Producer) -> None:
+        """Publishes until all input is read and answered.
+
+        Raises BadLineError after the records before the bad line are answered. SIGTERM cancels ``run`` as Ctrl-C does,
+        so that a service that is stopped does not lose the lines that it has read.
+        """
+        task = asyncio.current_task()
+        assert task is not None
+        with suppress(NotImplementedError, RuntimeError):  # signal handlers need Unix and the main thread
+            asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
+        feed = Feed(self._sources)
+        try:
+            with Progress(self._total) as progress:
+                await self._publish(producer, feed, progress)
+            await producer.flush()
+        except BadLineError:
+            await producer.flush()
+            await self._count_rest(feed)
+            raise
+        except asyncio.CancelledError:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(LAST_ANSWERS_S):
+                    await producer.flush()
+            self.outcome.give_up()
+            await self._count_rest(feed)
+            await producer.close(flush=False, told=True)
+            raise
+        finally:
+            self.outcome.give_up()
+
+    async def _publish(self, producer: Producer, feed: Feed, progress: Progress) -> None:
+        outcome, topic, place = self.outcome, self._topic, producer.place
+        done = 0
+        while (piece := await self._next(feed)) is not None:
+            now = time.time_ns() // 1_000_000
+            outcome.unsent = 1  # the current record
+            for item in self.items.take(piece):
+                value, key, headers, partition, stamp = item
+                if stamp is None:
+                    stamp = now
+                try:
+                    batch, index = place(topic, value, key, headers, partition, stamp)
+                except (BufferFullError, UnknownTopicOrPartitionError):
+                    batch, index = await self._place(producer, item, stamp)
+                outcome.add(batch, index)
+                if self._each:
+                    self._said.append(Delivery(batch, index, stamp))
+            outcome.unsent = 0
+            done += len(piece)
+            if self._each:
+                await producer.flush()
+                self._say()
+            else:
+                await asyncio.sleep(0)
+            outcome.settle()
+            if outcome.first_error is not None and not self._warned:
+                self._warned = True
+                note(f"not published: {said(outcome.first_error)}; other records are still being published")
+            progress.at(done, f"{outcome.published:,} records published")
+
+    async def _next(self, feed: Feed) -> bytes | None:
+        try:
+            return await feed.next()
+        except OSError as cause:
+            raise BadLineError(
+                f"after {self.items.where}: cannot read on: {cause.strerror}", "check the input"
+            ) from cause
+
+    async def _place(self, producer: Producer, item: Item, stamp: int) -> tuple[Batch, int]:
+        """Places a record after waiting for room in the buffer or for metadata of its partition."""
+        value, key, headers, partition, _ = item
+        if producer.lacks(self._topic, partition):
+            await producer.look_up(self._topic, partition)
+        while True:
+            try:
+                return producer.place(self._topic, value, key, headers, partition, stamp)
+            except BufferFullError:
+                await producer.room(size_bound(key, value, headers))
+            except UnknownTopicOrPartitionError as cause:
+                grow = again(f"topic grow {self._topic} {(partition or 0) + 1}")
+                raise BadLineError(
+                    f"{self.items.where}: {cause}", f"`{grow}` adds the partition; or leave the partition out"
+                ) from cause
+
+    def _say(self) -> None:
+        for delivery in self._said:
+            if (error := delivery.exception()) is not None:
+                note(f"not published: {said(error)}")
+            else:
+                where = delivery.result()
+                say(f"-> {where.topic}[{where.partition}] @ {where.offset if where.offset >= 0 else '?'}")
+        self._said.clear()
+        flush()
+
+    async def _count_rest(self, feed: Feed) -> None:
+        """Counts the records that were not sent.
+
+        For a file these are all remaining lines, as far as COUNTING_S allows. For a pipe they are only the lines that
+        were already read from it.
+        """
+        rest = self.items.skip()
+        until = time.monotonic() + COUNTING_S
+        while feed.waiting or self._total is not None:
+            try:
+                data = await feed.next()
+            except OSError:
+                break  # only the first error is reported
+            if data is None:
+                break
+            rest += self.items.skip(data)
+            if time.monotonic() > until:
+                self.outcome.more = True
+                break
+        self.outcome.unsent += rest + self.items.begun

@@ -1,0 +1,65 @@
+"""How ``consume`` prints a record: its value, JSON, or a format string with kcat's letters. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+
+from logeion.cli.kit.terminal import harmless, harmless_json
+from logeion.cli.records.lines import separator
+from logeion.cli.records.record_json import iso, write_line
+from logeion.client.positions import TopicPartition
+from logeion.wire.records import Record
+
+Printer = Callable[[TopicPartition, Record], bytes]
+
+
+def _length(content: bytes | None) -> bytes:
+    return b"-1" if content is None else b"%d" % len(content)
+
+
+def _headers(record: Record) -> bytes:
+    return b",".join(name.encode("utf-8", "surrogateescape") + b"=" + (value or b"") for name, value in record.headers)
+
+
+FIELDS: dict[str, Printer] = {
+    "%v": lambda tp, record: record.value or b"",
+    "%s": lambda tp, record: record.value or b"",
+    "%k": lambda tp, record: record.key or b"",
+    "%V": lambda tp, record: _length(record.value),
+    "%S": lambda tp, record: _length(record.value),
+    "%K": lambda tp, record: _length(record.key),
+    "%t": lambda tp, record: tp.topic.encode(),
+    "%p": lambda tp, record: b"%d" % tp.partition,
+    "%o": lambda tp, record: b"%d" % record.offset,
+    "%T": lambda tp, record: b"%d" % record.timestamp,
+    "%d": lambda tp, record: (iso(record.timestamp) or "").encode(),
+    "%h": lambda tp, record: _headers(record),
+    "%%": lambda tp, record: b"%",
+}
+
+
+def by_format(text: str, terminal: bool) -> Printer:
+    """Prints by this format string. Raises ValueError for an unknown field.
+
+    A pipe gets the exact bytes of the fields. A ``terminal`` gets their control characters escaped.
+    """
+    pieces = re.split(r"(%.?)", text, flags=re.DOTALL)
+    for name in pieces[1::2]:
+        if name not in FIELDS:
+            raise ValueError(f"{name!r} is not a field; the fields are {' '.join(FIELDS)}")
+    template = b"%b".join(separator(piece).replace(b"%", b"%%") for piece in pieces[::2])
+    fields = [_escaped(FIELDS[name]) if terminal else FIELDS[name] for name in pieces[1::2]]
+    return lambda tp, record: template % tuple(field(tp, record) for field in fields)
+
+
+def by_output(output: str, terminal: bool) -> Printer:
+    """Prints a line for each record: JSON for the output "json", else the value."""
+    if output != "json":
+        return by_format("%v\n", terminal) if terminal else lambda tp, record: (record.value or b"") + b"\n"
+    shown = harmless_json if terminal else str
+    return lambda tp, record: shown(write_line(tp.topic, tp.partition, record)).encode() + b"\n"
+
+
+def _escaped(field: Printer) -> Printer:
+    return lambda tp, record: harmless(field(tp, record).decode(errors="backslashreplace")).encode()

@@ -1,0 +1,32 @@
+"""``logeion shell``: the commands without their prefix, at a prompt."""
+
+from __future__ import annotations
+
+import sys
+
+import click
+
+from logeion.cli.kit.common import OK, connection_options, output_option
+from logeion.cli.kit.terminal import on_terminal, person_at_stdin
+
+
+@click.command()
+@output_option
+@connection_options
+def shell(output: str, bootstrap: str, timeout_s: float) -> int:
+    """Run commands at a prompt, with history and with completion from the live cluster.
+
+    Without a terminal, the shell runs the lines of its input and stops at the first command that fails.
+    """
+    from logeion.cli.shells.session import Session
+
+    session = Session(bootstrap, timeout_s, output)
+    if person_at_stdin() and on_terminal():
+        from logeion.cli.shells.prompt import interact
+
+        interact(session)
+        return OK
+    for line in sys.stdin or ():
+        if (code := session.run(line)) or session.ended:
+            return code
+    return OK
