@@ -20,10 +20,10 @@ import time
 from pathlib import Path
 from typing import Any
 
-from bench import report
-from bench.load import RECORD_BYTES, quantile
-from bench.rawclient import RawClient, batch
-from bench.systems import SYSTEMS, warm_volume
+from bench.harness import report
+from bench.harness.rawclient import RawClient, batch
+from bench.harness.systems import SYSTEMS, warm_volume
+from bench.loads.load import RECORD_BYTES, quantile
 
 TOPIC = "catchup"
 
@@ -96,7 +96,7 @@ def measure(bootstrap: str, data: Path, records: int, options: argparse.Namespac
     watcher = start(*watch)
     try:
         time.sleep(1.5)  # the watcher connects in this time, and does not count its first second
-        reading = finish(start("bench.load", "consume", bootstrap, TOPIC, 1, records))
+        reading = finish(start("bench.loads.load", "consume", bootstrap, TOPIC, 1, records))
         busy = finish(watcher)
     finally:
         watcher.kill()

@@ -15,11 +15,12 @@ import tempfile
 import time
 from pathlib import Path
 
-from bench import load, report
-from bench.load import RECORD_BYTES
-from bench.processes import cpu_seconds, pss_bytes
-from bench.rawclient import RawClient, first_ack
-from bench.systems import SYSTEMS, System, other_checkout, warm_volume
+from bench.harness import report
+from bench.harness.processes import cpu_seconds, pss_bytes
+from bench.harness.rawclient import RawClient, first_ack
+from bench.harness.systems import SYSTEMS, System, other_checkout, warm_volume
+from bench.loads import load
+from bench.loads.load import RECORD_BYTES
 from tests.interop.peers import KAFKA_JVM, Peer
 
 Figures = dict[str, float | None]

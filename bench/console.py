@@ -20,8 +20,8 @@ from urllib.request import ProxyHandler, build_opener
 from playwright.sync_api import Browser, Page
 
 import logeion.aio
-from bench import report
-from bench.processes import cpu_seconds
+from bench.harness import report
+from bench.harness.processes import cpu_seconds
 from logeion.client.blocking.background import background
 from logeion.testing.clusters import Cluster
 from tests.console.browser import address, chromium, running

@@ -18,7 +18,7 @@ from contextlib import contextmanager
 from itertools import count
 from pathlib import Path
 
-from bench import report
+from bench.harness import report
 from logeion.actors import messages as m
 from logeion.actors.controller.entries import pack_records, pack_snapshot, read_records, unpack_records
 from logeion.actors.controller.machine import ControllerMachine, Request

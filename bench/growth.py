@@ -15,10 +15,10 @@ import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
-from bench import report
-from bench.processes import cpu_seconds, tree
-from bench.rawclient import RawClient, batch, first_ack
-from bench.systems import SYSTEMS, System, kill_tree, warm_volume
+from bench.harness import report
+from bench.harness.processes import cpu_seconds, tree
+from bench.harness.rawclient import RawClient, batch, first_ack
+from bench.harness.systems import SYSTEMS, System, kill_tree, warm_volume
 from tests.interop.peers import Peer
 
 RECORDS_A_BATCH = 900  # of 1 KB, for batches of about 1 MB as in the other benchmarks

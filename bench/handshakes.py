@@ -17,9 +17,9 @@ from collections.abc import Callable
 from multiprocessing.connection import Connection
 from pathlib import Path
 
-from bench import report
-from bench.load import quantile
-from bench.processes import pss_bytes
+from bench.harness import report
+from bench.harness.processes import pss_bytes
+from bench.loads.load import quantile
 from logeion.actors.settings.config import parse_address
 from logeion.host import raise_descriptor_limit
 from tests.authentication.secured import Secrets, SecuredClient, addresses_of, secured_broker

@@ -24,8 +24,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from bench import report
-from bench.rawclient import RawClient, batch
+from bench.harness import report
+from bench.harness.rawclient import RawClient, batch
 from logeion.actors.gateway.access.changes import ITEMS_MAX
 from logeion.actors.gateway.core.requests import NAMED_MIN
 from logeion.actors.gateway.groups.membership import MOST_PROTOCOLS
@@ -35,6 +35,7 @@ from logeion.wire import apis
 from logeion.wire.codec import ELEMENTS_MAX, decode_response, encode_request
 from logeion.wire.decoding import STRING_MAX
 from tests.cluster.broker import running_broker
+from tests.tools import ROOT
 from tests.wire.large import arrays, filled, version_of
 
 WAIT_MAX_MS = 100
@@ -165,7 +166,7 @@ def write_quietly(bootstrap: str, longest: Any, written: Any) -> None:
 
 def measure(folder: Path, options: argparse.Namespace) -> Iterator[list[Any]]:
     """A row for each request. Ends the program if a process of the node has ended."""
-    os.environ.update(SETTINGS, TURNS_FILE=str(folder / "turns"), PYTHONPATH=str(Path(__file__).parent / "turn_meter"))
+    os.environ.update(SETTINGS, TURNS_FILE=str(folder / "turns"), PYTHONPATH=str(ROOT / "bench/harness/turn_meter"))
     with (folder / "turns").open("w+") as turns, running_broker(folder) as broker:
         with RawClient(broker.bootstrap) as client:
             client.create_topic("quiet", 1, {"logeion.flush": "os"})

@@ -18,11 +18,11 @@ from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, OffsetSpec
 from msgspec.structs import replace
 
-from bench import report
-from bench.load import quantile
-from bench.numbered import Numbered
-from bench.processes import cpu_seconds
-from bench.rawclient import RawClient, varint
+from bench.harness import report
+from bench.harness.processes import cpu_seconds
+from bench.harness.rawclient import RawClient, varint
+from bench.loads.load import quantile
+from bench.loads.numbered import Numbered
 from logeion.log import checkpoints, names
 from logeion.log.config import LogConfig
 from logeion.wire.batch import HEADER_SIZE, pack_batch, read_header

@@ -17,7 +17,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from bench import report
+from bench.harness import report
 from tests.cluster import group_kills
 from tests.cluster.broker import gone, running_broker, until
 from tests.cluster.cluster import FIXED, running_cluster

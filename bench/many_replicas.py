@@ -21,9 +21,9 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
-from bench import report
-from bench.processes import cpu_seconds, pss_bytes, tree
-from bench.rawclient import RawClient, batch
+from bench.harness import report
+from bench.harness.processes import cpu_seconds, pss_bytes, tree
+from bench.harness.rawclient import RawClient, batch
 from tests.cluster.cluster import view_at
 from tests.cluster.served import Served
 

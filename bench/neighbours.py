@@ -17,11 +17,11 @@ from pathlib import Path
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 
-from bench import report
 from bench.catchup import drop_cache
-from bench.load import quantile
-from bench.numbered import Numbered
-from bench.rawclient import RawClient, batch
+from bench.harness import report
+from bench.harness.rawclient import RawClient, batch
+from bench.loads.load import quantile
+from bench.loads.numbered import Numbered
 from logeion.log.names import RECOVERY_POINT
 from logeion.testing.inject import disturb
 from tests.cluster.broker import until

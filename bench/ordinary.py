@@ -2,7 +2,7 @@
 
 16 producers send keyed records of 1 KB to 48 partitions, and two groups of four consumers read them at the tail. A load
 is named by its records a second. In `waiting`, 64 producers of 200 bytes each wait for their acknowledgement. Variants
-follow a plus: `2000+librdkafka`, `2000+tls`, `2000+480` (partitions). bench/ordinary_load.py has the details.
+follow a plus: `2000+librdkafka`, `2000+tls`, `2000+480` (partitions). bench/loads/ordinary_load.py has the details.
 
 Each system starts once, and they carry the load in turn. An idle Kafka would take much of a core from the others, so it
 is suspended between its turns, and its nodes wait an hour for each other. Its other settings are the defaults.
@@ -30,11 +30,11 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from bench import report
-from bench.ordinary_load import ClientError, Load, flaw, go_program, load_named, ready_clients
-from bench.processes import cpu_seconds, machine_seconds
+from bench.harness import report
+from bench.harness.processes import cpu_seconds, machine_seconds
+from bench.harness.systems import SYNC_EACH, kill_tree
+from bench.loads.ordinary_load import ClientError, Load, flaw, go_program, load_named, ready_clients
 from bench.replicated import Trio, kafka_trio, logeion_trio
-from bench.systems import SYNC_EACH, kill_tree
 from logeion.actors.runtime import signals
 from tests.authentication.secured import Secrets
 from tests.cluster.broker import ANSWER_S, READY_S, until

@@ -21,9 +21,9 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager
 from pathlib import Path
 
-from bench import report
-from bench.ordinary_load import Load, flaw, load_named, ready_clients
-from bench.ordinary_steps import ready_steps
+from bench.harness import report
+from bench.loads.ordinary_load import Load, flaw, load_named, ready_clients
+from bench.loads.ordinary_steps import ready_steps
 from tests.cluster.actors import Processes
 from tests.cluster.broker import ANSWER_S, until
 from tests.cluster.cluster import PATIENT, Cluster, running_cluster
@@ -115,7 +115,7 @@ def count(
     nodes: int = 1,
 ) -> dict[str, dict[str, float]]:
     """The calls for each batch on a new node, by kind of process and name, most first. No load means the steps."""
-    paths = [code, Path(__file__).with_name("call_meter")] if meter is python_calls else [code]
+    paths = [code, ROOT / "bench/harness/call_meter"] if meter is python_calls else [code]
     environment = PATIENT | {
         "PYTHONPATH": os.pathsep.join(map(str, paths)),
         "PYTHONSAFEPATH": "1",

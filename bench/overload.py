@@ -16,9 +16,9 @@ import tempfile
 import time
 from pathlib import Path
 
-from bench import report
-from bench.load import quantile
-from bench.numbered import Numbered
+from bench.harness import report
+from bench.loads.load import quantile
+from bench.loads.numbered import Numbered
 from tests.cluster.cluster import Cluster
 from tests.cluster.histories import create_topic
 

@@ -22,10 +22,10 @@ import tempfile
 import time
 from pathlib import Path
 
-from bench import report
-from bench.processes import cpu_seconds, pss_bytes, tree
-from bench.rawclient import RawClient, connected_when_up
-from bench.systems import SYSTEMS, System, kill_tree
+from bench.harness import report
+from bench.harness.processes import cpu_seconds, pss_bytes, tree
+from bench.harness.rawclient import RawClient, connected_when_up
+from bench.harness.systems import SYSTEMS, System, kill_tree
 from tests.interop.peers import KAFKA_JVM, Peer
 
 EACH = 10

@@ -15,9 +15,9 @@ import tempfile
 import time
 from pathlib import Path
 
-from bench import report
-from bench.load import quantile
-from bench.numbered import Numbered
+from bench.harness import report
+from bench.loads.load import quantile
+from bench.loads.numbered import Numbered
 from logeion.testing.inject import disturb
 from tests.cluster.broker import until
 from tests.cluster.cluster import Cluster, running_cluster

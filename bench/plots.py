@@ -14,7 +14,7 @@ from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 from matplotlib.ticker import LogLocator
 
-from bench.report import RESULTS
+from bench.harness.report import RESULTS
 
 IMAGES = RESULTS.parent.parent / "docs" / "images"
 OURS, THEIRS, INK = "#5b86e8", "#b4bbc7", "#1b2029"

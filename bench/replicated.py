@@ -22,11 +22,12 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from bench import load, report
-from bench.load import RECORD_BYTES
-from bench.processes import cpu_seconds, pss_bytes
-from bench.rawclient import RawClient
-from bench.systems import SYNC_EACH, warm_volume
+from bench.harness import report
+from bench.harness.processes import cpu_seconds, pss_bytes
+from bench.harness.rawclient import RawClient
+from bench.harness.systems import SYNC_EACH, warm_volume
+from bench.loads import load
+from bench.loads.load import RECORD_BYTES
 from tests.authentication.secured import Secrets
 from tests.authentication.secured_kafka import keystore
 from tests.cluster.cluster import running_cluster

@@ -19,7 +19,7 @@ from pathlib import Path
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer
 
-from bench import report
+from bench.harness import report
 from tests.cluster.cluster import Cluster
 from tests.cluster.histories import create_topic
 

@@ -18,10 +18,11 @@ import tempfile
 import time
 from pathlib import Path
 
-from bench import report, small_load
-from bench.processes import cpu_seconds, machine_seconds
-from bench.rawclient import RawClient
-from bench.systems import SYSTEMS, System
+from bench.harness import report
+from bench.harness.processes import cpu_seconds, machine_seconds
+from bench.harness.rawclient import RawClient
+from bench.harness.systems import SYSTEMS, System
+from bench.loads import small_load
 from tests.interop.peers import KAFKA_JVM
 
 PAIRS = {"os": ("logeion-os", "kafka"), "ack": ("logeion-ack", "kafka-sync")}

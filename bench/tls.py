@@ -12,10 +12,11 @@ import sys
 import tempfile
 from pathlib import Path
 
-from bench import load, report
-from bench.processes import cpu_seconds
-from bench.rawclient import RawClient
-from bench.systems import warm_volume
+from bench.harness import report
+from bench.harness.processes import cpu_seconds
+from bench.harness.rawclient import RawClient
+from bench.harness.systems import warm_volume
+from bench.loads import load
 from tests.authentication.secured import Secrets, addresses_of, secured_broker
 from tests.authentication.secured_kafka import secured_kafka
 

@@ -19,9 +19,10 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 
-from bench import replicated, report, systems
-from bench.processes import cpu_seconds
-from bench.rawclient import RawClient
+from bench import replicated
+from bench.harness import report, systems
+from bench.harness.processes import cpu_seconds
+from bench.harness.rawclient import RawClient
 from bench.small import PAIRS
 from tests.interop.peers import KAFKA_JVM, java_program, kafka_version
 
@@ -31,7 +32,7 @@ SHAPES = ((1, 1), (1, PARTITIONS), (1000, 1), (1000, PARTITIONS))
 FIGURES = ("a second", "commit p50 ms", "CPU ms each")
 CLIENTS: dict[str, Callable[..., list[str]]] = {
     "java": partial(java_program, "Commits"),
-    "confluent": lambda *arguments: [sys.executable, "-m", "bench.commits", *arguments],
+    "confluent": lambda *arguments: [sys.executable, "-m", "bench.loads.commits", *arguments],
 }
 
 Meter = Callable[[], float]

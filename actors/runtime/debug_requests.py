@@ -1,4 +1,4 @@
-"""What each process does for people who look at its actors or disturb them. Node asks; see ``node/chaos/steering.py``."""
+"""What each process does for people who inspect its actors or inject faults. ``node/chaos/steering.py`` asks."""
 
 from __future__ import annotations
 

@@ -6,7 +6,7 @@ import struct
 from collections.abc import Iterator
 from typing import Any
 
-from bench.rawclient import batch
+from bench.harness.rawclient import batch
 from logeion.wire import apis as a
 
 # The clients of the table have rights only on names that begin with "my-".

@@ -14,7 +14,7 @@ import pytest
 from click.testing import CliRunner
 
 import logeion
-from bench.rawclient import batch
+from bench.harness.rawclient import batch
 from logeion import Acl
 from logeion.cli.main import cli
 from logeion.wire import apis

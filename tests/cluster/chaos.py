@@ -28,7 +28,7 @@ from typing import Any
 
 import msgspec
 
-from bench.report import commit, machine
+from bench.harness.report import commit, machine
 from tests.checker.gaps import percentiles
 from tests.checker.judge import Judgement
 from tests.checker.report import report

@@ -17,8 +17,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
-from bench.load import quantile
-from bench.rawclient import RawClient, batch
+from bench.harness.rawclient import RawClient, batch
+from bench.loads.load import quantile
 from tests.cluster.broker import until
 from tests.cluster.cluster import Cluster, running_cluster
 from tests.cluster.histories import create_topic

@@ -20,7 +20,7 @@ from collections import Counter
 from pathlib import Path
 from typing import Any, cast
 
-from bench.report import commit, machine
+from bench.harness.report import commit, machine
 from tests.cluster.cluster import Cluster
 from tests.cluster.histories import Run, create_topic
 from tests.cluster.upgrade import FIRST_RELEASE, PARTITIONS, TOPIC, Mixed, check_out

@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from bench.rawclient import RawClient, batch
+from bench.harness.rawclient import RawClient, batch
 from logeion.testing.inject import disturb
 from tests.cluster.broker import until
 from tests.cluster.cluster import PATIENT, running_cluster

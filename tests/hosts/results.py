@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from bench.report import commit, machine, table
+from bench.harness.report import commit, machine, table
 from tests.checker.gaps import percentiles
 from tests.cluster.chaos import Outcome
 from tests.tools import ROOT

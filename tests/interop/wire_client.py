@@ -7,7 +7,7 @@ import struct
 import time
 from typing import Any
 
-from bench.rawclient import batch
+from bench.harness.rawclient import batch
 from logeion.wire.apis import (
     CreatableTopic,
     CreateTopicsRequest,

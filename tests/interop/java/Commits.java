@@ -9,7 +9,7 @@ import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
-/** The Java twin of bench/commits.py, which describes the arguments, the input and the output. */
+/** The Java twin of bench/loads/commits.py, which describes the arguments, the input and the output. */
 public class Commits {
     public static void main(String[] arguments) throws Exception {
         List<KafkaProducer<byte[], byte[]>> producers = new ArrayList<>();

@@ -1,4 +1,4 @@
-"""Measures a gateway's CPU time for a fetch of many partitions without new records: `python -m bench.fetch_bench`.
+"""Measures a gateway's CPU time for a fetch of many partitions without new records: `python -m bench.micro.fetch`.
 
 The gateway runs in this process, without sockets. Each partition has a leader that tells each new state. A fetch
 either waits at the ends of all partitions, or is answered at once because it also names a partition that does not

@@ -1,4 +1,4 @@
-"""The load of `bench.transactions` with confluent-kafka: `python -m bench.commits BOOTSTRAP TOPIC PRODUCERS`.
+"""The load of `bench.transactions` with confluent-kafka: `python -m bench.loads.commits BOOTSTRAP TOPIC PRODUCERS`.
 
 Each line of the input names the records of a transaction, the partitions, and the milliseconds to run. The answer is a
 line with the number of transactions and the median milliseconds of a commit. A commit includes sending the records.

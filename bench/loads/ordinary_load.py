@@ -1,9 +1,9 @@
 """The ordinary load: many producers send keyed records, so batches are small, and groups read at the tail.
 
-Two programs make it, with the same options: bench/ordinary_go (franz-go) and bench/ordinary_rdkafka.py (librdkafka).
-Producers are idempotent, with acks=all. They send at random moments, the same in each run, and do not wait for answers.
-A latency runs from the moment at which a record was due until a consumer has it; the first quarter is left out. At the
-rate 0 each producer waits for its acknowledgement instead, and that is the latency.
+Two programs make it, with the same options: bench/ordinary_go (franz-go) and bench/loads/ordinary_rdkafka.py
+(librdkafka). Producers are idempotent, with acks=all. They send at random moments, the same in each run, and do not
+wait for answers. A latency runs from the moment at which a record was due until a consumer has it; the first quarter is
+left out. At the rate 0 each producer waits for its acknowledgement instead, and that is the latency.
 
 A program prints `ready` when each group has read an empty record from each partition. It begins when it gets a line,
 prints its figures as JSON, and leaves its groups when its input ends. So its caller can measure the load alone.
@@ -110,7 +110,7 @@ class Clients:
 @contextlib.contextmanager
 def ready_clients(load: Load, bootstrap: str, seconds: float, authority: Path | None = None) -> Iterator[Clients]:
     """Clients that are connected and read at the tail. They use TLS if there is an authority to trust."""
-    command = [sys.executable, "-m", "bench.ordinary_rdkafka"] if load.librdkafka else [str(go_program())]
+    command = [sys.executable, "-m", "bench.loads.ordinary_rdkafka"] if load.librdkafka else [str(go_program())]
     command += [f"--bootstrap={bootstrap}", f"--seconds={seconds}", f"--authority={authority or ''}"]
     for name in ("topic", "partitions", "producers", "groups", "rate", "size", "linger"):
         command.append(f"--{name}={getattr(load, name)}")

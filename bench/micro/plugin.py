@@ -1,4 +1,4 @@
-"""Measures the pytest fixtures: `python -m bench.plugin` (40 s) prints medians beside the project's targets.
+"""Measures the pytest fixtures: `python -m bench.micro.plugin` (40 s) prints medians beside the project's targets.
 
 It measures the start and stop of a broker and of three nodes, the time to the first record of a new group (kafka-python
 with its default settings), 100 tests with a topic each against 100 empty ones, and single acknowledged records through

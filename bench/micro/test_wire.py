@@ -1,4 +1,4 @@
-"""Measures the wire codec: ``python -m pytest bench/test_wire.py`` (needs pytest-benchmark).
+"""Measures the wire codec: ``python -m pytest bench/micro/test_wire.py`` (needs pytest-benchmark).
 
 The messages have the sizes of earlier reference measurements: one batch of 64 KiB in a Produce or Fetch; Metadata of
 3 brokers and 20 topics of 6 partitions with 3 replicas.

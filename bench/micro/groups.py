@@ -1,8 +1,8 @@
 """Measures the speed and cost of consumer groups.
 
-`python -m bench.groups` runs each part against a broker of its own (three minutes, 3 GB of memory). Single parts run by
-name: `python -m bench.groups first rebalance`. Parts that measure a client's default settings use foreign clients as
-members. Parts that need many members use plain connections that speak the protocol.
+`python -m bench.micro.groups` runs each part against a broker of its own (three minutes, 3 GB of memory). Single parts
+run by name: `python -m bench.micro.groups first rebalance`. Parts that measure a client's default settings use foreign
+clients as members. Parts that need many members use plain connections that speak the protocol.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from typing import Any, cast
 
 import psutil
 
-from bench.processes import cpu_seconds
+from bench.harness.processes import cpu_seconds
 from logeion.client.admin.groups import Groups
 from logeion.client.errors import ClientError
 from logeion.client.net.addresses import parse_bootstrap

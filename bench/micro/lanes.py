@@ -1,6 +1,6 @@
 """Measures many lanes on one connection between two processes: what each costs, and what a small request waits.
 
-`python -m bench.lanes_bench [--lanes 10000] [--busy 10] [--seconds 3] [--apart]`; with `--apart` each lane has a
+`python -m bench.micro.lanes [--lanes 10000] [--busy 10] [--seconds 3] [--apart]`; with `--apart` each lane has a
 connection of its own, for comparison.
 """
 
@@ -16,7 +16,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from bench.stream_bench import cpu, far_cpu, hello
+from bench.micro.stream import cpu, far_cpu, hello
 from logeion.actors.lanes.lane import Lane, LaneError, introduce, socket_path
 from logeion.actors.lanes.lane import dial as plain_dial
 from logeion.actors.lanes.lane_table import Exchange

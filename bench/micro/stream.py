@@ -1,6 +1,6 @@
 """Measures a lane between two processes: throughput and CPU time of large payloads, round trips of small messages.
 
-`python -m bench.stream_bench [--mb 2000] [--size 1000000] [--round-trips 20000]`
+`python -m bench.micro.stream [--mb 2000] [--size 1000000] [--round-trips 20000]`
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
 """Compares this client with kafka-python, aiokafka and confluent-kafka: records a second, and CPU time a record.
 
-`python -m bench.clients` runs five rounds, each with all clients in turn and a new process for each. The broker is one
-Logeion node with flush=os, so that the disk does not limit the clients; `--bootstrap` names another broker. All clients
-have the same settings: records of 100 B and 1 KB, acks=all, idempotent, linger 5 ms, batches of 64 KB, no compression.
-The CPU time is that of the client's process. A smaller load runs first in each process.
+`python -m bench.micro.clients` runs five rounds, each with all clients in turn and a new process for each. The broker
+is one Logeion node with flush=os, so that the disk does not limit the clients; `--bootstrap` names another broker. All
+clients have the same settings: records of 100 B and 1 KB, acks=all, idempotent, linger 5 ms, batches of 64 KB, no
+compression. The CPU time is that of the client's process. A smaller load runs first in each process.
 """
 
 from __future__ import annotations
@@ -22,8 +22,8 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
-from bench.rawclient import RawClient
-from bench.systems import logeion
+from bench.harness.rawclient import RawClient
+from bench.harness.systems import logeion
 
 LINGER_MS, BATCH = 5, 65_536
 WARM = 5_000
@@ -188,7 +188,7 @@ def child(name: str, what: str, bootstrap: str, topic: str, warm: str, records: 
 
 
 def run(name: str, what: str, bootstrap: str, topic: str, warm: str, records: int, size: int) -> dict[str, float]:
-    command = [sys.executable, "-m", "bench.clients", "--child", name, what, bootstrap, topic, warm]
+    command = [sys.executable, "-m", "bench.micro.clients", "--child", name, what, bootstrap, topic, warm]
     done = subprocess.run([*command, str(records), str(size)], capture_output=True, text=True, timeout=600)
     if done.returncode:
         raise SystemExit(f"{name} {what}: {done.stderr[-2000:]}")

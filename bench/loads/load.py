@@ -1,4 +1,4 @@
-"""Runs one load with confluent-kafka: `python -m bench.load produce|consume|acks …` prints the results as JSON.
+"""Runs one load with confluent-kafka: `python -m bench.loads.load produce|consume|acks …` prints the results as JSON.
 
 Each load has a new process, so that no measurement depends on what the client did before.
 """
@@ -116,7 +116,7 @@ def run(
 ) -> dict[str, Any]:
     """Runs the load in a new process. ``more`` are further settings of the client."""
     arguments = [load, bootstrap, topic, str(partitions), str(records), json.dumps(more or {})]
-    done = subprocess.run([sys.executable, "-m", "bench.load", *arguments], capture_output=True, text=True)
+    done = subprocess.run([sys.executable, "-m", "bench.loads.load", *arguments], capture_output=True, text=True)
     if done.returncode:
         raise RuntimeError(f"{' '.join(arguments)}: {done.stderr[-2000:]}")
     result: dict[str, Any] = json.loads(done.stdout)

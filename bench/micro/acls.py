@@ -1,4 +1,4 @@
-"""What 1,000 ACLs cost a request: `python -m bench.acls`.
+"""What 1,000 ACLs cost a request: `python -m bench.micro.acls`.
 
 Two brokers run side by side, one without an authorizer and one with the ACLs. They get the cheapest requests in short
 turns, so that the machine's changing speed hits both alike. Each round starts both brokers anew, because two equal
@@ -18,8 +18,8 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import logeion
-from bench import report
-from bench.processes import tree
+from bench.harness import report
+from bench.harness.processes import tree
 from logeion.actors.gateway.access.rights import TOPIC, WRITE, Access
 from logeion.actors.metadata import security as stored
 from logeion.actors.rules.authorizer import Authorizer

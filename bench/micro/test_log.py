@@ -1,6 +1,7 @@
 """Measures the log of one partition: appends, reads and starts, with an empty log and with many segments.
 
-`pytest bench/test_log.py --benchmark-columns=median,ops`. LOGEION_BENCH_DIR names the volume (a disk, not a tmpfs).
+`pytest bench/micro/test_log.py --benchmark-columns=median,ops`. LOGEION_BENCH_DIR names the volume (a disk, not a
+tmpfs).
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Measures how many operations a second the history checker judges, and how much memory it needs.
 
-    python -m bench.checker_bench --operations 1000000
+    python -m bench.micro.checker --operations 1000000
 
 It writes a history without anomalies: four producers and two readers on some partitions, a final read, the raw logs of
 three replicas and the leader of each epoch. Half of the operations are sends of one record, half are polls. Then it
@@ -19,9 +19,9 @@ from pathlib import Path
 
 import msgspec
 
-from bench.report import append
+from bench.harness.report import append
 
-ROOT = Path(__file__).resolve().parent.parent
+ROOT = Path(__file__).resolve().parents[2]
 
 
 def write(path: Path, operations: int, keys: int, seed: int = 1) -> None:

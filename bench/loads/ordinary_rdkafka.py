@@ -1,4 +1,4 @@
-"""The ordinary load with confluent-kafka. bench/ordinary_load.py starts this program, and describes it."""
+"""The ordinary load with confluent-kafka. bench/loads/ordinary_load.py starts this program, and describes it."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from typing import Any
 
 from confluent_kafka import Consumer, Producer
 
-from bench.load import quantile
+from bench.loads.load import quantile
 
 MEMBERS = 4
 READY_WITHIN_S, ACKED_WITHIN_S, READ_WITHIN_S = 60.0, 20.0, 5.0

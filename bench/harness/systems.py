@@ -13,7 +13,7 @@ from importlib.metadata import version
 from pathlib import Path
 from typing import Protocol
 
-from bench.processes import wait_gone
+from bench.harness.processes import wait_gone
 from tests.interop.peers import Peer, Ready, kafka_broker, running, tansu_broker, wait_ready
 from tests.ports import free_ports
 from tests.tools import ROOT

@@ -1,4 +1,4 @@
-"""Measures ways to make the appends of many logs durable together: `python -m bench.syncs`.
+"""Measures ways to make the appends of many logs durable together: `python -m bench.micro.syncs`.
 
 Four tables, each with the ways in alternation and medians over the rounds:
 
@@ -32,8 +32,8 @@ from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import Any
 
-from bench import report
-from bench.rawclient import batch
+from bench.harness import report
+from bench.harness.rawclient import batch
 from logeion.actors.runtime.shell import SWITCH_INTERVAL_S
 from logeion.actors.runtime.system import System
 from logeion.actors.storage.shared_syncs import SharedSyncs

@@ -1,4 +1,4 @@
-"""Sends single small records over many connections: `python -m bench.small_load …` prints the latencies as JSON.
+"""Sends single small records over many connections: `python -m bench.loads.small_load …` prints the latencies as JSON.
 
 One thread serves all connections, so that the client takes little of the machine it shares with the broker. The moments
 of sending are drawn from one seed: every broker gets the same load, which does not wait for answers.
@@ -17,8 +17,8 @@ import time
 from collections import deque
 from typing import Any
 
-from bench.load import quantile
-from bench.rawclient import RawClient, batch
+from bench.harness.rawclient import RawClient, batch
+from bench.loads.load import quantile
 
 TOPIC = "small"
 SEED = 20
@@ -74,7 +74,7 @@ def drive(bootstrap: str, partitions: int, producers: int, rate: float, seconds:
 def run(bootstrap: str, partitions: int, producers: int, rate: float, seconds: float, size: int) -> dict[str, Any]:
     """Runs `drive` in a new process."""
     arguments = [bootstrap, *map(str, (partitions, producers, rate, seconds, size))]
-    done = subprocess.run([sys.executable, "-m", "bench.small_load", *arguments], capture_output=True, text=True)
+    done = subprocess.run([sys.executable, "-m", "bench.loads.small_load", *arguments], capture_output=True, text=True)
     if done.returncode:
         raise RuntimeError(f"{' '.join(arguments)}: {done.stderr[-2000:]}")
     result: dict[str, Any] = json.loads(done.stdout)

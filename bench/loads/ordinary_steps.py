@@ -11,7 +11,7 @@ import contextlib
 import time
 from collections.abc import Callable, Iterator
 
-from bench.ordinary_load import load_named
+from bench.loads.ordinary_load import load_named
 from logeion.wire.apis import (
     FetchPartition,
     FetchRequest,

@@ -1,4 +1,4 @@
-// The ordinary load with franz-go. bench/ordinary_load.py builds this program, and describes its options and output.
+// The ordinary load with franz-go. bench/loads/ordinary_load.py builds this program, and describes its options and output.
 package main
 
 import (
