@@ -80,7 +80,7 @@ sim: install ## simulate a whole cluster, transactions, a group's machine and th
 .PHONY: fuzz
 fuzz: install ## damaged frames: FRAMES=1000000 into the decoders, 20,000 into a live node, from SEED=0
 	$(PY) -m tests.wire.fuzz --frames $(FRAMES) --seed $(SEED)
-	$(PY) -m tests.cluster.fuzz_live --frames 20000 --seed $(SEED)
+	$(PY) -m tests.soak.fuzz_live --frames 20000 --seed $(SEED)
 
 .PHONY: chaos
 chaos: install ## MINUTES=10 of faults of power, network, disks, clocks and processes, judged: HOSTS=3 SEED=0
@@ -88,28 +88,28 @@ chaos: install ## MINUTES=10 of faults of power, network, disks, clocks and proc
 
 .PHONY: process-chaos
 process-chaos: install ## MINUTES=10 of kill -9, SIGSTOP and restarts on three nodes, judged; needs no root: SEED=0
-	$(PY) -m tests.cluster.chaos --minutes $(MINUTES) --seed $(SEED)
+	$(PY) -m tests.soak.chaos --minutes $(MINUTES) --seed $(SEED)
 
 .PHONY: rolling
 rolling: install ## one rolling upgrade and ten rolling restarts under load
-	$(PY) -m tests.cluster.rolling
+	$(PY) -m tests.soak.rolling
 
 .PHONY: transaction-kills
 transaction-kills: install ## KILLS=500 of partitions, coordinators and nodes under transactions, judged: SEED=0
-	$(PY) -m tests.cluster.transaction_kills --kills $(KILLS) --seed $(SEED)
+	$(PY) -m tests.soak.transaction_kills --kills $(KILLS) --seed $(SEED)
 
 .PHONY: tools
 tools: install ## fetch the foreign clients and brokers that the interop tests and benchmarks use into .tools/
-	$(PY) -m tests.interop.peers fetch
+	$(PY) -m tests.harness.peers fetch
 
 .PHONY: kafka-peer
 kafka-peer: tools ## run the interop tests against a real Apache Kafka instead of Logeion
-	$(PY) -m tests.interop.peers run kafka -- $(PY) -m pytest tests/interop
+	$(PY) -m tests.harness.peers run kafka -- $(PY) -m pytest tests/interop
 
 .PHONY: exactly-once
 exactly-once: install ## kill Kafka Streams, Connect and Flink inside transactions: on Apache Kafka, then on Logeion
-	$(PY) -m tests.interop.peers fetch kafka streams flink
-	$(PY) -m tests.interop.peers run kafka -- $(PY) -m pytest -rP tests/interop/exactly_once.py
+	$(PY) -m tests.harness.peers fetch kafka streams flink
+	$(PY) -m tests.harness.peers run kafka -- $(PY) -m pytest -rP tests/interop/exactly_once.py
 	$(PY) -m pytest -rP tests/interop/exactly_once.py
 
 .PHONY: acl-peer
@@ -119,7 +119,7 @@ acl-peer: tools ## record what a real Apache Kafka denies, and compare Logeion w
 
 .PHONY: securing
 securing: install ## secure a running cluster of three nodes under load
-	$(PY) -m tests.access.securing
+	$(PY) -m tests.soak.securing
 
 .PHONY: deploying
 deploying: install ## try the generated deployments with systemd, Ansible and Compose, in namespaces (needs root)
@@ -127,7 +127,7 @@ deploying: install ## try the generated deployments with systemd, Ansible and Co
 
 .PHONY: client-peer
 client-peer: tools ## run the client's integration tests against a real Apache Kafka instead of Logeion
-	$(PY) -m tests.interop.peers run kafka -- $(PY) -m pytest tests/client/test_broker.py tests/client/test_sync.py \
+	$(PY) -m tests.harness.peers run kafka -- $(PY) -m pytest tests/client/test_broker.py tests/client/test_sync.py \
 		tests/client/test_subscriber.py tests/client/test_compat.py tests/client/test_guide.py \
 		tests/client/test_transactions.py
 

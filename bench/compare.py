@@ -21,7 +21,7 @@ from bench.harness.rawclient import RawClient, first_ack
 from bench.harness.systems import SYSTEMS, System, other_checkout, warm_volume
 from bench.loads import load
 from bench.loads.load import RECORD_BYTES
-from tests.interop.peers import KAFKA_JVM, Peer
+from tests.harness.peers import KAFKA_JVM, Peer
 
 Figures = dict[str, float | None]
 

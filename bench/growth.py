@@ -19,7 +19,7 @@ from bench.harness import report
 from bench.harness.processes import cpu_seconds, tree
 from bench.harness.rawclient import RawClient, batch, first_ack
 from bench.harness.systems import SYSTEMS, System, kill_tree, warm_volume
-from tests.interop.peers import Peer
+from tests.harness.peers import Peer
 
 RECORDS_A_BATCH = 900  # of 1 KB, for batches of about 1 MB as in the other benchmarks
 BATCH = batch(RECORDS_A_BATCH, bytes(1024))

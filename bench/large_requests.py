@@ -34,8 +34,8 @@ from logeion.actors.gateway.port.connection import COPIED_MAX
 from logeion.wire import apis
 from logeion.wire.codec import ELEMENTS_MAX, decode_response, encode_request
 from logeion.wire.decoding import STRING_MAX
-from tests.cluster.broker import running_broker
-from tests.tools import ROOT
+from tests.harness.broker import running_broker
+from tests.harness.tools import ROOT
 from tests.wire.large import arrays, filled, version_of
 
 WAIT_MAX_MS = 100

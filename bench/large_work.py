@@ -28,8 +28,8 @@ from logeion.log.config import LogConfig
 from logeion.wire.batch import HEADER_SIZE, pack_batch, read_header
 from logeion.wire.compression import GZIP, LZ4, ZSTD, compress
 from logeion.wire.records import Record, build_batch
-from tests.cluster.broker import until
-from tests.cluster.cluster import Cluster, running_cluster
+from tests.harness.broker import until
+from tests.harness.cluster import Cluster, running_cluster
 
 WAIT_MS, MORE_MIB, WITHIN_S = 100, 256, 600.0
 LIMITS = LogConfig()

@@ -18,16 +18,16 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from bench.harness import report
-from tests.cluster import group_kills
-from tests.cluster.broker import gone, running_broker, until
-from tests.cluster.cluster import FIXED, running_cluster
-from tests.cluster.fuzz_live import fuzzed_broker
-from tests.cluster.fuzz_live import run as fuzz
-from tests.cluster.histories import create_topic
-from tests.cluster.hung_follower import HELD_MAX_S, hang
 from tests.cluster.test_failover import IN_SYNC, SLICES, struck
 from tests.cluster.test_kills import kill, whole
+from tests.harness.broker import gone, running_broker, until
+from tests.harness.cluster import FIXED, running_cluster
+from tests.harness.histories import create_topic
 from tests.interop.members.driver import MemberProcess, until_owned, until_told
+from tests.soak import group_kills
+from tests.soak.fuzz_live import fuzzed_broker
+from tests.soak.fuzz_live import run as fuzz
+from tests.soak.hung_follower import HELD_MAX_S, hang
 
 # What was measured, its seconds, and its limit.
 Figures = Iterator[tuple[str, float, float]]

@@ -24,8 +24,8 @@ from typing import Any
 from bench.harness import report
 from bench.harness.processes import cpu_seconds, pss_bytes, tree
 from bench.harness.rawclient import RawClient, batch
-from tests.cluster.cluster import view_at
-from tests.cluster.served import Served
+from tests.harness.cluster import view_at
+from tests.harness.served import Served
 
 NODES = 3
 TOPIC = "many"

@@ -24,8 +24,8 @@ from bench.loads.load import quantile
 from bench.loads.numbered import Numbered
 from logeion.log.names import RECOVERY_POINT
 from logeion.testing.inject import disturb
-from tests.cluster.broker import until
-from tests.cluster.cluster import Cluster, running_cluster
+from tests.harness.broker import until
+from tests.harness.cluster import Cluster, running_cluster
 
 WITHIN_S = 120.0
 KEYED = 300_000

@@ -37,10 +37,10 @@ from bench.loads.ordinary_load import ClientError, Load, flaw, go_program, load_
 from bench.replicated import Trio, kafka_trio, logeion_trio
 from logeion.actors.runtime import signals
 from tests.authentication.secured import Secrets
-from tests.cluster.broker import ANSWER_S, READY_S, until
-from tests.cluster.cluster import view_at
-from tests.cluster.upgrade import check_out
-from tests.interop.peers import KAFKA_JVM, kafka_version
+from tests.harness.broker import ANSWER_S, READY_S, until
+from tests.harness.cluster import view_at
+from tests.harness.peers import KAFKA_JVM, kafka_version
+from tests.soak.upgrade import check_out
 
 Start = Callable[..., AbstractContextManager[Trio]]
 Round = dict[str, Any]

@@ -24,12 +24,12 @@ from pathlib import Path
 from bench.harness import report
 from bench.loads.ordinary_load import Load, flaw, load_named, ready_clients
 from bench.loads.ordinary_steps import ready_steps
-from tests.cluster.actors import Processes
-from tests.cluster.broker import ANSWER_S, until
-from tests.cluster.cluster import PATIENT, Cluster, running_cluster
-from tests.cluster.histories import create_topic
-from tests.cluster.upgrade import check_out
-from tests.tools import ROOT
+from tests.harness.actors import Processes
+from tests.harness.broker import ANSWER_S, until
+from tests.harness.cluster import PATIENT, Cluster, running_cluster
+from tests.harness.histories import create_topic
+from tests.harness.tools import ROOT
+from tests.soak.upgrade import check_out
 
 # By the kind of process, and the name of what was called.
 Counts = dict[str, Counter[str]]

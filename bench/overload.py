@@ -19,8 +19,8 @@ from pathlib import Path
 from bench.harness import report
 from bench.loads.load import quantile
 from bench.loads.numbered import Numbered
-from tests.cluster.cluster import Cluster
-from tests.cluster.histories import create_topic
+from tests.harness.cluster import Cluster
+from tests.harness.histories import create_topic
 
 TOPIC = "overload"
 PARTITIONS = 12

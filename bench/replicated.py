@@ -30,9 +30,9 @@ from bench.loads import load
 from bench.loads.load import RECORD_BYTES
 from tests.authentication.secured import Secrets
 from tests.authentication.secured_kafka import keystore
-from tests.cluster.cluster import running_cluster
-from tests.interop.peers import KAFKA_JVM, java, kafka_properties, kafka_version, running, wait_ready
-from tests.tools import ROOT
+from tests.harness.cluster import running_cluster
+from tests.harness.peers import KAFKA_JVM, java, kafka_properties, kafka_version, running, wait_ready
+from tests.harness.tools import ROOT
 
 Figures = dict[str, float | None]
 NODES = 3

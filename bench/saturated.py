@@ -20,8 +20,8 @@ from pathlib import Path
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer
 
 from bench.harness import report
-from tests.cluster.cluster import Cluster
-from tests.cluster.histories import create_topic
+from tests.harness.cluster import Cluster
+from tests.harness.histories import create_topic
 
 TOPIC, PARTITIONS = "saturated", 48
 VALUE = bytes(500)

@@ -24,7 +24,7 @@ from bench.harness import report, systems
 from bench.harness.processes import cpu_seconds
 from bench.harness.rawclient import RawClient
 from bench.small import PAIRS
-from tests.interop.peers import KAFKA_JVM, java_program, kafka_version
+from tests.harness.peers import KAFKA_JVM, java_program, kafka_version
 
 TOPIC, PARTITIONS = "commits", 10
 # The records of a transaction, and the partitions.

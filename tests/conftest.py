@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from hypothesis import HealthCheck, settings
 
-from tests.tools import AS_ON_A_MAC, ROOT
+from tests.harness.tools import AS_ON_A_MAC, ROOT
 
 # Where Python is told to keep no bytecode, each of the thousands of processes that tests start would compile the
 # product again, and pytest the tests.

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests import skips
-from tests.tools import ROOT
+from tests.harness.tools import ROOT
 
 LISTED, REASON = skips.ALLOWED[0][0].removesuffix("::"), skips.ALLOWED[0][1]
 EXPECTED = "@pytest.mark.xfail\ndef test_expected(): assert False"

@@ -14,9 +14,9 @@ from pathlib import Path
 from typing import Protocol
 
 from bench.harness.processes import wait_gone
-from tests.interop.peers import Peer, Ready, kafka_broker, running, tansu_broker, wait_ready
-from tests.ports import free_ports
-from tests.tools import ROOT
+from tests.harness.peers import Peer, Ready, kafka_broker, running, tansu_broker, wait_ready
+from tests.harness.ports import free_ports
+from tests.harness.tools import ROOT
 
 
 class Start(Protocol):

@@ -24,7 +24,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from tests.tools import ROOT, TOOLS
+from tests.harness.tools import ROOT, TOOLS
 
 GO_SOURCE = Path(__file__).with_name("ordinary_go")
 VARIANTS: dict[str, dict[str, Any]] = {

@@ -22,7 +22,7 @@ from logeion.wire.apis import (
     TopicProduceData,
 )
 from logeion.wire.records import Record, build_batch
-from tests.cluster.broker import ANSWER_S, until
+from tests.harness.broker import ANSWER_S, until
 from tests.interop.wire_client import FETCH, PRODUCE, WireClient
 
 LOAD = load_named("2000")

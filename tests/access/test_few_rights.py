@@ -14,7 +14,7 @@ from logeion.wire.records import Record, build_batch
 from tests.access.table import ask
 from tests.cli.test_usage import run
 from tests.client.transactions import committed
-from tests.cluster.broker import Broker
+from tests.harness.broker import Broker
 from tests.interop.wire_client import WireClient
 
 

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.broker import until
-from tests.interop.peers import stop
-from tests.tools import ROOT
+from tests.harness.broker import until
+from tests.harness.peers import stop
+from tests.harness.tools import ROOT
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has all of 127.0.0.0/8")

@@ -19,7 +19,7 @@ from logeion import Acl
 from logeion.cli.main import cli
 from logeion.wire import apis
 from tests.access.table import ask
-from tests.cluster.broker import Broker, until
+from tests.harness.broker import Broker, until
 from tests.interop.wire_client import WireClient
 
 

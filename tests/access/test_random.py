@@ -6,7 +6,7 @@ from random import Random
 
 import logeion
 from logeion.wire.apis import APIS
-from tests.cluster.broker import Broker
+from tests.harness.broker import Broker
 from tests.interop.wire_client import WireClient
 from tests.wire.samples import SLOTS, random_message
 

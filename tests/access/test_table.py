@@ -11,7 +11,7 @@ from logeion.actors.gateway.access import rules
 from logeion.actors.gateway.dispatch import HANDLERS
 from logeion.wire.apis import APIS
 from tests.access.table import RECORD, administration, table
-from tests.cluster.broker import Broker
+from tests.harness.broker import Broker
 
 KAFKA = json.loads(RECORD.read_text())
 

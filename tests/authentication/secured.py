@@ -18,7 +18,7 @@ from jwt.algorithms import ECAlgorithm
 from logeion.certificates import LOOPBACK, Authority, files_of
 from logeion.wire import sasl, scram
 from logeion.wire.apis import SaslAuthenticateRequest, SaslHandshakeRequest
-from tests.cluster.broker import Broker, running_broker
+from tests.harness.broker import Broker, running_broker
 from tests.interop.wire_client import WireClient
 
 MECHANISMS = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"]

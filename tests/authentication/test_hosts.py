@@ -27,8 +27,8 @@ from logeion.cli.generate.generate import generate
 from logeion.wire.apis import MetadataRequest
 from tests.actors.lanes.exchange_world import Actor, hello, until
 from tests.authentication.secured import Secrets, SecuredClient
-from tests.cluster.served import served
-from tests.ports import free_ports
+from tests.harness.ports import free_ports
+from tests.harness.served import served
 
 SECRET = b"the secret of the cluster"
 

@@ -25,7 +25,7 @@ from logeion.wire.apis import (
 )
 from logeion.wire.codec import encode_request
 from tests.authentication.secured import MECHANISMS, PASSWORDS, Secrets, SecuredClient, addresses_of, secured_broker
-from tests.cluster.broker import Broker, until
+from tests.harness.broker import Broker, until
 
 Connect = Callable[..., SecuredClient]
 REAUTH_MS, HANDSHAKES = 600_000, 20

@@ -11,7 +11,7 @@ import sys
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
-from tests.cluster.broker import until
+from tests.harness.broker import until
 
 
 class Session:

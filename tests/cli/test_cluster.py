@@ -12,7 +12,7 @@ import pytest
 from tests.cli.terminals import at_terminal
 from tests.cli.test_commands import logeion
 from tests.cli.test_usage import run
-from tests.cluster.broker import Broker, running_broker
+from tests.harness.broker import Broker, running_broker
 
 
 @pytest.fixture(scope="module")

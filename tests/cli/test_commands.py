@@ -15,7 +15,7 @@ from typing import Any
 import psutil
 import pytest
 
-from tests.cluster.broker import running_broker, until
+from tests.harness.broker import running_broker, until
 
 
 @pytest.fixture(scope="module")

@@ -12,7 +12,7 @@ from logeion.cli.node import diagnosis, doctor
 from logeion.client.admin.operations import Feature, NodeState
 from logeion.console.host_facts import host_facts
 from tests.cli.test_usage import run
-from tests.cluster.broker import running_broker
+from tests.harness.broker import running_broker
 
 GOOD = {"open_files": 100_000, "load": 0, "writable": True, "disk_bytes": 10**12, "free_bytes": 10**12, "now": 0}
 

@@ -13,7 +13,7 @@ import pytest
 
 import logeion as logeion_client
 from tests.cli.terminals import at_terminal
-from tests.cluster.broker import running_broker, until
+from tests.harness.broker import running_broker, until
 from tests.interop.members.driver import PATIENCE_S, MemberProcess
 
 

@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 from tests.cli.terminals import Session
-from tests.cluster.broker import running_broker
+from tests.harness.broker import running_broker
 
 PAGE = Path(__file__).parents[2] / "docs" / "cli.md"
 ANSI = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")

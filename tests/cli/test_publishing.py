@@ -19,7 +19,7 @@ from confluent_kafka import Producer
 
 from tests.cli.terminals import at_terminal
 from tests.cli.test_commands import hears_ctrl_c, logeion
-from tests.cluster.broker import running_broker, until
+from tests.harness.broker import running_broker, until
 
 
 @pytest.fixture(scope="module")

@@ -12,7 +12,7 @@ from logeion.client.admin.transaction_info import ProducerInfo, TransactionInfo,
 from logeion.testing.plugin import TopicFactory
 from tests.cli.test_group import logeion, shown
 from tests.client.transactions import committed
-from tests.cluster.broker import running_broker
+from tests.harness.broker import running_broker
 
 
 def test_an_open_transaction_is_listed_described_and_aborted(

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.cluster.broker import Broker, running_broker
+from tests.harness.broker import Broker, running_broker
 
 
 @contextlib.contextmanager

@@ -19,7 +19,7 @@ from logeion.errors import (
     TopicAlreadyExistsError,
     UnknownTopicOrPartitionError,
 )
-from tests.cluster.broker import Broker, running_broker
+from tests.harness.broker import Broker, running_broker
 
 
 @pytest.fixture(scope="module")

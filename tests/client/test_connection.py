@@ -15,7 +15,7 @@ from logeion.client.net.addresses import Address
 from logeion.client.net.connection import API_VERSIONS, THROTTLE_MAX_S, Connection, throttle_s
 from logeion.wire.apis import ApiVersion, ApiVersionsResponse, MetadataRequest, MetadataRequestTopic, MetadataResponse
 from logeion.wire.codec import encode_response, parse_header, unsupported_api_versions
-from tests import waiting_clock
+from tests.harness import waiting_clock
 
 METADATA = 3
 Answer = Callable[[bytes], bytes | Awaitable[bytes] | None]

@@ -16,7 +16,7 @@ from logeion import aio
 from logeion.client.errors import ClosedError
 from logeion.errors import LogeionError
 from logeion.testing import Broker, Faults, TopicFactory
-from tests.cluster.broker import until
+from tests.harness.broker import until
 
 
 @pytest.mark.parametrize("kind", [SystemExit, KeyboardInterrupt, ValueError])

@@ -22,9 +22,9 @@ from logeion.client.errors import ClosedError, ConnectError, ConnectionLostError
 from logeion.errors import LogeionError, TopicAuthorizationFailedError
 from logeion.testing import Broker, Cluster, Fault, Faults, TopicFactory
 from tests.client.traffic import PARTITIONS, READERS, WITHIN_S, traffic
-from tests.cluster.broker import running_broker, until
-from tests.ports import free_ports
-from tests.tools import pairs
+from tests.harness.broker import running_broker, until
+from tests.harness.ports import free_ports
+from tests.harness.tools import pairs
 
 # One broker, and the proxy before it
 

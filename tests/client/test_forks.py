@@ -17,7 +17,7 @@ import pytest
 import logeion
 from logeion import aio
 from logeion.compat.kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer
-from tests.cluster.broker import Broker
+from tests.harness.broker import Broker
 
 from .brokers import some_broker
 

@@ -10,8 +10,8 @@ from logeion import TopicPartition
 from logeion.client.positions import Position
 from logeion.wire.records import Record, build_batch
 from tests.client.transactions import committed, member
-from tests.cluster.broker import until
 from tests.deploy.commands import run
+from tests.harness.broker import until
 
 pytestmark = pytest.mark.not_on_tansu("transactions are not tried there")
 

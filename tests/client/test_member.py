@@ -14,9 +14,9 @@ from logeion.client.consumer.subscriber import Subscriber
 from logeion.client.errors import ConnectError
 from logeion.client.positions import TopicPartition
 from logeion.errors import IllegalGenerationError, OffsetOutOfRangeError
-from tests import waiting_clock
 from tests.client.fakes import HEARTBEAT, JOIN_GROUP, LEAVE_GROUP, OFFSET_COMMIT, FakeCluster
 from tests.client.test_reading import A0, A1, reader, run, until
+from tests.harness import waiting_clock
 
 UNKNOWN_MEMBER = 25
 

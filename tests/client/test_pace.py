@@ -16,9 +16,9 @@ from logeion.client.net import cluster as clusters
 from logeion.client.net.addresses import Address
 from logeion.client.net.backoff import FORGOTTEN_S, OVER_S, Pace, Troubles
 from logeion.client.net.cluster import Cluster
-from tests import waiting_clock
-from tests.cluster.broker import running_broker, until
-from tests.ports import free_ports
+from tests.harness import waiting_clock
+from tests.harness.broker import running_broker, until
+from tests.harness.ports import free_ports
 
 from .traffic import PARTITIONS, traffic
 

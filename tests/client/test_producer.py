@@ -33,7 +33,7 @@ from logeion.wire.apis import (
     TopicProduceResponse,
 )
 from logeion.wire.records import read_records
-from tests import waiting_clock
+from tests.harness import waiting_clock
 
 Work = Callable[[], Coroutine[Any, Any, None]]
 

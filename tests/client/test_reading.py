@@ -15,8 +15,8 @@ from logeion.client.positions import TopicPartition
 from logeion.client.topics import DecodeError, Topic
 from logeion.errors import CorruptMessageError, OffsetOutOfRangeError, TopicAuthorizationFailedError
 from logeion.wire.records import Record, build_batch
-from tests import waiting_clock
 from tests.client.fakes import FETCH, FakeCluster
+from tests.harness import waiting_clock
 
 A0, A1 = TopicPartition("a", 0), TopicPartition("a", 1)
 

@@ -12,9 +12,9 @@ from logeion.client.consumer.consumer import Consumer
 from logeion.client.consumer.subscriber import Subscriber
 from logeion.client.positions import Position, Start, TopicPartition
 from logeion.errors import OffsetOutOfRangeError
-from tests import waiting_clock
 from tests.client.fakes import FETCH, HEARTBEAT, OFFSET_COMMIT, OFFSET_FETCH, OFFSET_FOR_LEADER_EPOCH, FakeCluster
 from tests.client.test_reading import A0, reader, run, until
+from tests.harness import waiting_clock
 
 UNKNOWN_TOPIC, UNSTABLE = 3, 88
 

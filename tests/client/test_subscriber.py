@@ -17,7 +17,7 @@ from logeion import Record, Topic, TopicPartition
 from logeion.client import Client
 from logeion.client.topics import DecodeError
 from tests.client.brokers import some_broker
-from tests.cluster.broker import until
+from tests.harness.broker import until
 
 
 class Order(msgspec.Struct):

@@ -20,7 +20,7 @@ from logeion.actors.runtime import signals
 from logeion.client.errors import BufferFullError, ClosedError
 from logeion.errors import ConfigError, UnknownTopicOrPartitionError
 from tests.client.brokers import some_broker
-from tests.cluster.broker import Broker
+from tests.harness.broker import Broker
 
 
 class Order(msgspec.Struct):

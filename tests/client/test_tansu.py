@@ -14,9 +14,9 @@ import pytest
 from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, OffsetAndMetadata, TopicPartition
 from kafka.errors import IncompatibleBrokerVersion, KafkaError
 
-from tests.cluster.broker import until
-from tests.interop.peers import TANSU_VENV, tansu_broker
-from tests.tools import ROOT, require_file
+from tests.harness.broker import until
+from tests.harness.peers import TANSU_VENV, tansu_broker
+from tests.harness.tools import ROOT, require_file
 
 FILES = ("test_broker", "test_sync", "test_subscriber", "test_compat", "test_guide")
 
@@ -30,7 +30,7 @@ def test_the_clients_tests_pass_on_tansu() -> None:
     needs_tansu()
     # Most of it waits for Tansu's groups, so it waits for several at once.
     tests = [f"tests/client/{name}.py" for name in FILES]
-    command = [sys.executable, "-m", "tests.interop.peers", "run", "tansu", "--", sys.executable, "-m", "pytest"]
+    command = [sys.executable, "-m", "tests.harness.peers", "run", "tansu", "--", sys.executable, "-m", "pytest"]
     command += ["-q", "-n", "4", "-p", "no:cacheprovider", *tests]
     strict = os.environ | {"LOGEION_REQUIRE_ALL": "1"}
     done = subprocess.run(command, cwd=ROOT, env=strict, capture_output=True, text=True, timeout=590)

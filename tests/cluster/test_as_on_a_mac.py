@@ -15,11 +15,11 @@ import psutil
 import pytest
 
 from logeion.testing import Kafka
-from tests.cluster.broker import READY_S, until
-from tests.cluster.chaos import Chaos
-from tests.cluster.cluster import running_cluster
-from tests.cluster.histories import Run, create_topic
-from tests.tools import AS_ON_A_MAC
+from tests.harness.broker import READY_S, until
+from tests.harness.cluster import running_cluster
+from tests.harness.histories import Run, create_topic
+from tests.harness.tools import AS_ON_A_MAC
+from tests.soak.chaos import Chaos
 
 pytestmark = pytest.mark.slow
 

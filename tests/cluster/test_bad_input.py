@@ -38,9 +38,8 @@ from logeion.wire.batch import pack_batch, read_header
 from logeion.wire.codec import decode_response, encode_request
 from logeion.wire.errors import TransactionalIdAuthorizationFailedError
 from logeion.wire.records import Record, build_batch
-
-from .broker import Broker, running_broker, until
-from .fuzz_live import Bystanders, actors, fuzzed_broker, gateway_bytes, run, same_processes, settle_topic
+from tests.harness.broker import Broker, running_broker, until
+from tests.soak.fuzz_live import Bystanders, actors, fuzzed_broker, gateway_bytes, run, same_processes, settle_topic
 
 KIB, MIB = 1 << 10, 1 << 20
 DAY_MS = 24 * 3600 * 1000

@@ -15,11 +15,11 @@ import pytest
 from confluent_kafka import Consumer, Message, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
-from tests.cluster.broker import until
-from tests.cluster.cluster import PATIENT, Cluster, running_cluster
-from tests.cluster.histories import create_topic
+from tests.harness.broker import until
+from tests.harness.cluster import PATIENT, Cluster, running_cluster
+from tests.harness.histories import create_topic
+from tests.harness.peers import java
 from tests.interop.conftest import need_java
-from tests.interop.peers import java
 
 pytestmark = pytest.mark.slow
 

@@ -19,9 +19,9 @@ import psutil
 import pytest
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 
-from ..tools import require_root, require_tool
-from .broker import Broker, running_broker, until
-from .fuzz_live import actors, same_processes, settle_topic
+from tests.harness.broker import Broker, running_broker, until
+from tests.harness.tools import require_root, require_tool
+from tests.soak.fuzz_live import actors, same_processes, settle_topic
 
 SICK, WELL = "sick", "well"
 ATTACH_S = 30.0

@@ -7,14 +7,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster import in_flight
-from tests.cluster.broker import until
-from tests.cluster.chaos import Chaos, Outcome
-from tests.cluster.cluster import LONG_SESSION, PATIENT, Cluster, running_cluster
-from tests.cluster.histories import Run, batches, create_topic
-from tests.cluster.hung_follower import hang
 from tests.deploy import commands
-from tests.interop.peers import KAFKA_LIBS
+from tests.harness.broker import until
+from tests.harness.cluster import LONG_SESSION, PATIENT, Cluster, running_cluster
+from tests.harness.histories import Run, batches, create_topic
+from tests.harness.peers import KAFKA_LIBS
+from tests.soak import in_flight
+from tests.soak.chaos import Chaos, Outcome
+from tests.soak.hung_follower import hang
 
 pytestmark = pytest.mark.slow
 

@@ -20,7 +20,7 @@ from logeion.log.files import Files
 from logeion.log.log import Log
 from logeion.wire.batch import read_header
 from logeion.wire.records import build_batch
-from tests.cluster.broker import Broker, running_broker, until
+from tests.harness.broker import Broker, running_broker, until
 from tests.interop.members.driver import MemberProcess, until_owned, until_told
 
 Where = kafka.TopicPartition

@@ -16,10 +16,10 @@ from logeion.actors.coordinator.stored import is_msgpack
 from logeion.wire import apis, errors
 from logeion.wire.records import Record, read_records
 from tests.actors.coordinator.test_machine import subscription
-from tests.cluster.broker import Broker, running_broker, until
 from tests.deploy.commands import run
+from tests.harness.broker import Broker, running_broker, until
+from tests.harness.peers import java
 from tests.interop.conftest import need_java
-from tests.interop.peers import java
 from tests.interop.pending_offsets import UNSTABLE, Committer, Position, answered
 from tests.interop.wire_client import WireClient
 

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from logeion.wire.schema.topics import CreatableTopic, CreateTopicsRequest
-from tests.cluster.actors import Actor
-from tests.cluster.broker import until
-from tests.cluster.cluster import Cluster, exchange, running_cluster
+from tests.harness.actors import Actor
+from tests.harness.broker import until
+from tests.harness.cluster import Cluster, exchange, running_cluster
 
 pytestmark = pytest.mark.slow
 

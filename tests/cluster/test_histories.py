@@ -14,11 +14,11 @@ from logeion.actors.metadata.image import PartitionChanged, TopicCreated
 from logeion.wire.records import Record, build_batch
 from tests.checker.history import Op
 from tests.checker.judge import judge_ops
-from tests.cluster import epochs
-from tests.cluster.actors import Processes, lives
-from tests.cluster.chaos import Chaos
-from tests.cluster.histories import Load, Run, batches
-from tests.cluster.loads.common import History, Value, begun, read_value
+from tests.harness import epochs
+from tests.harness.actors import Processes, lives
+from tests.harness.histories import Load, Run, batches
+from tests.harness.loads.common import History, Value, begun, read_value
+from tests.soak.chaos import Chaos
 
 
 def replica(folder: Path, parts: list[bytes]) -> Path:

@@ -12,7 +12,7 @@ import pytest
 import logeion
 from logeion.actors.tree.worker import MANY
 from logeion.log import checkpoints, names
-from tests.cluster.broker import ANSWER_S, gone, running_broker, until
+from tests.harness.broker import ANSWER_S, gone, running_broker, until
 
 PARTITIONS, ROUNDS = 4, 12
 

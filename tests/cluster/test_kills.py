@@ -14,7 +14,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from tests.cluster.broker import READY_S, STOP_S, Broker, gone, running_broker, until
+from tests.harness.broker import READY_S, STOP_S, Broker, gone, running_broker, until
 
 
 @pytest.fixture

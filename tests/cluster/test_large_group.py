@@ -9,7 +9,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from logeion.actors.coordinator.stored import LARGE_GROUP
 from logeion.wire.spans import PAGE_ITEMS
-from tests.cluster.cluster import running_cluster
+from tests.harness.cluster import running_cluster
 
 PARTITIONS = max(LARGE_GROUP, PAGE_ITEMS) + 1
 

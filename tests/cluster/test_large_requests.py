@@ -10,7 +10,7 @@ import pytest
 from bench.harness.rawclient import RawClient, batch
 from bench.large_requests import BY_NAME, ask, framed
 from logeion.wire.codec import decode_response
-from tests.cluster.broker import Broker, running_broker, until
+from tests.harness.broker import Broker, running_broker, until
 from tests.wire.large import filled, version_of
 
 PARTITIONS = 300

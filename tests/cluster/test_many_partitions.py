@@ -11,8 +11,8 @@ from confluent_kafka.admin import AdminClient
 from logeion.actors.node.disk import clean_shutdown
 from logeion.actors.tree.worker import MANY
 from logeion.log.names import CLEAN_SHUTDOWN
-from tests.cluster.broker import running_broker, until
-from tests.cluster.histories import create_topic
+from tests.harness.broker import running_broker, until
+from tests.harness.histories import create_topic
 
 COUNT = MANY + 20
 

@@ -7,10 +7,10 @@ import pytest
 
 from bench.harness.rawclient import RawClient, batch
 from logeion.testing.inject import disturb
-from tests.cluster.broker import until
-from tests.cluster.cluster import PATIENT, running_cluster
-from tests.cluster.histories import create_topic
 from tests.deploy.commands import run
+from tests.harness.broker import until
+from tests.harness.cluster import PATIENT, running_cluster
+from tests.harness.histories import create_topic
 
 MOVES = 6
 BURST = 20

@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.broker import until
-from tests.cluster.deployment import NODES, PARTITIONS, TOPIC, Client, Deployment
-from tests.cluster.namespaces import Hosts
-from tests.tools import missing, require_root
+from tests.harness.broker import until
+from tests.harness.deployment import NODES, PARTITIONS, TOPIC, Client, Deployment
+from tests.harness.namespaces import Hosts
+from tests.harness.tools import missing, require_root
 
 pytest.importorskip("confluent_kafka")
 

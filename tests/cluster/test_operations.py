@@ -18,8 +18,8 @@ from logeion.wire.schema.topics import (
     CreatableTopicConfig,
     CreateTopicsRequest,
 )
-from tests.cluster.broker import until
-from tests.cluster.served import Served, served
+from tests.harness.broker import until
+from tests.harness.served import Served, served
 
 pytestmark = pytest.mark.slow
 

@@ -14,7 +14,7 @@ import pytest
 
 from logeion.wire.apis import FetchPartition, FetchRequest, FetchTopic
 from logeion.wire.codec import encode_request
-from tests.cluster.broker import STOP_S, Broker, running_broker, until
+from tests.harness.broker import STOP_S, Broker, running_broker, until
 from tests.interop.wire_client import FETCH, WireClient
 
 TOPIC = "reads"

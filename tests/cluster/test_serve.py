@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.broker import running_broker
+from tests.harness.broker import running_broker
 
 SECRET = "a secret that is long enough\n"
 VOTERS = 'voters = ["1@10.77.0.1:9645", "2@10.77.0.2:9645", "3@10.77.0.3:9645"]'

@@ -7,10 +7,10 @@ from pathlib import Path
 
 from confluent_kafka import Producer
 
-from tests.cluster.actors import Actor
-from tests.cluster.broker import until
-from tests.cluster.cluster import PATIENT, Cluster, running_cluster
-from tests.cluster.histories import create_topic
+from tests.harness.actors import Actor
+from tests.harness.broker import until
+from tests.harness.cluster import PATIENT, Cluster, running_cluster
+from tests.harness.histories import create_topic
 
 SOON_S = 30.0
 

@@ -17,9 +17,9 @@ import pytest
 from confluent_kafka import Producer
 
 from logeion.actors.tree.ports import Ports
-from tests.cluster.broker import READY_S, STOP_S, Broker, gone, running_broker, until
-from tests.cluster.fuzz_live import settle_topic
-from tests.tools import require_root, require_tool
+from tests.harness.broker import READY_S, STOP_S, Broker, gone, running_broker, until
+from tests.harness.tools import require_root, require_tool
+from tests.soak.fuzz_live import settle_topic
 
 
 class Piped(Broker):
@@ -109,7 +109,7 @@ class SlowDisk(Broker):
 
     def start(self) -> None:
         self.gate = self.data.parent / "gate"
-        command = [sys.executable, "-m", "tests.cluster.slow_disk", str(self.gate), "up", "--port", "0"]
+        command = [sys.executable, "-m", "tests.harness.slow_disk", str(self.gate), "up", "--port", "0"]
         command += ["--admin-port", "0", "--data", str(self.data), "--ready-file", str(self.ready_file), *self.flags]
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.transaction_kills import VICTIMS, run
+from tests.soak.transaction_kills import VICTIMS, run
 
 
 @pytest.mark.timeout(300)

@@ -7,8 +7,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.cluster.broker import until
-from tests.cluster.cluster import Cluster, running_cluster
+from tests.harness.broker import until
+from tests.harness.cluster import Cluster, running_cluster
 
 UNHEALTHY = 10
 

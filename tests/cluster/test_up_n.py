@@ -21,7 +21,7 @@ from typing import Any
 import psutil
 import pytest
 
-from tests.cluster.broker import ANSWER_S, STOP_S, alive, gone, until
+from tests.harness.broker import ANSWER_S, STOP_S, alive, gone, until
 
 NODES = 3
 READY_S = 50.0

@@ -11,7 +11,7 @@ from playwright.sync_api import Browser, sync_playwright
 from logeion.console import tokens
 from logeion.testing.clusters import Cluster
 from logeion.testing.running import Running
-from tests.tools import require_tool
+from tests.harness.tools import require_tool
 
 FLAGS = [
     "--disable-gpu",

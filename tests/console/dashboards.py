@@ -24,8 +24,8 @@ from logeion.cli.generate import grafana, prometheus
 from logeion.testing.clusters import Cluster
 from tests.console.browser import address, running
 from tests.console.traffic import commit
-from tests.ports import free_ports
-from tests.tools import require_tool
+from tests.harness.ports import free_ports
+from tests.harness.tools import require_tool
 
 # The labels that Prometheus gives a broker in Kubernetes, and the choices at the top of the dashboards.
 LABELS = {

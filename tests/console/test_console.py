@@ -18,11 +18,11 @@ from prometheus_client.parser import text_string_to_metric_families
 import logeion
 from logeion.cli.generate import grafana, prometheus
 from logeion.testing.clusters import Cluster
-from tests.cluster.broker import until
 from tests.console import dashboards
 from tests.console.browser import PHONE, address, chromium, running, token
 from tests.console.traffic import commit
-from tests.tools import ROOT, require_tool
+from tests.harness.broker import until
+from tests.harness.tools import ROOT, require_tool
 
 expect.set_options(timeout=30_000)
 

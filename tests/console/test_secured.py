@@ -12,7 +12,7 @@ from logeion.cli.kit.admin_http import AdminNode
 from logeion.cli.kit.common import CliError
 from logeion.console import tokens
 from tests.authentication.secured import PASSWORDS, Secrets
-from tests.cluster.broker import running_broker
+from tests.harness.broker import running_broker
 
 
 def test_each_token_opens_only_its_part(tmp_path: Path) -> None:

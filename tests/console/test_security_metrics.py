@@ -13,8 +13,8 @@ import pytest
 import logeion
 from logeion.cli.generate import prometheus
 from tests.authentication.secured import Secrets, SecuredClient, addresses_of, secured_broker
-from tests.cluster.broker import until
-from tests.tools import require_tool
+from tests.harness.broker import until
+from tests.harness.tools import require_tool
 
 EXPIRY = "logeion_certificate_expiry_timestamp_seconds"
 LOGINS = "kafka_server_socket_server_metrics_failed_authentication_total"

@@ -14,8 +14,8 @@ from logeion.certificates import LOOPBACK, Authority
 from logeion.cli.lifecycle.joining import Joining
 from logeion.console import probe
 from logeion.log.checkpoints import encode_topic_id
-from tests.cluster.served import Served
 from tests.deploy.commands import run
+from tests.harness.served import Served
 
 Check = Callable[..., str]
 TLS = 'cert_file = "{0}/node.pem"\nkey_file = "{0}/node.key"\nca_file = "{0}/ca.pem"\n'

@@ -17,9 +17,9 @@ from logeion.actors.controller.history import History
 from logeion.actors.metadata.features import METADATA_VERSION, OFFERED
 from logeion.actors.storage import identity
 from logeion.actors.tree import command
-from tests.cluster.served import Served, served
 from tests.deploy.commands import run
-from tests.ports import free_ports
+from tests.harness.ports import free_ports
+from tests.harness.served import Served, served
 
 Check = Callable[..., str]
 

@@ -20,7 +20,7 @@ from logeion.actors.tree.claim import StartError, check_usable, claim, erase
 from logeion.cli.backups import archive
 from logeion.host.cgroups import limits
 from logeion.wire.errors import ConfigError
-from tests.tools import require_root
+from tests.harness.tools import require_root
 
 USER, GROUP = 54_321, 54_322
 V1 = {"cpu.cfs_quota_us": "-1", "cpu.cfs_period_us": "100000", "memory.limit_in_bytes": "9223372036854771712"}

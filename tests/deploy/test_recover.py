@@ -17,9 +17,9 @@ from logeion.actors.metadata.image import MetadataImage, PartitionChanged, Topic
 from logeion.cli.main import cli
 from logeion.errors import ConfigError
 from tests.client.transactions import committed
-from tests.cluster.broker import until
-from tests.cluster.served import Served
 from tests.deploy.commands import run, values
+from tests.harness.broker import until
+from tests.harness.served import Served
 
 LOST = ("--lost=2", "--lost=3")
 SETTINGS = """

@@ -20,9 +20,9 @@ from typing import Any
 import psutil
 import pytest
 
-from tests.cluster.broker import until
 from tests.deploy.commands import run
-from tests.tools import ROOT, require_root, require_tool
+from tests.harness.broker import until
+from tests.harness.tools import ROOT, require_root, require_tool
 
 pytestmark = pytest.mark.timeout(3600)
 ADDRESSES = ("127.0.0.11", "127.0.0.12", "127.0.0.13")

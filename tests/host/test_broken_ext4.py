@@ -19,9 +19,9 @@ from logeion.log.files import Files
 from logeion.log.names import CLEAN_SHUTDOWN
 from logeion.wire.errors import StorageError
 from tests.actors.storage.sync_world import System
+from tests.harness.tools import missing, require_root, require_tool
 from tests.hosts.sandbox import run
 from tests.log.world import append, open_log
-from tests.tools import missing, require_root, require_tool
 
 EXT4_IOC_SHUTDOWN, WITHOUT_FLUSH = 0x8004587D, 2
 JOURNAL_AT_MB = 56

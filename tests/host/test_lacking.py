@@ -21,8 +21,8 @@ from setproctitle import getproctitle
 
 from logeion.actors.lanes.lane_table import Exchange
 from logeion.host import portable
+from tests.harness.tools import ROOT, missing
 from tests.host import test_twins
-from tests.tools import ROOT, missing
 
 
 def failing(code: int) -> Callable[..., NoReturn]:

@@ -26,16 +26,16 @@ from confluent_kafka.admin import AdminClient
 
 from tests.checker.judge import judge_files
 from tests.checker.report import report
-from tests.cluster.chaos import HEAL_S, Chaos
-from tests.cluster.faults import FAULTS
-from tests.cluster.histories import create_topic
-from tests.cluster.transaction_load import INPUT, OUTPUT
+from tests.harness.faults import FAULTS
+from tests.harness.histories import create_topic
+from tests.harness.tools import ROOT
 from tests.hosts import results, sandbox
 from tests.hosts.cluster import HostCluster
 from tests.hosts.faults import CARDS, HostFaults
 from tests.hosts.host import Rack
 from tests.hosts.load import HostRun
-from tests.tools import ROOT
+from tests.soak.chaos import HEAL_S, Chaos
+from tests.soak.transaction_load import INPUT, OUTPUT
 
 DECK = dict.fromkeys(FAULTS, 1) | CARDS
 PARTITIONS = 3
@@ -177,7 +177,7 @@ def options(arguments: list[str]) -> argparse.Namespace:
     parser.add_argument("--source", type=Path, default=ROOT, help="the checkout that the hosts run")
     parser.add_argument("--results", type=Path, default=results.FILE)
     parser.add_argument("--keep", action="store_true", help="keep the hosts' logs after a clean run too")
-    parser.add_argument("--or-processes", action="store_true", help="without test hosts, run tests.cluster.chaos")
+    parser.add_argument("--or-processes", action="store_true", help="without test hosts, run tests.soak.chaos")
     wanted = parser.parse_args(arguments)
     if unknown := set(wanted.faults) - DECK.keys():
         parser.error(f"no such fault: {', '.join(sorted(unknown))}")
@@ -202,7 +202,7 @@ def main() -> int:
             sys.exit(obstacle)
         print(f"{obstacle}\nSo this run has only the faults of processes.", flush=True)
         same = (f"--minutes={wanted.minutes}", f"--nodes={wanted.hosts}", f"--seed={wanted.seed}")
-        os.execv(sys.executable, [sys.executable, "-m", "tests.cluster.chaos", *same])
+        os.execv(sys.executable, [sys.executable, "-m", "tests.soak.chaos", *same])
     folder = Path(tempfile.mkdtemp(prefix="logeion-hosts-"))
     rounds, end = run(folder, *sys.argv[1:])
     print(results.shown([(rounds, end)]))

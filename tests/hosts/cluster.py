@@ -13,9 +13,9 @@ from typing import Any
 from unittest import mock
 
 from logeion import certificates
-from tests.cluster.actors import Processes
-from tests.cluster.broker import until
-from tests.cluster.cluster import ASK_S, FIXED, Cluster
+from tests.harness.actors import Processes
+from tests.harness.broker import until
+from tests.harness.cluster import ASK_S, FIXED, Cluster
 from tests.hosts.host import Rack, proc_number
 
 # All time-outs are the defaults. The scrubber comes every few seconds instead of every day.

@@ -8,8 +8,8 @@ import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
-from tests.cluster.epochs import METADATA
-from tests.cluster.histories import BATCH
+from tests.harness.epochs import METADATA
+from tests.harness.histories import BATCH
 from tests.hosts.disk import flip_bit
 from tests.hosts.sandbox import run
 

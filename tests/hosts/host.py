@@ -17,12 +17,12 @@ from pathlib import Path
 
 from logeion.actors.runtime import signals
 from logeion.host.linux import children, descendants
-from tests.cluster.broker import until
+from tests.harness.broker import until
+from tests.harness.tools import ROOT
 from tests.hosts.clock import Clock
 from tests.hosts.disk import Disk
 from tests.hosts.network import Network, address
 from tests.hosts.sandbox import COMMAND_S, UNSHARE, run
-from tests.tools import ROOT
 
 # The first process of a host. It waits for its network, and then keeps its service running, as systemd would.
 INIT = """

@@ -12,8 +12,8 @@ from typing import Any
 
 import msgspec
 
-from tests.cluster.epochs import Segment, Tail
-from tests.cluster.histories import Load, Run
+from tests.harness.epochs import Segment, Tail
+from tests.harness.histories import Load, Run
 from tests.hosts.cluster import HostCluster
 
 OPTIONS = {

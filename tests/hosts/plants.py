@@ -16,8 +16,8 @@ from typing import NamedTuple
 
 import msgspec
 
+from tests.harness.tools import ROOT
 from tests.hosts import chaos, results, sandbox
-from tests.tools import ROOT
 
 FILE = ROOT / "bench/results/host_plants.jsonl"
 # The number of faults in each attempt.

@@ -15,8 +15,8 @@ import sys
 import time
 from pathlib import Path
 
+from tests.harness.tools import ROOT
 from tests.hosts.clock import library
-from tests.tools import ROOT
 
 UNSHARE = ("unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc")
 PACKAGES = {"ip": "iproute2", "mkfs.ext4": "e2fsprogs", "unshare": "util-linux", "setpriv": "util-linux"}

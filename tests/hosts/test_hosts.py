@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.broker import until
+from tests.harness.broker import until
+from tests.harness.tools import ROOT
 from tests.hosts import chaos, controls, results, sandbox
-from tests.tools import ROOT
 
 pytestmark = pytest.mark.timeout(600)
 

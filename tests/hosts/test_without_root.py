@@ -7,8 +7,8 @@ import sys
 
 import pytest
 
-from tests.cluster.chaos import Outcome
 from tests.hosts import chaos, plants, results
+from tests.soak.chaos import Outcome
 
 
 @pytest.mark.parametrize("name", plants.PLANTS)

@@ -10,14 +10,14 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.peers import KAFKA_LIBS, NODE_MODULES
+from tests.harness.tools import require_file, require_tool
 from tests.interop.clients import Client
 from tests.interop.clients.aiokafka_ import Aiokafka
 from tests.interop.clients.bridge import Java, Kafkajs
 from tests.interop.clients.confluent import Confluent
 from tests.interop.clients.kafka_python import KafkaPython
 from tests.interop.clients.kcat import Kcat
-from tests.interop.peers import KAFKA_LIBS, NODE_MODULES
-from tests.tools import require_file, require_tool
 
 
 def need_kcat() -> None:
@@ -50,7 +50,7 @@ def bootstrap(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     if given:
         yield given
         return
-    from tests.cluster.broker import running_broker
+    from tests.harness.broker import running_broker
 
     folder: Path = tmp_path_factory.mktemp("interop")
     settings = folder / "settings.toml"

@@ -18,11 +18,11 @@ from pathlib import Path
 import confluent_kafka
 import pytest
 
+from tests.harness.peers import FLINK_LIBS, KAFKA_LIBS, QUICK_JVM, STREAMS_LIBS, java, java_program, stop
+from tests.harness.ports import free_ports
 from tests.interop.clients import Record
 from tests.interop.clients.confluent import Confluent
-from tests.interop.peers import FLINK_LIBS, KAFKA_LIBS, QUICK_JVM, STREAMS_LIBS, java, java_program, stop
 from tests.interop.wire_client import WireClient
-from tests.ports import free_ports
 
 pytestmark = pytest.mark.timeout(900)
 

@@ -25,7 +25,7 @@ from kafka.net.sasl.oauth import AbstractTokenProvider
 
 import logeion
 from logeion.errors import LogeionError
-from tests.interop.peers import NODE_MODULES, NODE_PACKAGE, java_program
+from tests.harness.peers import NODE_MODULES, NODE_PACKAGE, java_program
 
 WITHIN_S = 30
 

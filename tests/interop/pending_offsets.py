@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 from logeion.wire import apis
-from tests.cluster.broker import until
+from tests.harness.broker import until
 from tests.interop.asking import NOT_YET, ask
 
 CONCURRENT, UNSTABLE = 51, 88

@@ -7,8 +7,8 @@ import time
 
 import pytest
 
+from tests.harness.peers import java
 from tests.interop.conftest import need_java
-from tests.interop.peers import java
 
 TOOLS = {
     "kafka-topics": "org.apache.kafka.tools.TopicCommand",

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import subprocess
 
+from tests.harness.peers import java
 from tests.interop.conftest import need_java
-from tests.interop.peers import java
 
 
 def features(bootstrap: str, *arguments: str) -> tuple[int, str]:

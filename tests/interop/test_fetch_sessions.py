@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from tests.interop.peers import KAFKA_LIBS
+from tests.harness.peers import KAFKA_LIBS
+from tests.harness.tools import require_file, require_tool
 from tests.interop.wire_client import WireClient
-from tests.tools import require_file, require_tool
 
 UNKNOWN_TOPIC, SESSION_NOT_FOUND, INVALID_EPOCH, TOPIC_ID_ERROR = 3, 70, 71, 106
 

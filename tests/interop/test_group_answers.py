@@ -16,7 +16,7 @@ from logeion.wire.apis import (
     OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,
 )
-from tests.cluster.broker import until
+from tests.harness.broker import until
 from tests.interop.asking import NOT_YET, ask, settled
 
 MakeTopic = Callable[..., str]

@@ -9,12 +9,12 @@ from typing import Any
 
 import pytest
 
-from tests.cluster.broker import until
+from tests.harness.broker import until
+from tests.harness.peers import NODE_MODULES, TOOLS, java_program
+from tests.harness.tools import EVERY_CASE, ROOT, require_file
 from tests.interop.clients import Record
 from tests.interop.conftest import need_java, need_kcat, need_node
 from tests.interop.members.driver import PATIENCE_S, MemberProcess, until_owned, until_told
-from tests.interop.peers import NODE_MODULES, TOOLS, java_program
-from tests.tools import EVERY_CASE, ROOT, require_file
 
 PARTITIONS = 4
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(6 * PATIENCE_S)]

@@ -7,8 +7,8 @@ import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
+from tests.harness.peers import java
 from tests.interop.conftest import need_java
-from tests.interop.peers import java
 
 MakeTopic = Callable[..., str]
 

@@ -8,13 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.broker import running_broker
+from tests.harness.broker import running_broker
+from tests.harness.peers import MIRROR_LIBS, java, stop
+from tests.harness.tools import require_file
 from tests.interop.clients import Record
 from tests.interop.clients.confluent import Confluent
 from tests.interop.conftest import need_java
-from tests.interop.peers import MIRROR_LIBS, java, stop
 from tests.interop.settings import DELETE, SET, TOPIC, Admin, until
-from tests.tools import require_file
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
 

@@ -26,10 +26,10 @@ from logeion.wire.apis import (
     UpdateFeaturesRequest,
 )
 from logeion.wire.errors import UnknownSubscriptionIdError
-from tests.cluster.broker import running_broker
+from tests.harness.broker import running_broker
+from tests.harness.peers import java
 from tests.interop.asking import ask
 from tests.interop.conftest import need_java
-from tests.interop.peers import java
 
 SASL = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN"}
 LOGIN = 'org.apache.kafka.common.security.plain.PlainLoginModule required username="a" password="b";'

@@ -14,9 +14,9 @@ from typing import Any
 import pytest
 
 from logeion.wire.apis import ConsumerGroupHeartbeatRequest, FindCoordinatorRequest, ListConfigResourcesRequest
+from tests.harness.peers import java
 from tests.interop.clients import Client, Record
 from tests.interop.conftest import need_java
-from tests.interop.peers import java
 from tests.interop.settings import (
     APPEND,
     BAD_NAME,

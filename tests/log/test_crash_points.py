@@ -13,9 +13,9 @@ from logeion.actors.storage import syncer
 from logeion.log import journal
 from logeion.log.log import Log
 from tests.actors.storage.sync_world import Served, SyncWorld
+from tests.harness.tools import EVERY_CASE
 from tests.log.disk import HOST_CRASHES, Crash, MemoryDisk
 from tests.log.world import NOW, append, batches_of, open_log, records_of
-from tests.tools import EVERY_CASE
 
 # Of the points of a recovery one in so many is tried, from each crash another one.
 STRIDE = 1 if EVERY_CASE else 3

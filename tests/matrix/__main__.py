@@ -12,9 +12,9 @@ import tempfile
 import time
 from pathlib import Path
 
+from tests.harness.tools import ROOT
 from tests.matrix import kernel
 from tests.matrix.pythons import CACHE, DEBIAN, NEWEST, VERSIONS, SetupError, call, conda_forge, environment, lowest
-from tests.tools import ROOT
 
 PARTS = (*VERSIONS, "debian", "lowest", "kernel")
 ON_EACH_PYTHON = (

@@ -19,7 +19,7 @@ import logeion
 from logeion.testing import Kafka
 from logeion.wire.apis import MetadataRequest
 from tests.authentication.secured import MECHANISMS, Secrets, SecuredClient, addresses_of, secured_broker
-from tests.cluster.broker import Broker, until
+from tests.harness.broker import Broker, until
 
 
 @pytest.fixture(scope="module")

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from packaging.requirements import Requirement
 
-from tests.tools import ROOT, TOOLS
+from tests.harness.tools import ROOT, TOOLS
 
 CACHE = (TOOLS / "matrix").resolve()
 DEBIAN = Path("/usr/bin/python3")

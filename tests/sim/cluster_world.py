@@ -32,14 +32,14 @@ import msgspec
 from logeion.actors.coordinator import index_service
 from logeion.actors.node.machine import local, removal
 from logeion.log import journal, journal_links
-from tests.sim import unclean
-from tests.sim.cluster_judge import Key, Truth
-from tests.sim.engine import Violated
-from tests.sim.faults import Faults
-from tests.sim.network import Port
-from tests.sim.replicas import PartitionProcess, ReplicaProcess
-from tests.sim.unclean import CLASS, UNCLEAN
-from tests.sim.world import Settings, World
+from tests.sim.faults import unclean
+from tests.sim.faults.faults import Faults
+from tests.sim.faults.unclean import CLASS, UNCLEAN
+from tests.sim.judges.cluster import Key, Truth
+from tests.sim.world.engine import Violated
+from tests.sim.world.network import Port
+from tests.sim.world.replicas import PartitionProcess, ReplicaProcess
+from tests.sim.world.world import Settings, World
 
 RESULTS = Path(__file__).resolve().parents[2] / "bench" / "results" / "sim.jsonl"
 # A seed that has not come to rest by then, after all was healed, never will.

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tests.sim.world import World
+from tests.sim.world.world import World
 
 
 @pytest.fixture(autouse=True)

@@ -7,15 +7,15 @@ from typing import Any
 
 from logeion.actors import messages as m
 from logeion.actors.controller.machine import ControllerMachine
-from tests.sim.clients import Producer
-from tests.sim.cluster_judge import Key, Truth
+from tests.sim.clients.clients import Producer
 from tests.sim.cluster_world import ClusterWorld
-from tests.sim.faults import Faults
-from tests.sim.network import Port
-from tests.sim.process import Process
-from tests.sim.replicas import PartitionProcess, ReplicaProcess
-from tests.sim.simulated_hosts import Host
-from tests.sim.world import Settings
+from tests.sim.faults.faults import Faults
+from tests.sim.judges.cluster import Key, Truth
+from tests.sim.world.hosts import Host
+from tests.sim.world.network import Port
+from tests.sim.world.process import Process
+from tests.sim.world.replicas import PartitionProcess, ReplicaProcess
+from tests.sim.world.world import Settings
 
 FAR = 3600.0
 

@@ -12,11 +12,11 @@ from logeion.actors.node.machine.slices import Dirty
 from logeion.actors.partition.replication import Replication
 from logeion.log import names
 from logeion.wire.batch import iter_headers
-from tests.sim.bad_disk import restore, snapshot
-from tests.sim.engine import Violated
-from tests.sim.quorum_judge import DIRECTORY
+from tests.sim.faults.bad_disk import restore, snapshot
+from tests.sim.judges.quorum import DIRECTORY
 from tests.sim.stage import Stage
 from tests.sim.test_damage import Rotting
+from tests.sim.world.engine import Violated
 
 
 def cut_power(stage, nodes=(1, 2, 3)):

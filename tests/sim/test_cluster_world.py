@@ -11,7 +11,7 @@ import pytest
 
 from tests.sim import planted, raft_world
 from tests.sim.cluster_world import MOVING, ClusterWorld, Report, chunks, run_chunk, run_seed
-from tests.sim.engine import Stuck
+from tests.sim.world.engine import Stuck
 
 # Sixteen of each class.
 SEEDS = 256

@@ -8,8 +8,8 @@ from logeion.log import mending, names
 from logeion.log.config import LogConfig
 from logeion.log.store import Store
 from logeion.wire.records import Record, build_batch
-from tests.sim.disk import ProcessFiles
 from tests.sim.test_damage import BATCHES, Rotting
+from tests.sim.world.disk import ProcessFiles
 
 
 class Compacted(Rotting):

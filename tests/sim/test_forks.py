@@ -8,8 +8,8 @@ from logeion.actors.controller import history
 from logeion.actors.controller.cluster_id import Belonging, Seen
 from logeion.actors.messages import Subscribe
 from logeion.actors.metadata.image import MetadataImage
-from tests.sim.bad_disk import restore, snapshot
-from tests.sim.quorum_judge import DIRECTORY
+from tests.sim.faults.bad_disk import restore, snapshot
+from tests.sim.judges.quorum import DIRECTORY
 from tests.sim.test_damage import Rotting
 
 

@@ -11,12 +11,12 @@ from collections import Counter
 
 import pytest
 
-from tests.sim import plants
 from tests.sim.cluster_world import GATEWAYS, GROUPS, ClusterWorld, run_seed
-from tests.sim.engine import Violated
-from tests.sim.gateway_judge import GatewayJudge
-from tests.sim.virtual_loop import AsyncProcess, Exited
-from tests.sim.world import Settings, World
+from tests.sim.judges.gateways import GatewayJudge
+from tests.sim.plants import cluster
+from tests.sim.world.engine import Violated
+from tests.sim.world.virtual_loop import AsyncProcess, Exited
+from tests.sim.world.world import Settings, World
 
 FIRST = GATEWAYS - 1
 
@@ -137,7 +137,7 @@ def test_who_exits_does_nothing_any_more() -> None:
 
 def test_the_checker_of_real_histories_judges_what_gateways_tell(monkeypatch: pytest.MonkeyPatch) -> None:
     """Gateways that do not look are found though the world's own judge of that is silent."""
-    plants.not_looked(monkeypatch)
+    cluster.not_looked(monkeypatch)
     monkeypatch.setattr(GatewayJudge, "visible", lambda *_: None)
     # When the product changes, seeds come to tell other stories.
     for seed in range(127, 127 + 40 * GATEWAYS, GATEWAYS):

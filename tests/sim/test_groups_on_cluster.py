@@ -9,13 +9,13 @@ import sys
 import pytest
 
 from logeion.actors import messages as m
+from tests.sim.clients.groups import Site
+from tests.sim.clients.members import ClassicMember, ConsumerMember
 from tests.sim.cluster_world import ClusterWorld, run_seed
-from tests.sim.coordinators import CoordinatorProcess
-from tests.sim.engine import Violated
-from tests.sim.group_judge import GroupJudge
-from tests.sim.groups import Site
-from tests.sim.members import ClassicMember, ConsumerMember
+from tests.sim.judges.groups import GroupJudge
 from tests.sim.stage import FAR, Stage
+from tests.sim.world.coordinators import CoordinatorProcess
+from tests.sim.world.engine import Violated
 
 GROUP_SEEDS = range(91, 91 + 16 * 20, 16)
 

@@ -8,11 +8,11 @@ from logeion.actors import messages as m
 from logeion.log import mending, names
 from logeion.log.config import LogConfig
 from logeion.log.store import Store
-from tests.sim.bad_disk import restore, snapshot
-from tests.sim.configs import DATA
-from tests.sim.disk import ProcessFiles
+from tests.sim.faults.bad_disk import restore, snapshot
 from tests.sim.stage import Stage
 from tests.sim.test_damage import Rotting, distrust_disks
+from tests.sim.world.configs import DATA
+from tests.sim.world.disk import ProcessFiles
 
 
 def lose(stage: Rotting, node: int, what: str) -> None:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.sim.process import Process
 from tests.sim.stage import Stage
+from tests.sim.world.process import Process
 
 
 def quorum_leader(stage: Stage) -> Process:

@@ -9,7 +9,7 @@ import pytest
 from logeion.actors import messages as m
 from logeion.actors.storage import upkeep
 from tests.sim.stage import Stage
-from tests.sim.world import TOPIC
+from tests.sim.world.world import TOPIC
 
 
 def pass_time(stage: Stage, seconds: float) -> None:

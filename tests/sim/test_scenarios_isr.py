@@ -12,8 +12,8 @@ from logeion.wire.errors import (
     InvalidUpdateVersionError,
     NotEnoughReplicasError,
 )
-from tests.sim.nodes import NodeProcess
 from tests.sim.stage import Stage
+from tests.sim.world.nodes import NodeProcess
 
 
 def proposal(stage: Stage, isr: list[int], **changes: object) -> m.AlterPartition:

@@ -17,9 +17,9 @@ from logeion.actors.settings.config import Config, NodeSection
 from logeion.wire.apis import FetchPartition, FetchRequest, PartitionData
 from logeion.wire.errors import NotLeaderOrFollowerError, OffsetOutOfRangeError, UnknownServerError
 from tests.actors.gateway.gateway_world import Client
-from tests.sim.engine import Violated
-from tests.sim.lanes import SimLane
 from tests.sim.stage import Stage
+from tests.sim.world.engine import Violated
+from tests.sim.world.lanes import SimLane
 
 
 def test_a_follower_that_restarts_before_it_heard_of_the_watermark_keeps_what_it_has() -> None:

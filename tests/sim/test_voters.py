@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests.sim.cluster_world import MOVING, ClusterWorld, drawn, run_seed
-from tests.sim.quorum_judge import newest_set
+from tests.sim.judges.quorum import newest_set
 
 SEEDS = range(1267, 1267 + 16 * MOVING, MOVING)
 

@@ -16,21 +16,21 @@ from logeion.actors import messages as m
 from logeion.actors.rules.offsets_topic import OFFSETS_TOPIC
 from logeion.actors.rules.transactions_topic import TRANSACTIONS_TOPIC
 from logeion.actors.transactions.actor import TransactionShell
+from tests.sim.clients.transaction_clients import Caller, Producer, Reader
 from tests.sim.cluster_world import CALM_S, ClusterWorld, Crashed, main
-from tests.sim.coordinators import CoordinatorProcess
-from tests.sim.replicas import PartitionProcess
-from tests.sim.shells import ShellProcess
-from tests.sim.transaction_clients import Caller, Producer, Reader
-from tests.sim.transaction_faults import StepFaults
-from tests.sim.transaction_judge import TransactionJudge
-from tests.sim.world import Settings
+from tests.sim.faults.transactions import StepFaults
+from tests.sim.judges.transactions import TransactionJudge
+from tests.sim.world.coordinators import CoordinatorProcess
+from tests.sim.world.replicas import PartitionProcess
+from tests.sim.world.shells import ShellProcess
+from tests.sim.world.world import Settings
 
 if TYPE_CHECKING:
     from logeion.actors.runtime.shell import ActorSpec
-    from tests.sim.cluster_judge import Truth
-    from tests.sim.lanes import SimLane
-    from tests.sim.process import Process
-    from tests.sim.simulated_hosts import Host
+    from tests.sim.judges.cluster import Truth
+    from tests.sim.world.hosts import Host
+    from tests.sim.world.lanes import SimLane
+    from tests.sim.world.process import Process
 
 # Nodes, replicas and voters by the remainder of the seed. A larger world takes several times as long.
 SHAPES = ((3, 3, 3), (1, 1, 1), (2, 1, 1), (1, 1, 1), (2, 2, 1), (1, 1, 1), (2, 2, 1), (1, 1, 1))

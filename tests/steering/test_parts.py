@@ -25,7 +25,7 @@ from logeion.cli.scenarios.report import Played, Seen, make_report
 from logeion.cli.shells.completer import ShellCompleter
 from logeion.cli.shells.prompt import History
 from logeion.console.steering import CHAOS_VERBS, ActorDetail, Fault, NodeTree, Target, Tree
-from tests.tools import ROOT
+from tests.harness.tools import ROOT
 
 
 class Loop:

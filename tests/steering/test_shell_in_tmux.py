@@ -8,8 +8,8 @@ import sys
 import pytest
 
 import logeion
+from tests.harness.tools import require_tool
 from tests.steering.conftest import eventually
-from tests.tools import require_tool
 
 AT_PROMPT = r"logeion>\s+\S+ │ \w+ │.*\s*\Z"
 

@@ -5,8 +5,8 @@ import re
 from confluent_kafka.admin import AdminClient, NewTopic
 
 import logeion
+from tests.harness.tools import ROOT
 from tests.steering.conftest import eventually
-from tests.tools import ROOT
 
 
 def walk(run, title):

@@ -7,7 +7,7 @@ import re
 import pytest
 
 from logeion.testing import Broker, Cluster
-from tests.tools import ROOT
+from tests.harness.tools import ROOT
 
 pytest_plugins = ["pytester"]
 

@@ -26,7 +26,7 @@ from logeion.actors.metadata.image import MetadataImage
 from logeion.actors.runtime.shell import ActorSpec
 from logeion.actors.settings.config import ClusterSection, Config, ControllerSection, StorageSection
 from logeion.wire.errors import DuplicateVoterError, VoterNotFoundError
-from tests import waiting_clock
+from tests.harness import waiting_clock
 
 SECRET = b"correct horse battery staple"
 # Several hosts share this process's one loop, and this machine its cores with others.

@@ -17,7 +17,7 @@ from logeion.actors.metadata.image import (
 )
 from logeion.actors.metadata.image import TopicCreated as Created
 from tests.actors.controller.controller_world import World, refused, statuses
-from tests.operations import operations
+from tests.harness.operations import operations
 
 # Registration
 

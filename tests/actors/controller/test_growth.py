@@ -8,7 +8,7 @@ import pytest
 
 from logeion.actors import messages as m
 from tests.actors.controller.controller_world import World
-from tests.operations import operations
+from tests.harness.operations import operations
 
 PARTITIONS = 10
 

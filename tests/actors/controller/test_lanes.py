@@ -15,8 +15,8 @@ from logeion.actors.controller.raft.effects import Write
 from logeion.actors.lanes.lane import Lane, LaneError, RefusedError, dial, socket_path
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.messages.quorum import Resign, Restarted
-from tests import waiting_clock
 from tests.actors.controller.quorum_world import as_actor, change, ids, ids_in_the_end, quorum, run, until
+from tests.harness import waiting_clock
 
 
 def test_one_voter_leads_before_anybody_can_ask(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -36,10 +36,10 @@ from logeion.wire.apis import (
 )
 from logeion.wire.buffers import FileRange
 from logeion.wire.records import Record, build_batch
-from tests import waiting_clock
 from tests.actors.gateway.gateway_world import RECORDS, partition
 from tests.actors.gateway.test_fetch import Exchange
 from tests.actors.lanes.exchange_world import until
+from tests.harness import waiting_clock
 
 TOPIC, NAME, EPOCH = "c" * 32, "tail", 3
 HOUR_MS = 3_600_000

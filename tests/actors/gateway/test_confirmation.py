@@ -12,9 +12,9 @@ from logeion.actors.gateway.records.list_offsets import list_offsets
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.settings.config import ClusterSection, Config, ControllerSection
 from logeion.wire.apis import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
-from tests import waiting_clock
 from tests.actors.gateway.gateway_world import ORDERS, RECORDS, World, partition
 from tests.actors.gateway.test_fetch import OUT_OF_RANGE, Exchange, Leader, fetching, state
+from tests.harness import waiting_clock
 
 NOT_AVAILABLE, NOT_LEADER = 78, 6
 

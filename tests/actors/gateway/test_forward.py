@@ -36,8 +36,8 @@ from logeion.wire.apis import (
 from logeion.wire.batch import read_header
 from logeion.wire.codec import decode_response, encode_request
 from logeion.wire.records import Record, build_batch
-from tests import waiting_clock
 from tests.actors.gateway.gateway_world import ORDERS, RECORDS, partition
+from tests.harness import waiting_clock
 
 PRODUCE, PRODUCE_VERSION = 0, 10
 FETCH, FETCH_VERSION = 1, 16

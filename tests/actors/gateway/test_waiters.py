@@ -12,7 +12,7 @@ from logeion.actors.gateway.state import GatewayState
 from logeion.actors.metadata.image import Key, MetadataRecord, TopicCreated, TopicDeleted
 from logeion.actors.settings.config import Config
 from tests.actors.gateway.gateway_world import partition
-from tests.operations import operations
+from tests.harness.operations import operations
 
 TOPIC, OTHER = "1" * 32, "2" * 32
 

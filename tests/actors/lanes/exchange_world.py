@@ -18,7 +18,7 @@ from logeion.actors.lanes.lane import (
 from logeion.actors.lanes.lane_table import Exchange
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.messages import AnyMessage, Done, Hello, Ping, Pong, StateChanged
-from tests import waiting_clock
+from tests.harness import waiting_clock
 
 
 def hello(name: str) -> Hello:

@@ -24,7 +24,7 @@ from logeion.actors.messages import AnyMessage, Hello, Message, Ping, Pong, Stat
 from logeion.actors.settings.config import ClusterSection, Config
 from logeion.wire.buffers import Buffer
 from logeion.wire.errors import ConfigError
-from tests import waiting_clock
+from tests.harness import waiting_clock
 
 SECRET = b"correct horse battery staple"
 

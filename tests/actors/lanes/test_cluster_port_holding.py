@@ -15,7 +15,7 @@ from logeion.actors.lanes import lane as lanes
 from logeion.actors.lanes.cluster_port import HostPort, dial_host
 from logeion.actors.lanes.lane import Lane, LaneError, LaneListener, introduce
 from logeion.actors.messages import Hello, Ping, Pong
-from tests import waiting_clock
+from tests.harness import waiting_clock
 
 SECRET = b"correct horse battery staple"
 LEADER = "partition-abc-0"

@@ -19,7 +19,7 @@ from logeion.actors.lanes.buffers import Pool, pool
 from logeion.actors.lanes.intake import FIRST_BYTES, Intake
 from logeion.actors.lanes.stream import Frame, FrameError, FrameStream
 from logeion.wire.buffers import FileRange
-from tests import waiting_clock
+from tests.harness import waiting_clock
 
 LIMIT = 100 * 1024 * 1024
 

@@ -13,7 +13,7 @@ from logeion.actors.lanes import suspicion as module
 from logeion.actors.lanes.lane import Lane, LaneError, LaneListener, dial, introduce
 from logeion.actors.lanes.suspicion import Suspicion
 from logeion.actors.messages import AnyMessage, DescribeLog, Done, Hello, Message, Suspect, Watch
-from tests import waiting_clock
+from tests.harness import waiting_clock
 
 Body = Callable[[Suspicion, Lane, list[Message], list[AnyMessage]], Awaitable[None]]
 

@@ -15,7 +15,7 @@ from logeion.actors.metadata.image import MetadataImage
 from logeion.actors.node.controller_lane import ControllerLane
 from logeion.actors.node.machine.events import AnyEvent, Beat, Suspected
 from logeion.actors.runtime.system import System
-from tests import waiting_clock
+from tests.harness import waiting_clock
 
 REGISTRATION = m.RegisterNode(node=1, incarnation="a", directory_id="d", host="localhost", port=9092, admin="")
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from logeion.actors.node.machine.deadlines import Deadlines
 from logeion.actors.node.machine.events import AnyEffect, SendPing
 from logeion.actors.node.machine.pings import ROUND_S, Pings
-from tests.operations import operations
+from tests.harness.operations import operations
 
 
 def test_only_the_present_deadline_counts() -> None:

@@ -10,7 +10,7 @@ from logeion.actors import messages as m
 from logeion.actors.node.machine import down_reports, grants
 from logeion.actors.node.machine.adoption import FORK_S
 from logeion.actors.node.machine.events import AnyEvent, Elapsed, List, Suspected
-from tests.operations import operations
+from tests.harness.operations import operations
 
 from .host_world import Host
 

@@ -20,8 +20,8 @@ from logeion.actors.node.monitor.offsets import OffsetsGathering
 from logeion.actors.node.monitor.peers import Peers
 from logeion.actors.rules.offsets_topic import index_socket
 from logeion.actors.runtime.system import System
-from tests import waiting_clock
 from tests.actors.gateway.gateway_world import INTERNAL, ORDERS, World
+from tests.harness import waiting_clock
 
 
 @pytest.fixture(autouse=True)

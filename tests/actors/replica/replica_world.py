@@ -19,7 +19,7 @@ from logeion.log.log import Log
 from logeion.wire.batch import iter_headers
 from logeion.wire.errors import StorageError
 from logeion.wire.records import Record, build_batch
-from tests import waiting_clock
+from tests.harness import waiting_clock
 
 TOPIC = "b" * 32
 

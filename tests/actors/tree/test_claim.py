@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from logeion.actors.tree.claim import StartError, claim, unusable
-from tests.tools import require_root
+from tests.harness.tools import require_root
 
 NOBODY = 65534
 

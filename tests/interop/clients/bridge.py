@@ -16,9 +16,9 @@ from typing import Any
 
 import msgspec
 
+from tests.harness.peers import KAFKA_LIBS, NODE_MODULES, java_program
+from tests.harness.tools import ROOT
 from tests.interop.clients import At, Client, ProduceFailed, Reader, Record
-from tests.interop.peers import KAFKA_LIBS, NODE_MODULES, java_program
-from tests.tools import ROOT
 
 ANSWER_WITHIN_S = 50.0
 

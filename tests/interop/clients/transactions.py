@@ -25,8 +25,8 @@ import confluent_kafka
 import kafka
 import msgspec
 
-from tests.interop.peers import NODE_MODULES, java_program
-from tests.tools import ROOT
+from tests.harness.peers import NODE_MODULES, java_program
+from tests.harness.tools import ROOT
 
 RECORDS, ZOMBIE_OFFSET, WITHIN_S = 10, 99, 90
 

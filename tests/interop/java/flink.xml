@@ -1,6 +1,6 @@
 <?xml version="1.0" encoding="UTF-8"?>
 <!-- Apache Flink and its Kafka connector, which brings its own version of Kafka's client.
-     tests/interop/peers.py copies the jars into .tools/flink/. -->
+     tests/harness/peers.py copies the jars into .tools/flink/. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>logeion.tests</groupId>

@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- MirrorMaker 2, which copies topics from one cluster to another. tests/interop/peers.py copies the jars into
+<!-- MirrorMaker 2, which copies topics from one cluster to another. tests/harness/peers.py copies the jars into
      .tools/mirror/. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>

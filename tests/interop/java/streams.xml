@@ -1,6 +1,6 @@
 <?xml version="1.0" encoding="UTF-8"?>
 <!-- Kafka Streams with RocksDB, and the file connectors of Kafka Connect.
-     tests/interop/peers.py copies the jars into .tools/streams/. -->
+     tests/harness/peers.py copies the jars into .tools/streams/. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>logeion.tests</groupId>

@@ -12,8 +12,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from tests.cluster.broker import until
-from tests.tools import ROOT
+from tests.harness.broker import until
+from tests.harness.tools import ROOT
 
 Partition = tuple[str, int]
 

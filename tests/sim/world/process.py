@@ -1,0 +1,166 @@
+"""A process of a simulated host: it runs one step at a time, and can be stopped, killed, or killed within a step."""
+
+from __future__ import annotations
+
+import traceback
+from collections import deque
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+from logeion.actors.messages import Hello
+from tests.sim.world.disk import Killed, ProcessFiles
+from tests.sim.world.engine import Violated
+from tests.sim.world.network import Port
+
+if TYPE_CHECKING:
+    from tests.sim.world.hosts import Host
+    from tests.sim.world.workers import SimResident
+    from tests.sim.world.world import World
+
+NEVER = float("inf")
+
+
+class Process:
+    """``host`` is the number of its host; ``on`` the host itself (None for a client, which is a host of its own)."""
+
+    def __init__(self, world: World, name: str, *, on: Host | None = None, host: int = -1, hello: Hello | None = None):
+        self.world = world
+        self.engine = world.engine
+        self.name = name
+        self.on = on
+        self.host = on.number if on is not None else host
+        # What it says of itself on each lane.
+        self.hello = hello or Hello(actor=name, kind="client", node=self.host, pid=0)
+        self.alive = True
+        self.frozen = False
+        # Set for an actor in a worker.
+        self.resident: SimResident | None = None
+        # Whether a system call takes its time, and until when: what comes meanwhile has to wait.
+        self.waits = False
+        self.waits_until = 0.0
+        self.died_at = NEVER
+        self.ports: dict[Port, None] = {}
+        self.files = ProcessFiles(on.disk) if on is not None else None
+        self._inbox: deque[tuple[Callable[..., None], tuple[Any, ...]]] = deque()
+        world.made.append(self)
+
+    # Running
+
+    @property
+    def now(self) -> float:
+        """This process's monotonic clock."""
+        on, time = self.on, self.engine.time
+        if self.waits_until > time:
+            time = self.waits_until
+        # Asked for in most steps: ``Host.now``, without a call.
+        return on.shift + time * on.rate if on is not None else time
+
+    def run(self, what: Callable[..., None], *arguments: Any) -> None:
+        """One step of this process; one that is stopped takes it when it goes on."""
+        if not self.alive:
+            return
+        if self.frozen or self.waits:
+            self._inbox.append((what, arguments))
+            return
+        try:
+            what(*arguments)
+            if self.alive:
+                self.stepped()
+        except Killed:
+            self.world.note(f"{self.name} is killed in the middle of a change")
+            self.die(-9)
+        except Violated:
+            raise
+        except Exception as error:  # whatever it is: the process ends of it, as the real one does
+            self.failed(error)
+
+    def wait(self, seconds: float) -> None:
+        """The step under way takes so much longer: what it says from now on leaves later."""
+        self.waits_until = max(self.waits_until, self.engine.time) + seconds
+        if not self.waits:
+            self.waits = True
+            self.engine.at(self.waits_until, self._go_on)
+
+    def _go_on(self) -> None:
+        if self.waits_until > self.engine.time:
+            self.engine.at(self.waits_until, self._go_on)
+        elif self.alive:
+            self.waits = False
+            self._catch_up()
+
+    def _catch_up(self) -> None:
+        """Take what has come meanwhile, in its order."""
+        while self._inbox and self.alive and not self.frozen and not self.waits:
+            what, arguments = self._inbox.popleft()
+            self.run(what, *arguments)
+
+    def failed(self, error: Exception) -> None:
+        """An exception nobody caught ends the process; none of the product's may."""
+        if isinstance(error, Violated):
+            # A shell has caught a judge's verdict. The process would start again, and again.
+            self.engine.after(0, _throw, error)
+        self.world.crashed(self, "".join(traceback.format_exception(error)))
+        self.die(1)
+
+    def stepped(self) -> None:
+        """What a kind of process does after each step."""
+
+    def later(self, delay: float, what: Callable[..., None], *arguments: Any) -> None:
+        """A step of this process after so long."""
+        self.engine.after(delay, self.run, what, *arguments)
+
+    def soon(self, what: Callable[..., None], *arguments: Any) -> None:
+        """A step of this process right after this one."""
+        self.engine.after(0.0, self.run, what, *arguments)
+
+    # Lanes
+
+    def accepted(self, port: Port) -> None:
+        """Somebody has dialled."""
+        port.on_message = self.on_message
+        port.on_closed = self.on_closed
+
+    def on_message(self, port: Port, request: int, message: Any, payload: bytes) -> None:
+        """A lane that was dialled by another has brought this."""
+
+    def on_closed(self, port: Port) -> None:
+        """A lane that was dialled by another is closed."""
+
+    # Ending
+
+    def freeze(self) -> None:
+        """SIGSTOP."""
+        self.frozen = True
+
+    def thaw(self) -> None:
+        """SIGCONT: all that came meanwhile is taken at once, in its order."""
+        if not self.alive or not self.frozen:
+            return
+        self.frozen = False
+        self._catch_up()
+
+    def kill(self) -> None:
+        """SIGKILL."""
+        if self.alive:
+            self.die(-9)
+
+    def die(self, status: int, *, power: bool = False) -> None:
+        """It is gone: ``power`` says that nobody closed its connections."""
+        self.alive = False
+        self.died_at = self.engine.time
+        self._inbox.clear()
+        if self.files is not None:
+            self.files.release()
+        ports, self.ports = self.ports, {}
+        for port in ports:
+            port.vanish()
+            if power:
+                self.world.network.host_died(port)
+            else:
+                self.world.network.end(port)
+        if self.on is not None and not power:
+            self.on.exited(self, status)
+
+
+def _throw(error: Exception) -> None:
+    raise error

@@ -1,0 +1,222 @@
+"""A partition's processes, leader and follower: the product's own, on a simulated disk. The judges see all they do."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, NoReturn
+
+from logeion.actors import messages as m
+from logeion.actors.messages.exit_codes import EXIT_STORAGE
+from logeion.actors.partition.actor import PartitionShell
+from logeion.actors.partition.machine import Machine
+from logeion.actors.replica.actor import ReplicaShell
+from logeion.actors.replica.machine import Commit, ReplicaMachine, Reset, Truncate
+from logeion.actors.storage.open_logs import OpenLogs
+from logeion.actors.storage.rounds import Rounds
+from logeion.actors.storage.shell import LogShell
+from logeion.log.log import Log
+from logeion.wire.errors import StorageError
+from tests.sim.world.shells import ShellProcess
+from tests.sim.world.system import SimSystem
+
+if TYPE_CHECKING:
+    from logeion.actors.runtime.shell import ActorSpec, Shell
+    from tests.sim.judges.cluster import Truth
+    from tests.sim.world.hosts import Host
+    from tests.sim.world.lanes import SimLane
+    from tests.sim.world.world import World
+
+
+class LogProcess(ShellProcess):
+    """What both have: a log that the judge looks at after each step."""
+
+    # A log takes its time to open: what the process before it wrote may come from a disk.
+    start_s = (0.001, 0.01)
+
+    def __init__(self, world: World, on: Host, spec: ActorSpec, pid: int) -> None:
+        assert spec.topic_id is not None and spec.partition is not None
+        self.key = (spec.topic_id, spec.partition)
+        self.log: Log | None = None
+        self._looked: tuple[int, ...] = ()
+        super().__init__(world, on, spec, pid)
+
+    @property
+    def machine(self) -> Any:
+        """The one that decides, once the log is open."""
+        return self.shell.serving.machine
+
+    def opened(self, log: Log) -> None:
+        """The log is open, and as it was found."""
+        self.log = log
+        # Node starts it only when the controller has taken note of a loss.
+        self.world.judge.lost_is_known(self.host, self.key)
+
+    def failed(self, error: Exception) -> None:
+        if isinstance(error, StorageError):
+            # This very step may have moved the watermark, which the next start reads.
+            self.look_again()
+        super().failed(error)
+
+    def die(self, status: int, *, power: bool = False) -> None:
+        if status == EXIT_STORAGE:
+            self.world.judge.storage_lost(self.host, self.key, log_failed=True)
+        super().die(status, power=power)
+
+    # The world
+
+    def stepped(self) -> None:
+        self.look_again()
+
+    def look_again(self) -> None:
+        """Let the judge look, if anything has changed."""
+        log = self.log
+        if log is None or self.shell.serving is None:
+            return
+        looked = (log.end_offset, log.segment_files.generation, log.high_watermark, log.start_offset)
+        if looked != self._looked:
+            self._looked = looked
+            self.look(log)
+
+    def look(self, log: Log) -> None:
+        """Let the judge see what has changed."""
+        truth = self.world.judge.truth_of(self.key, self.reign)
+        if truth is not None:
+            judge = self.world.judge
+            judge.started(self.host, truth, log.start_offset)
+            leading = self.spec.kind == "partition"
+            judge.logged(self.host, truth, leader=self.identity if leading else "", epoch=self.spec.epoch or 0)
+            self.judge_watermark(truth, log)
+
+    @property
+    def reign(self) -> int | None:
+        """The leader epoch that it lives in."""
+        return self.spec.epoch
+
+    def judge_watermark(self, truth: Truth, log: Log) -> None:
+        """The watermark may have moved."""
+        raise NotImplementedError
+
+    @property
+    def identity(self) -> str:
+        return f"{self.name}#{self.spec.incarnation}"
+
+
+class _Observed(LogShell[Any]):
+    """What a simulated process adds to its shell: the world hears of the log, and why the process ends."""
+
+    process: LogProcess
+
+    async def start(self) -> None:
+        rest_s = self.process.world.settings.rest_s
+        if rest_s:
+            self.open_logs, self.rounds = OpenLogs(1), Rounds(self.loop, rest_s)
+        await super().start()
+
+    def open_log(self) -> Log:
+        log = super().open_log()
+        self.process.opened(log)
+        return log
+
+    def fatal(self, error: StorageError) -> NoReturn:
+        self.process.look_again()
+        self.process.world.note(f"{self.process.name} ends: {error}")
+        super().fatal(error)
+
+
+class _Leader(_Observed, PartitionShell):
+    pass
+
+
+class _Follower(_Observed, ReplicaShell):
+    pass
+
+
+class PartitionProcess(LogProcess):
+    """A leader."""
+
+    machine: Machine
+
+    def make_shell(self) -> Shell:
+        self.bodies: dict[Any, tuple[bytes, int]] = {}
+        shell = _Leader(self.spec, self.loop, self.tell_supervisor, SimSystem(self))
+        shell.process = self
+        return shell
+
+    def opened(self, log: Log) -> None:
+        super().opened(log)
+        epoch = self.spec.epoch
+        assert epoch is not None
+        self.world.judge.begins(self.host, self.key, epoch, log.start_offset, log.high_watermark)
+        self.world.note(f"{self.name} leads epoch {epoch} from {log.end_offset}, hw {log.high_watermark}")
+        honest = log.delete_before
+
+        def delete_before(offset: int) -> int:
+            # This very step may have appended, and committed, what came before.
+            self.look_again()
+            truth = self.world.judge.truth_of(self.key, epoch)
+            if truth is not None:
+                self.world.judge.trimming(self.host, truth, offset, log.high_watermark)
+            return honest(offset)
+
+        log.delete_before = delete_before  # type: ignore[method-assign]
+
+    def hears(self, lane: SimLane, request: int, message: Any, payload: bytes) -> None:
+        if isinstance(message, m.Append):
+            self.bodies[lane, request] = (payload, message.acks)
+
+    def says(self, lane: SimLane, request: int, message: Any) -> None:
+        body = self.bodies.pop((lane, request), None) if request else None
+        if body is not None:
+            self._answers(message, *body)
+        elif isinstance(message, m.LogFetched) and message.diverging_epoch >= 0:
+            self.world.diverged(self, lane.port)
+        elif isinstance(message, m.AlterPartition):
+            self.world.note(f"{self.name} proposes isr {message.isr} on {message.partition_epoch}")
+
+    def _answers(self, message: m.Message, body: bytes, acks: int) -> None:
+        epoch = self.machine.epoch
+        self.world.gateway_judge.answered(self, epoch, body, message)
+        if isinstance(message, m.Appended) and acks == -1:
+            truth = self.world.judge.truth_of(self.key, epoch)
+            self.look_again()
+            if truth is not None:
+                self.world.judge.acknowledged(truth, message, body, epoch)
+
+    def judge_watermark(self, truth: Truth, log: Log) -> None:
+        self.world.judge.watermark(
+            self.host, truth, log.high_watermark, leading=True, partition_epoch=self.machine.partition_epoch
+        )
+
+
+class ReplicaProcess(LogProcess):
+    """A follower."""
+
+    machine: ReplicaMachine
+
+    def make_shell(self) -> Shell:
+        self.late_s = self.world.settings.late_s
+        shell = _Follower(self.spec, self.loop, self.tell_supervisor, SimSystem(self))
+        shell.process = self
+        return shell
+
+    def began(self) -> None:
+        service = self.shell.serving
+        honest = service._do
+
+        def do(effect: Any) -> None:
+            assert self.log is not None
+            if isinstance(effect, Truncate):
+                self.world.note(f"{self.name} truncates from {self.log.end_offset} to {effect.offset}")
+            elif isinstance(effect, Reset):
+                self.world.note(f"{self.name} begins anew at {effect.offset}")
+            honest(effect)
+            if isinstance(effect, Commit):
+                self.look_again()
+
+        service._do = do
+
+    @property
+    def reign(self) -> int | None:
+        return self.machine.slice.leader_epoch
+
+    def judge_watermark(self, truth: Truth, log: Log) -> None:
+        self.world.judge.watermark(self.host, truth, log.high_watermark, leading=False)

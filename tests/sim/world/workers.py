@@ -1,0 +1,78 @@
+"""A worker of a simulated host: the product's own shell, whose actors are simulated processes that die with it."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from logeion.actors.runtime.resident import KILLED
+from logeion.actors.tree.worker import WorkerShell
+from tests.sim.world.shells import ShellProcess
+from tests.sim.world.system import SimSystem
+
+if TYPE_CHECKING:
+    from logeion.actors.runtime.shell import ActorSpec, Shell
+    from tests.sim.world.process import Process
+
+
+class SimResident:
+    """What the worker has of an actor in it."""
+
+    serves = True
+
+    def __init__(self, worker: WorkerProcess, spec: ActorSpec) -> None:
+        assert worker.on is not None
+        self.spec = spec
+        self.worker = worker
+        self.process: Any = worker.world.make_actor(worker.on, spec, worker.hello.pid)
+        self.process.resident = self
+        worker.on.processes[spec.actor] = self.process
+
+    def stop(self) -> None:
+        self.process.run(self.process.terminate)
+
+    def crash(self) -> None:
+        self.process.die(KILLED)
+
+    def ended(self, status: int) -> None:
+        """The actor has ended by itself, or was killed; the worker hears of it."""
+        worker = self.worker
+        if worker.alive:
+            worker.run(worker.shell.ended, self, status)
+
+
+class _Worker(WorkerShell):
+    process: WorkerProcess
+
+    def house(self, spec: ActorSpec) -> Any:
+        return SimResident(self.process, spec)
+
+
+class WorkerProcess(ShellProcess):
+    """It takes its actors along: when it dies, and when it is stopped."""
+
+    def make_shell(self) -> Shell:
+        shell = _Worker(self.spec, self.loop, self.tell_supervisor, SimSystem(self))
+        shell.process = self
+        return shell
+
+    @property
+    def inside(self) -> list[Process]:
+        """The actors in it."""
+        return [resident.process for resident in self.shell.residents.values()]
+
+    def freeze(self) -> None:
+        for process in self.inside:
+            process.freeze()
+        super().freeze()
+
+    def thaw(self) -> None:
+        super().thaw()
+        for process in self.inside:
+            process.thaw()
+
+    def die(self, status: int, *, power: bool = False) -> None:
+        inside = self.inside if self.alive else []
+        super().die(status, power=power)
+        for process in inside:
+            if process.alive:
+                process.die(KILLED, power=power)
