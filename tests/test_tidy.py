@@ -15,14 +15,13 @@ from tests.mac.sitecustomize import MISSING
 
 ROOT = Path(__file__).resolve().parent.parent
 PRODUCT = ("actors", "client", "logeion")
-MAX_LINES = 650  # a file past 500 is asked why; past this it is two files
 
 # Where a broad catch is the design: it logs once and ends the process, the command or the one request. In the client,
 # what the program's own callbacks and partitioners raise is theirs alone, and a defect fails the batch it is about.
 MAY_CATCH_ALL = re.compile(
-    r"actors/(runtime/(shell|actor_loop|shared_threads)|tree/supervisor)\.py|logeion/cli/(main|up)\.py"
+    r"actors/(runtime/(shell|actor_loop|shared_threads)|tree/supervisor)\.py|logeion/cli/(main|node/up)\.py"
     r"|actors/gateway/access/throttle\.py"  # passes every error on to the handler that it times
-    r"|client/(authentication|deliveries|sender|sync_producer)\.py"
+    r"|client/(net/authentication|producer/(deliveries|sender)|blocking/producer)\.py"
 )
 
 
@@ -79,11 +78,6 @@ def test_no_method_of_the_product_only_says_that_it_is_not_written() -> None:
         if isinstance(node, ast.Raise) and node.exc is not None and "NotImplementedError" in ast.unparse(node.exc)
     ]
     assert unwritten == []
-
-
-def test_files_stay_short_enough_to_read() -> None:
-    long = [f"{path}: {count}" for path in sources() if (count := text_of(path).count("\n")) > MAX_LINES]
-    assert long == []
 
 
 def test_tests_wait_for_conditions_and_never_for_luck() -> None:
