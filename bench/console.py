@@ -104,8 +104,8 @@ def scrapes(cluster: Cluster) -> Figures:
     used_s = (cpu_seconds(cluster.details["pid"]) - before) / SCRAPES
     yield f"all scrapes of all nodes every {SCRAPE_EVERY_S} s, % of a core", used_s / SCRAPE_EVERY_S * 100
     for path, times in (
-        ("/metrics/cluster", [one[0] for one in rounds]),
-        ("/metrics", [ms for one in rounds for ms in one[1:]]),
+        ("/metrics/cluster", [figures[0] for figures in rounds]),
+        ("/metrics", [ms for figures in rounds for ms in figures[1:]]),
     ):
         yield f"{path}, median ms", statistics.median(times)
         yield f"{path}, slowest ms", max(times)

@@ -123,7 +123,7 @@ class Host:
         """What a fresh Node is told first."""
         self.events += (
             self.cluster.register(),  # type: ignore[arg-type]
-            m.ActorsListed(actors=[self._entry(one) for one in self.running.values()]),
+            m.ActorsListed(actors=[self._entry(process) for process in self.running.values()]),
             Greeted(hello=GATEWAY),
             Bound(actor=GATEWAY.actor, addresses=["127.0.0.1:9092"]),
         )
@@ -349,7 +349,7 @@ def main() -> None:
     report.append("deciding", dict(vars(options)), found)
     print(report.heading("Deciding about many partitions"))
     for at, unit in enumerate(("CPU us/partition", "bytes/partition")):
-        rows = [[name, *(one[at][name] for one in found)] for name in found[0][at]]
+        rows = [[name, *(item[at][name] for item in found)] for name in found[0][at]]
         print(report.table([unit, *map(str, options.partitions)], rows), end="\n\n")
 
 

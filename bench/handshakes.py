@@ -93,7 +93,10 @@ def main() -> None:
     with tempfile.TemporaryDirectory(prefix="logeion-bench-") as folder:
         rounds = [one_round(Secrets(Path(folder)), options.count) for _ in range(options.rounds)]
     report.append("handshakes", vars(options), rounds)
-    rows = [[phase, *(report.median([one[phase][name] for one in rounds]) for name in FIGURES)] for phase in rounds[0]]
+    rows = [
+        [phase, *(report.median([figures[phase][name] for figures in rounds]) for name in FIGURES)]
+        for phase in rounds[0]
+    ]
     print(report.heading(f"{options.count} half-open handshakes"))
     print(report.table(["medians", *FIGURES], rows))
 

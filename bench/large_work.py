@@ -40,14 +40,14 @@ COMPACT = {"cleanup.policy": "compact", "logeion.flush": "os"}
 
 def largest_batches(now: int) -> dict[str, bytes]:
     """Made before the measurement, because this process also sends the quiet records."""
-    one = replace(read_header(build_batch([Record(0, now)])), attributes=GZIP)
+    header = replace(read_header(build_batch([Record(0, now)])), attributes=GZIP)
     record = b"\0\0\0\2k\2v" + varint(BODY // 2) + bytes(BODY)
     many = [Record(number, now + number // 1000, b"k", b"") for number in range(LIMITS.max_decoded_records)]
     return {
-        "headers": pack_batch(one, compress(GZIP, varint(len(record)) + record)),
+        "headers": pack_batch(header, compress(GZIP, varint(len(record)) + record)),
         "records": build_batch(many, codec=ZSTD, level=9),
         "key": build_batch([Record(0, now, bytes(BODY), None)], codec=LZ4),
-        "excess": pack_batch(one, compress(GZIP, bytes(BODY + 1000))),
+        "excess": pack_batch(header, compress(GZIP, bytes(BODY + 1000))),
         "keys": build_batch([Record(number, now, b"@@@@@@-%d" % number, b"v") for number in range(KEYS_EACH)]),
     }
 

@@ -51,7 +51,7 @@ class Nodes(Served):
 
     def leaders(self, asked: int) -> dict[int, int]:
         """The leader of each partition, in the view of this node."""
-        return {one.number: one.leader for one in view_at(self.listener(asked)).partitions.values()}
+        return {partition.number: partition.leader for partition in view_at(self.listener(asked)).partitions.values()}
 
     def running(self, node: int, *kinds: str) -> int:
         """How many actors of these kinds run on this node."""
@@ -97,7 +97,7 @@ class Nodes(Served):
 def open_segments(root: int) -> int:
     """How many segments of the topic this process tree has open."""
     found = 0
-    for descriptor in (one for pid in tree(root) for one in Path(f"/proc/{pid}/fd").iterdir()):
+    for descriptor in (descriptor for pid in tree(root) for descriptor in Path(f"/proc/{pid}/fd").iterdir()):
         with contextlib.suppress(OSError):
             found += descriptor.readlink().match(f"{TOPIC}-*/*.log")
     return found
@@ -181,7 +181,7 @@ def main() -> None:
             found.append(measure(Path(scratch), options))
     report.append("many_replicas", dict(vars(options)), found)
     print(report.heading(f"{options.partitions} partitions, RF 3, three nodes"))
-    rows = [[name, *(one[name] for one in found)] for name in found[0]]
+    rows = [[name, *(figures[name] for figures in found)] for name in found[0]]
     print(report.table(["", *(f"round {number + 1}" for number in range(len(found)))], rows))
 
 

@@ -122,11 +122,11 @@ class Rivals:
     def run(self, key: str, load: Load, seconds: float, what: str) -> Round:
         """One turn of a system, told on standard error."""
         with self.turn(key, load) as cluster:
-            one = one_round(cluster, load, seconds, self.authority)
-        shown = [f"{report.show(one[name])} {name}" for name in FIGURES if name in one]
-        shown += [f"does not count: {one['flaw']}"] if one["flaw"] else []
+            figures = one_round(cluster, load, seconds, self.authority)
+        shown = [f"{report.show(figures[name])} {name}" for name in FIGURES if name in figures]
+        shown += [f"does not count: {figures['flaw']}"] if figures["flaw"] else []
         print(f"{self.nodes} node(s), {load.name}, {what}, {key}: {', '.join(shown)}", file=sys.stderr)
-        return one
+        return figures
 
     def warm(self, load: Load, seconds: float) -> None:
         for key in self.clusters if seconds else ():
@@ -156,13 +156,13 @@ def tables(rounds: Rounds) -> str:
     for load, systems in rounds.items():
         medians = {}
         for key, found in systems.items():
-            counted = [one for one in found if not one["flaw"]]
-            medians[key] = [report.median([one[name] for one in counted]) for name in FIGURES]
+            counted = [figures for figures in found if not figures["flaw"]]
+            medians[key] = [report.median([figures[name] for figures in counted]) for name in FIGURES]
             rows.append([key, load, *medians[key], f"{len(counted)} of {len(found)}"])
             flaws += [
-                f"Round {number} of {key} at {load} does not count: {one['flaw']}."
-                for number, one in enumerate(found, 1)
-                if one["flaw"]
+                f"Round {number} of {key} at {load} does not count: {figures['flaw']}."
+                for number, figures in enumerate(found, 1)
+                if figures["flaw"]
             ]
         ratios += [
             [f"{ours} / {theirs}", load, *map(report.ratio, medians[ours][: len(COMPARED)], medians[theirs])]

@@ -99,7 +99,7 @@ def comparison(name: str) -> Figure:
     for axes, column in zip(figure.subplots(1, len(columns), sharey=True), columns, strict=True):
         bars(
             axes,
-            {label: [one[column] for one in some if column in one] for label, some in rounds.items()},
+            {label: [item[column] for item in some if column in item] for label, some in rounds.items()},
             statistics.median,
         )
         axes.set_title(f"{column}\n{'more' if 'MB/s' in column else 'less'} is better", loc="left", size=9)
@@ -134,7 +134,11 @@ def latency_against_rate(run: Run) -> Figure:
             counted = {
                 rate: values
                 for rate in rates(run)
-                if (values := [one[column] for one in run["result"][str(rate)].get(key, ()) if not one["flaw"]])
+                if (
+                    values := [
+                        figures[column] for figures in run["result"][str(rate)].get(key, ()) if not figures["flaw"]
+                    ]
+                )
             }
             if counted:
                 colour, line = colours[key.split("-")[0]], "--" if key.endswith(("-ack", "-sync")) else "-"

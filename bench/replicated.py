@@ -206,7 +206,8 @@ def main() -> None:
     parameters = {name: value for name, value in vars(options).items() if name != "folder"}
     report.append("replicated", parameters | {"kafka": kafka_version(), "kafka_jvm": KAFKA_JVM}, rounds)
     medians = {
-        key: [report.median([one.get(name) for one in found]) for name in FIGURES] for key, found in rounds.items()
+        key: [report.median([figures.get(name) for figures in found]) for name in FIGURES]
+        for key, found in rounds.items()
     }
     print(report.heading("Three nodes, RF 3, acks=all"))
     print(report.table(["medians", *FIGURES], [[system.title, *medians[system.key]] for system in systems]))

@@ -74,7 +74,7 @@ def consume(bootstrap: str, count_until: float) -> Counter[str]:
     consumer.subscribe([TOPIC])
     read = 0
     while time.monotonic() < count_until:
-        read += sum(not one.error() for one in consumer.consume(1_000, 0.5))
+        read += sum(not message.error() for message in consumer.consume(1_000, 0.5))
     consumer.close()
     return Counter(read=read)
 
@@ -89,7 +89,7 @@ def replace(cluster: Cluster, node: int) -> float | None:
     began = time.monotonic()
     cluster.pause_node(node)
     while time.monotonic() < began + AFTER_S:
-        if all(one.leader not in (node, -1) for one in cluster.view(1).partitions.values()):
+        if all(partition.leader not in (node, -1) for partition in cluster.view(1).partitions.values()):
             return time.monotonic() - began
         time.sleep(0.2)
     return None

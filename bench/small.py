@@ -76,7 +76,7 @@ def main() -> None:
                 print(f"round {number + 1} {system.key}: {rounds[system.key][-1]}", file=sys.stderr, flush=True)
     report.append("small", vars(options) | {"kafka_jvm": KAFKA_JVM}, rounds)
     rows = [
-        [system.title, *(report.median([one[name] for one in rounds[system.key]]) for name in FIGURES)]
+        [system.title, *(report.median([figures[name] for figures in rounds[system.key]]) for name in FIGURES)]
         for system in systems
     ]
     print(report.heading("Small requests"))

@@ -64,7 +64,9 @@ def main() -> None:
                 rounds[name].append(one_round(files.folder, *broker, f"load-{number}", options.mb))
                 print(f"round {number + 1} {name}: {rounds[name][-1]}", file=sys.stderr)
     report.append("tls", vars(options), rounds)
-    rows = [[name, *(report.median([one[figure] for one in rounds[name]]) for figure in FIGURES)] for name in rounds]
+    rows = [
+        [name, *(report.median([figures[figure] for figures in rounds[name]]) for figure in FIGURES)] for name in rounds
+    ]
     print(report.heading("Over TLS"))
     print(report.table(["medians", *FIGURES], rows))
 

@@ -97,7 +97,7 @@ def main() -> None:
     report.append("transactions", vars(options) | about, found)
     columns = list(itertools.product(range(len(FIGURES)), compared))
     rows = [
-        [case, *(report.median([one[figure] for one in rounds[system]]) for figure, system in columns)]
+        [case, *(report.median([figures[figure] for figures in rounds[system]]) for figure, system in columns)]
         for case, rounds in found.items()
     ]
     print(report.heading("Transactions"))

@@ -42,9 +42,9 @@ def headless() -> bool:
     return _headless
 
 
-def watch(one: Forked) -> None:
+def watch(client: Forked) -> None:
     """Registers an object: its ``forked`` is called in a forked child."""
-    _all.add(one)
+    _all.add(client)
 
 
 def of_the_parent() -> ClosedError:
@@ -90,8 +90,8 @@ def _in_child() -> None:
     found = list(_all)
     _all.clear()
     _kept.extend(found)
-    for one in found:
-        one.forked()
+    for client in found:
+        client.forked()
 
 
 if hasattr(os, "register_at_fork"):

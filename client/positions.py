@@ -46,7 +46,7 @@ def by_topic(partitions: Iterable[tuple[str, int]]) -> dict[str, list[int]]:
 
 def are_ids(topic_ids: Iterable[str]) -> bool:
     """Whether a request can identify its topics by these ids: each is known, and the broker has given one."""
-    return all(one not in ("", ZERO_UUID) for one in topic_ids)
+    return all(topic_id not in ("", ZERO_UUID) for topic_id in topic_ids)
 
 
 class Position:
@@ -241,7 +241,7 @@ class Aborted:
     """The aborted transactions of a run of batches, each as (producer id, first offset)."""
 
     def __init__(self, transactions: Iterable[tuple[int, int]]) -> None:
-        self._coming = sorted(transactions, key=lambda one: -one[1])
+        self._coming = sorted(transactions, key=lambda item: -item[1])
         self._aborting: set[int] = set()
 
     def shows(self, batch: memoryview, header: BatchHeader) -> bool:

@@ -161,12 +161,12 @@ def _one_of(written: str, value: Any, hint: Any) -> None:
     if hint in (int, float) and (isinstance(value, bool) or not isinstance(value, Real) or value != value):
         raise ConfigError(f"{written}={value!r}: must be a number")
     parts = get_args(hint) if get_origin(hint) in (Union, UnionType) else (hint,)
-    allowed = [one for part in parts if get_origin(part) is Literal for one in get_args(part)]
+    allowed = [arg for part in parts if get_origin(part) is Literal for arg in get_args(part)]
     if not allowed or value in allowed or (value is None and NoneType in parts):
         return
     if callable(value) and any(get_origin(part) is not Literal and part is not NoneType for part in parts):
         return
-    texts = [str(one) for one in allowed]
+    texts = [str(choice) for choice in allowed]
     close = difflib.get_close_matches(str(value), texts, n=1)
     raise ConfigError(
         f"{written}={value!r}: must be one of {', '.join(texts)}" + (f"; did you mean {close[0]}?" if close else "")

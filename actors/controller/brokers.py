@@ -143,19 +143,19 @@ def down(image: MetadataImage, request: ReplicasDown) -> list[PartitionChanged]:
     """
     node = request.node
     changed: dict[tuple[str, int], PartitionChanged | None] = {}
-    for one in request.replicas:
-        state = image.partition(one.topic_id, one.partition)
-        key = (one.topic_id, one.partition)
+    for replica in request.replicas:
+        state = image.partition(replica.topic_id, replica.partition)
+        key = (replica.topic_id, replica.partition)
         if state is None or node not in state.replicas or key in changed:
             continue
-        rules = elections.rules_of(image, one.topic_id)
+        rules = elections.rules_of(image, replica.topic_id)
         others = [member for member in state.isr if member != node]
         last = node in (state.isr or state.elr) and not others
         last = last and not any(image.eligible(member) for member in state.elr if member != node)
-        if one.lost or (one.damaged and not last):
+        if replica.lost or (replica.damaged and not last):
             after = elections.change(image, state, rules, isr=others, barred=[node], lost=[node])
             changed[key] = after or elections.bumped(state)
-        elif one.leader_epoch >= state.leader_epoch and node in state.isr and any(map(image.eligible, others)):
+        elif replica.leader_epoch >= state.leader_epoch and node in state.isr and any(map(image.eligible, others)):
             changed[key] = elections.change(image, state, rules, isr=others, barred=[node])
     return [after for after in changed.values() if after is not None]
 

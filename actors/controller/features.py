@@ -40,7 +40,7 @@ def needed_by(image: MetadataImage, changes: Iterable[MetadataRecord]) -> list[F
 
     Raises ``InvalidConfigError`` as long as a registered node would not obey the changes.
     """
-    news = next((one for one in changes if isinstance(one, ConfigChanged) and _is_new(one)), None)
+    news = next((change for change in changes if isinstance(change, ConfigChanged) and _is_new(change)), None)
     if news is None or image.features.get(SETTINGS):
         return []
     for node, broker in sorted(image.brokers.items()):

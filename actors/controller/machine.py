@@ -399,7 +399,7 @@ class ControllerMachine:
             state = reassignments.partition(image, wanted[at].topic, wanted[at].partition)
             return reassignments.elect(image, state, unclean=request.unclean)
 
-        return self._decide([(one.topic, one.partition) for one in wanted], decide)
+        return self._decide([(partition.topic, partition.partition) for partition in wanted], decide)
 
     def _reassign(self, request: ReassignPartitions) -> Decision:
         def decide(at: int) -> PartitionChanged | None:
@@ -407,7 +407,7 @@ class ControllerMachine:
                 self.image, request.partitions[at], allow_factor_change=request.allow_factor_change
             )
 
-        return self._decide([(one.topic, one.partition) for one in request.partitions], decide)
+        return self._decide([(partition.topic, partition.partition) for partition in request.partitions], decide)
 
     def _decide(self, asked: list[tuple[str, int]], decide: Callable[[int], PartitionChanged | None]) -> Decision:
         """One result for each partition, in the order of the request; each decision sees the earlier ones."""
@@ -510,7 +510,7 @@ class ControllerMachine:
     def _alter_security(self, request: AlterSecurity) -> Decision:
         records: list[MetadataRecord] = []
         results = [(0, "")] * len(request.changes)
-        for at, change in sorted(enumerate(request.changes), key=lambda one: security.rank(*one[1])):
+        for at, change in sorted(enumerate(request.changes), key=lambda item: security.rank(*item[1])):
             try:
                 records += self._apply(security.alter(self.image, change))
             except KafkaError as error:

@@ -61,11 +61,11 @@ class Findings(NamedTuple):
 
 def first_voter(reports: Sequence[Report]) -> int:
     """The survivor with the newest metadata. Raises ``ConfigError``."""
-    if len({one.cluster_id for one in reports}) > 1:
+    if len({report.cluster_id for report in reports}) > 1:
         raise ConfigError("the reports are from different clusters")
-    if len({one.node for one in reports}) < len(reports):
+    if len({report.node for report in reports}) < len(reports):
         raise ConfigError("two reports are from the same node")
-    ranked = [(one.metadata, -one.node) for one in reports if one.metadata is not None]
+    ranked = [(report.metadata, -report.node) for report in reports if report.metadata is not None]
     if not ranked:
         raise ConfigError("no survivor has the metadata log: start a new cluster, and restore a back-up")
     return -max(ranked)[1]
@@ -88,7 +88,7 @@ def rewrite(image: MetadataImage, reports: Sequence[Report]) -> Findings:
             image.apply(
                 ConfigChanged(resource="topic", name=topic.name, key="unclean.leader.election.enable", value="false")
             )
-    survivors = {one.node for one in reports}
+    survivors = {report.node for report in reports}
     for state in list(image.partitions()):
         name = f"{image.topics[state.topic_id].name}-{state.partition}"
         held, in_sync = copies[state.topic_id, state.partition], {*state.isr, *state.elr}

@@ -43,16 +43,16 @@ def rank(*change: SecurityRecord) -> int:
     Gateways apply a large commit in steps, and no step may allow what is denied both before and after the commit.
     """
     acls = (record for record in change if isinstance(record, AclChanged))
-    return 0 if any((one.acl.permission == Permission.ALLOW) == one.removed for one in acls) else 1
+    return 0 if any((acl.acl.permission == Permission.ALLOW) == acl.removed for acl in acls) else 1
 
 
 def selected(image: MetadataImage, filters: Sequence[AclFilter]) -> list[list[Acl]]:
     """The ACLs that each filter deletes. Raises ``PolicyViolationError`` if the request is too large."""
-    if sum(not one.names_pattern for one in filters) * image.security.acl_count > SCANNED_MAX:
+    if sum(not acl_filter.names_pattern for acl_filter in filters) * image.security.acl_count > SCANNED_MAX:
         raise PolicyViolationError("too many filters without a resource in one request: split it into several")
     found, size = [], 0
-    for one in filters:
-        found.append(one.select(image.security))
+    for acl_filter in filters:
+        found.append(acl_filter.select(image.security))
         size += size_of(found[-1])
         if size > DELETED_BYTES_MAX:
             raise PolicyViolationError("the filters select too many ACLs for one request: use narrower filters")

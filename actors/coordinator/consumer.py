@@ -290,7 +290,7 @@ class ConsumerGroup:
     def _misplaced(self, wanted: Mapping[str, set[str]]) -> bool:
         """Whether a member's target has a topic that only other members may still describe."""
         names = {topic_id: name for name, (topic_id, _) in self.topics.items()}
-        return any(names.get(one[0]) not in wanted[m] for m in wanted for one in self.targets.get(m, ()))
+        return any(names.get(partition[0]) not in wanted[m] for m in wanted for partition in self.targets.get(m, ()))
 
     def _subscription(self, member: Member, known: Mapping[str, tuple[str, int]]) -> set[str]:
         names = {name for name in member.subscribed_topics if name in known}
@@ -361,7 +361,7 @@ class ConsumerGroup:
         member = self.members.get(member_id)
         if member is None or member.left or epoch > member.epoch:
             return code
-        held = all(member.held_since((one.topic_id, one.partition), epoch) for one in offsets)
+        held = all(member.held_since((offset.topic_id, offset.partition), epoch) for offset in offsets)
         return 0 if held else code
 
     def check_member(self, member_id: str, epoch: int) -> int:

@@ -113,7 +113,7 @@ class _Batch:
 
     def _part(self, first: int, timestamp: int) -> bytes:
         some = self.records[first : first + STEP_RECORDS]
-        records = [one.record(offset, timestamp) for offset, one in enumerate(some, first)]
+        records = [stored_record.record(offset, timestamp) for offset, stored_record in enumerate(some, first)]
         if self.pending is None:
             return build_batch(records, base_offset=0)
         of = self.pending.transaction
@@ -359,7 +359,7 @@ class GroupService:
     def _queue(self, stored: list[Stored], pending: PendingRecords | None = None) -> None:
         if not stored:
             return
-        size = sum(one.size for one in stored)
+        size = sum(stored_record.size for stored_record in stored)
         batch = self._unsent[-1] if self._unsent else None
         if batch is None or pending or batch.pending or batch.size + size > BATCH_BYTES:
             self._made += 1

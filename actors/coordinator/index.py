@@ -106,8 +106,8 @@ class GroupIndex:
 
     def read(self, group: str) -> list[tuple[Stored, bool]]:
         """The group's records as stored, each with whether it is pending; none if the group does not exist."""
-        settled = [(one, False) for one in self._settled(group)]
-        return settled + [(one, True) for one in self._pending.of(group).values()]
+        settled = [(stored_record, False) for stored_record in self._settled(group)]
+        return settled + [(stored_record, True) for stored_record in self._pending.of(group).values()]
 
     def _settled(self, group: str) -> Collection[Stored]:
         return self.groups.get(group, {}).values()
@@ -126,7 +126,7 @@ class GroupIndex:
         group = request.group
         found = [self.groups.get(group, {}), self._pending.of(group)]
         if request.partitions is not None and len(request.partitions) < len(found[0]):
-            keys = [key for one in request.partitions for key in keys_of(OffsetKey(group, *one))]
+            keys = [key for partition in request.partitions for key in keys_of(OffsetKey(group, *partition))]
             found = [{key: records[key] for key in keys if key in records} for records in found]
         offsets = self._machine(group, found[0].values(), found[1].values()).offsets
         return OffsetsFetched(offsets=offsets.fetch(request.partitions, stable=request.require_stable))
@@ -188,7 +188,7 @@ class GroupIndex:
         That is retention, positions in deleted topics, msgpack records to rewrite, and members that may be dead.
         """
         records = self._settled(group)
-        if self.kafka_format and any(is_msgpack(one.key) for one in records) and GroupStore(records).migrate():
+        if self.kafka_format and any(is_msgpack(record.key) for record in records) and GroupStore(records).migrate():
             return True
         machine = self.machine(group)
         gone = any(topic_id not in existing for topic_id in machine.offsets.topic_ids)

@@ -131,7 +131,7 @@ class IndexService:
 
     def _on_closed(self, lane: Lane, reason: str) -> None:
         self._loading.pop(lane, None)
-        for group in [group for group, one in self._coordinators.items() if one is lane]:
+        for group in [group for group, coordinator in self._coordinators.items() if coordinator is lane]:
             del self._coordinators[group]
 
     def _on_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
@@ -234,7 +234,7 @@ class IndexService:
         assert spec.topic_id is not None and spec.partition is not None
         while len(self._asked) >= UPKEEPS:
             now = self._loop.time()
-            for late in [one for one, since in self._asked.items() if now - since > UPKEEP_S]:
+            for late in [question for question, since in self._asked.items() if now - since > UPKEEP_S]:
                 del self._asked[late]
             await asyncio.sleep(0.05)
         lane = self._shell.node_lane

@@ -115,22 +115,22 @@ def check(part: Part) -> None:
 
 def _split_classic(group: str, value: ClassicValue) -> Part:
     members, extras = [], []
-    for one in value.members:
-        chosen = next((offered.metadata for offered in one.protocols if offered.name == value.protocol), b"")
+    for member in value.members:
+        chosen = next((offered.metadata for offered in member.protocols if offered.name == value.protocol), b"")
         members.append(
             kafka.ClassicMember(
-                member_id=one.member_id,
-                instance_id=one.instance_id,
-                client_id=one.client_id,
-                client_host=one.client_host,
-                rebalance_timeout=one.rebalance_timeout_ms,
-                session_timeout=one.session_timeout_ms,
+                member_id=member.member_id,
+                instance_id=member.instance_id,
+                client_id=member.client_id,
+                client_host=member.client_host,
+                rebalance_timeout=member.rebalance_timeout_ms,
+                session_timeout=member.session_timeout_ms,
                 subscription=chosen,
-                assignment=one.assignment,
+                assignment=member.assignment,
             )
         )
-        protocols = [(each.name, None if each.metadata == chosen else each.metadata) for each in one.protocols]
-        extras.append(_MemberExtra(protocols, one.behind))
+        protocols = [(each.name, None if each.metadata == chosen else each.metadata) for each in member.protocols]
+        extras.append(_MemberExtra(protocols, member.behind))
     metadata = kafka.GroupMetadata(
         value.protocol_type, value.generation, value.protocol, value.leader or None, value.time_ms, members
     )
@@ -151,19 +151,19 @@ def _join_classic(part: Part) -> ClassicValue:
     )
 
 
-def _saved_member(one: kafka.ClassicMember, extra: _MemberExtra) -> SavedMember:
+def _saved_member(member: kafka.ClassicMember, extra: _MemberExtra) -> SavedMember:
     return SavedMember(
-        member_id=one.member_id,
-        client_id=one.client_id,
-        client_host=one.client_host,
-        session_timeout_ms=one.session_timeout,
-        rebalance_timeout_ms=one.rebalance_timeout,
+        member_id=member.member_id,
+        client_id=member.client_id,
+        client_host=member.client_host,
+        session_timeout_ms=member.session_timeout,
+        rebalance_timeout_ms=member.rebalance_timeout,
         protocols=[
-            GroupProtocol(name=name, metadata=one.subscription if metadata is None else metadata)
+            GroupProtocol(name=name, metadata=member.subscription if metadata is None else metadata)
             for name, metadata in extra.protocols
         ],
-        instance_id=one.instance_id,
-        assignment=one.assignment,
+        instance_id=member.instance_id,
+        assignment=member.assignment,
         behind=extra.behind,
     )
 
@@ -175,7 +175,7 @@ def _split_consumer(group: str, value: ConsumerValue) -> list[Part]:
     key, extra = kafka.OfGroup(group), msgspec.msgpack.encode(_ConsumerExtra(value.assignor, value.topics))
     parts = [Part(key, kafka.ConsumerGroupMetadata(value.group_epoch), extra)]
     for member_id, topics in value.targets.items():
-        target = kafka.TargetMember([kafka.Partitions(one.topic_id, one.partitions) for one in topics])
+        target = kafka.TargetMember([kafka.Partitions(topic.topic_id, topic.partitions) for topic in topics])
         parts.append(Part(kafka.OfMember(group, member_id), target))
     return [*parts, Part(key, kafka.TargetMetadata(value.assignment_epoch, value.time_ms))]
 
@@ -187,17 +187,17 @@ def _join_consumer(head: Part, target: kafka.TargetMetadata, parts: Sequence[Par
         assignment_epoch=target.assignment_epoch,
         time_ms=target.timestamp,
         assignor=extra.assignor,
-        targets={one.key.member_id: _topics(one.value.topics) for one in parts if type(one.key) is kafka.OfMember},
+        targets={part.key.member_id: _topics(part.value.topics) for part in parts if type(part.key) is kafka.OfMember},
         topics=extra.topics,
     )
 
 
 def _topics(topics: list[kafka.Partitions]) -> list[TopicPartitions]:
-    return [TopicPartitions(topic_id=one.topic_id, partitions=list(one.partitions)) for one in topics]
+    return [TopicPartitions(topic_id=topic.topic_id, partitions=list(topic.partitions)) for topic in topics]
 
 
 def _split_member(key: kafka.OfMember, value: MemberValue) -> list[Part]:
-    protocols = [kafka.ClassicProtocol(one.name, one.metadata) for one in value.protocols]
+    protocols = [kafka.ClassicProtocol(protocol.name, protocol.metadata) for protocol in value.protocols]
     metadata = kafka.MemberMetadata(
         instance_id=value.instance_id,
         rack_id=value.rack_id,
@@ -212,16 +212,16 @@ def _split_member(key: kafka.OfMember, value: MemberValue) -> list[Part]:
     # The first release did not write ``since``.
     since = dict(zip(sorted(as_set(value.owned + value.revoking)), value.since, strict=False))
 
-    def held(one: TopicPartitions) -> kafka.Partitions:
-        epochs = [since.get((one.topic_id, number), value.member_epoch) for number in one.partitions]
-        return kafka.Partitions(one.topic_id, one.partitions, epochs)
+    def held(topic: TopicPartitions) -> kafka.Partitions:
+        epochs = [since.get((topic.topic_id, number), value.member_epoch) for number in topic.partitions]
+        return kafka.Partitions(topic.topic_id, topic.partitions, epochs)
 
     current = kafka.CurrentAssignment(
         member_epoch=LEAVE_STATIC if value.left else value.member_epoch,
         previous_epoch=value.previous_epoch,
         state=UNREVOKED if value.revoking else STABLE,
-        assigned=[held(one) for one in value.owned],
-        revoking=[held(one) for one in value.revoking],
+        assigned=[held(topic) for topic in value.owned],
+        revoking=[held(topic) for topic in value.revoking],
     )
     return [Part(key, metadata), Part(key, current, value.member_epoch.to_bytes(4, signed=True) if value.left else b"")]
 
@@ -230,9 +230,9 @@ def _join_member(metadata: kafka.MemberMetadata, part: Part) -> MemberValue:
     current: kafka.CurrentAssignment = part.value
     left, classic = current.member_epoch == LEAVE_STATIC, metadata.classic
     since = {
-        (one.topic_id, number): epoch
-        for one in current.assigned + current.revoking
-        for number, epoch in zip(one.partitions, one.epochs or (), strict=False)
+        (topic.topic_id, number): epoch
+        for topic in current.assigned + current.revoking
+        for number, epoch in zip(topic.partitions, topic.epochs or (), strict=False)
     }
     return MemberValue(
         member_epoch=int.from_bytes(part.extra, signed=True) if left else current.member_epoch,
@@ -247,8 +247,10 @@ def _join_member(metadata: kafka.MemberMetadata, part: Part) -> MemberValue:
         assignor=metadata.assignor,
         owned=_topics(current.assigned),
         revoking=_topics(current.revoking),
-        since=[since[one] for one in sorted(since)],
-        protocols=[GroupProtocol(name=one.name, metadata=one.metadata) for one in classic.protocols] if classic else [],
+        since=[since[topic] for topic in sorted(since)],
+        protocols=[GroupProtocol(name=protocol.name, metadata=protocol.metadata) for protocol in classic.protocols]
+        if classic
+        else [],
         session_timeout_ms=classic.session_timeout_ms if classic else 0,
         left=left,
     )

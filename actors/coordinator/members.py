@@ -56,7 +56,7 @@ class Member(msgspec.Struct, kw_only=True):
         self.confirmed &= partitions == self.owned
         self.owned = set(partitions)
         held = self.owned | self.revoking
-        self.since = {one: self.since.get(one, self.epoch) for one in held}
+        self.since = {partition: self.since.get(partition, self.epoch) for partition in held}
 
     def held_since(self, partition: tuple[str, int], epoch: int) -> bool:
         """Whether the member has held this partition from that member epoch, or an older one, until now."""
@@ -77,7 +77,7 @@ class Member(msgspec.Struct, kw_only=True):
             assignor=self.assignor,
             owned=as_lists(self.owned),
             revoking=as_lists(self.revoking),
-            since=[self.since.get(one, self.epoch) for one in sorted(self.owned | self.revoking)],
+            since=[self.since.get(partition, self.epoch) for partition in sorted(self.owned | self.revoking)],
             protocols=self.protocols,
             session_timeout_ms=self.session_timeout_ms,
             left=self.left,

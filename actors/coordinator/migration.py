@@ -134,8 +134,10 @@ def downgraded(group: ConsumerGroup, now: Now, step: Step) -> ClassicGroup:
     member missing, and rebalances. So the partitions of the members that left are shared among the others.
     """
     members = list(group.members.values())
-    common = set.intersection(*({one.name for one in member.protocols} for member in members))
-    protocol = next((one.name for one in members[0].protocols if one.name in common), members[0].protocols[0].name)
+    common = set.intersection(*({protocol.name for protocol in member.protocols} for member in members))
+    protocol = next(
+        (protocol.name for protocol in members[0].protocols if protocol.name in common), members[0].protocols[0].name
+    )
     saved = [
         SavedMember(
             member_id=member.member_id,

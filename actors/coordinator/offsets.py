@@ -69,19 +69,21 @@ class Offsets:
 
     def doubts(self, partitions: list[tuple[str, int]] | None) -> bool:
         """Whether the position of one of these partitions is in doubt. None means all partitions."""
-        return bool(self.in_doubt) and (partitions is None or any(one in self.in_doubt for one in partitions))
+        return bool(self.in_doubt) and (
+            partitions is None or any(partition in self.in_doubt for partition in partitions)
+        )
 
     def settle(self, asked: Mapping[tuple[str, int], OffsetValue], found: list[OffsetToCommit]) -> None:
         """Take over the stable positions that the index has ``found`` after it had read the writes in ``asked``."""
-        for one in found:
-            place = one.topic, one.partition
-            if one.code or self.in_doubt.get(place) is not asked[place]:
+        for result in found:
+            place = result.topic, result.partition
+            if result.code or self.in_doubt.get(place) is not asked[place]:
                 continue
             written = self.in_doubt.pop(place)
-            if one == OffsetToCommit(topic=one.topic, partition=one.partition, offset=-1):
+            if result == OffsetToCommit(topic=result.topic, partition=result.partition, offset=-1):
                 self.committed.pop(place, None)
             else:
-                self.committed[place] = _value(one, written.commit_time_ms)
+                self.committed[place] = _value(result, written.commit_time_ms)
 
     def fetch(self, partitions: list[tuple[str, int]] | None, *, stable: bool = False) -> list[OffsetToCommit]:
         """The committed positions, with offset -1 where there is none; all of them if ``partitions`` is None.

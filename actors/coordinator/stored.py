@@ -85,15 +85,17 @@ def assemble(records: Iterable[Stored]) -> list[GroupRecord]:
     """
     whole: dict[Key, GroupRecord] = {}
     parts: dict[Key, list[Part]] = {}
-    for one in records:
-        if one.value is None:
+    for stored_record in records:
+        if stored_record.value is None:
             continue
-        if is_msgpack(one.key):
-            record = decode(one.key, one.value)
+        if is_msgpack(stored_record.key):
+            record = decode(stored_record.key, stored_record.value)
             whole[record.key] = record
         else:
-            kind, key = kafka.read_key(one.key)
-            parts.setdefault(owner(kind, key), []).append(Part(key, kafka.read_value(kind, one.value), one.extra))
+            kind, key = kafka.read_key(stored_record.key)
+            parts.setdefault(owner(kind, key), []).append(
+                Part(key, kafka.read_value(kind, stored_record.value), stored_record.extra)
+            )
     joined = [GroupRecord(key, join(some)) for key, some in parts.items() if key not in whole]
     return [*(record for record in joined if record.value is not None), *whole.values()]
 
@@ -104,8 +106,8 @@ class GroupStore:
     def __init__(self, held: Iterable[Stored] = ()) -> None:
         self.kafka_format: bool = False
         self._held: dict[Key, dict[bytes, Stored]] = {}
-        for one in held:
-            self._held.setdefault(key_of(one.key), {})[one.key] = one
+        for stored_record in held:
+            self._held.setdefault(key_of(stored_record.key), {})[stored_record.key] = stored_record
 
     @property
     def began_to_migrate(self) -> bool:
@@ -115,14 +117,14 @@ class GroupStore:
     def write(self, record: GroupRecord) -> list[Stored]:
         """What to append in one batch: tombstones for the keys that are no longer used, then the changed parts."""
         before = self._held.pop(record.key, {})
-        after = {one.key: one for one in self._encode(record)}
+        after = {stored_record.key: stored_record for stored_record in self._encode(record)}
         if after:
             self._held[record.key] = after
         tombstones = [Stored(key, None) for key in reversed(before) if key not in after]
         if type(record.key) is OffsetKey:
             # An equal position is written again, because the earlier one may belong to a transaction that aborts.
             return [*tombstones, *after.values()]
-        return tombstones + [one for key, one in after.items() if before.get(key) != one]
+        return tombstones + [stored_record for key, stored_record in after.items() if before.get(key) != stored_record]
 
     def _encode(self, record: GroupRecord) -> list[Stored]:
         if record.value is None:
@@ -139,7 +141,7 @@ class GroupStore:
         if self.kafka_format:
             return []
         self.kafka_format = True
-        old = assemble(one for parts in self._held.values() for one in parts.values() if is_msgpack(one.key))
+        old = assemble(part for parts in self._held.values() for part in parts.values() if is_msgpack(part.key))
         return [self.write(record) for record in old if not is_msgpack(self._encode(record)[0].key)]
 
 

@@ -88,8 +88,8 @@ class GatewayShell(Shell):
             self.node_lane.tell(ListenersBound(addresses=self.port.addresses))
 
     def work(self) -> dict[str, Work]:
-        waiting = sum(one.unanswered for one in self.port.connections) if self.serves else 0
-        return {actor: Work(one.handler_s, waiting) for actor, one in super().work().items()}
+        waiting = sum(connection.unanswered for connection in self.port.connections) if self.serves else 0
+        return {actor: Work(work.handler_s, waiting) for actor, work in super().work().items()}
 
     def disconnect_clients(self, reason: str) -> None:
         for connection in list(self.port.connections) if self.serves else ():

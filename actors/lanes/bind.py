@@ -73,7 +73,7 @@ def local_address(host: str, port: int) -> tuple[int, tuple[Any, ...]]:
         found = socket.getaddrinfo(host.encode("ascii" if host.isascii() else "idna"), port, type=socket.SOCK_STREAM)
     except UnicodeError as error:
         raise socket.gaierror(socket.EAI_NONAME, "this is no valid name") from error
-    family, _, _, _, address = min(found, key=lambda one: one[0] != socket.AF_INET)
+    family, _, _, _, address = min(found, key=lambda address: address[0] != socket.AF_INET)
     return family, address
 
 

@@ -141,7 +141,12 @@ class Exchange:
 
     def lanes(self) -> list[Lane]:
         """The open lanes of all actors of the process."""
-        dialled = [one for belongings in self._belongings.values() for one in belongings if isinstance(one, Lane)]
+        dialled = [
+            belonging
+            for belongings in self._belongings.values()
+            for belonging in belongings
+            if isinstance(belonging, Lane)
+        ]
         return dialled + [lane for listener in self._listeners.values() for lane in listener.lanes]
 
     def end(self, loop: asyncio.AbstractEventLoop, reason: str = "the actor has ended") -> None:

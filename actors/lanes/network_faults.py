@@ -49,7 +49,7 @@ def delay_s(faults: Sequence[Fault], me: Hello, peer: Hello) -> float:
 
 def _cuts(fault: Fault, me: Hello, peer: Hello) -> bool:
     if fault.verb == "ring":
-        ring = [one.node for one in fault.targets]
+        ring = [target.node for target in fault.targets]
         if me.node not in ring or peer.node not in ring:
             return False
         return 1 < abs(ring.index(me.node) - ring.index(peer.node)) < max(len(ring) - 1, 3)
@@ -73,11 +73,11 @@ def stall_s(faults: Sequence[Fault], me: Hello, peer: Hello, now_ms: float) -> f
 
 def _struck(fault: Fault, actor: Hello, *, whole_nodes: bool = True) -> bool:
     return any(
-        one.actor == actor.actor
-        or (whole_nodes and not one.actor)
-        or (one.actor.startswith("worker/") and one.pid == actor.pid)
-        for one in fault.targets
-        if one.node == actor.node
+        target.actor == actor.actor
+        or (whole_nodes and not target.actor)
+        or (target.actor.startswith("worker/") and target.pid == actor.pid)
+        for target in fault.targets
+        if target.node == actor.node
     )
 
 

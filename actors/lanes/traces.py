@@ -36,7 +36,7 @@ def _value(name: str, value: object, depth: int) -> str:
             return value[:TEXT_MAX]
         case msgspec.Struct() if depth < DEPTH_MAX:
             return summary(value, depth + 1)
-        case list() if 0 < len(value) <= ITEMS_MAX and all(type(one) is int for one in value):
+        case list() if 0 < len(value) <= ITEMS_MAX and all(type(item) is int for item in value):
             return f"[{','.join(map(str, value))}]"
         case list() | tuple() | dict() if value:
             return f"<{len(value)}>"

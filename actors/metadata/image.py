@@ -539,8 +539,8 @@ def _metric_name(name: str) -> str:
     return name.replace(".", "_")
 
 
-def _put(among: set[T], one: T, present: bool) -> None:
+def _put(among: set[T], item: T, present: bool) -> None:
     if present:
-        among.add(one)
+        among.add(item)
     else:
-        among.discard(one)
+        among.discard(item)

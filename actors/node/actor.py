@@ -310,7 +310,7 @@ class NodeShell(Shell):
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
-        moments = [one for one in (self.machine.deadline, self.workers.deadline) if one is not None]
+        moments = [deadline for deadline in (self.machine.deadline, self.workers.deadline) if deadline is not None]
         if moments:
             self._timer = self.loop.call_at(min(moments), self._elapsed)
 
@@ -402,7 +402,9 @@ class NodeShell(Shell):
             boot_id=self._boot_id,
             features=OFFERED,
             listener=self.config.listeners.label,
-            more_listeners={one.label: parse_address(advertised(one), 0) for one in self.config.listeners.more},
+            more_listeners={
+                listener.label: parse_address(advertised(listener), 0) for listener in self.config.listeners.more
+            },
         )
 
     # The actors of this host
@@ -527,9 +529,13 @@ class NodeShell(Shell):
         entries = list(self.machine.fixed.values())
         entries += (
             m.ActorEntry(
-                actor=one.actor, kind=one.kind, incarnation=one.incarnation, pid=one.pid, restarts=one.restarts
+                actor=process.actor,
+                kind=process.kind,
+                incarnation=process.incarnation,
+                pid=process.pid,
+                restarts=process.restarts,
             )
-            for one in self.machine.processes.values()
+            for process in self.machine.processes.values()
         )
         ready = m.Ready(
             node=self.spec.node,

@@ -74,5 +74,5 @@ class Detours:
             lane.close("not needed for a while")
 
     def _on_closed(self, lane: Lane, reason: str) -> None:
-        for voter in [voter for voter, one in self._lanes.items() if one is lane]:
+        for voter in [voter for voter, known in self._lanes.items() if known is lane]:
             del self._lanes[voter]

@@ -37,7 +37,11 @@ class Publisher:
     @property
     def gateways(self) -> list[Lane]:
         """The lanes of this host's gateways."""
-        return [one for one in self._askers if one.peer and (one.peer.kind, one.peer.node) == ("gateway", self._node)]
+        return [
+            asker
+            for asker in self._askers
+            if asker.peer and (asker.peer.kind, asker.peer.node) == ("gateway", self._node)
+        ]
 
     def begin(self, state: Advanced) -> None:
         """Publish the first state. A gateway may still believe that it watches the old leader."""

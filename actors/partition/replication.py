@@ -106,11 +106,11 @@ class Replication(abc.ABC):
         return [
             FollowerState(
                 node=node,
-                end=one.end,
-                lag_ms=-1 if one.caught_up_at == NEVER else int(one.lag_s(self.end, now) * 1000),
-                connected=one.lane is not None,
+                end=follower.end,
+                lag_ms=-1 if follower.caught_up_at == NEVER else int(follower.lag_s(self.end, now) * 1000),
+                connected=follower.lane is not None,
             )
-            for node, one in sorted(self.followers.items())
+            for node, follower in sorted(self.followers.items())
         ]
 
     @property

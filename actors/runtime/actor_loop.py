@@ -177,7 +177,7 @@ class ActorLoop(asyncio.AbstractEventLoop):
         timers.add(timer)
         if len(timers) >= self._prune_at:
             now = self.time()
-            self._timers = timers = {one for one in timers if not one.cancelled() and one.when() >= now}
+            self._timers = timers = {timer for timer in timers if not timer.cancelled() and timer.when() >= now}
             self._prune_at = max(TIMERS_MIN, 2 * len(timers))
         return timer
 
@@ -256,7 +256,7 @@ class ActorLoop(asyncio.AbstractEventLoop):
 
 
 def _frames(arguments: tuple[Any, ...]) -> list[Frame]:
-    return [one for one in arguments if isinstance(one, Frame)]
+    return [argument for argument in arguments if isinstance(argument, Frame)]
 
 
 def current_actor() -> Hello | None:

@@ -58,8 +58,8 @@ class Attendant:
 
     def _hinder(self, faults: list[Fault]) -> None:
         loop, spec = self._shell.loop, self._shell.spec
-        taps.hinder(loop, [one for one in faults if one.verb not in HOST_VERBS])
-        mine = [one for one in faults if one.verb in HOST_VERBS and Target(spec.node) in one.targets]
+        taps.hinder(loop, [fault for fault in faults if fault.verb not in HOST_VERBS])
+        mine = [fault for fault in faults if fault.verb in HOST_VERBS and Target(spec.node) in fault.targets]
         if mine or self._ailments is not None:
             self._ailments = self._ailments or Ailments(loop, spec.kind)
             self._ailments.change(mine)

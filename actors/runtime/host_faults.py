@@ -56,7 +56,7 @@ def _grows(files: LargeFiles, fd: int, buffers: Sequence[bytes], at: int) -> boo
 
 def _skew_ms(faults: Sequence[Fault]) -> int:
     now_ms = time.time() * 1000
-    return round(sum(one.jump_ms + (now_ms - one.at_ms) * one.percent / 100 for one in faults))
+    return round(sum(fault.jump_ms + (now_ms - fault.at_ms) * fault.percent / 100 for fault in faults))
 
 
 class Ailments:
@@ -69,18 +69,18 @@ class Ailments:
 
     def change(self, faults: Sequence[Fault]) -> None:
         """Suffer these faults of this node, and no others."""
-        faults = [one for one in faults if self._kind in ONLY.get(one.verb, (self._kind,))]
+        faults = [fault for fault in faults if self._kind in ONLY.get(fault.verb, (self._kind,))]
         for name, sound in _SOUND.items():
-            striking = [one for one in faults if one.verb in DISK and name in DISK[one.verb][0]]
+            striking = [fault for fault in faults if fault.verb in DISK and name in DISK[fault.verb][0]]
             setattr(LargeFiles, name, _struck(name, striking) if striking else sound)
-        clocks = [one for one in faults if one.verb in ("clock-jump", "clock-drift")]
+        clocks = [fault for fault in faults if fault.verb in ("clock-jump", "clock-drift")]
         System.skew_ms = partial(_skew_ms, clocks) if clocks else int
-        no_files = any(one.verb == "no-files" for one in faults)
+        no_files = any(fault.verb == "no-files" for fault in faults)
         # The standard streams have the three descriptors that are left.
         resource.setrlimit(resource.RLIMIT_NOFILE, (3, self._limits[1]) if no_files else self._limits)
         if self._timer is not None:
             self._timer.cancel()
-        factor = math.prod(one.factor for one in faults if one.verb == "slow-cpu")
+        factor = math.prod(fault.factor for fault in faults if fault.verb == "slow-cpu")
         if factor > 1:
             self._rest(factor, time.thread_time())
 

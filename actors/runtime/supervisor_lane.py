@@ -207,7 +207,7 @@ class Life:
     @property
     def descriptors(self) -> list[int]:
         """The descriptors of the listener and of the connections."""
-        return self._listener.descriptors + [one.fileno() for one in self._asking]
+        return self._listener.descriptors + [asker.fileno() for asker in self._asking]
 
     @property
     def stuck(self) -> bool:

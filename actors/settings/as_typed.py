@@ -41,7 +41,7 @@ def plain(key: str, kind: Any, value: Any) -> Any:
     """The value in the one form that the node uses. A value of a wrong type stays as it is. Raises ValueError."""
     origin = typing.get_origin(kind)
     if kind is Listener and isinstance(value, Mapping):
-        return {name: plain(name, _LISTENER.get(name), one) for name, one in value.items()}
+        return {name: plain(name, _LISTENER.get(name), item) for name, item in value.items()}
     if origin is list and isinstance(value, str | list):
         return [plain(key, typing.get_args(kind)[0], item) for item in _items(key, value)]
     if origin is dict and isinstance(value, Mapping):

@@ -301,7 +301,9 @@ class Config(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     def cert_files(self) -> list[str]:
         """The files of all certificates that this node shows."""
         files = [self.tls.cert_file, self.cluster.cert_file, self.http.cert_file]
-        return [file for file in files + [one.cert_file for one in (self.listeners, *self.listeners.more)] if file]
+        return [
+            file for file in files + [listener.cert_file for listener in (self.listeners, *self.listeners.more)] if file
+        ]
 
     def voters(self) -> dict[int, tuple[str, int]]:
         """The voters of the metadata quorum: node id to host and cluster port; empty for a single node."""

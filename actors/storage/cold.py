@@ -35,15 +35,15 @@ class ColdReads:
     def warm(self, slices: Sequence[ByteRange | FileRange], done: Callable[[], None]) -> bool:
         """Whether all of these slices can be sent now; if not, ``done`` is called in the loop once they can."""
         is_cached = self._files.is_cached
-        missing = [one for one in slices if not is_cached(one.fd, one.position, one.size)]
+        missing = [piece for piece in slices if not is_cached(piece.fd, piece.position, piece.size)]
         if not missing:
             return True
         if self._threads is None:
             self._threads = self._system.threads(THREADS, "cold")
         pieces = [
-            (one.fd, at, min(PIECE, one.position + one.size - at))
-            for one in missing
-            for at in range(one.position, one.position + one.size, PIECE)
+            (piece.fd, at, min(PIECE, piece.position + piece.size - at))
+            for piece in missing
+            for at in range(piece.position, piece.position + piece.size, PIECE)
         ]
         pieces.reverse()
         self._next(pieces, done)

@@ -39,9 +39,9 @@ class OpenLogs:
         self._open[log] = None
         # Each log gets a second chance. If all are in use, the limit is exceeded.
         for _ in range(min(2 * len(self._open), LOOKS) if len(self._open) > self.most else 0):
-            one, _ = self._open.popitem(last=False)
-            if one is log or not one.rest():
-                self._open[one] = None
+            oldest, _ = self._open.popitem(last=False)
+            if oldest is log or not oldest.rest():
+                self._open[oldest] = None
             elif len(self._open) <= self.most:
                 return
 

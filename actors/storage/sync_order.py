@@ -59,8 +59,8 @@ class Turns(Generic[T]):
             if deadline is None or now < deadline:
                 return None
             for late in self.under_way:
-                while (one := late.take()) is not None:
-                    together.append(one)
+                while (waiter := late.take()) is not None:
+                    together.append(waiter)
         together += self.waiting
         if not together:
             return None

@@ -186,7 +186,7 @@ class TransactionMachine:
         known = states.check_producer(self.transactions.get(request.transactional_id), request)
         if not request.add:
             present = known.partitions if known.state == ONGOING else ()
-            return m.Enlisted(missing=[one for one in request.partitions if one not in present])
+            return m.Enlisted(missing=[partition for partition in request.partitions if partition not in present])
         if known.state in PREPARED:
             return None
         self._change(request.transactional_id, states.enlisted(known, request, now_ms))

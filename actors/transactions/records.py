@@ -59,7 +59,7 @@ def encode(transactional_id: str, transaction: Transaction | None) -> tuple[byte
         producer_epoch=transaction.epoch,
         timeout_ms=transaction.timeout_ms,
         status=transaction.state,
-        topics=None if transaction.state == EMPTY else [TransactionLogTopic(*one) for one in topics.items()],
+        topics=None if transaction.state == EMPTY else [TransactionLogTopic(*topic) for topic in topics.items()],
         updated_ms=transaction.updated_ms,
         started_ms=transaction.started_ms,
         previous_producer_id=transaction.previous_id,
@@ -87,7 +87,9 @@ def _decode(data: bytes) -> Transaction:
     value = decode_stored(TransactionLogValue, data, version, version > 0, 2)
     if not EMPTY <= value.status <= COMPLETE_ABORT:
         raise MalformedError(f"a transaction's record has the unknown state {value.status}: upgrade this node")
-    partitions = frozenset((one.topic, partition) for one in value.topics or () for partition in one.partition_ids)
+    partitions = frozenset(
+        (topic.topic, partition) for topic in value.topics or () for partition in topic.partition_ids
+    )
     return Transaction(
         producer_id=value.producer_id,
         epoch=value.producer_epoch,

@@ -159,9 +159,9 @@ def unusable(directory: Path, error: OSError) -> StartError:
 
 def _owner(path: Path) -> tuple[Path, str]:
     """This path, or its nearest parent that this user can see, and the owner of that."""
-    for one in (path, *path.parents):
+    for folder in (path, *path.parents):
         with contextlib.suppress(OSError):
-            return one, _user(one.stat().st_uid)
+            return folder, _user(folder.stat().st_uid)
     return path, "nobody"
 
 
@@ -228,7 +228,7 @@ def erase(directory: Path) -> None:
     """
     try:
         # The file that marks the directory as Logeion's is erased last, so that an interrupted erasure can be repeated.
-        for entry in sorted(contents(directory), key=lambda one: one.name in (META, NODES)):
+        for entry in sorted(contents(directory), key=lambda entry: entry.name in (META, NODES)):
             if entry.name in (LOCK, TREE_LOCK, "run"):
                 continue
             if entry.is_dir() and not entry.is_symlink():

@@ -383,7 +383,8 @@ class Command:
             "node": ready.node,
             "listeners": ready.listeners,
             "endpoints": {
-                one.label: {"protocol": one.protocol, "address": advertised(one)} for one in self.config.listeners.all()
+                listener.label: {"protocol": listener.protocol, "address": advertised(listener)}
+                for listener in self.config.listeners.all()
             },
             "admin": ready.admin,
             "console": console_address(self.config, ready.admin[0]),
@@ -568,8 +569,8 @@ def _announce(details: dict[str, Any], took: float, directory: Path, *, token: b
         f"logeion: node {details['node']} ready in {took:.2f} s (Ctrl-C stops, data is kept)",
         f"  Kafka  {', '.join(details['listeners'])}",
         *(
-            f"         {name}: {one['protocol']} at {one['address']}"
-            for name, one in details["endpoints"].items()
+            f"         {name}: {endpoint['protocol']} at {endpoint['address']}"
+            for name, endpoint in details["endpoints"].items()
             if list(details["endpoints"]) != ["PLAINTEXT"]
         ),
         f"  Admin  {', '.join(scheme + address for address in details['admin'])}",

@@ -50,13 +50,15 @@ class LoadMeter:
     def _visit(self, load: float, was_busy: bool) -> Steps[None]:
         total = 0.0
         busiest: list[tuple[float, str]] = []
-        for one in list(self._residents.values()):
-            worked, one.loop.worked_s = one.loop.worked_s, 0.0
-            one.loop.worked_before_s += worked
+        for resident in list(self._residents.values()):
+            worked, resident.loop.worked_s = resident.loop.worked_s, 0.0
+            resident.loop.worked_before_s += worked
             total += worked
             # The move of an internal topic's partition would start its coordinators again.
-            if worked and one.spec.kind == "partition" and one.spec.topic not in INTERNAL_TOPICS:
-                (heapq.heappush if len(busiest) < BUSIEST else heapq.heappushpop)(busiest, (worked, one.spec.actor))
+            if worked and resident.spec.kind == "partition" and resident.spec.topic not in INTERNAL_TOPICS:
+                (heapq.heappush if len(busiest) < BUSIEST else heapq.heappushpop)(
+                    busiest, (worked, resident.spec.actor)
+                )
             yield None
         if was_busy:
             leaders = {actor: load * worked / total for worked, actor in sorted(busiest, reverse=True)}

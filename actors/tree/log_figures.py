@@ -62,9 +62,9 @@ def _able(residents: Collection[Resident]) -> Iterator[tuple[str, int]]:
 
 def _search(residents: Collection[Resident]) -> None:
     ends = (shell.serving.records_end for _, shell in _leaders(residents) if shell.serving)
-    due = sorted((one for one in ends if not one.is_exact), key=lambda one: one.searched_at)
+    due = sorted((end for end in ends if not end.is_exact), key=lambda shell: shell.searched_at)
     began = time.monotonic()
-    for one in due:
-        one.search(began)
+    for searched in due:
+        searched.search(began)
         if time.monotonic() > began + SEARCH_S:
             return

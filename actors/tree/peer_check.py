@@ -102,9 +102,13 @@ def _places_of_twin(
     node = config.node.id
     known = [image.brokers[node] for image in images if node in image.brokers]
     if running is not None:
-        elsewhere = {(one.cluster_host, one.cluster_port) for one in known if one.directory_id != running.directory_id}
+        elsewhere = {
+            (broker.cluster_host, broker.cluster_port)
+            for broker in known
+            if broker.directory_id != running.directory_id
+        }
         return elsewhere - {config.cluster_address()}
-    places = {(one.cluster_host, one.cluster_port) for one in known}
+    places = {(broker.cluster_host, broker.cluster_port) for broker in known}
     return places | {address for voter, address in config.voters().items() if voter == node}
 
 

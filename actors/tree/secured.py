@@ -78,7 +78,12 @@ def doubts(config: Config) -> Iterator[str]:
                 f"the listener {listener.label} advertises {host}, which its certificate does not name: clients that "
                 "check host names will refuse it"
             )
-    keys = [config.tls.key_file, config.cluster.key_file, config.http.key_file, *(one.key_file for one in listeners)]
+    keys = [
+        config.tls.key_file,
+        config.cluster.key_file,
+        config.http.key_file,
+        *(listener.key_file for listener in listeners),
+    ]
     for name in sorted({config.http.token_file, *keys} - {""}):
         with contextlib.suppress(OSError):
             if os.stat(name).st_mode & stat.S_IRWXO:

@@ -123,8 +123,8 @@ def plan(base: Config, directory: Path, count: int, ports: Ports, options: Optio
                 port=kafka[index],
                 advertise=_advertised(listeners.advertise, kafka[index], index),
                 more=[
-                    msgspec.structs.replace(one, advertise=_advertised(one.advertise, one.port, index))
-                    for one in more[index]
+                    msgspec.structs.replace(listener, advertise=_advertised(listener.advertise, listener.port, index))
+                    for listener in more[index]
                 ],
             ),
             http=msgspec.structs.replace(http, port=admin[index]),
@@ -366,7 +366,7 @@ class _Parent:
     def _collect(self) -> StartError | None:
         """Collect the node commands that have ended, and plan their restarts. Returns the cause if no restart helps."""
         for pid, code in reap():
-            child = next((one for one in self._children if one.pid == pid), None)
+            child = next((child for child in self._children if child.pid == pid), None)
             if child is None:
                 continue
             self._hear(child)

@@ -57,7 +57,7 @@ class Survivor:
             with self._opened() as (_, stored):
                 log = RaftLog(stored.snapshot, stored.entries)
                 metadata = (log.last_term, log.end) if log.end else None
-        copies = [_copy(one) for one in sorted(partitions(self._directory))]
+        copies = [_copy(partition) for partition in sorted(partitions(self._directory))]
         return Report(self._node, self._cluster_id, self.generation, metadata, copies)
 
     def image(self) -> MetadataImage:

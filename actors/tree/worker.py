@@ -102,13 +102,13 @@ class WorkerShell(Shell):
     def on_node_lane(self) -> None:
         """Send a new Node the list of this worker's actors. Node asks for no start before it has that list."""
         if self.node_lane is not None:
-            running = [self._entry(one) for one in self.residents.values()]
+            running = [self._entry(resident) for resident in self.residents.values()]
             self.node_lane.tell(ActorsListed(actors=running, highest=self._highest))
         # A new Node does not know of pauses, and would never end them.
         self._resume_all()
 
-    def _entry(self, one: Resident) -> ActorEntry:
-        spec = one.spec
+    def _entry(self, resident: Resident) -> ActorEntry:
+        spec = resident.spec
         return ActorEntry(
             actor=spec.actor,
             kind=spec.kind,
@@ -149,7 +149,7 @@ class WorkerShell(Shell):
         self._stop_some()
 
     def work(self) -> dict[str, Work]:
-        return super().work() | {actor: one.loop.work() for actor, one in self.residents.items()}
+        return super().work() | {actor: resident.loop.work() for actor, resident in self.residents.items()}
 
     def disturb(self, message: Disturb) -> bool:
         resident = self.residents.get(message.actor)

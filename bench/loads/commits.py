@@ -38,7 +38,7 @@ def main(bootstrap: str, topic: str, count: str) -> None:
             records, partitions, run_ms = map(int, line.split())
             until = time.monotonic() + run_ms / 1000
             runs = [pool.submit(commit, producer, topic, records, partitions, until) for producer in producers]
-            times = [one for run in runs for one in run.result()]
+            times = [seconds for run in runs for seconds in run.result()]
             print(len(times), statistics.median(times), flush=True)
 
 

@@ -57,10 +57,12 @@ class Reader:
     def receive(self) -> dict[int, int]:
         """The new offsets of the partitions that have brought records."""
         answer = self.client.receive(FETCH, FETCH_VERSION)
-        found = [one for topic in answer.responses for one in topic.partitions]
-        assert answer.session_id and not answer.error_code and not any(one.error_code for one in found), answer
+        found = [partition for topic in answer.responses for partition in topic.partitions]
+        assert answer.session_id and not answer.error_code and not any(partition.error_code for partition in found), (
+            answer
+        )
         self.session, self.epoch = answer.session_id, self.epoch + 1
-        self.moved = {one.partition_index: one.high_watermark for one in found if one.records}
+        self.moved = {partition.partition_index: partition.high_watermark for partition in found if partition.records}
         return self.moved
 
 
@@ -90,8 +92,8 @@ class Writer:
             PRODUCE, PRODUCE_VERSION, ProduceRequest(acks=-1, timeout_ms=30_000, topic_data=topics)
         )
         found = answer.responses[0].partition_responses
-        assert not any(one.error_code for one in found), answer
-        return {one.index: one.base_offset + 1 for one in found}
+        assert not any(partition.error_code for partition in found), answer
+        return {partition.index: partition.base_offset + 1 for partition in found}
 
 
 @contextlib.contextmanager

@@ -216,7 +216,7 @@ def measure(bootstrap: str, rounds: int, records: dict[int, int]) -> dict[str, l
 
 def report(found: dict[str, list[dict[str, float]]]) -> dict[str, dict[str, float]]:
     """Prints the medians, and Logeion's speed relative to each client. Returns the medians."""
-    medians = {key: {unit: median(one[unit] for one in rows) for unit in rows[0]} for key, rows in found.items()}
+    medians = {key: {unit: median(row[unit] for row in rows) for unit in rows[0]} for key, rows in found.items()}
     loads = sorted({key.partition("|")[2] for key in medians})
     for load in loads:
         mine = medians[f"logeion|{load}"]["records_s"]

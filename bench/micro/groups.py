@@ -89,7 +89,8 @@ class RawMember:
                 continue
             self.member_id, self.generation = joined.member_id, joined.generation_id
             assignments = [
-                SyncGroupRequestAssignment(member_id=one.member_id, assignment=b"x" * 40) for one in joined.members
+                SyncGroupRequestAssignment(member_id=member.member_id, assignment=b"x" * 40)
+                for member in joined.members
             ]
             sync = SyncGroupRequest(
                 group_id=self.group,
@@ -148,13 +149,15 @@ async def settle(members: list[RawMember], limit_s: float) -> float:
 
     def settled() -> bool:
         newest: dict[str, int] = {}
-        for one in members:
-            newest[one.group] = max(newest.get(one.group, -1), one.generation)
-        return all(one.settled and one.generation == newest[one.group] for one in members)
+        for member in members:
+            newest[member.group] = max(newest.get(member.group, -1), member.generation)
+        return all(member.settled and member.generation == newest[member.group] for member in members)
 
     while not settled():
         if time.monotonic() - began > limit_s:
-            raise RuntimeError(f"{sum(not one.settled for one in members)} of {len(members)} members do not settle")
+            raise RuntimeError(
+                f"{sum(not member.settled for member in members)} of {len(members)} members do not settle"
+            )
         await asyncio.sleep(0.01)
     return time.monotonic() - began
 
@@ -244,22 +247,22 @@ def rebalance(broker: Broker, folder: Path) -> None:
 async def crowd(broker: Broker) -> None:
     """The time that 200 members need to join one group at once."""
     members = [RawMember(broker.bootstrap, "crowd") for _ in range(200)]
-    await asyncio.gather(*(one.start() for one in members))
+    await asyncio.gather(*(member.start() for member in members))
     began = time.monotonic()
-    for one in members:
-        one.tasks.append(asyncio.create_task(one.live()))
+    for member in members:
+        member.tasks.append(asyncio.create_task(member.live()))
     await settle(members, 60)
     print(f"200 members join one group at once: settled in {time.monotonic() - began:.2f} s")
-    await asyncio.gather(*(one.stop() for one in members))
+    await asyncio.gather(*(member.stop() for member in members))
 
 
 async def many(broker: Broker, seconds: float = 20.0) -> None:
     """The memory, CPU time and commit latency of 200 groups with five members each."""
     members = [RawMember(broker.bootstrap, f"many-{number}") for number in range(200) for _ in range(5)]
-    await asyncio.gather(*(one.start() for one in members))
+    await asyncio.gather(*(member.start() for member in members))
     began = time.monotonic()
-    for one in members:
-        one.tasks.append(asyncio.create_task(one.live()))
+    for member in members:
+        member.tasks.append(asyncio.create_task(member.live()))
     await settle(members, 120)
     print(f"200 groups of 5 members: settled in {time.monotonic() - began:.1f} s")
     processes = coordinators(broker)
@@ -275,7 +278,7 @@ async def many(broker: Broker, seconds: float = 20.0) -> None:
         latencies: list[float] = []
         failures: list[int] = []
 
-        async def committing(one: RawMember, phase: float, pause: float) -> None:
+        async def committing(member: RawMember, phase: float, pause: float) -> None:
             await asyncio.sleep(phase)
             due = time.monotonic()
             offset = 0
@@ -283,7 +286,7 @@ async def many(broker: Broker, seconds: float = 20.0) -> None:
                 offset += 1
                 asked = time.monotonic()
                 try:
-                    code = await one.commit(offset)
+                    code = await member.commit(offset)
                 except ClientError:
                     code = -1
                 latencies.append(time.monotonic() - asked)  # noqa: B023
@@ -295,8 +298,8 @@ async def many(broker: Broker, seconds: float = 20.0) -> None:
         pause = len(members) / rate
         cpu, began = cpu_seconds(broker.pid), time.monotonic()
         tasks = [
-            asyncio.create_task(committing(one, pause * number / len(members), pause))
-            for number, one in enumerate(members)
+            asyncio.create_task(committing(member, pause * number / len(members), pause))
+            for number, member in enumerate(members)
         ]
         await asyncio.sleep(seconds)
         for task in tasks:
@@ -308,7 +311,7 @@ async def many(broker: Broker, seconds: float = 20.0) -> None:
             f"{percentile(latencies, 0.5) * 1000:.1f} ms, p99 {percentile(latencies, 0.99) * 1000:.0f} ms, "
             f"{len(failures)} failed, broker {(cpu_seconds(broker.pid) - cpu) / took:.2f} cores"
         )
-    await asyncio.gather(*(one.stop() for one in members))
+    await asyncio.gather(*(member.stop() for member in members))
 
 
 async def killed(broker: Broker) -> None:

@@ -270,9 +270,9 @@ async def logs(folder: Path, number: int, seconds: float, *, shared: bool) -> li
 
     await asyncio.gather(*(producer() for _ in range(PRODUCERS)))
     cpu = (time.process_time() - cpu) / len(waits) * 1e6
-    for one in served:
-        one.syncer.close()
-        one.log.close(clean=False)
+    for served_log in served:
+        served_log.syncer.close()
+        served_log.log.close(clean=False)
     waits.sort()
     way = "shared" if shared else "a thread each"
     return [number, way, created, waits[len(waits) // 2], waits[len(waits) * 99 // 100], cpu]

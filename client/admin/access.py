@@ -54,8 +54,8 @@ class AccessAdmin(Admin):
         """The users that have SCRAM credentials, sorted by name."""
         answer = checked_result(await self.call(DESCRIBE_USERS, apis.DescribeUserScramCredentialsRequest()))
         return [
-            User(one.user, {scram.MECHANISMS[info.mechanism]: info.iterations for info in one.credential_infos})
-            for one in sorted(answer.results, key=lambda one: one.user)
+            User(result.user, {scram.MECHANISMS[info.mechanism]: info.iterations for info in result.credential_infos})
+            for result in sorted(answer.results, key=lambda user: user.user)
         ]
 
     async def set_user(
@@ -121,10 +121,12 @@ class AccessAdmin(Admin):
         """All quotas, sorted by user, client id and address."""
         found = []
         for entry in checked_result(await self.call(DESCRIBE_QUOTAS, apis.DescribeClientQuotasRequest())).entries or ():
-            names = {one.entity_type: DEFAULT if one.entity_name is None else one.entity_name for one in entry.entity}
-            values = {one.key: one.value for one in entry.values}
+            names = {
+                part.entity_type: DEFAULT if part.entity_name is None else part.entity_name for part in entry.entity
+            }
+            values = {value.key: value.value for value in entry.values}
             found.append(Quota(values, names.get("user"), names.get("client-id"), names.get("ip")))
-        return sorted(found, key=lambda one: (one.user or "", one.client_id or "", one.ip or ""))
+        return sorted(found, key=lambda quota: (quota.user or "", quota.client_id or "", quota.ip or ""))
 
     async def set_quota(
         self,

@@ -159,7 +159,9 @@ class Admin:
             found = await self._configs(BROKER_RESOURCE, LOSSES, None)
         except InvalidRequestError:
             return {}
-        return {one.name: one.value for one in found if one.value and one.value.startswith(f"{one.name} ")}
+        return {
+            config.name: config.value for config in found if config.value and config.value.startswith(f"{config.name} ")
+        }
 
     async def acknowledge_losses(self, subjects: Iterable[str]) -> None:
         """Takes these keys of ``losses`` out of the cluster's health and alerts."""

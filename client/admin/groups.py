@@ -107,9 +107,9 @@ class Groups:
                 answer = cast(ListGroupsResponse, await self._cluster.call(LIST_GROUPS, ListGroupsRequest(), node=node))
                 if answer.error_code:
                     raise for_code(answer.error_code)(f"the groups of broker {node}")
-                for one in answer.groups:
-                    found[one.group_id] = GroupListing(
-                        one.group_id, one.group_type or "classic", one.group_state, one.protocol_type
+                for listed in answer.groups:
+                    found[listed.group_id] = GroupListing(
+                        listed.group_id, listed.group_type or "classic", listed.group_state, listed.protocol_type
                     )
             return [found[group] for group in sorted(found)]
 
@@ -131,13 +131,13 @@ class Groups:
                 self._coordinators[group],
                 [
                     GroupMember(
-                        one.member_id,
-                        one.group_instance_id,
-                        one.client_id,
-                        one.client_host,
-                        assigned(bytes(one.member_assignment)) if found.protocol_type == "consumer" else [],
+                        member.member_id,
+                        member.group_instance_id,
+                        member.client_id,
+                        member.client_host,
+                        assigned(bytes(member.member_assignment)) if found.protocol_type == "consumer" else [],
                     )
-                    for one in found.members
+                    for member in found.members
                 ],
             )
         return await self._describe_consumer(group)
@@ -163,23 +163,23 @@ class Groups:
             self._coordinators[group],
             [
                 GroupMember(
-                    one.member_id,
-                    one.instance_id,
-                    one.client_id,
-                    one.client_host,
+                    member.member_id,
+                    member.instance_id,
+                    member.client_id,
+                    member.client_host,
                     [
                         TopicPartition(topic.topic_name, number)
-                        for topic in one.assignment.topic_partitions
+                        for topic in member.assignment.topic_partitions
                         for number in topic.partitions
                     ],
                 )
-                for one in found.members
+                for member in found.members
             ],
         )
 
     async def offsets(self, group: str, *, stable: bool = False) -> dict[TopicPartition, int]:
         """The group's committed offsets by partition; empty for a group that does not exist."""
-        return {tp: one.offset for tp, one in (await self.committed(group, stable=stable)).items()}
+        return {tp: offset.offset for tp, offset in (await self.committed(group, stable=stable)).items()}
 
     async def committed(
         self,
@@ -210,15 +210,15 @@ class Groups:
                 raise for_code(code)(f"the offsets of group {group!r}")
             found = {}
             for topic in answer.groups[0].topics if answer.groups else answer.topics:
-                for one in topic.partitions:
-                    where = TopicPartition(topic.name, one.partition_index)
-                    if one.error_code:
-                        raise for_code(one.error_code)(
+                for partition in topic.partitions:
+                    where = TopicPartition(topic.name, partition.partition_index)
+                    if partition.error_code:
+                        raise for_code(partition.error_code)(
                             f"the offset of group {group!r} in {where.topic}[{where.partition}]"
                         )
-                    if one.committed_offset >= 0:
+                    if partition.committed_offset >= 0:
                         found[where] = CommittedOffset(
-                            one.committed_offset, one.metadata or "", one.committed_leader_epoch
+                            partition.committed_offset, partition.metadata or "", partition.committed_leader_epoch
                         )
             return dict(sorted(found.items()))
 
@@ -251,9 +251,11 @@ class Groups:
             )
             answer = await self._ask(group, OFFSET_COMMIT, request, OffsetCommitResponse)
             for topic in answer.topics:
-                for one in topic.partitions:
-                    if one.error_code:
-                        raise for_code(one.error_code)(f"{topic.name}[{one.partition_index}] of group {group!r}")
+                for partition in topic.partitions:
+                    if partition.error_code:
+                        raise for_code(partition.error_code)(
+                            f"{topic.name}[{partition.partition_index}] of group {group!r}"
+                        )
 
     async def delete(self, group: str) -> None:
         """Deletes a group and its committed offsets. Raises GroupIdNotFoundError, NonEmptyGroupError."""
@@ -305,8 +307,8 @@ def _first_code(answer: Struct) -> int:
     for entry in entries:
         return int(getattr(entry, "error_code", 0))
     for topic in getattr(answer, "topics", ()):
-        for one in topic.partitions:
-            return int(one.error_code)
+        for partition in topic.partitions:
+            return int(partition.error_code)
     return 0
 
 
@@ -323,7 +325,9 @@ def assigned(data: bytes) -> list[TopicPartition]:
             (partitions,) = struct.unpack_from(">i", data, at)
             if not 0 <= 4 * partitions <= len(data) - at - 4:
                 return []
-            found += [TopicPartition(name, one) for one in struct.unpack_from(f">{partitions}i", data, at + 4)]
+            found += [
+                TopicPartition(name, partition) for partition in struct.unpack_from(f">{partitions}i", data, at + 4)
+            ]
             at += 4 + 4 * partitions
     except (struct.error, UnicodeDecodeError):
         return []

@@ -67,26 +67,28 @@ class Health(msgspec.Struct, frozen=True):
         found += [f"voter {node} is not registered: start the node, or remove its vote" for node in self.unregistered]
         found += [f"node {node} is fenced: the node is down, or still starting" for node in self.fenced]
         found += [
-            f"node {one.node} does not answer at {one.host}:{one.port}" for one in self.nodes if one.node in self.silent
+            f"node {node.node} does not answer at {node.host}:{node.port}"
+            for node in self.nodes
+            if node.node in self.silent
         ]
-        found += [f"{_name(one)} has no leader{self._awaited(one)}" for one in self.offline]
+        found += [f"{_name(partition)} has no leader{self._awaited(partition)}" for partition in self.offline]
         found += map(str, self.stalled)
         found += [
-            f"{_name(one)} refuses acks=all: in sync {_nodes(one.in_sync)} of replicas {_nodes(one.replicas)}"
-            for one in self.under_min_isr
-            if one.leader >= 0
+            f"{_name(partition)} refuses acks=all: {_in_sync(partition)}"
+            for partition in self.under_min_isr
+            if partition.leader >= 0
         ]
-        refusing = {(one.topic, one.partition) for one in self.under_min_isr}
+        refusing = {(partition.topic, partition.partition) for partition in self.under_min_isr}
         found += [
-            f"{_name(one)} is under-replicated: in sync {_nodes(one.in_sync)} of replicas {_nodes(one.replicas)}"
-            for one in self.under_replicated
-            if one.leader >= 0 and (one.topic, one.partition) not in refusing
+            f"{_name(partition)} is under-replicated: {_in_sync(partition)}"
+            for partition in self.under_replicated
+            if partition.leader >= 0 and (partition.topic, partition.partition) not in refusing
         ]
-        return found + [str(one) for one in self.hanging]
+        return found + [str(transaction) for transaction in self.hanging]
 
     def _awaited(self, state: PartitionState) -> str:
         """Which nodes a partition without a leader waits for, and how to go on without them."""
-        running = {one.node for one in self.nodes if not one.fenced}
+        running = {node.node for node in self.nodes if not node.fenced}
         away = [str(node) for node in state.eligible or () if node not in running]
         if not away or running.isdisjoint(state.replicas):
             return ""
@@ -110,27 +112,33 @@ def judge(
     and partition. ``silent`` are the nodes that did not answer, though they should.
     """
 
-    def wanted(one: PartitionState) -> int:
-        return len(one.replicas) - adding.get((one.topic, one.partition), 0)
+    def wanted(partition: PartitionState) -> int:
+        return len(partition.replicas) - adding.get((partition.topic, partition.partition), 0)
 
     return Health(
         cluster_id=cluster.cluster_id,
         controller=controller,
         nodes=cluster.nodes,
-        topics=len({one.topic for one in partitions}),
+        topics=len({partition.topic for partition in partitions}),
         partitions=len(partitions),
         fenced=tuple(node.node for node in cluster.nodes if node.fenced),
         silent=tuple(sorted(silent)),
-        offline=tuple(one for one in partitions if one.leader < 0),
+        offline=tuple(partition for partition in partitions if partition.leader < 0),
         under_min_isr=tuple(
-            one for one in partitions if len(one.in_sync) < min(min_in_sync.get(one.topic, 1), len(one.replicas))
+            partition
+            for partition in partitions
+            if len(partition.in_sync) < min(min_in_sync.get(partition.topic, 1), len(partition.replicas))
         ),
-        under_replicated=tuple(one for one in partitions if len(one.in_sync) < wanted(one)),
+        under_replicated=tuple(partition for partition in partitions if len(partition.in_sync) < wanted(partition)),
     )
 
 
-def _name(one: PartitionState) -> str:
-    return f"{one.topic}-{one.partition}"
+def _in_sync(partition: PartitionState) -> str:
+    return f"in sync {_nodes(partition.in_sync)} of replicas {_nodes(partition.replicas)}"
+
+
+def _name(partition: PartitionState) -> str:
+    return f"{partition.topic}-{partition.partition}"
 
 
 def _nodes(nodes: Sequence[int]) -> str:

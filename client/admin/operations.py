@@ -167,8 +167,10 @@ class Operations:
             answer = cast(DescribeClusterResponse, await self._any(DESCRIBE_CLUSTER, request))
             _raise_for(answer.error_code, answer.error_message)
             nodes = tuple(
-                NodeState(one.broker_id, one.host, one.port, one.rack, one.is_fenced if version >= 2 else None)
-                for one in sorted(answer.brokers, key=lambda one: one.broker_id)
+                NodeState(
+                    broker.broker_id, broker.host, broker.port, broker.rack, broker.is_fenced if version >= 2 else None
+                )
+                for broker in sorted(answer.brokers, key=lambda broker: broker.broker_id)
             )
             return ClusterState(answer.cluster_id, answer.controller_id, nodes)
 
@@ -199,7 +201,7 @@ class Operations:
             return True
 
         await self._cluster.refresh(())
-        asked = [one.node for one in nodes]
+        asked = [node.node for node in nodes]
         return [
             node for node, answer in zip(asked, await asyncio.gather(*map(answers, asked)), strict=True) if not answer
         ]
@@ -226,15 +228,15 @@ class Operations:
                     PartitionState(
                         topic.name or "",
                         topic.is_internal,
-                        one.partition_index,
-                        one.leader_id,
-                        one.leader_epoch,
-                        tuple(one.replica_nodes),
-                        tuple(one.isr_nodes),
-                        tuple(one.eligible_leader_replicas or ()),
-                        tuple(one.offline_replicas),
+                        partition.partition_index,
+                        partition.leader_id,
+                        partition.leader_epoch,
+                        tuple(partition.replica_nodes),
+                        tuple(partition.isr_nodes),
+                        tuple(partition.eligible_leader_replicas or ()),
+                        tuple(partition.offline_replicas),
                     )
-                    for one in topic.partitions
+                    for partition in topic.partitions
                 ]
             if answer.next_cursor is None:
                 return found
@@ -252,17 +254,17 @@ class Operations:
                 PartitionState(
                     topic.name or "",
                     topic.is_internal,
-                    one.partition_index,
-                    one.leader_id,
-                    one.leader_epoch,
-                    tuple(one.replica_nodes),
-                    tuple(one.isr_nodes),
+                    partition.partition_index,
+                    partition.leader_id,
+                    partition.leader_epoch,
+                    tuple(partition.replica_nodes),
+                    tuple(partition.isr_nodes),
                     None,
-                    tuple(one.offline_replicas),
+                    tuple(partition.offline_replicas),
                 )
-                for one in topic.partitions
+                for partition in topic.partitions
             ]
-        return sorted(found, key=lambda one: (one.topic, one.partition))
+        return sorted(found, key=lambda partition: (partition.topic, partition.partition))
 
     async def min_in_sync(self, topics: Iterable[str]) -> dict[str, int]:
         """``min.insync.replicas`` by topic. A topic that was deleted meanwhile is left out."""
@@ -314,12 +316,12 @@ class Operations:
             return cast(ApiVersionsResponse, await self._any(API_VERSIONS, request))
 
         answer = await self._cluster.retrying(ask, what="the cluster's features")
-        levels = {one.name: one.max_version_level for one in answer.finalized_features}
+        levels = {feature.name: feature.max_version_level for feature in answer.finalized_features}
         found = [
-            Feature(one.name, one.min_version, one.max_version, levels.get(one.name, 0))
-            for one in answer.supported_features
+            Feature(feature.name, feature.min_version, feature.max_version, levels.get(feature.name, 0))
+            for feature in answer.supported_features
         ]
-        return sorted(found, key=lambda one: one.name)
+        return sorted(found, key=lambda feature: feature.name)
 
     # Changing
 
@@ -337,9 +339,9 @@ class Operations:
         request = ElectLeadersRequest(election_type=int(unclean), topic_partitions=wanted, timeout_ms=self._timeout_ms)
         answer = await self._change(ELECT_LEADERS, request, ElectLeadersResponse)
         results = {
-            TopicPartition(topic.topic, one.partition_id): _error(one.error_code, one.error_message)
+            TopicPartition(topic.topic, result.partition_id): _error(result.error_code, result.error_message)
             for topic in answer.replica_election_results
-            for one in topic.partition_result
+            for result in topic.partition_result
         }
         if not results:
             _raise_for(answer.error_code, None)
@@ -366,9 +368,9 @@ class Operations:
         answer = await self._change(ALTER_REASSIGNMENTS, request, AlterPartitionReassignmentsResponse)
         _raise_for(answer.error_code, answer.error_message)
         return {
-            TopicPartition(topic.name, one.partition_index): _error(one.error_code, one.error_message)
+            TopicPartition(topic.name, partition.partition_index): _error(partition.error_code, partition.error_message)
             for topic in answer.responses
-            for one in topic.partitions
+            for partition in topic.partitions
         }
 
     async def reassignments(self) -> list[Reassignment]:
@@ -379,15 +381,15 @@ class Operations:
         found = [
             Reassignment(
                 topic.name,
-                one.partition_index,
-                tuple(one.replicas),
-                tuple(one.adding_replicas),
-                tuple(one.removing_replicas),
+                partition.partition_index,
+                tuple(partition.replicas),
+                tuple(partition.adding_replicas),
+                tuple(partition.removing_replicas),
             )
             for topic in answer.topics
-            for one in topic.partitions
+            for partition in topic.partitions
         ]
-        return sorted(found, key=lambda one: (one.topic, one.partition))
+        return sorted(found, key=lambda partition: (partition.topic, partition.partition))
 
     async def add_voter(self, node: int) -> None:
         """Makes this node a voter of the metadata quorum. Raises DuplicateVoterError."""
@@ -465,8 +467,10 @@ def _grouped(entries: Iterable[tuple[TopicPartition, T]]) -> dict[str, list[T]]:
     return topics
 
 
-def _member(one: QuorumReplica) -> QuorumMember:
-    return QuorumMember(one.replica_id, one.log_end_offset, one.last_fetch_timestamp, one.last_caught_up_timestamp)
+def _member(replica: QuorumReplica) -> QuorumMember:
+    return QuorumMember(
+        replica.replica_id, replica.log_end_offset, replica.last_fetch_timestamp, replica.last_caught_up_timestamp
+    )
 
 
 def _error(code: int, message: str | None) -> KafkaError | None:

@@ -38,17 +38,21 @@ async def stalled(cluster: Cluster, partitions: Sequence[PartitionState]) -> lis
     patience_s = min(PATIENCE_S, cluster.deadline_s)
     began = progress_at = clock.now()
     while True:
-        leaders = {(one.topic, one.partition): one.leader for one in partitions}
+        leaders = {(partition.topic, partition.partition): partition.leader for partition in partitions}
         answers = await _latest(cluster, leaders, PROBE_REPLICA_ID)
-        codes = {where: one.error_code for where, one in answers.items() if one.error_code}
+        codes = {where: answer.error_code for where, answer in answers.items() if answer.error_code}
         if len(codes) < len(partitions):
             progress_at = clock.now()
         is_late = clock.now() >= min(progress_at + patience_s, began + cluster.deadline_s)
         if is_late or all(code == KafkaStorageError.code for code in codes.values()):
-            found = ((one, codes.get((one.topic, one.partition))) for one in partitions)
-            return [Stalled(one, for_code(code).name) for one, code in found if code]
+            found = ((partition, codes.get((partition.topic, partition.partition))) for partition in partitions)
+            return [Stalled(partition, for_code(code).name) for partition, code in found if code]
         await clock.sleep(AGAIN_S)
-        partitions = [one for one in await Operations(cluster).partitions() if (one.topic, one.partition) in codes]
+        partitions = [
+            partition
+            for partition in await Operations(cluster).partitions()
+            if (partition.topic, partition.partition) in codes
+        ]
 
 
 async def records_ends(cluster: Cluster, partitions: Iterable[tuple[str, int]]) -> dict[tuple[str, int], int]:
@@ -61,7 +65,7 @@ async def records_ends(cluster: Cluster, partitions: Iterable[tuple[str, int]]) 
         with suppress(LogeionError):
             leaders[where] = cluster.metadata.leader(*where)
     answers = await _latest(cluster, leaders, RECORDS_END_REPLICA_ID)
-    return {where: one.offset for where, one in answers.items() if not one.error_code}
+    return {where: answer.offset for where, answer in answers.items() if not answer.error_code}
 
 
 async def _latest(
@@ -81,7 +85,7 @@ async def _latest(
         with suppress(LogeionError):
             answer = await cluster.call(LIST_OFFSETS, request, node=node, timeout_s=cluster.request_timeout_s + 1)
             for topic in cast(ListOffsetsResponse, answer).topics:
-                found.update(((topic.name, one.partition_index), one) for one in topic.partitions)
+                found.update(((topic.name, partition.partition_index), partition) for partition in topic.partitions)
 
     await asyncio.gather(*map(ask, set(leaders.values())))
     return found

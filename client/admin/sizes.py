@@ -75,10 +75,10 @@ async def _offsets(cluster: Cluster, node: int, led: Mapping[str, list[int]], wh
     request = ListOffsetsRequest(replica_id=-1, topics=topics, timeout_ms=int(cluster.request_timeout_s * 1000))
     answer = cast(ListOffsetsResponse, await cluster.call(LIST_OFFSETS, request, node=node))
     return {
-        (topic.name, one.partition_index): one.offset
+        (topic.name, partition.partition_index): partition.offset
         for topic in answer.topics
-        for one in topic.partitions
-        if not one.error_code
+        for partition in topic.partitions
+        if not partition.error_code
     }
 
 
@@ -86,9 +86,9 @@ async def _sizes(cluster: Cluster, node: int, led: Mapping[str, list[int]]) -> F
     request = DescribeLogDirsRequest(topics=[DescribableLogDirTopic(topic=t, partitions=p) for t, p in led.items()])
     answer = cast(DescribeLogDirsResponse, await cluster.call(DESCRIBE_LOG_DIRS, request, node=node))
     return {
-        (topic.name, one.partition_index): one.partition_size
+        (topic.name, partition.partition_index): partition.partition_size
         for directory in answer.results
         for topic in directory.topics
-        for one in topic.partitions
-        if not one.is_future_key
+        for partition in topic.partitions
+        if not partition.is_future_key
     }

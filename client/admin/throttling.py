@@ -29,7 +29,9 @@ Moves = Mapping[TopicPartition, tuple[Sequence[int], Sequence[int]]]
 
 def moves_of(partitions: Iterable[PartitionState], target: Sequence[int]) -> Moves:
     """The moves of these partitions to the nodes in ``target``: by partition, (nodes before, nodes after)."""
-    return {TopicPartition(one.topic, one.partition): (one.replicas, target) for one in partitions}
+    return {
+        TopicPartition(partition.topic, partition.partition): (partition.replicas, target) for partition in partitions
+    }
 
 
 def named(moves: Moves, operation: int) -> dict[str, list[Change]]:
@@ -77,7 +79,7 @@ class Throttling:
         if changes:
             known = self._cluster.metadata
             node = known.controller_id if known.controller_id in known.brokers else None
-            await _alter(self._cluster, [_resource(TOPIC_RESOURCE, *one) for one in changes.items()], node)
+            await _alter(self._cluster, [_resource(TOPIC_RESOURCE, *change) for change in changes.items()], node)
 
     async def _brokers(self, nodes: Iterable[int], changes: list[Change]) -> None:
         """Changes settings of these brokers, each by a request to the broker itself, as Kafka requires.
@@ -103,10 +105,12 @@ async def _alter(cluster: Cluster, resources: list[IncrementalAlterConfigsResour
             IncrementalAlterConfigsResponse,
             await cluster.call(INCREMENTAL_ALTER_CONFIGS, request, node=node),
         )
-        for one in answer.responses:
+        for response in answer.responses:
             # A topic that was deleted meanwhile has no throttle, and needs none.
-            if one.error_code not in (0, UnknownTopicOrPartitionError.code):
-                raise for_code(one.error_code)(one.error_message or f"the settings of {one.resource_name!r}")
+            if response.error_code not in (0, UnknownTopicOrPartitionError.code):
+                raise for_code(response.error_code)(
+                    response.error_message or f"the settings of {response.resource_name!r}"
+                )
 
     await cluster.retrying(ask, what="a change of settings")
 

@@ -73,15 +73,22 @@ class HangingTransaction(msgspec.Struct, frozen=True):
         return f"the coordinator of {self.transactional_id!r} has not ended it after its timeout"
 
     def __str__(self) -> str:
-        one = self.producer
-        return f"{one.topic}-{one.partition} has a hanging transaction from offset {one.open_from}: {self.reason}"
+        active = self.producer
+        return (
+            f"{active.topic}-{active.partition} has a hanging transaction from offset {active.open_from}: {self.reason}"
+        )
 
 
 def hanging(
     producers: Iterable[ProducerInfo], coordinated: Iterable[TransactionInfo], now_ms: int
 ) -> list[HangingTransaction]:
     """The open transactions of ``producers`` that are not among the ``coordinated`` ones, or are overdue there."""
-    known = {(one.producer_id, tp): one for one in coordinated if one.state in OPEN_STATES for tp in one.partitions}
+    known = {
+        (transaction.producer_id, tp): transaction
+        for transaction in coordinated
+        if transaction.state in OPEN_STATES
+        for tp in transaction.partitions
+    }
     found = []
     for producer in producers:
         info = known.get((producer.producer_id, producer.tp))

@@ -67,7 +67,7 @@ class TransactionAdmin:
         answer = await coordinator.ask(
             DESCRIBE_TRANSACTIONS,
             DescribeTransactionsRequest(transactional_ids=[transactional_id]),
-            lambda answer: [(one.error_code, repr(transactional_id)) for one in answer.transaction_states],
+            lambda answer: [(state.error_code, repr(transactional_id)) for state in answer.transaction_states],
         )
         found = answer.transaction_states[0]
         return TransactionInfo(
@@ -115,9 +115,11 @@ class TransactionAdmin:
         """
         if found.transactional_id is not None:
             raise ConfigError(f"only its coordinator may end the transaction of {found.transactional_id!r}")
-        one = found.producer
-        if one in await self.producers([one.tp]):  # or the marker would abort a later transaction
-            await write_abort(self._cluster, one.tp, one.producer_id, one.producer_epoch, one.coordinator_epoch)
+        active = found.producer
+        if active in await self.producers([active.tp]):  # or the marker would abort a later transaction
+            await write_abort(
+                self._cluster, active.tp, active.producer_id, active.producer_epoch, active.coordinator_epoch
+            )
 
     async def _hanging(self, older_than_s: float) -> list[HangingTransaction]:
         await self._cluster.refresh()
@@ -127,21 +129,23 @@ class TransactionAdmin:
                 await self._cluster.topic(STATE_TOPIC)  # raises if ACLs hide the topic
             return []
         # This raises while a partition has no leader, so no coordinator is missing from the list below.
-        known = await self._producers((name, one.index) for name, info in topics.items() for one in info.partitions)
+        known = await self._producers(
+            (name, partition.index) for name, info in topics.items() for partition in info.partitions
+        )
         now_ms = time.time_ns() // 1_000_000
-        old = [one for one in known if one.open_for(older_than_s, now_ms)]
+        old = [producer for producer in known if producer.open_for(older_than_s, now_ms)]
         if not old:
             return []
-        ids = {one.producer_id for one in old}
+        ids = {producer.producer_id for producer in old}
         coordinated = []
         for entry in await self.transactions(states=OPEN_STATES):
             if entry.producer_id in ids:
                 with contextlib.suppress(TransactionalIdNotFoundError):
                     coordinated.append(await self.transaction(entry.transactional_id))
         # A transaction that has ended between the two questions does not hang.
-        unchanged = set(await self._producers({one.tp for one in old}))
-        found = hanging([one for one in old if one in unchanged], coordinated, now_ms)
-        if any(one.transactional_id is None for one in found):
+        unchanged = set(await self._producers({producer.tp for producer in old}))
+        found = hanging([producer for producer in old if producer in unchanged], coordinated, now_ms)
+        if any(transaction.transactional_id is None for transaction in found):
             await self._check_no_id_is_hidden()
         return found
 
@@ -159,8 +163,8 @@ class TransactionAdmin:
         answer = await self._cluster.call(
             DESCRIBE_TRANSACTIONS, DescribeTransactionsRequest(transactional_ids=[*names])
         )
-        for one in cast(DescribeTransactionsResponse, answer).transaction_states:
-            if one.error_code == TransactionalIdAuthorizationFailedError.code:
+        for state in cast(DescribeTransactionsResponse, answer).transaction_states:
+            if state.error_code == TransactionalIdAuthorizationFailedError.code:
                 raise TransactionalIdAuthorizationFailedError(
                     "only a user with the right DESCRIBE on all transactional ids can tell whether a transaction hangs"
                 )
@@ -172,7 +176,7 @@ class TransactionAdmin:
         found = []
         for node, some in by_leader.items():
             found += await producers_at(self._cluster, node, some)
-        return sorted(found, key=lambda one: (one.tp, one.producer_id))
+        return sorted(found, key=lambda producer: (producer.tp, producer.producer_id))
 
 
 async def listed(cluster: Cluster, request: ListTransactionsRequest) -> list[TransactionListing]:
@@ -187,9 +191,9 @@ async def listed(cluster: Cluster, request: ListTransactionsRequest) -> list[Tra
         for node in list(cluster.metadata.brokers):
             answer = cast(ListTransactionsResponse, await cluster.call(LIST_TRANSACTIONS, request, node=node))
             raise_first([(answer.error_code, f"the transactions of broker {node}")])
-            for one in answer.transaction_states:
-                name = one.transactional_id
-                found[name] = TransactionListing(name, one.transaction_state, one.producer_id, node)
+            for state in answer.transaction_states:
+                name = state.transactional_id
+                found[name] = TransactionListing(name, state.transaction_state, state.producer_id, node)
         return [found[name] for name in sorted(found)]
 
     return await cluster.retrying(ask, what="the list of transactions")
@@ -203,20 +207,20 @@ async def producers_at(cluster: Cluster, node: int, partitions: Iterable[tuple[s
     for topic in cast(DescribeProducersResponse, answer).topics:
         for entry in topic.partitions:
             raise_first([(entry.error_code, f"{topic.name}[{entry.partition_index}]")])
-            found += [_producer(topic.name, entry.partition_index, one) for one in entry.active_producers]
+            found += [_producer(topic.name, entry.partition_index, producer) for producer in entry.active_producers]
     return found
 
 
-def _producer(topic: str, partition: int, one: ActiveProducer) -> ProducerInfo:
-    start = one.current_txn_start_offset
+def _producer(topic: str, partition: int, producer: ActiveProducer) -> ProducerInfo:
+    start = producer.current_txn_start_offset
     return ProducerInfo(
         topic,
         partition,
-        one.producer_id,
-        one.producer_epoch,
-        one.last_sequence,
-        one.last_timestamp,
-        one.coordinator_epoch,
+        producer.producer_id,
+        producer.producer_epoch,
+        producer.last_sequence,
+        producer.last_timestamp,
+        producer.coordinator_epoch,
         start if start >= 0 else None,
     )
 
@@ -238,7 +242,7 @@ async def write_abort(
         request, node = WriteTxnMarkersRequest(markers=[marker]), cluster.metadata.leader(*tp)
         answer = cast(WriteTxnMarkersResponse, await cluster.call(WRITE_TXN_MARKERS, request, node=node))
         topics = [topic for result in answer.markers for topic in result.topics]
-        raise_first((one.error_code, about) for topic in topics for one in topic.partitions)
+        raise_first((partition.error_code, about) for topic in topics for partition in topic.partitions)
 
     await cluster.topic(tp.topic)
     await cluster.retrying(ask, what=about)

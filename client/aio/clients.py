@@ -31,22 +31,22 @@ class Left:
     def __init__(self) -> None:
         self._all: set[Closable] = set()
 
-    def add(self, one: Closable) -> None:
+    def add(self, client: Closable) -> None:
         """Adds a producer or consumer that was started by its first use."""
-        self._all.add(one)
+        self._all.add(client)
 
-    def discard(self, one: Closable) -> None:
+    def discard(self, client: Closable) -> None:
         """Removes a producer or consumer that is closed, or has its own ``async with``."""
-        self._all.discard(one)
+        self._all.discard(client)
 
     async def close(self, *, flush: bool) -> None:
         """Closes all of them, even if one of them raises."""
         async with contextlib.AsyncExitStack() as ends:
-            for one in self._all:
-                if isinstance(one, CoreProducer):
-                    ends.push_async_callback(one.close, flush=flush)
+            for client in self._all:
+                if isinstance(client, CoreProducer):
+                    ends.push_async_callback(client.close, flush=flush)
                 else:
-                    ends.push_async_callback(one.close)
+                    ends.push_async_callback(client.close)
 
 
 class Producer(CoreProducer):
@@ -140,7 +140,7 @@ class Producer(CoreProducer):
     async def begin_transaction(self, *consumers: Subscriber[Any, Any]) -> None:
         """Opens a transaction; see ``transaction`` for ``consumers``. Raises TransactionError, ConfigError."""
         await self._start_by_use()
-        await self.transactions.begin([Source(one) for one in consumers])
+        await self.transactions.begin([Source(consumer) for consumer in consumers])
 
     async def send_offsets_to_transaction(self, offsets: Offsets, group: str | GroupIdentity) -> None:
         """Commits these offsets of ``group`` with the open transaction. Raises TransactionError.

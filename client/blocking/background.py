@@ -245,14 +245,14 @@ def own_cluster(settings: dict[str, Any]) -> tuple[Background, Cluster]:
     return loop, cluster
 
 
-def opened(one: Closable) -> None:
+def opened(client: Closable) -> None:
     """Keeps a producer or consumer alive until ``closed``, so that the interpreter's exit can close it."""
-    _open[id(one)] = one
+    _open[id(client)] = client
 
 
-def closed(one: Closable) -> None:
+def closed(client: Closable) -> None:
     """Removes a closed producer or consumer from those that the interpreter's exit closes."""
-    _open.pop(id(one), None)
+    _open.pop(id(client), None)
 
 
 def _end_with_worker() -> None:
@@ -272,14 +272,14 @@ def _at_exit() -> None:
     _current.exiting()
     limit_s = EXIT_S
 
-    def end(one: Closable) -> None:
+    def end(client: Closable) -> None:
         nonlocal limit_s
         try:
-            one.close_at_exit(limit_s)
+            client.close_at_exit(limit_s)
         except KeyboardInterrupt:  # the user does not want to wait: other producers only log their unsent records
             limit_s = 0.0
 
     # In reverse order, and each even if another one raises: the others may still have records to send.
     with contextlib.ExitStack() as ends:
-        for one in list(_open.values()):
-            ends.callback(end, one)
+        for client in list(_open.values()):
+            ends.callback(end, client)

@@ -123,11 +123,11 @@ class Client:
         # Every producer and consumer is closed even if closing another one raises (in a rebalance callback, say).
         with contextlib.ExitStack() as ends:
             ends.callback(lambda: self._background.end(self._cluster.close()))
-            for one in list(self._made):
-                if isinstance(one, Producer):
-                    ends.callback(one.close, flush_s)
+            for client in list(self._made):
+                if isinstance(client, Producer):
+                    ends.callback(client.close, flush_s)
                 else:
-                    ends.callback(one.close)
+                    ends.callback(client.close)
 
 
 def connect(

@@ -120,7 +120,7 @@ class Consumer(Generic[K, V]):
         told: tuple[Told | None, Told | None, Told | None],
         settings: dict[str, Any],
     ) -> None:
-        assigned, revoked, lost = (on_thread(one, background) for one in told)
+        assigned, revoked, lost = (on_thread(item, background) for item in told)
 
         async def make() -> Subscriber[Any, Any]:
             return Subscriber(

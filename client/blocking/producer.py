@@ -378,10 +378,10 @@ class Producer:
 
     def begin_transaction(self, *consumers: Consumer[Any, Any]) -> None:
         """Opens a transaction; see ``transaction`` for ``consumers``. Raises TransactionError, ConfigError."""
-        for one in consumers:
-            if not isinstance(one, Consumer):
-                raise TypeError(f"a transaction takes consumers from client.consume(…), not {type(one).__name__}")
-        self.background.run(self._core.transactions.begin([Source(one.subscriber) for one in consumers]))
+        for consumer in consumers:
+            if not isinstance(consumer, Consumer):
+                raise TypeError(f"a transaction takes consumers from client.consume(…), not {type(consumer).__name__}")
+        self.background.run(self._core.transactions.begin([Source(consumer.subscriber) for consumer in consumers]))
 
     def send_offsets_to_transaction(self, offsets: Offsets, group: str | GroupIdentity) -> None:
         """Commits these offsets of ``group`` with the open transaction. Raises TransactionError.

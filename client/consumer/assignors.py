@@ -62,7 +62,7 @@ def decode_assignment(data: bytes) -> list[TopicPartition]:
 def range_assign(members: Mapping[str, Subscription], counts: Mapping[str, int]) -> Assignment:
     """Kafka's "range": each member gets consecutive partitions of each topic; the first members may get one more."""
     given: Assignment = {member: [] for member in members}
-    for topic in sorted({name for one in members.values() for name in one.topics}):
+    for topic in sorted({name for member in members.values() for name in member.topics}):
         readers = [member for member in _in_order(members) if topic in members[member].topics]
         each, more = divmod(counts.get(topic, 0), len(readers))
         at = 0
@@ -117,10 +117,10 @@ def cooperative_assign(members: Mapping[str, Subscription], counts: Mapping[str,
     """Kafka's "cooperative-sticky" (KIP-429): a partition moves only after its old owner has released it."""
     given = sticky_assign(members, counts)
     holders: dict[TopicPartition, set[str]] = {}
-    newest = max((one.generation for one in members.values()), default=-1)
-    for member, one in members.items():
-        if one.generation in (-1, newest):
-            for tp in one.owned:
+    newest = max((member.generation for member in members.values()), default=-1)
+    for member, subscription in members.items():
+        if subscription.generation in (-1, newest):
+            for tp in subscription.owned:
                 holders.setdefault(tp, set()).add(member)
     return {member: [tp for tp in tps if holders.get(tp, {member}) <= {member}] for member, tps in given.items()}
 

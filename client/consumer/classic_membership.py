@@ -139,7 +139,7 @@ class ClassicMembership:
         """The topics whose partition counts ``sync`` needs: all members' topics for the group's leader, else none."""
         if not self.leader:
             return set()
-        return {topic for one in self._members(answer).values() for topic in one.topics}
+        return {topic for member in self._members(answer).values() for topic in member.topics}
 
     def sync(self, answer: JoinGroupResponse, counts: Mapping[str, int]) -> SyncGroupRequest:
         """The request for this member's assignment. The group's leader sends everyone's in it. Raises WireError."""
@@ -162,7 +162,8 @@ class ClassicMembership:
 
     def _members(self, answer: JoinGroupResponse) -> dict[str, Subscription]:
         return {
-            one.member_id: decode_subscription(bytes(one.metadata), one.group_instance_id) for one in answer.members
+            member.member_id: decode_subscription(bytes(member.metadata), member.group_instance_id)
+            for member in answer.members
         }
 
     def synced(self, answer: SyncGroupResponse) -> Change:

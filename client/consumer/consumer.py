@@ -209,7 +209,7 @@ class Consumer:
         ``timestamp`` is in milliseconds since 1970; -1 asks for the end, -2 for the start. Raises KafkaError.
         """
         found = await self.found_offsets(topic, partitions, timestamp)
-        return {index: one.offset for index, one in found.items()}
+        return {index: answer.offset for index, answer in found.items()}
 
     async def found_offsets(
         self, topic: str, partitions: Iterable[int], timestamp: int
@@ -479,7 +479,10 @@ class Consumer:
                         self._stop([position], refused)
                     continue
                 if entry.records is not None and len(cast(memoryview, entry.records)):
-                    gone = [(one.producer_id, one.first_offset) for one in entry.aborted_transactions or ()]
+                    gone = [
+                        (transaction.producer_id, transaction.first_offset)
+                        for transaction in entry.aborted_transactions or ()
+                    ]
                     try:
                         more = position.fetched(cast(memoryview, entry.records), entry.high_watermark, gone)
                     except LogeionError as unreadable:

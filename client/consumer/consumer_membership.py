@@ -106,7 +106,9 @@ class ConsumerMembership:
         self.generation = answer.member_epoch
         self.heartbeat_s = answer.heartbeat_interval_ms / 1000
         if answer.assignment is not None:
-            self._target = {one.topic_id: frozenset(one.partitions) for one in answer.assignment.topic_partitions}
+            self._target = {
+                partition.topic_id: frozenset(partition.partitions) for partition in answer.assignment.topic_partitions
+            }
 
     def unknown_ids(self, names: Mapping[str, str]) -> bool:
         """Whether the target assignment has a topic id that is not in ``names`` (topic id -> name)."""

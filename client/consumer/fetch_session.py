@@ -44,7 +44,7 @@ class FetchSession:
         if the broker knows a topic in another way: by name, or by the id of a deleted topic.
         """
         ids, before = ids or {}, self._ids
-        if bool(ids) != bool(before) or any(before.get(name, one) != one for name, one in ids.items()):
+        if bool(ids) != bool(before) or any(before.get(name, topic_id) != topic_id for name, topic_id in ids.items()):
             self.broken()
         self._ids = ids
         changed, gone = dict(wanted), set[TopicPartition]()

@@ -145,19 +145,23 @@ class GroupMember(abc.ABC):
         would overwrite the new owner's offset. Nor is a record of a topic that was deleted and created again.
         """
         if news := self.uncommitted():
-            epochs = {one.tp: one.epoch_before(offset) for one, offset in news.items()}
-            await self.commit_offsets({one.tp: offset for one, offset in news.items()}, {}, deadline_s, epochs)
-            for one, offset in news.items():
-                one.settled = one.committed = offset
-                one.stored = None
+            epochs = {position.tp: position.epoch_before(offset) for position, offset in news.items()}
+            await self.commit_offsets(
+                {position.tp: offset for position, offset in news.items()}, {}, deadline_s, epochs
+            )
+            for position, offset in news.items():
+                position.settled = position.committed = offset
+                position.stored = None
 
     def uncommitted(self) -> dict[Position, int]:
         """The offsets that ``commit`` would commit now."""
         known = self._cluster.metadata
         return {
-            one: offset
-            for one in self._consumer.positions
-            if (offset := one.progress) >= 0 and offset != one.committed and known.is_still(one.tp.topic, one.topic_id)
+            position: offset
+            for position in self._consumer.positions
+            if (offset := position.progress) >= 0
+            and offset != position.committed
+            and known.is_still(position.tp.topic, position.topic_id)
         }
 
     @staticmethod
@@ -166,17 +170,20 @@ class GroupMember(abc.ABC):
         for reference in _members.valuerefs():
             member = reference()
             if member and (member.group, member._cluster.metadata.cluster_id) == (group, cluster.metadata.cluster_id):
-                for tp, one in offsets.items():
+                for tp, offset in offsets.items():
                     if (position := member._consumer.at(tp)) is not None:
-                        position.stored = one.offset, one.metadata, one.leader_epoch
+                        position.stored = offset.offset, offset.metadata, offset.leader_epoch
 
     def standing(self) -> dict[TopicPartition, CommittedOffset]:
         """The commit that changes nothing, for each partition with a valid position."""
         known = self._cluster.metadata
         return {
-            one.tp: CommittedOffset(*(one.stored or (one.settled, "", one.epoch_before(one.settled))))
-            for one in self._consumer.positions
-            if not isinstance(one.error, OffsetOutOfRangeError) and known.is_still(one.tp.topic, one.topic_id)
+            position.tp: CommittedOffset(
+                *(position.stored or (position.settled, "", position.epoch_before(position.settled)))
+            )
+            for position in self._consumer.positions
+            if not isinstance(position.error, OffsetOutOfRangeError)
+            and known.is_still(position.tp.topic, position.topic_id)
         }
 
     async def commit_offsets(
@@ -235,10 +242,10 @@ class GroupMember(abc.ABC):
         )
         answer = cast(OffsetCommitResponse, await self._ask(OFFSET_COMMIT, request, by_id=are_ids(names)))
         for topic in answer.topics:
-            for one in topic.partitions:
-                if one.error_code:
+            for partition in topic.partitions:
+                if partition.error_code:
                     name = topic.name or names.get(topic.topic_id, topic.topic_id)
-                    error = for_code(one.error_code)(f"commit of {name}[{one.partition_index}]")
+                    error = for_code(partition.error_code)(f"commit of {name}[{partition.partition_index}]")
                     if self._membership_moved(error):
                         self._coordinator = None
                     raise error
@@ -420,7 +427,7 @@ class GroupMember(abc.ABC):
     async def _take_up(self, partitions: list[TopicPartition]) -> None:
         if partitions:
             known = await self._committed(partitions)
-            committed = {tp: one.offset for tp, one in known.items()}
+            committed = {tp: offset.offset for tp, offset in known.items()}
             missing: dict[str, list[int]] = {}
             for tp in partitions:
                 if tp not in committed:

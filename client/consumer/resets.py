@@ -87,12 +87,12 @@ class Resets:
             return
         trouble: KafkaError | None = None
         for topic in cast(OffsetForLeaderEpochResponse, answer).topics:
-            for one in topic.partitions:
-                position, offset = asked[TopicPartition(topic.topic, one.partition)]
+            for partition in topic.partitions:
+                position, offset = asked[TopicPartition(topic.topic, partition.partition)]
                 if position.gone or position.next_fetch != offset:
                     continue
-                if one.error_code:
-                    error = for_code(one.error_code)(
+                if partition.error_code:
+                    error = for_code(partition.error_code)(
                         f"{_name(position.tp)}: the leader cannot compare its log with the records that were read"
                     )
                     if advise(error).retry:
@@ -100,7 +100,7 @@ class Resets:
                     else:
                         position.error = error
                     continue
-                await self._compared(position, one.end_offset if one.leader_epoch >= 0 else -1)
+                await self._compared(position, partition.end_offset if partition.leader_epoch >= 0 else -1)
         if trouble is not None:
             raise trouble
 

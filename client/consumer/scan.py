@@ -110,7 +110,7 @@ class Scan:
             if shown and header.count <= header.last_offset_delta:
                 with contextlib.suppress(LogeionError):
                     records = batch_records(batch, header, max_bytes=RECORDS_BYTES_MAX)
-                    offsets = [one.offset for one in records if one.offset in offsets]
+                    offsets = [record.offset for record in records if record.offset in offsets]
             if shown:
                 yield offsets
 
@@ -125,10 +125,12 @@ class Scan:
         where = f"{self._name} at offset {offset}"
         if answer.error_code:
             raise refusal(answer.error_code, where)
-        for one in (one for answered in answer.responses for one in answered.partitions):
-            if one.error_code:
-                raise refusal(one.error_code, where)
-            view = memoryview(cast(bytes, one.records or b""))
+        for partition in (partition for answered in answer.responses for partition in answered.partitions):
+            if partition.error_code:
+                raise refusal(partition.error_code, where)
+            view = memoryview(cast(bytes, partition.records or b""))
             if any(header.next_offset > offset for _, header in iter_headers(view)):
-                return view, Aborted((each.producer_id, each.first_offset) for each in one.aborted_transactions or ())
+                return view, Aborted(
+                    (each.producer_id, each.first_offset) for each in partition.aborted_transactions or ()
+                )
         raise OffsetNotAvailableError(f"{where}: the leader sends no records")

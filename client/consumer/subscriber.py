@@ -136,7 +136,7 @@ class Subscriber(Generic[K, V]):
                 for topic in self._topics:
                     known = {index for name, index in self._consumer.assignment if name == topic}
                     info = await self._cluster.topic(topic, fresh=True)
-                    added = [one.index for one in info.partitions if one.index not in known]
+                    added = [partition.index for partition in info.partitions if partition.index not in known]
                     if added:
                         await self._consumer.assign(topic, Start("start"), partitions=added)
 

@@ -43,7 +43,7 @@ class Pace:
 
     def failed(self, address: Address, now: float, error: ConnectError) -> None:
         """Notes that this address could not be reached. Parallel attempts count as one."""
-        self._failures = {one: known for one, known in self._failures.items() if now - known.at < FORGOTTEN_S}
+        self._failures = {failure: known for failure, known in self._failures.items() if now - known.at < FORGOTTEN_S}
         last = self._failures.get(address)
         if last is not None and now < last.next_at:
             return
@@ -75,7 +75,7 @@ class Troubles:
         """How many seconds to wait before asking about this trouble again."""
         if now - self._tidied >= OVER_S:
             self._tidied = now
-            self._known = {one: times for one, times in self._known.items() if now - times[1] < OVER_S}
+            self._known = {known: times for known, times in self._known.items() if now - times[1] < OVER_S}
         since, last = self._known.get(what, (now, now))
         if now - last >= OVER_S:
             since = now

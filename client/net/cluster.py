@@ -247,21 +247,23 @@ class Cluster:
         """
         self.check_here()
         shared = [
-            (key, one)
-            for key, one in self._connections.items()
-            if not one.closed and not (len(key) == 3 and key[2]) and one not in but
+            (key, connection)
+            for key, connection in self._connections.items()
+            if not connection.closed and not (len(key) == 3 and key[2]) and connection not in but
         ]
         shared.sort(key=lambda entry: entry[1].silent_s)
         if shared and shared[0][1].silent_s < PATIENCE_S:
             return shared[0][1]
-        had = {key for key, one in self._connections.items() if not one.closed}
+        had = {key for key, connection in self._connections.items() if not connection.closed}
         wanted: list[tuple[Key, Address, str]] = [
             ((node, address, ""), address, "metadata") for node, address in self.metadata.brokers.items()
         ]
         named = {address for _, address, _ in wanted}
         wanted += [(address, address, "bootstrap") for address in self.bootstrap if address not in named]
         now = clock.now()
-        wanted = sorted((one for one in wanted if one[0] not in had), key=lambda one: self._pace.wait_s(one[1], now))
+        wanted = sorted(
+            (topic for topic in wanted if topic[0] not in had), key=lambda item: self._pace.wait_s(item[1], now)
+        )
         try:
             return await self._first_of(wanted)
         except ConnectError:
@@ -370,11 +372,11 @@ class Cluster:
         self._watch = clock.call_later(after_s, self._look)
 
     def _look(self) -> None:
-        self._connections = {key: one for key, one in self._connections.items() if not one.closed}
+        self._connections = {key: connection for key, connection in self._connections.items() if not connection.closed}
         self._watch = None
         if not self._connections:
             return
-        if all(one.silent_s < PATIENCE_S for one in self._connections.values()):
+        if all(connection.silent_s < PATIENCE_S for connection in self._connections.values()):
             self._watched = 0
             self._watch_on(PATIENCE_S)
             return
@@ -389,9 +391,9 @@ class Cluster:
         self._forget_refresh(frozenset(), done)
         if done.cancelled() or done.exception() is not None or self._closed:
             return
-        for key, one in list(self._connections.items()):
-            if len(key) == 3 and one.silent_s >= PATIENCE_S and self.metadata.brokers.get(key[0]) != key[1]:
-                one.close(f"{one.address} does not answer, and the other brokers do not list it any more")
+        for key, connection in list(self._connections.items()):
+            if len(key) == 3 and connection.silent_s >= PATIENCE_S and self.metadata.brokers.get(key[0]) != key[1]:
+                connection.close(f"{connection.address} does not answer, and the other brokers do not list it any more")
 
 
 def _as_known(error: ConnectError, learned_from: str) -> ConnectError:
@@ -404,10 +406,10 @@ def all_failed(failures: list[ConnectError]) -> ConnectError:
         return ConnectError("any broker", "metadata", "no broker answers", "check that the brokers run")
     if len(failures) == 1:
         return failures[0]
-    told = "; ".join(f"{one.address} (known from {one.learned_from}): {one.cause}" for one in failures)
-    origins = " and ".join(dict.fromkeys(one.learned_from for one in failures))
-    hints = "; ".join(dict.fromkeys(one.hint for one in failures))
-    return ConnectError(", ".join(one.address for one in failures), origins, told, hints)
+    told = "; ".join(f"{failure.address} (known from {failure.learned_from}): {failure.cause}" for failure in failures)
+    origins = " and ".join(dict.fromkeys(failure.learned_from for failure in failures))
+    hints = "; ".join(dict.fromkeys(failure.hint for failure in failures))
+    return ConnectError(", ".join(failure.address for failure in failures), origins, told, hints)
 
 
 def lone_cluster(settings: dict[str, Any]) -> Cluster:

@@ -38,7 +38,7 @@ async def find(cluster: Cluster, key_type: int, key: str) -> int:
 
 def raise_first(codes: Iterable[tuple[int, str]]) -> None:
     """Raises the first error. OPERATION_NOT_ATTEMPTED comes last: it only says that another entry was refused."""
-    for code, about in sorted(codes, key=lambda one: one[0] == OperationNotAttemptedError.code):
+    for code, about in sorted(codes, key=lambda item: item[0] == OperationNotAttemptedError.code):
         if code:
             kind = for_code(code)
             raise kind(f"{about}: {kind()}")

@@ -111,7 +111,7 @@ class Metadata:
         info = self.topic(topic)
         entry = info.partitions[partition] if 0 <= partition < len(info.partitions) else None
         if entry is None or entry.index != partition:  # a broker may leave partitions out
-            entry = next((one for one in info.partitions if one.index == partition), None)
+            entry = next((listed for listed in info.partitions if listed.index == partition), None)
         if entry is None:
             raise UnknownTopicOrPartitionError(
                 f"topic {topic!r} has partitions 0 to {len(info.partitions) - 1}, but no partition {partition}"

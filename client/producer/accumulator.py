@@ -364,8 +364,10 @@ class Accumulator:
         expired: list[tuple[_Queue, Batch]] = []
         for queue in self._queues.values():
             heads = [*queue.flying, *queue.again, queue.waiting[0] if queue.waiting else queue.open]
-            if any(one is not None and now - one.born >= self.delivery_timeout_s for one in heads):
-                expired += [(queue, one) for one in queue.unsettled() if now - one.born >= self.delivery_timeout_s]
+            if any(head is not None and now - head.born >= self.delivery_timeout_s for head in heads):
+                expired += [
+                    (queue, batch) for batch in queue.unsettled() if now - batch.born >= self.delivery_timeout_s
+                ]
         for queue, batch in expired:
             trouble = why((batch.topic, batch.partition)) or batch.trouble
             if batch.in_flight:
@@ -378,7 +380,7 @@ class Accumulator:
 
     def fail_all(self, error: LogeionError) -> None:
         """Fails all batches that are not in flight. Those in flight wait for their answers."""
-        left = [(queue, one) for queue in self._queues.values() for one in queue.unsettled() if not one.in_flight]
+        left = [(queue, batch) for queue in self._queues.values() for batch in queue.unsettled() if not batch.in_flight]
         for queue, batch in left:
             queue.remove(batch)
         for queue, batch in left:
@@ -460,7 +462,7 @@ class Accumulator:
     def _again(self, queue: _Queue, batch: Batch) -> None:
         """Puts a batch among those to be sent again. Batches without a sequence come last, in order of age."""
         queue.again.append(batch)
-        queue.again.sort(key=lambda one: (one.sequence < 0, one.number))
+        queue.again.sort(key=lambda batch: (batch.sequence < 0, batch.number))
 
     def _unnumber(self, queue: _Queue, batch: Batch) -> None:
         if batch.sequence >= 0:
@@ -494,9 +496,9 @@ class Accumulator:
 _UNANSWERED = ClientError("the broker has not answered, but may have stored the records", "check the broker's load")
 
 
-def _before(one: Batch, other: Batch) -> bool:
+def _before(batch: Batch, other: Batch) -> bool:
     """Whether the sequence of ``one`` comes before that of ``other``; sequences wrap at 2^31."""
-    return one.sequence >= 0 and 0 < (other.sequence - one.sequence) % SEQUENCE_LIMIT < SEQUENCE_LIMIT // 2
+    return batch.sequence >= 0 and 0 < (other.sequence - batch.sequence) % SEQUENCE_LIMIT < SEQUENCE_LIMIT // 2
 
 
 def _late(batch: Batch, limit_s: float, last: LogeionError | None) -> DeadlineError:

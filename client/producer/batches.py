@@ -57,7 +57,7 @@ class Batch:
         """(the batch that has the record at ``index`` now, the record's index there)."""
         batch = self
         while batch.parts:
-            start, found = next(one for one in reversed(batch.parts) if one[0] <= index)
+            start, found = next(part for part in reversed(batch.parts) if part[0] <= index)
             batch, index = found, index - start
         return batch, index
 
@@ -80,7 +80,7 @@ class Batch:
                 for _, part in found:
                     part.callbacks.append((-1, tell))
             else:
-                start, part = next(one for one in reversed(found) if one[0] <= index)
+                start, part = next(part for part in reversed(found) if part[0] <= index)
                 part.callbacks.append((index - start, tell))
         # Set only once the parts are complete: another thread may be calling ``part``.
         self.parts = found

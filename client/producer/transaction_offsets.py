@@ -58,7 +58,11 @@ class Source:
 
     def _progress(self) -> dict[Position, int]:
         """The uncommitted offsets. Progress over markers alone does not replace an offset that the program chose."""
-        return {one: at for one, at in self._member.uncommitted().items() if one.ahead or not self._is_chosen(one)}
+        return {
+            position: at
+            for position, at in self._member.uncommitted().items()
+            if position.ahead or not self._is_chosen(position)
+        }
 
     def _is_chosen(self, position: Position) -> bool:
         return position.tp in self._chosen or (position.stored is not None and position.stored[0] != position.settled)
@@ -66,7 +70,7 @@ class Source:
     def has_moved(self) -> bool:
         """Whether the consumer has read anything that is not committed."""
         self._consumer.finish()
-        return bool(self._progress()) or any(one.ahead for one in self._member.given_up.values())
+        return bool(self._progress()) or any(position.ahead for position in self._member.given_up.values())
 
     def offsets(self) -> Offsets:
         """The offsets after all records that were handed out, in all of the consumer's partitions.
@@ -79,28 +83,33 @@ class Source:
         """
         self._consumer.finish()
         self._sent = self._progress()
-        lost = [one for one in self._member.given_up.values() if one.ahead]
+        lost = [position for position in self._member.given_up.values() if position.ahead]
         if self.identity.generation < 0:
             lost += self._consumer.reader.positions
         if lost:
-            names = ", ".join(f"{one.tp.topic}[{one.tp.partition}]" for one in lost)
+            names = ", ".join(f"{position.tp.topic}[{position.tp.partition}]" for position in lost)
             raise IllegalGenerationError(f"a rebalance of group {self._member.group!r} took {names} from the consumer")
         # A transaction may begin before its consumer has joined again, if it then processes the new member's records.
-        if self._member.losses != self._losses or (self._began_expelled and not any(one.ahead for one in self._sent)):
+        if self._member.losses != self._losses or (
+            self._began_expelled and not any(position.ahead for position in self._sent)
+        ):
             raise IllegalGenerationError(
                 f"group {self._member.group!r} has expelled the consumer, which joins again when it reads on"
             )
-        moved = {one.tp: CommittedOffset(offset, "", one.epoch_before(offset)) for one, offset in self._sent.items()}
+        moved = {
+            position.tp: CommittedOffset(offset, "", position.epoch_before(offset))
+            for position, offset in self._sent.items()
+        }
         return self._member.standing() | self._chosen | moved
 
     def committed(self) -> None:
         """Notes that the last ``offsets`` are committed."""
         for position, offset in self._sent.items():
             before = position.settled
-            for one in (position, self._consumer.reader.at(position.tp)):  # a pause replaces the Position
-                if one is not None and one.settled == before:
-                    one.settled = one.committed = offset
-                    one.stored = None
+            for current in (position, self._consumer.reader.at(position.tp)):  # a pause replaces the Position
+                if current is not None and current.settled == before:
+                    current.settled = current.committed = offset
+                    current.stored = None
 
     async def rewind(self) -> None:
         """Makes the consumer hand out its uncommitted records again."""

@@ -65,14 +65,14 @@ class TransactionRequests:
         """Gets an epoch, which fences all older epochs, and chooses the transaction version."""
         hello = ApiVersionsRequest(client_software_name="logeion", client_software_version="0.1.0")
         features = (await self._coordinator.ask(API_VERSIONS, hello)).finalized_features
-        level = next((one.max_version_level for one in features if one.name == "transaction.version"), 1)
+        level = next((feature.max_version_level for feature in features if feature.name == "transaction.version"), 1)
         request = InitProducerIdRequest(transaction_timeout_ms=self._timeout_ms, **self._producer())
         answer = await self._coordinator.ask(INIT_PRODUCER_ID, request)
         self._accumulator.set_producer_id(answer.producer_id, answer.producer_epoch)
         self._state.version = max(1, min(level, self._max_version))
         self._state.needs_epoch = False
-        for one in (self._coordinator, *self._groups.values()):
-            one.unanswered = 0
+        for coordinator in (self._coordinator, *self._groups.values()):
+            coordinator.unanswered = 0
 
     async def add_partitions(self, slots: list[Slot]) -> None:
         """Adds partitions to a transaction of version 1."""
@@ -121,7 +121,7 @@ class TransactionRequests:
             return
         if self._state.version > 1:
             self._accumulator.set_producer_id(answer.producer_id, answer.producer_epoch)
-        elif not commit or any(one.unanswered for one in (self._coordinator, *self._groups.values())):
+        elif not commit or any(coordinator.unanswered for coordinator in (self._coordinator, *self._groups.values())):
             # In the same epoch a late request would count for the next transaction, and sequences may have gaps.
             self._state.needs_epoch = True
 
@@ -143,12 +143,12 @@ class TransactionRequests:
 def _offset_topics(offsets: Offsets) -> list[TxnOffsetCommitRequestTopic]:
     topics: dict[str, list[TxnOffsetCommitRequestPartition]] = {}
     for (topic, partition), given in offsets.items():
-        one = given if isinstance(given, CommittedOffset) else CommittedOffset(given)
+        committed = given if isinstance(given, CommittedOffset) else CommittedOffset(given)
         entry = TxnOffsetCommitRequestPartition(
             partition_index=partition,
-            committed_offset=one.offset,
-            committed_leader_epoch=one.leader_epoch,
-            committed_metadata=one.metadata,
+            committed_offset=committed.offset,
+            committed_leader_epoch=committed.leader_epoch,
+            committed_metadata=committed.metadata,
         )
         topics.setdefault(topic, []).append(entry)
     return [TxnOffsetCommitRequestTopic(name=name, partitions=rows) for name, rows in topics.items()]
@@ -156,11 +156,11 @@ def _offset_topics(offsets: Offsets) -> list[TxnOffsetCommitRequestTopic]:
 
 def _added(answer: AddPartitionsToTxnResponse) -> Iterator[tuple[int, str]]:
     for topic in answer.results_by_topic_v3_and_below:
-        for one in topic.results_by_partition:
-            yield one.partition_error_code, f"{topic.name}[{one.partition_index}]"
+        for result in topic.results_by_partition:
+            yield result.partition_error_code, f"{topic.name}[{result.partition_index}]"
 
 
 def _committed(answer: TxnOffsetCommitResponse) -> Iterator[tuple[int, str]]:
     for topic in answer.topics:
-        for one in topic.partitions:
-            yield one.error_code, f"the offset of {topic.name}[{one.partition_index}]"
+        for partition in topic.partitions:
+            yield partition.error_code, f"the offset of {topic.name}[{partition.partition_index}]"

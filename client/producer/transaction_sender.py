@@ -86,8 +86,8 @@ class TransactionSender(Sender):
             self.state.raise_failure()
             member = GroupIdentity(group) if isinstance(group, str) else group
             chosen = self._chosen.setdefault(member.group, {})
-            for tp, one in offsets.items():
-                chosen[tp] = one if isinstance(one, CommittedOffset) else CommittedOffset(one)
+            for tp, offset in offsets.items():
+                chosen[tp] = offset if isinstance(offset, CommittedOffset) else CommittedOffset(offset)
             for source in self._sources:
                 if source.identity.group == member.group:
                     source.choose(chosen)

@@ -69,7 +69,7 @@ class Windows:
         counted = [(*key, self.open.pop(key)) for key in over]
         for key in over:
             del self.first[key]
-        return [one for one in counted if one[2].total() >= TOO_MANY]
+        return [alert for alert in counted if alert[2].total() >= TOO_MANY]
 
 
 def digest(alerts: list[tuple[int, str, Counter[str]]]) -> EmailMessage:
@@ -90,8 +90,8 @@ def watch(client: logeion.Client, smtp: str | None) -> int:
     """One round over what is new; returns how many mails it sent."""
     done_until = 0
     with client.consume(DONE, auto_offset_reset="earliest") as rounds:
-        while (one := rounds.poll(1.0)) is not None:
-            done_until = one.value.until_ms
+        while (tick := rounds.poll(1.0)) is not None:
+            done_until = tick.value.until_ms
     windows = Windows(done_until)
     alerts: list[tuple[int, str, Counter[str]]] = []
     where, end = logeion.TopicPartition("failures", 0), 0

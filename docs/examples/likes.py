@@ -135,7 +135,7 @@ def main() -> None:
         began = time.monotonic()
         counters = count(bootstrap, topic.name, folder, chosen.users)
         print(f"the next one went on where it was right, and was done after {time.monotonic() - began:.1f} s")
-        likes, dislikes = (sum(one.counts[vote] for one in counters) for vote in (LIKE, DISLIKE))
+        likes, dislikes = (sum(counter.counts[vote] for counter in counters) for vote in (LIKE, DISLIKE))
         print(f"{likes} like it, {dislikes} do not")
         assert (likes, dislikes) == (last.count(LIKE), last.count(DISLIKE)), "not exact"
 

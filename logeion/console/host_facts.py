@@ -68,7 +68,7 @@ def host_facts(data_dir: str, cert_files: Iterable[str] = ()) -> HostFacts:
 def _strays(data: Path) -> dict[str, int]:
     found = {}
     with suppress(OSError):
-        for path in sorted(one for one in data.iterdir() if one.name.endswith(SET_ASIDE)):
+        for path in sorted(entry for entry in data.iterdir() if entry.name.endswith(SET_ASIDE)):
             with suppress(OSError):
                 found[path.name] = sum(file.stat().st_size for file in path.iterdir())
     return found
@@ -82,4 +82,4 @@ def valid_until(file: str, *, authorities: bool = False) -> float | None:
         chain = x509.load_pem_x509_certificates(Path(file).read_bytes())
     except (OSError, ValueError):
         return None
-    return (max if authorities else min)(one.not_valid_after_utc for one in chain).timestamp()
+    return (max if authorities else min)(certificate.not_valid_after_utc for certificate in chain).timestamp()

@@ -39,7 +39,7 @@ Verb = Literal[
     NetworkVerb,
 ]
 ACTOR_VERBS: tuple[Verb, ...] = ("restart", "kill", "pause", "resume")
-CHAOS_VERBS: tuple[Verb, ...] = tuple(one for one in get_args(Verb) if one not in ("restart", "resume"))
+CHAOS_VERBS: tuple[Verb, ...] = tuple(arg for arg in get_args(Verb) if arg not in ("restart", "resume"))
 HOST_VERBS: tuple[Verb, ...] = get_args(HostVerb)
 NETWORK_VERBS: tuple[Verb, ...] = get_args(NetworkVerb)
 # The faults under which the processes of a node go on running.

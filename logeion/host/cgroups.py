@@ -35,7 +35,7 @@ def _folders(memberships: str, mounts: str) -> Iterator[Path]:
             here = not controllers if second else controllers.partition(",")[0] in options.split(",")
             if here and Path(group).is_relative_to(_path(root)):
                 below = Path(group).relative_to(_path(root))
-                yield from (_path(point) / one for one in (below, *below.parents))
+                yield from (_path(point) / folder for folder in (below, *below.parents))
 
 
 def _path(field: str) -> Path:

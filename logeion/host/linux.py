@@ -82,7 +82,7 @@ def leave_terminal() -> None:
 def close_inherited(kept: Iterable[int]) -> None:
     """Close all descriptors but the standard ones and ``kept``."""
     last = 2
-    for descriptor in sorted(one for one in kept if one > 2):
+    for descriptor in sorted(descriptor for descriptor in kept if descriptor > 2):
         os.closerange(last + 1, descriptor)
         last = descriptor
     # Not up to the limit, which may be a million: conda-forge's Python makes a system call for each number.

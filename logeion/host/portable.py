@@ -163,7 +163,7 @@ def descendants(pids: Iterable[int]) -> list[int]:
             below.setdefault(above, []).append(pid)
     seen = set(found)
     for pid in found:
-        fresh = [one for one in below.get(pid, ()) if one not in seen]
+        fresh = [child for child in below.get(pid, ()) if child not in seen]
         found += fresh
         seen.update(fresh)
     return found
@@ -507,11 +507,11 @@ def _boot_id() -> str:
 
 def ignores_case(directory: Path) -> bool:
     """Looks for the directory itself by a name in other letters."""
-    for one in (directory, *directory.parents):
-        other = one.with_name(one.name.swapcase()) if one.name else one
-        if other != one:
+    for folder in (directory, *directory.parents):
+        other = folder.with_name(folder.name.swapcase()) if folder.name else folder
+        if other != folder:
             with contextlib.suppress(OSError):
-                return other.samefile(one)
+                return other.samefile(folder)
             return False
     return False
 

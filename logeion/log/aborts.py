@@ -72,8 +72,8 @@ class Aborts:
     def rewrite(self, start: int, aborted: Sequence[Ended]) -> None:
         """Replace all entries from offset ``start`` on by those that a replay of the log has found."""
         by_base: dict[int, list[Ended]] = {}
-        for one in aborted:
-            by_base.setdefault(next(self._from(one.last_offset)).base, []).append(one)
+        for abort in aborted:
+            by_base.setdefault(next(self._from(abort.last_offset)).base, []).append(abort)
         for segment in self._from(start):
             entries = by_base.get(segment.base, [])
             if segment.abort_count:
@@ -81,7 +81,7 @@ class Aborts:
             if entries or segment.abort_count is not None:
                 self.prepare(segment, entries)
                 self.confirm(segment, entries)
-        newest = next((one for one in reversed(self._segments.values()) if one.abort_count), None)
+        newest = next((segment for segment in reversed(self._segments.values()) if segment.abort_count), None)
         self.last_offset = -1 if newest is None else _entry(newest, (newest.abort_count or 0) - 1).last_offset
 
     def _from(self, offset: int) -> Iterator[Segment]:

@@ -42,7 +42,7 @@ class AsApplied(Files):
             self.damaged.append(link.name)
         name = names.stem(link.segment) + names.LOG
         segment = Segment(store, link.segment)
-        lacking = [one for one in found if one and segment.read(one.position, len(one.data)) != one.data]
+        lacking = [entry for entry in found if entry and segment.read(entry.position, len(entry.data)) != entry.data]
         self.lacking += len(lacking)
         self._patches[store.path(name)] += stretches(lacking)
 
@@ -72,4 +72,4 @@ class AsApplied(Files):
         return bytes(whole)
 
     def list(self, path: str) -> list[Listed]:
-        return [one._replace(size=self._size(f"{path}/{one.name}", one.size)) for one in self._files.list(path)]
+        return [entry._replace(size=self._size(f"{path}/{entry.name}", entry.size)) for entry in self._files.list(path)]

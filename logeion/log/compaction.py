@@ -229,7 +229,7 @@ def _groups(log: Log, segments: list[Segment]) -> Iterator[list[Segment]]:
     for segment in segments:
         fits = (
             0 < len(group) < _GROUP_MAX
-            and sum(one.size for one in group) + segment.size <= log.config.segment_bytes
+            and sum(segment.size for segment in group) + segment.size <= log.config.segment_bytes
             and log.segment_files.end_of(segment, log.end_offset) - group[0].base <= _MAX_RELATIVE
         )
         if group and not fits:

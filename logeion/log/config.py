@@ -112,8 +112,8 @@ def _policies(value: Value) -> str:
     return ""
 
 
-def _or(one: float, check: Callable[[Value], str]) -> Callable[[Value], str]:
-    return lambda value: "" if value == one else f"{check(value)}, or {one}" if check(value) else ""
+def _or(special: float, check: Callable[[Value], str]) -> Callable[[Value], str]:
+    return lambda value: "" if value == special else f"{check(value)}, or {special}" if check(value) else ""
 
 
 def _disabled(value: Value) -> str:

@@ -268,7 +268,7 @@ class Log:
             self._interim_snapshot()
 
     def _append_with_markers(self, run: Run) -> int:
-        aborted = [one for one in run.ended if not one.commit]
+        aborted = [marker for marker in run.ended if not marker.commit]
         indexed = bool(aborted) or self.aborts.surplus
         if indexed:
             self.aborts.prepare(self.active, aborted)

@@ -148,9 +148,9 @@ def cut(survey: Survey, hole: Hole) -> None:
     """Let the log end where this hole begins. The old segments are kept beside the log's directory."""
     store = survey.store
     store.keep(
-        [names.stem(one) + names.LOG for one in survey.bases if one >= hole.segment], store.directory + names.CUT
+        [names.stem(base) + names.LOG for base in survey.bases if base >= hole.segment], store.directory + names.CUT
     )
-    for base in reversed([one for one in survey.bases if one > hole.segment]):
+    for base in reversed([base for base in survey.bases if base > hole.segment]):
         for suffix in names.ALL_SEGMENT_FILES:
             store.unlink(names.stem(base) + suffix)
     _leave_out(survey, hole._replace(stop=LONG_MAX))
@@ -174,9 +174,9 @@ def index_anew(store: Store, config: LogConfig, bases: Iterable[int]) -> None:
 def finish(scrub: Scrub) -> None:
     """Write the stale files of a log without holes again, and let the log be opened."""
     survey, store = scrub.survey, scrub.survey.store
-    stale = [one for one in map(names.parse, scrub.stale) if one is not None]
-    index_anew(store, survey.config, (one.base for one in stale if one.kind in names.SEGMENT_FILES))
-    aborts = [one.base for one in stale if one.kind == names.TXN_INDEX]
+    stale = [file for file in map(names.parse, scrub.stale) if file is not None]
+    index_anew(store, survey.config, (file.base for file in stale if file.kind in names.SEGMENT_FILES))
+    aborts = [file.base for file in stale if file.kind == names.TXN_INDEX]
     for offset in survey.snapshots:
         # A start writes the indexes of aborted transactions again, from the newest snapshot on.
         if offset > min(aborts, default=LONG_MAX) or names.stem(offset) + names.SNAPSHOT in scrub.stale:
@@ -213,7 +213,9 @@ def accept_loss(store: Store, config: LogConfig) -> list[Hole]:
         begin(store, config, "an operator removes damaged batches")
         scrub = scrubbed(store, config)
         survey = scrub.survey
-        lost = [one._replace(end=max(survey.certain, one.start)) if one.end == LONG_MAX else one for one in scrub.holes]
+        lost = [
+            hole._replace(end=max(survey.certain, hole.start)) if hole.end == LONG_MAX else hole for hole in scrub.holes
+        ]
         store.keep([names.stem(hole.segment) + names.LOG for hole in lost], store.directory + names.CUT)
         for hole in reversed(lost):
             gaps.allow(store, hole.end, survey.certain)

@@ -112,7 +112,11 @@ def _apply_journal(
     if not replicated:
         # Recovery would take a hole for a torn write, and cut off the acknowledged records behind it.
         survey = Survey(store, config)
-        holes = (one for one in survey.walk(survey.recovery_point) if isinstance(one, Hole) and one.start < applied.end)
+        holes = (
+            damage
+            for damage in survey.walk(survey.recovery_point)
+            if isinstance(damage, Hole) and damage.start < applied.end
+        )
         if (hole := next(holes, None)) is not None:
             if failure is None:
                 raise DamageError(store.path(str(hole)), store.directory)

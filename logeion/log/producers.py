@@ -182,7 +182,7 @@ class ProducerStates:
 
     def _find_open(self) -> None:
         starts = ((state.transaction_start, producer_id) for producer_id, state in self._producers.items())
-        self._open = {producer_id: start for start, producer_id in sorted(one for one in starts if one[0] >= 0)}
+        self._open = {producer_id: start for start, producer_id in sorted(start for start in starts if start[0] >= 0)}
 
     def expire(self, before_ms: int) -> int:
         """Forget the producers that last appended before this time and have no open transaction; returns how many."""

@@ -65,7 +65,7 @@ class RecordsEnd:
             return 0
         segment = log.segments.peekitem(number)[1]
         start = segment.floor_position(end - 1)
-        batches = list(islice(takewhile(lambda one: one[1].base_offset < end, segment.walk(start)), HEADERS))
+        batches = list(islice(takewhile(lambda item: item[1].base_offset < end, segment.walk(start)), HEADERS))
         if len(batches) == HEADERS or (start and not batches):
             self._found = True  # the index is too sparse, or wrong
             return len(batches)

@@ -104,14 +104,14 @@ def apply(store: Store, links: Sequence[names.Link], journals: Journals, *, sync
 
     ``whole``: raise ``DamageError`` for an entry behind its segment's end. It would hide that the segment is cut short.
     """
-    sizes = {one.name: one.size for one in store.list()}
+    sizes = {entry.name: entry.size for entry in store.list()}
     bases = [part.base for part in map(names.parse, sizes) if part and part[1:] == (names.LOG, "")]
     # Only the last segment is safe from a compaction, which recovery may have to finish.
     sync = sync or any([link.segment] != bases[-1:] for link in links)
     end = 0
     readable = [(link, journals.entries(store, link)) for link in links if link.segment in bases]
     # A segment has two links while its log changes journals. The older entries come first.
-    for link, found in sorted(readable, key=lambda pair: next((one.position for one in pair[1] if one), 0)):
+    for link, found in sorted(readable, key=lambda pair: next((entry.position for entry in pair[1] if entry), 0)):
         if None in found:
             store.warn(f"{store.path(link.name)} has torn or damaged entries")
         entries = [entry for entry in found if entry is not None]

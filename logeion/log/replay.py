@@ -40,17 +40,17 @@ def replay(
     start, producers = _newest_snapshot(store, snapshots, end)
     batches, ended = _apply(producers, _headers(segments, start, end), high_watermark, now_ms)
     aborts = Aborts(store, segments)
-    aborts.rewrite(start, [one for one in ended if not one.commit])
+    aborts.rewrite(start, [marker for marker in ended if not marker.commit])
     # A snapshot does not name the transactions that ended just before it. A committed one may be read at once, as its
     # coordinator writes a lost marker again. An aborted one must wait: its entry is lost with its marker.
     stability = Stability()
-    stability.note((one for one in aborts.ending_from(high_watermark) if one.last_offset < start), high_watermark)
+    stability.note((abort for abort in aborts.ending_from(high_watermark) if abort.last_offset < start), high_watermark)
     stability.note(ended, high_watermark)
     return Replayed(producers, aborts, stability, batches)
 
 
 def _newest_snapshot(store: Store, snapshots: list[int], end: int) -> tuple[int, ProducerStates]:
-    for offset in sorted((one for one in snapshots if one <= end), reverse=True):
+    for offset in sorted((snapshot for snapshot in snapshots if snapshot <= end), reverse=True):
         name = names.stem(offset) + names.SNAPSHOT
         try:
             return offset, ProducerStates.decode_snapshot(store.read(name, 1 << 30) or b"")
@@ -82,8 +82,8 @@ def _apply(
     last: dict[int, deque[BatchHeader]] = {}
 
     def catch_up(producer: int) -> None:
-        for one in last.pop(producer, ()):
-            producers.note(one, one.base_offset, now_ms)
+        for batch in last.pop(producer, ()):
+            producers.note(batch, batch.base_offset, now_ms)
 
     for segment, position, header in headers:
         batches += 1

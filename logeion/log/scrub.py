@@ -60,7 +60,7 @@ class Scrub:
     def losses(self) -> list[Hole]:
         """The holes, without those in what a writer may have appended since the survey."""
         survey = self.survey
-        return [one for one in self.holes if one.start < survey.certain or survey.following(one.segment) < LONG_MAX]
+        return [hole for hole in self.holes if hole.start < survey.certain or survey.following(hole.segment) < LONG_MAX]
 
     @property
     def finding(self) -> str:
@@ -109,7 +109,7 @@ class Scrub:
                 cost = 0
         self.bytes += sieve.position
         end = survey.following(base)
-        self.stale += [one.name for one in (offsets, times) if one.missing or one.next]
+        self.stale += [index.name for index in (offsets, times) if index.missing or index.next]
         if survey.size(end) and times.last[0] != newest:
             self.stale.append(times.name)
         # A compacted segment may end early. Only its indexes tell that it was longer.

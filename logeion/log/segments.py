@@ -108,7 +108,7 @@ class Segments:
         """A sealed segment has been written again and needs a sync."""
         if segment not in self.unsynced:
             self.unsynced.append(segment)
-            self.unsynced.sort(key=lambda one: one.base)
+            self.unsynced.sort(key=lambda segment: segment.base)
 
     # Shrinking
 

@@ -19,7 +19,9 @@ class Stability:
 
     def note(self, ended: Iterable[Ended], high_watermark: int) -> None:
         """Take note of the next markers of the log."""
-        self._ended += [(one.last_offset, min(one.first_offset, one.stable_offset)) for one in ended]
+        self._ended += [
+            (transaction.last_offset, min(transaction.first_offset, transaction.stable_offset)) for transaction in ended
+        ]
         self._settle(high_watermark)
 
     def offset(self, first_open: int | None, high_watermark: int) -> int:

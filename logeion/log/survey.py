@@ -57,10 +57,10 @@ class Survey:
         told = store.decoded(names.SYNCED_END, checkpoints.decode_synced_end) or 0
         point = store.decoded(names.RECOVERY_POINT, checkpoints.decode_recovery_point)
         self.sizes: dict[str, int] = {entry.name: entry.size for entry in store.list()}
-        parts = [one for one in map(names.parse, self.sizes) if one is not None]
-        self.swaps: list[int] = [one.base for one in parts if one[1:] == (names.LOG, names.SWAP)]
-        self.snapshots: list[int] = [one.base for one in parts if one[1:] == (names.SNAPSHOT, "")]
-        bases = [one.base for one in parts if one[1:] == (names.LOG, "")]
+        parts = [name for name in map(names.parse, self.sizes) if name is not None]
+        self.swaps: list[int] = [part.base for part in parts if part[1:] == (names.LOG, names.SWAP)]
+        self.snapshots: list[int] = [part.base for part in parts if part[1:] == (names.SNAPSHOT, "")]
+        bases = [part.base for part in parts if part[1:] == (names.LOG, "")]
         rebooted = point is None or point.boot_id != store.files.boot_id()
         # Whether the log was in use when the host crashed, and has not been opened since.
         self.crashed: bool = rebooted and names.CLEAN_SHUTDOWN not in self.sizes
@@ -245,10 +245,10 @@ class Sieve:
         head = self._store.files.read_exactly(self._fd, HEADER_SIZE, self.position)
         length = int.from_bytes(head[8:LENGTH_OVERHEAD])
         lengths = (length, *(length ^ (1 << bit) for bit in range(32)))
-        places = {self.position, *(self.position + LENGTH_OVERHEAD + one for one in lengths)}
+        places = {self.position, *(self.position + LENGTH_OVERHEAD + length for length in lengths)}
         places.update(place for _, place in indexes.OFFSET_ENTRY.iter_unpack(self._index()))
         predicted = (self.position + LENGTH_OVERHEAD + length, self.offset + int.from_bytes(head[_DELTA]) + 1)
-        for place in sorted(one for one in places if self.position <= one < self._size):
+        for place in sorted(place for place in places if self.position <= place < self._size):
             header = self._at(place)
             if header is None or not self.offset < header.base_offset < self._limit:
                 continue

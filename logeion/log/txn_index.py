@@ -34,7 +34,7 @@ class Ended(NamedTuple):
 
 def encode(aborted: Iterable[Ended]) -> bytes:
     """The entries of these transactions."""
-    return b"".join(ENTRY.pack(0, *one[:4]) for one in aborted)
+    return b"".join(ENTRY.pack(0, *abort[:4]) for abort in aborted)
 
 
 def decode(data: bytes) -> list[Ended]:
@@ -47,9 +47,9 @@ def ending_from(read: ReadAt, count: int, offset: int) -> Iterator[Ended]:
     meanwhile."""
 
     def reaches(block: int) -> bool:
-        return all(one.last_offset >= offset for one in decode(read(ENTRY.size, block * ENTRY.size)))
+        return all(abort.last_offset >= offset for abort in decode(read(ENTRY.size, block * ENTRY.size)))
 
     blocks = range(0, count, _BLOCK)
     for block in blocks[bisect_left(blocks, True, lo=1, key=reaches) - 1 :]:
         data = read(min(_BLOCK, count - block) * ENTRY.size, block * ENTRY.size)
-        yield from (one for one in decode(data) if one.last_offset >= offset)
+        yield from (abort for abort in decode(data) if abort.last_offset >= offset)

@@ -90,9 +90,11 @@ def _answer(header: RequestHeader, request: Struct, code: int) -> Struct | None:
         lists = [name for name in ASKED if name in request.__struct_fields__]
         asked = next((found for name in lists if (found := getattr(request, name))), None)
         if api.key == ALTER_REPLICA_LOG_DIRS:  # the request lists directories, the answer topics
-            asked = [topic for one in getattr(request, "dirs") for topic in one.topics]  # noqa: B009
+            asked = [topic for directory in getattr(request, "dirs") for topic in directory.topics]  # noqa: B009
         if isinstance(request, AlterUserScramCredentialsRequest):  # two lists, and one result for each user
-            asked = sorted({one.name for one in request.deletions} | {one.name for one in request.upsertions})
+            asked = sorted(
+                {deletion.name for deletion in request.deletions} | {upsertion.name for upsertion in request.upsertions}
+            )
         if asked is None and lists and "error_code" not in api.response.__struct_fields__:
             return None
         if asked is None and api.key == FETCH:
@@ -102,7 +104,7 @@ def _answer(header: RequestHeader, request: Struct, code: int) -> Struct | None:
         if asked is not None and targets:
             same = [name for name in lists if getattr(request, name) is asked and name in targets]
             target = (same or targets)[0]
-            values[target] = [_entry(one, _element(api.response, target), code) for one in asked]
+            values[target] = [_entry(item, _element(api.response, target), code) for item in asked]
             named = True
     if "error_code" in api.response.__struct_fields__ and (not named or api.key in WHOLE):
         values["error_code"] = code

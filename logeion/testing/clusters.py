@@ -202,7 +202,9 @@ class Cluster(Running):
 
     def partition(self, target: int | Actor, *more: int | Actor) -> None:
         """Cuts these nodes or actors off from the other nodes, until ``heal``. Clients still reach all nodes."""
-        self._steer(Order(verb="partition", targets=[_name(one) for one in (target, *more)], seconds=LASTING_S))
+        self._steer(
+            Order(verb="partition", targets=[_name(each_target) for each_target in (target, *more)], seconds=LASTING_S)
+        )
 
     def inflict(self, fault: HostVerb | NetworkVerb, node: int, *more: int, **amounts: Any) -> None:
         """Gives these nodes a fault of disk, clock, processor or network, until ``heal``.
@@ -210,7 +212,9 @@ class Cluster(Running):
         ``fault`` is a verb of ``logeion chaos``, such as "disk-full". ``amounts`` are ``delay_ms``, ``jump_ms``,
         ``factor``, ``percent`` and ``seconds``. Raises AssertionError if the last copy of a partition is in danger.
         """
-        self._steer(Order(verb=fault, targets=[str(one) for one in (node, *more)], **{"seconds": LASTING_S, **amounts}))
+        self._steer(
+            Order(verb=fault, targets=[str(number) for number in (node, *more)], **{"seconds": LASTING_S, **amounts})
+        )
 
     def flip(self, target: Actor) -> None:
         """Flips a bit in the log of this leader or follower, which its node then mends from the other replicas.
@@ -230,22 +234,22 @@ class Cluster(Running):
         call, which starts them together. Raises AssertionError after ``timeout_s``.
         """
         self._touched = True
-        before = {one: int(self._node(one)["pid"]) for one in (node, *more)}
-        for one, pid in before.items():
-            self._continue(one)
-            if one not in self._killed:
+        before = {number: int(self._node(number)["pid"]) for number in (node, *more)}
+        for number, pid in before.items():
+            self._continue(number)
+            if number not in self._killed:
                 os.kill(pid, signal.SIGTERM)
         if self.count == 1:
             self._begin_again(timeout_s)
             return
-        for one, pid in before.items():
+        for number, pid in before.items():
             # The parent process starts a node again only after it has collected the old process.
-            _until(lambda pid=pid: not _exists(pid), timeout_s, lambda one=one: f"the end of node {one}")  # type: ignore[misc]
-            os.write(self._tie, bytes([one]))
+            _until(lambda pid=pid: not _exists(pid), timeout_s, lambda number=number: f"the end of node {number}")  # type: ignore[misc]
+            os.write(self._tie, bytes([number]))
 
         def away() -> list[int]:
             self.details = self._told()
-            return [one for one, pid in before.items() if int(self._node(one)["pid"]) == pid]
+            return [number for number, pid in before.items() if int(self._node(number)["pid"]) == pid]
 
         _until(lambda: not away(), timeout_s, lambda: f"nodes {away()} to start again; the log:\n{self.log_text()}")
         self._killed -= before.keys()
@@ -301,7 +305,7 @@ class Cluster(Running):
             return (
                 seen is not None
                 and made in seen.topics
-                and all(one.leader >= 0 for one in seen.topics[made].partitions)
+                and all(partition.leader >= 0 for partition in seen.topics[made].partitions)
             )
 
         def known() -> bool:
@@ -347,7 +351,7 @@ class Cluster(Running):
         return data / f"node-{node}" if self.count > 1 else data
 
     def _continue(self, target: int | Actor | None) -> None:
-        for actor in [one for one in self._held if target is None or target in (one, one.node)]:
+        for actor in [hold for hold in self._held if target is None or target in (hold, hold.node)]:
             self._held.remove(actor)
             self._disturb(actor, "resume")
         for pid, node in list(self._paused.items()):
@@ -376,13 +380,13 @@ class Cluster(Running):
     def _partition(self, topic: str, partition: int) -> PartitionInfo | None:
         """The partition's metadata from the node that knows the highest leader epoch."""
         found = [
-            one
+            listed
             for seen in self._views().values()
             if seen is not None and topic in seen.topics
-            for one in seen.topics[topic].partitions
-            if one.index == partition
+            for listed in seen.topics[topic].partitions
+            if listed.index == partition
         ]
-        return max(found, key=lambda one: one.epoch, default=None)
+        return max(found, key=lambda row: row.epoch, default=None)
 
     def _missing(self) -> list[str]:
         found = [f"node {node} was killed" for node in sorted(self._killed)]
@@ -397,10 +401,10 @@ class Cluster(Running):
                 found.append(f"node {node} does not see nodes {away}")
             for topic in seen.topics.values():
                 found += [
-                    f"node {node} sees {topic.name}[{one.index}] led by {one.leader}, in sync {sorted(one.in_sync)} "
-                    f"of {sorted(one.replicas)}"
-                    for one in topic.partitions
-                    if one.leader < 0 or set(one.in_sync) != set(one.replicas)
+                    f"node {node} sees {topic.name}[{partition.index}] led by {partition.leader}, "
+                    f"in sync {sorted(partition.in_sync)} of {sorted(partition.replicas)}"
+                    for partition in topic.partitions
+                    if partition.leader < 0 or set(partition.in_sync) != set(partition.replicas)
                 ]
         return found
 

@@ -127,6 +127,6 @@ def _code(code: str | int | type[KafkaError]) -> int:
 
 
 def _meant(name: str, known: dict[str, int]) -> str:
-    folded = {one.casefold(): one for one in known}
+    folded = {name.casefold(): name for name in known}
     near = difflib.get_close_matches(name.casefold(), folded, 1)
     return f"; did you mean {folded[near[0]]!r}?" if near else ""

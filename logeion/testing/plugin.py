@@ -217,7 +217,7 @@ def _aclient_by(fixture: Callable[..., Any]) -> object:
 def pytest_runtest_setup(item: pytest.Item) -> None:
     """Remembers how long the logs are, so that a report shows only what this test added."""
     running = item.config.stash.get(RUNNING, {})
-    item.stash[LOG_AT] = {name: one.log.stat().st_size for name, one in running.items() if one.log.exists()}
+    item.stash[LOG_AT] = {name: server.log.stat().st_size for name, server in running.items() if server.log.exists()}
 
 
 @pytest.hookimpl(wrapper=True)
@@ -241,10 +241,10 @@ def pytest_runtest_makereport(
     if not report.failed or call.when == "teardown" or not running:
         return report
     used = set(getattr(item, "fixturenames", ()))
-    for name, one in running.items():
+    for name, server in running.items():
         of_broker = used & OF_BROKER or (used & EITHER and CLUSTER not in used)
         if name in used or (name == BROKER and of_broker):
             from .reports import sections
 
-            report.sections += sections(one, item.stash.get(LOG_AT, {}).get(name, 0))
+            report.sections += sections(server, item.stash.get(LOG_AT, {}).get(name, 0))
     return report

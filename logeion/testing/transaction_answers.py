@@ -9,10 +9,10 @@ from logeion.wire.schema import transactions as schema
 def transaction_refusal(request: Struct, code: int) -> Struct | None:
     """The answer with this error for each item of the request; None for any other API."""
     if isinstance(request, schema.AddPartitionsToTxnRequest):
-        topics = [_not_added(one, code) for one in request.v3_and_below_topics]
+        topics = [_not_added(topic, code) for topic in request.v3_and_below_topics]
         return schema.AddPartitionsToTxnResponse(error_code=code, results_by_topic_v3_and_below=topics)
     if isinstance(request, schema.WriteTxnMarkersRequest):
-        return schema.WriteTxnMarkersResponse([_not_written(one, code) for one in request.markers])
+        return schema.WriteTxnMarkersResponse([_not_written(marker, code) for marker in request.markers])
     if isinstance(request, schema.DescribeTransactionsRequest):
         states = [schema.DescribedTransaction(code, name) for name in request.transactional_ids]
         return schema.DescribeTransactionsResponse(transaction_states=states)
@@ -20,14 +20,14 @@ def transaction_refusal(request: Struct, code: int) -> Struct | None:
 
 
 def _not_added(topic: schema.AddPartitionsToTxnTopic, code: int) -> schema.AddPartitionsToTxnTopicResult:
-    results = [schema.AddPartitionsToTxnPartitionResult(one, code) for one in topic.partitions]
+    results = [schema.AddPartitionsToTxnPartitionResult(partition, code) for partition in topic.partitions]
     return schema.AddPartitionsToTxnTopicResult(topic.name, results)
 
 
 def _not_written(marker: schema.WritableTxnMarker, code: int) -> schema.WritableTxnMarkerResult:
     topics = [
         schema.WritableTxnMarkerTopicResult(
-            topic.name, [schema.WritableTxnMarkerPartitionResult(one, code) for one in topic.partition_indexes]
+            topic.name, [schema.WritableTxnMarkerPartitionResult(index, code) for index in topic.partition_indexes]
         )
         for topic in marker.topics
     ]

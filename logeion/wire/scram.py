@@ -116,8 +116,8 @@ def _client_key(digest: str, salted: bytes) -> bytes:
     return hmac.digest(salted, b"Client Key", digest)
 
 
-def _xor(one: bytes, other: bytes) -> bytes:
-    return bytes(a ^ b for a, b in zip(one, other, strict=True))
+def _xor(first: bytes, other: bytes) -> bytes:
+    return bytes(a ^ b for a, b in zip(first, other, strict=True))
 
 
 def _base64(data: bytes) -> str:

@@ -25,7 +25,11 @@ def questions(ids: dict[str, str], fresh: str) -> Iterator[Question]:
     both = [(name, ids.get(name, NO_ID)) for name in TOPICS]
     for part in (_records(both), _topics(both, fresh), _groups(), _offsets(both), _transactions(), _cluster()):
         yield from part
-    yield "", 6, a.DeleteTopicsRequest([a.DeleteTopicState(None, one) for one in (ids[DOOMED], NO_ID)], [], 10_000)
+    yield (
+        "",
+        6,
+        a.DeleteTopicsRequest([a.DeleteTopicState(None, topic_id) for topic_id in (ids[DOOMED], NO_ID)], [], 10_000),
+    )
 
 
 def _records(both: list[tuple[str, str]]) -> Iterator[Question]:
@@ -38,9 +42,13 @@ def _records(both: list[tuple[str, str]]) -> Iterator[Question]:
         ("in a transaction", 9, TRANSACTION, bytes(flagged)),
     ):
         data = [a.PartitionProduceData(NO_PARTITION, records)]
-        yield label, version, a.ProduceRequest(transaction, -1, 1000, [a.TopicProduceData(*one, data) for one in both])
+        yield (
+            label,
+            version,
+            a.ProduceRequest(transaction, -1, 1000, [a.TopicProduceData(*name, data) for name in both]),
+        )
     for version in (12, 17):
-        yield "", version, a.FetchRequest(topics=[a.FetchTopic(*one, [a.FetchPartition()]) for one in both])
+        yield "", version, a.FetchRequest(topics=[a.FetchTopic(*name, [a.FetchPartition()]) for name in both])
     latest = [a.ListOffsetsPartition(timestamp=-1)]
     yield "", 7, a.ListOffsetsRequest(-1, topics=[a.ListOffsetsTopic(name, latest) for name in TOPICS])
     epochs = [a.OffsetForLeaderTopic(name, [a.OffsetForLeaderPartition()]) for name in TOPICS]
@@ -85,9 +93,9 @@ def _groups() -> Iterator[Question]:
 
 def _offsets(both: list[tuple[str, str]]) -> Iterator[Question]:
     for version in (8, 10):
-        topics = [a.OffsetCommitRequestTopic(*one, [a.OffsetCommitRequestPartition(NO_PARTITION)]) for one in both]
+        topics = [a.OffsetCommitRequestTopic(*name, [a.OffsetCommitRequestPartition(NO_PARTITION)]) for name in both]
         yield "", version, a.OffsetCommitRequest(GROUP, topics=topics)
-        for label, asked in (("", [a.OffsetFetchRequestTopics(*one, [0]) for one in both]), ("of all topics", None)):
+        for label, asked in (("", [a.OffsetFetchRequestTopics(*name, [0]) for name in both]), ("of all topics", None)):
             groups = [a.OffsetFetchRequestGroup(group, topics=asked) for group in GROUPS]
             yield label, version, a.OffsetFetchRequest(groups=groups)
     yield "", 1, a.OffsetFetchRequest(GROUP, [a.OffsetFetchRequestTopic(name, [0]) for name in TOPICS])
@@ -165,7 +173,7 @@ def administration() -> Iterator[tuple[str, Any]]:
         [("bob", 1, 4095), ("eve", 1, 16385)],
         [("bob", 1, 4096)] * 2,
     ):
-        new = [a.ScramCredentialUpsertion(*one, b"salt", bytes(32)) for one in users]
+        new = [a.ScramCredentialUpsertion(*user, b"salt", bytes(32)) for user in users]
         yield f"{users}", a.AlterUserScramCredentialsRequest([], new)
     for names in ([], ["ada", "bob"], ["ada", "ada"]):
         yield f"{names}", a.DescribeUserScramCredentialsRequest([*map(a.UserName, names)])
@@ -190,7 +198,7 @@ def _quotas() -> Iterator[tuple[str, Any]]:
         ([("group", "ada")], rate, 5),
         ([], rate, 5),
     ):
-        change = a.QuotaAlteration([a.QuotaEntity(*one) for one in entity], [a.QuotaOperation(key, value)])
+        change = a.QuotaAlteration([a.QuotaEntity(*part) for part in entity], [a.QuotaOperation(key, value)])
         yield f"{entity} {key}={value}", a.AlterClientQuotasRequest([change])
     for parts in (
         [],
@@ -201,4 +209,7 @@ def _quotas() -> Iterator[tuple[str, Any]]:
         [("group", 2, None)],
     ):
         for strict in (False, True):
-            yield f"{parts} {strict=}", a.DescribeClientQuotasRequest([a.QuotaComponent(*one) for one in parts], strict)
+            yield (
+                f"{parts} {strict=}",
+                a.DescribeClientQuotasRequest([a.QuotaComponent(*part) for part in parts], strict),
+            )

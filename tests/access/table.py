@@ -98,9 +98,9 @@ def _leaves(value: Any, names: dict[str, str], path: str = "") -> Iterator[tuple
             yield from _leaves(item, names, path)
     elif isinstance(value, a.Struct):
         fields = msgspec.structs.asdict(value)
-        path += "".join(f"{names[one]} " for one in fields.values() if isinstance(one, str) and one in names)
-        for key, one in fields.items():
-            yield from _leaves(one, names, path) if isinstance(one, list | a.Struct) else [(path, key, one)]
+        path += "".join(f"{names[field]} " for field in fields.values() if isinstance(field, str) and field in names)
+        for key, field in fields.items():
+            yield from _leaves(field, names, path) if isinstance(field, list | a.Struct) else [(path, key, field)]
 
 
 def _outcome(response: Any, ids: dict[str, str]) -> str:
@@ -134,7 +134,7 @@ def table(bootstrap: str) -> dict[str, dict[str, str]]:
                     response = ask(client, request, version)
                     row = found.setdefault(f"{API_OF[type(request)].name} v{version} {label}".strip(), {})
                     row.setdefault(_outcome(response, ids), []).append(name)
-            if any(not one.error_code for one in response.responses):
+            if any(not response.error_code for response in response.responses):
                 del ids[q.DOOMED]
     for row in found.values():
         max(row.values(), key=len)[:] = ["(the other clients)"]

@@ -36,18 +36,18 @@ def one_set(seed: int) -> list[tuple[str, int | None]]:
     authorizer = Authorizer(image, ["User:root"], is_open)
     steps: list[tuple[str, Acl | AclFilter, int | None]] = [("acl", acl, None) for acl in image.all_acls()]
     for number in range(20):
-        one = Acl(
+        rule = Acl(
             pick(kinds), 3, pick((*NAMES, "abcd")), pick((*USERS * 5, "User:root")), pick(HOSTS), pick(operations), 3
         )
-        asked = one.principal, one.host, one.operation, one.resource_type
-        steps.append(("may", one, authorizer.allows(*asked, one.name)))
+        asked = rule.principal, rule.host, rule.operation, rule.resource_type
+        steps.append(("may", rule, authorizer.allows(*asked, rule.name)))
         if number < 4:
-            steps.append(("some", one, authorizer.allows_some(*asked)))
-            pattern = pick((1, one.resource_type)), pick((1, 2, 3, 4)), pick((None, one.name, one.name))
+            steps.append(("some", rule, authorizer.allows_some(*asked)))
+            pattern = pick((1, rule.resource_type)), pick((1, 2, 3, 4)), pick((None, rule.name, rule.name))
             entry = (
-                pick((None, one.principal)),
+                pick((None, rule.principal)),
                 pick((None, None, "*")),
-                pick((1, 1, one.operation)),
+                pick((1, 1, rule.operation)),
                 pick((1, 1, 2, 3)),
             )
             selection = AclFilter(*pattern, *entry)
@@ -65,7 +65,9 @@ def test_decisions_and_filters_equal_kafkas() -> None:
     done = subprocess.run(java_program("Decisions"), input=text, capture_output=True, text=True, timeout=240)
     assert done.returncode == 0, done.stderr
     questions = [line for line in lines if line[2] is not None]
-    different = [one for one, kafkas in zip(questions, done.stdout.split(), strict=True) if one[2] != int(kafkas)]
+    different = [
+        question for question, kafkas in zip(questions, done.stdout.split(), strict=True) if question[2] != int(kafkas)
+    ]
     outcomes = Counter((line.split()[0], bool(ours)) for _, line, ours in questions)
     print(f"{SETS} sets, {len(questions)} questions, {len(different)} different answers: {dict(outcomes)}")
     assert not different[:10]

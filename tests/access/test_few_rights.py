@@ -76,7 +76,7 @@ def test_doctor_checks_what_it_may_and_takes_a_missing_right_for_no_problem(guar
     client.admin.create_acls([denial])
     found = json.loads(run("doctor", "-o", "json", "-b", guarded.bootstrap, capsys=capsys)[1])
     client.admin.delete_acls([denial])
-    verdicts = {one["check"]: one["verdict"] for one in found}
+    verdicts = {item["check"]: item["verdict"] for item in found}
     assert verdicts.items() >= {"address": "ok", "health": "warning", "hosts": "warning"}.items()
 
 

@@ -28,8 +28,8 @@ def admin(guarded: Broker) -> Iterator[logeion.Admin]:
     with logeion.Admin(bootstrap_servers=guarded.bootstrap) as client:
         yield client
         client.delete_acls(client.acls())
-        for one in client.quotas():
-            client.set_quota(dict.fromkeys(one.values), user=one.user, client_id=one.client_id, ip=one.ip)
+        for quota in client.quotas():
+            client.set_quota(dict.fromkeys(quota.values), user=quota.user, client_id=quota.client_id, ip=quota.ip)
 
 
 @pytest.fixture
@@ -73,10 +73,11 @@ def test_denied_requests_change_nothing_and_are_logged(guarded: Broker, admin: l
     assert ask(wire, produce("kept"), 9).responses[0].partition_responses[0].error_code == 29
     ask(wire, apis.MetadataRequest([apis.MetadataRequestTopic(name=name) for name in ("kept-new", "open-new")]))
     states = [
-        apis.DeleteTopicState(*one) for one in (("kept",), (None, kept_id), ("", kept_id), ("open", kept_id), ("open",))
+        apis.DeleteTopicState(*case)
+        for case in (("kept",), (None, kept_id), ("", kept_id), ("open", kept_id), ("open",))
     ]
     ask(wire, apis.DeleteTopicsRequest(states, [], 10_000))
-    assert [one.name for one in admin.topics() if one.name[:4] in ("kept", "open")] == ["kept", "open-new"]
+    assert [topic.name for topic in admin.topics() if topic.name[:4] in ("kept", "open")] == ["kept", "open-new"]
     assert wire.latest("kept", 0) == 0
     until(lambda: "lacks the right WRITE on topic 'kept'" in guarded.log.read_text(), 10, "the denial in the log")
 
@@ -95,7 +96,7 @@ def test_a_pattern_gets_only_topics_that_the_member_may_describe(
         if answer.error_code:
             return set()
         beat.member_epoch, beat.topic_partitions = answer.member_epoch, answer.assignment.topic_partitions
-        return {one.topic_id for one in beat.topic_partitions}
+        return {partition.topic_id for partition in beat.topic_partitions}
 
     assert until(assigned, 20) == {public}
     epoch = beat.member_epoch
@@ -238,7 +239,7 @@ def test_acl_ls_shows_what_applies_and_delete_takes_only_what_is_named(guarded: 
     command(guarded, "acl allow ada read,write --topic shop --group till")
     command(guarded, "acl deny ada all --topic sh --prefixed")
     command(guarded, "acl allow * describe --topic *")
-    assert [one["name"] for one in command(guarded, "acl ls --topic shop -o json")] == ["*", "sh", "shop", "shop"]
+    assert [row["name"] for row in command(guarded, "acl ls --topic shop -o json")] == ["*", "sh", "shop", "shop"]
     command(guarded, "acl delete --topic shop")
     command(guarded, "acl delete ada --only deny")
     command(guarded, "acl delete ada write", 3)

@@ -34,7 +34,7 @@ OLDER = {name: levels for name, levels in SUPPORTED.items() if name != SECURITY}
 
 
 def codes(world: World, *records: SecurityRecord) -> list[int]:
-    reply = world.ask(m.decode(m.encode(m.AlterSecurity(changes=[[one] for one in records]))))
+    reply = world.ask(m.decode(m.encode(m.AlterSecurity(changes=[[record] for record in records]))))
     return [code for code, _ in reply.results]
 
 

@@ -212,7 +212,7 @@ def test_config_show_tells_values_and_origins(tmp_path: Path) -> None:
     file = write(tmp_path, "[listeners]\nport = 1234\n")
     shown = CliRunner().invoke(command, ["show", "--origin", "-o", "json", "--config", str(file)])
     assert shown.exit_code == 0
-    found = {one["setting"]: one for one in json.loads(shown.output)}
+    found = {load["setting"]: load for load in json.loads(shown.output)}
     assert found["listeners.port"] == {"setting": "listeners.port", "value": 1234, "origin": f"file {file}"}
     table = CliRunner().invoke(command, ["show"])
     assert "listeners.port" in table.output and "9092" in table.output

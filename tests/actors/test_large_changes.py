@@ -73,10 +73,10 @@ async def test_a_large_commit_is_one_batch_and_no_answer_overtakes_it() -> None:
             await asyncio.sleep(0.001)
     [call] = lanes.partition.call.call_args_list
     batch = memoryview(call.args[1][0])
-    assert [one.offset for one in batch_records(batch, read_header(batch), max_bytes=1 << 20)] == [*range(5_050)]
+    assert [record.offset for record in batch_records(batch, read_header(batch), max_bytes=1 << 20)] == [*range(5_050)]
     assert not lanes.gateway.reply.called
     call.kwargs["on_reply"](APPENDED)
-    assert [one.args[0] for one in lanes.gateway.reply.call_args_list] == [0, 1]
+    assert [call.args[0] for call in lanes.gateway.reply.call_args_list] == [0, 1]
 
 
 def test_a_pattern_that_was_matched_ahead_costs_the_decision_no_match(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -30,7 +30,7 @@ class Signed:
         self.name = certificates._named(name)
         self.key = key or ec.generate_private_key(ec.SECP256R1())
         by = by or self
-        dates = (datetime.now(UTC) + timedelta(hours=one) for one in hours)
+        dates = (datetime.now(UTC) + timedelta(hours=hour) for hour in hours)
         draft = x509.CertificateBuilder(by.name, self.name, self.key.public_key(), x509.random_serial_number(), *dates)
         draft = draft.add_extension(x509.BasicConstraints(not host, None), True)
         if host:

@@ -123,7 +123,7 @@ class SecuredClient(WireClient):
 
 def addresses_of(broker: Broker, node: int = 1) -> dict[str, str]:
     """The address of each listener."""
-    return {name: one["address"] for name, one in broker.details["nodes"][node - 1]["endpoints"].items()}
+    return {name: endpoint["address"] for name, endpoint in broker.details["nodes"][node - 1]["endpoints"].items()}
 
 
 @contextlib.contextmanager

@@ -153,10 +153,12 @@ def test_a_running_cluster_changes_from_the_secret_to_certificates(tmp_path: Pat
             cluster.healthy()
             with SecuredClient(f"127.0.0.1:{ports[node]}", context) as client:
                 told = client.ask(3, 12, MetadataRequest(topics=None))
-            listed = {one.node_id for one in told.brokers}
+            listed = {broker.node_id for broker in told.brokers}
             assert told.controller_id in listed
-            assert all(one.leader_id in listed or one.error_code == 72 for one in told.topics[0].partitions)
-            return [one.port for one in told.brokers]
+            assert all(
+                partition.leader_id in listed or partition.error_code == 72 for partition in told.topics[0].partitions
+            )
+            return [broker.port for broker in told.brokers]
 
         assert restart(2, plain[2] + "tls_optional = true\n") == [ports[2]]
         for node in cluster.nodes:

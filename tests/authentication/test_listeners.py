@@ -58,8 +58,8 @@ def logged(broker: Broker, words: str) -> None:
 
 
 def told_address(client: SecuredClient) -> str:
-    (one,) = client.ask(3, 12, NO_TOPICS).brokers
-    return f"{one.host}:{one.port}"
+    (broker,) = client.ask(3, 12, NO_TOPICS).brokers
+    return f"{broker.host}:{broker.port}"
 
 
 def test_each_listener_advertises_its_own_address(broker: Broker, files: Secrets, connect: Connect) -> None:
@@ -76,7 +76,9 @@ def test_tls_carries_the_same_records_as_plaintext(files: Secrets, connect: Conn
     secured.create(topic, 1)
     for count in (1, 500, 40_000):
         secured.produce(topic, 0, count=count)
-    ours, plain = (one.fetch({(topic, 0): 0}).responses[0].partitions[0] for one in (secured, connect("PLAINTEXT")))
+    ours, plain = (
+        client.fetch({(topic, 0): 0}).responses[0].partitions[0] for client in (secured, connect("PLAINTEXT"))
+    )
     assert len(ours.records) > 500_000 and bytes(ours.records) == bytes(plain.records)
 
 
@@ -218,8 +220,8 @@ def test_half_open_handshakes_make_room_and_end_in_time(broker: Broker, files: S
     silent[-1].socket.sendall(b"\x16\x03\x01")
     with connect("SASL_SSL", files.context()) as client:
         assert not client.log_in("PLAIN", files.conversation("PLAIN")).error_code
-    assert len(select.select([one.socket for one in silent], [], [], 0)[0]) >= 2 * HANDSHAKES
-    assert all(one.is_closed() for one in silent)
+    assert len(select.select([client.socket for client in silent], [], [], 0)[0]) >= 2 * HANDSHAKES
+    assert all(client.is_closed() for client in silent)
     logged(broker, "limits.handshake_ms")
     until(lambda: len(os.listdir(descriptors)) <= before, 10, "the sockets are closed")
 

@@ -30,8 +30,8 @@ def told(
         at = place.get(value)
         if at is None and value in gone:
             # Of the truncated records at the acknowledged offset, only the newest can have been acknowledged.
-            held = [one for one in gone[value] if offset is None or one[0] == offset] or gone[value]
-            _, epoch, node = max(held, key=lambda one: one[1])
+            held = [record for record in gone[value] if offset is None or record[0] == offset] or gone[value]
+            _, epoch, node = max(held, key=lambda item: item[1])
             return epoch, leaders.get(epoch) if node is None else node
         if at is None and offset is not None and offset not in log:
             at = offset

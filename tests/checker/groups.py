@@ -140,7 +140,7 @@ def _redeliveries(
     deliveries: list[Delivery], assignments: list[Assignment], accepted: list[Commit]
 ) -> Iterable[Verdict]:
     began: dict[tuple[str, Partition], list[float]] = defaultdict(list)
-    for assignment in sorted(assignments, key=lambda one: one.t):
+    for assignment in sorted(assignments, key=lambda op: op.t):
         began[assignment.member, assignment.partition].append(assignment.t)
     floors: dict[Partition, list[tuple[float, int]]] = defaultdict(list)
     for commit in accepted:

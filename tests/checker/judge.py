@@ -143,14 +143,14 @@ def slice_around(finding: Finding, ops: Iterable[tuple[int, Op]], reach: int = 3
         elif number not in finding.ops:
             continue
         shown.append({"op": number, **_brief(op), "value": value})
-    return sorted(shown, key=lambda one: (one["t_inv"], one["op"]))
+    return sorted(shown, key=lambda op: (op["t_inv"], op["op"]))
 
 
 def _near(micro: list[Any], finding: Finding, near: set[int]) -> list[Any] | None:
     if micro[0] == "send":
         offset, value = micro[2]
         return micro if micro[1] == finding.key and (offset in near or value in finding.values) else None
-    records = [one for one in micro[1].get(finding.key, ()) if one[0] in near or one[1] in finding.values]
+    records = [op for op in micro[1].get(finding.key, ()) if op[0] in near or op[1] in finding.values]
     return ["poll", {finding.key: records}] if records else None
 
 

@@ -107,7 +107,11 @@ def _committed_late(key: str, accepted: list[Commit], intervals: list[Interval])
     newest: tuple[Interval, Commit] | None = None
     told: set[str] = set()
     for commit in sorted(accepted, key=lambda commit: commit[3]):
-        held = [one for one in intervals if one[2] == commit[9] and one[0] <= commit[0] and commit[3] <= one[1]]
+        held = [
+            interval
+            for interval in intervals
+            if interval[2] == commit[9] and interval[0] <= commit[0] and commit[3] <= interval[1]
+        ]
         if commit[8] >= 0 or not held:
             continue
         if newest is None or newest[0][0] <= held[-1][0]:

@@ -45,7 +45,7 @@ class Model:
         ]
 
     def parts(self, records: Records) -> list[Records]:
-        return [[list(one) for one in records[at : at + self.batch]] for at in range(0, len(records), self.batch)]
+        return [[list(record) for record in records[at : at + self.batch]] for at in range(0, len(records), self.batch)]
 
     def commit(self, member: int, generation: int, position: int, t: float) -> Op:
         op = Op("commit", "ok", member, t, t + 1, {self.key: position}, group=GROUP, gen=generation)

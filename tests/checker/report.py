@@ -63,4 +63,4 @@ def slices(findings: list[Finding], paths: list[Path]) -> list[list[dict[str, An
         for finding, around in zip(findings, shown, strict=True):
             if len(around) < SLICE_OPS:
                 around.extend(slice_around(finding, [numbered]))
-    return [sorted(around, key=lambda one: (one["t_inv"], one["op"])) for around in shown]
+    return [sorted(around, key=lambda op: (op["t_inv"], op["op"])) for around in shown]

@@ -38,7 +38,7 @@ def spoiled() -> list[Op]:
         model = clean(f"k{number}")
         if number == 3:
             for polls in model.reads.values():
-                polls[0] = [one for one in polls[0] if one[0] != 2]
+                polls[0] = [record for record in polls[0] if record[0] != 2]
         for op in model.ops():
             op.proc = number * 100 + int(op.proc)
             ops.append(op)
@@ -49,7 +49,7 @@ def spoiled() -> list[Op]:
 
 def outcome(judgement: Judgement) -> tuple[object, ...]:
     found = judgement.findings
-    kept = sorted((one.anomaly, one.key, one.offsets, one.note) for one in found.kept)
+    kept = sorted((finding.anomaly, finding.key, finding.offsets, finding.note) for finding in found.kept)
     return found.found, found.strict, found.jepsen, kept, judgement.keys
 
 
@@ -142,9 +142,9 @@ def test_a_commit_after_one_of_the_next_owner_is_two_owners_also_where_no_genera
         return Op("commit", "ok", member, t, t + 0.1, {"x": 1}, group="h", member=member)
 
     def owns(f: str, member: str, t: float) -> Op:
-        one = own(f, member, t)
-        one.group = "h"
-        return one
+        op = own(f, member, t)
+        op.group = "h"
+        return op
 
     read = Op("poll", "ok", "a", 1.0, 2.0, [["poll", {"x": [[0, "x0"]]}]], group="h")
     handed = [read, owns("own", "a", 1.0), commit("a", 3.0), owns("own", "b", 5.0), commit("b", 6.0)]
@@ -199,7 +199,7 @@ def test_gaps_are_waits_for_an_acknowledgement_not_quiet_periods() -> None:
         "p99": 500.0,
         "p100": 2000.0,
     }
-    assert [one.note for one in gaps.stuck("x", found, faults, 0.9)] == [
+    assert [finding.note for finding in gaps.stuck("x", found, faults, 0.9)] == [
         "no acknowledgement from 10.000 to 12.500 although asked, a majority alive"
     ]
 
@@ -210,7 +210,9 @@ def test_the_report_shows_what_is_around_a_fault(tmp_path: Path) -> None:
     path = write(tmp_path / "history.jsonl", ops)
     shown = report.report(judge_files([path]), [path], 1.0)
     assert shown["valid"] is False and "lost-write" in shown["strict"]["anomalies"]
-    example = next(one for one in shown["examples"] if one["anomaly"] == "lost-write" and one["key"] == "k3")
+    example = next(
+        example for example in shown["examples"] if example["anomaly"] == "lost-write" and example["key"] == "k3"
+    )
     around = example["operations"]
     sent = [op["value"][0][2][0] for op in around if op["f"] == "send"]
     assert sent == [0, 1, 2, 3, 4, 5] and not any("k4" in str(op["value"]) for op in around)

@@ -26,8 +26,8 @@ def op(kind: str, proc: int, value: Any, f: str = "txn") -> Op:
 
 def judged(*ops: Op) -> Judgement:
     """Judges the operations as if they ran one after the other, in this order."""
-    for number, one in enumerate(ops):
-        one.t_inv, one.t_ret = float(number), number + 0.5
+    for number, op in enumerate(ops):
+        op.t_inv, op.t_ret = float(number), number + 0.5
     return judge_ops(ops)
 
 
@@ -66,7 +66,7 @@ def test_3_an_overwritten_value_is_lost_and_its_offset_inconsistent() -> None:
         op("ok", 0, P("x", (0, "b"), (2, "c"))),
     )
     assert values(seen["lost-write"]) == ["a"]
-    assert [(one.key, one.offsets) for one in seen["inconsistent-offsets"]] == [("x", (0,))]
+    assert [(finding.key, finding.offsets) for finding in seen["inconsistent-offsets"]] == [("x", (0,))]
 
 
 def test_4_a_read_of_one_key_proves_the_other_of_an_unanswered_operation() -> None:
@@ -82,7 +82,7 @@ def test_4_a_read_of_one_key_proves_the_other_of_an_unanswered_operation() -> No
 
 def test_5_an_offset_acknowledged_twice_is_inconsistent() -> None:
     seen = found(op("ok", 379, S("11", (537, 641))), op("ok", 363, S("11", (537, 645))))
-    assert [(one.offsets, one.values) for one in seen["inconsistent-offsets"]] == [((537,), (641, 645))]
+    assert [(finding.offsets, finding.values) for finding in seen["inconsistent-offsets"]] == [((537,), (641, 645))]
 
 
 def polls_of_6(*between: Op) -> dict[str, list[Finding]]:
@@ -114,7 +114,7 @@ def test_7_an_aborted_poll_rewinds() -> None:
         op("ok", 1, P("x", (5, 5))),
     ]
     skips = found(sent, first, *forgot)["poll-skip"]
-    assert [one.values for one in skips] == [(1, 2), (1, 2, 3, 4)]
+    assert [finding.values for finding in skips] == [(1, 2), (1, 2, 3, 4)]
 
 
 def test_8_polls_that_go_back_are_nonmonotonic() -> None:
@@ -134,7 +134,7 @@ def test_9_sends_that_land_before_earlier_ones_are_nonmonotonic() -> None:
 
 def test_10_a_value_at_two_offsets_is_a_duplicate() -> None:
     seen = found(op("ok", 0, S("x", (1, "a")) + S("x", (None, "b"))), op("ok", 1, P("x", (2, "b"), (3, "a"))))
-    assert [(one.offsets, one.values) for one in seen["duplicate"]] == [((1, 3), ("a",))]
+    assert [(finding.offsets, finding.values) for finding in seen["duplicate"]] == [((1, 3), ("a",))]
     seen = found(op("ok", 0, S("x", (1, 0))), op("fail", 0, S("x", (2, 1))), op("fail", 1, P("x", (11, 0), (12, 1))))
     assert list(seen) == ["duplicate"] and values(seen["duplicate"]) == [0]
 
@@ -166,10 +166,10 @@ def test_11_a_circle_may_go_through_a_plain_writer() -> None:
 def test_11_a_circle_may_close_over_a_session_or_over_time() -> None:
     later = op("ok", 0, S("x", (0, "a")) + S("z", (0, "a")))
     earlier = op("ok", 0, P("x", (0, "a")) + S("y", (0, "b")))
-    names = {one.anomaly for one in judged(earlier, later).findings.kept}
+    names = {finding.anomaly for finding in judged(earlier, later).findings.kept}
     assert "G1c-process" in names and not names & {"G0", "G1c", "G1c-ww"}
     earlier.proc = 1
-    assert "G1c-realtime" in {one.anomaly for one in judged(earlier, later).findings.kept}
+    assert "G1c-realtime" in {finding.anomaly for finding in judged(earlier, later).findings.kept}
 
 
 def test_12_a_transaction_must_not_read_what_it_wrote() -> None:
@@ -190,4 +190,4 @@ def test_an_unanswered_send_that_lost_its_offset_to_another_is_no_conflict_until
     ]
     assert found(*ops) == {}
     seen = found(*ops, op("ok", 2, P("y", (5, 1))))
-    assert [(one.key, one.offsets) for one in seen["inconsistent-offsets"]] == [("x", (0,))]
+    assert [(finding.key, finding.offsets) for finding in seen["inconsistent-offsets"]] == [("x", (0,))]

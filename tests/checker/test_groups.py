@@ -42,7 +42,7 @@ def test_redelivery_past_the_last_commit_is_allowed() -> None:
 
 
 def test_a_record_that_nobody_was_given_is_a_skip() -> None:
-    assert anomalies(deliveries=[one for one in DELIVERED if one.offset != 4]) == ["group-skip"]
+    assert anomalies(deliveries=[record for record in DELIVERED if record.offset != 4]) == ["group-skip"]
     assert anomalies(deliveries=DELIVERED[:9], commits=COMMITS[:2], final={P: 5}) == []
 
 

@@ -131,18 +131,18 @@ def _(model: Model, at: int) -> None:
 
 @before("G1c")
 def _(model: Model, at: int) -> None:
-    for one, other in ((at, at + 1), (at + 1, at)):
+    for place, other in ((at, at + 1), (at + 1, at)):
         offset, value = model.sends[other].value[0][2]
-        model.sends[one].value.append(["poll", {"x": [[offset, value]]}])
-        model.sends[one].proc = 40 + one
+        model.sends[place].value.append(["poll", {"x": [[offset, value]]}])
+        model.sends[place].proc = 40 + place
 
 
 @before("G0")
 def _(model: Model, at: int) -> None:
     key = "y"
-    for one, offset in ((at, 1), (at + 1, 0)):
-        model.sends[one].value.append(["send", key, [offset, f"{key}{offset}"]])
-        model.sends[one].proc = 40 + one
+    for place, offset in ((at, 1), (at + 1, 0)):
+        model.sends[place].value.append(["send", key, [offset, f"{key}{offset}"]])
+        model.sends[place].proc = 40 + place
     # The two sends overlap, so that their order in the other key is no realtime anomaly. That key is read to its end.
     model.sends[at].t_ret = model.sends[at + 1].t_ret
     read = [["poll", {key: [[0, "y0"], [1, "y1"]]}]]
@@ -154,7 +154,7 @@ def _(model: Model, at: int) -> None:
 def _(model: Model, at: int) -> None:
     for polls in model.reads.values():
         for records in polls:
-            records[:] = [one for one in records if one[0] != at]
+            records[:] = [record for record in records if record[0] != at]
 
 
 @afterwards("inconsistent-offsets")

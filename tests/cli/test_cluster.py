@@ -17,9 +17,9 @@ from tests.harness.broker import Broker, running_broker
 
 @pytest.fixture(scope="module")
 def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Broker]:
-    with running_broker(tmp_path_factory.mktemp("cluster-cli")) as one:
-        assert logeion(one.bootstrap, "topic", "create", "orders", "-p", "2").returncode == 0
-        yield one
+    with running_broker(tmp_path_factory.mktemp("cluster-cli")) as running:
+        assert logeion(running.bootstrap, "topic", "create", "orders", "-p", "2").returncode == 0
+        yield running
 
 
 @pytest.fixture
@@ -82,8 +82,10 @@ def test_a_node_that_does_not_say_whether_it_is_drained_is_not_called_running(
 def test_voters_and_features_are_shown(bootstrap: str) -> None:
     voters = as_json(bootstrap, "cluster", "voters")
     assert voters["leader"] == 1
-    assert [(one["node"], one["role"]) for one in voters["members"]] == [(1, "controller")]
-    [feature] = [one for one in as_json(bootstrap, "cluster", "features") if one["name"] == "metadata.version"]
+    assert [(member["node"], member["role"]) for member in voters["members"]] == [(1, "controller")]
+    [feature] = [
+        feature for feature in as_json(bootstrap, "cluster", "features") if feature["name"] == "metadata.version"
+    ]
     assert 1 <= feature["level"] <= feature["highest"]
     too_high = logeion(bootstrap, "cluster", "features", "--set", "metadata.version=999")
     assert too_high.returncode == 1 and "metadata.version" in too_high.stderr
@@ -110,7 +112,7 @@ def test_a_move_to_nodes_that_are_not_there_is_refused(bootstrap: str) -> None:
 def test_a_throttle_is_lifted_at_the_end_of_the_move_or_by_a_command(bootstrap: str) -> None:
     def throttled() -> list[str]:
         configs = as_json(bootstrap, "topic", "config", "orders")
-        return [one["name"] for one in configs if "throttled" in one["name"] and one["value"]]
+        return [config["name"] for config in configs if "throttled" in config["name"] and config["value"]]
 
     move = ["cluster", "reassign", "orders", "--to", "1", "--throttle", "10MB/s"]
     assert logeion(bootstrap, *move).returncode == 0

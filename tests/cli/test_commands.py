@@ -71,7 +71,7 @@ def test_a_record_that_is_refused_makes_produce_fail(bootstrap: str) -> None:
 def test_settings_are_set_and_unset_in_lists_and_a_wrong_name_is_refused(bootstrap: str) -> None:
     def own(*arguments: str) -> dict[str, str]:
         values = json.loads(logeion(bootstrap, "topic", "config", "lists", "-o", "json", *arguments).stdout)
-        return {one["name"]: one["value"] for one in values if one["source"] == "topic"}
+        return {value["name"]: value["value"] for value in values if value["source"] == "topic"}
 
     logeion(bootstrap, "topic", "create", "lists", "-c", "retention.ms=99,cleanup.policy=[compact,delete]")
     wrong = logeion(bootstrap, "topic", "config", "lists", "--unset", "cleanup.policy", "--unset", "retention_ms")
@@ -205,6 +205,6 @@ def test_topics_are_listed_with_their_size_and_deleted_by_a_pattern(bootstrap: s
     assert logeion(bootstrap, "topic", "delete", "tmp-*", "--yes").stdout == "deleted tmp-1\ndeleted tmp-2\n"
     assert logeion(bootstrap, "topic", "delete", "__*", "--yes").returncode == 3
     (left,) = [
-        one for one in json.loads(logeion(bootstrap, "topic", "ls", "-o", "json").stdout) if "tmp" in one["topic"]
+        load for load in json.loads(logeion(bootstrap, "topic", "ls", "-o", "json").stdout) if "tmp" in load["topic"]
     ]
     assert left["records"] == 3 and 3000 < left["size_bytes"] < 3300

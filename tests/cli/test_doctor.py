@@ -18,7 +18,7 @@ GOOD = {"open_files": 100_000, "load": 0, "writable": True, "disk_bytes": 10**12
 
 
 def troubles(findings):
-    return [f"{one.check}: {one.verdict}" for one in findings if one.advice]
+    return [f"{finding.check}: {finding.verdict}" for finding in findings if finding.advice]
 
 
 @pytest.mark.parametrize(
@@ -66,20 +66,20 @@ def test_a_low_limit_and_an_address_that_clients_cannot_reach_are_found(tmp_path
     with running_broker(tmp_path) as broker:
         command = f"ulimit -n 500; {sys.executable} -m logeion doctor -o json -b {broker.bootstrap}"
         done = subprocess.run(["sh", "-c", command], capture_output=True)
-    advice = {one["check"]: one["advice"] for one in json.loads(done.stdout)}
+    advice = {load["check"]: load["advice"] for load in json.loads(done.stdout)}
     assert done.returncode == 10 and "LimitNOFILE" in advice["open files"] and "advertise" in advice["address"]
 
 
 def test_a_new_cluster_gets_no_warning(tmp_path):
     with running_broker(tmp_path) as broker:
-        found = [one for one in doctor.findings(None, broker.bootstrap, 60) if one.where == "cluster"]
-    assert "features" in [one.check for one in found] and not troubles(found)
+        found = [finding for finding in doctor.findings(None, broker.bootstrap, 60) if finding.where == "cluster"]
+    assert "features" in [finding.check for finding in found] and not troubles(found)
 
 
 def test_the_default_data_directory_counts_only_where_a_node_would_use_it(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    assert "disk" in [one.check for one in doctor.findings(None, "", 1)]
-    assert "disk" not in [one.check for one in doctor.findings(None, "127.0.0.1:1", 1)]
+    assert "disk" in [finding.check for finding in doctor.findings(None, "", 1)]
+    assert "disk" not in [finding.check for finding in doctor.findings(None, "127.0.0.1:1", 1)]
 
 
 def test_a_bundle_is_written_without_a_cluster_but_not_over_a_file(tmp_path, capsys):

@@ -104,7 +104,7 @@ def test_the_lag_is_what_a_group_has_before_it(bootstrap: str) -> None:
             assert (row["committed"], row["start"], row["end"], row["lag"]) == (None, 90, 100, 10)
             assert shown(bootstrap, "group", "lag", "no-position")[0]["lag"] == 10
     logeion(bootstrap, "group", "reset", "positioned", "-t", "shortened", "--to-latest", "--yes")
-    assert {one["group"]: one["lag"] for one in shown(bootstrap, "group", "lag")}["positioned"] == 0
+    assert {row["group"]: row["lag"] for row in shown(bootstrap, "group", "lag")}["positioned"] == 0
 
 
 @pytest.mark.parametrize("command", [["describe"], ["members"], ["lag"], ["reset", "--to-latest"], ["delete", "--yes"]])

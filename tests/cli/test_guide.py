@@ -20,7 +20,9 @@ def examples() -> list[tuple[str, str]]:
     return [
         (command, output)
         for block in blocks
-        for command, _, output in (one.partition("\n") for one in re.split(r"^\$ ", block, flags=re.MULTILINE)[1:])
+        for command, _, output in (
+            example.partition("\n") for example in re.split(r"^\$ ", block, flags=re.MULTILINE)[1:]
+        )
     ]
 
 
@@ -64,5 +66,5 @@ def test_every_command_is_on_the_page() -> None:
     for name in cli.list_commands(context):
         command = cli.get_command(context, name)
         names = [f"{name} {inner}" for inner in command.commands] if isinstance(command, click.Group) else [name]
-        for one in names:
-            assert f"`{one}" in text or f"logeion {one}" in text, f"docs/cli.md says nothing of {one}"
+        for word in names:
+            assert f"`{word}" in text or f"logeion {word}" in text, f"docs/cli.md says nothing of {word}"

@@ -34,7 +34,7 @@ def clusters(draw: st.DrawFn) -> tuple[Layout, Racks]:
 def applied(layout: Layout, moves: list[Move]) -> Layout:
     for where, before, after in moves:
         assert layout[where] == before and len(set(after)) == len(after) == len(before)
-    return {**layout, **{one.where: one.after for one in moves}}
+    return {**layout, **{move.where: move.after for move in moves}}
 
 
 def held(layout: Layout) -> Counter[int]:
@@ -48,7 +48,7 @@ def test_without_racks_the_nodes_are_level_after_the_fewest_possible_copies(clus
     share, extra = divmod(held(layout).total(), len(nodes))
     assert {held(applied(layout, moves))[node] for node in nodes} <= {share, share + 1}
     surplus = [load - share - (rank < extra) for rank, (_, load) in enumerate(held(layout).most_common())]
-    assert sum(one.copies for one in moves) == sum(max(0, one) for one in surplus)
+    assert sum(move.copies for move in moves) == sum(max(0, move) for move in surplus)
 
 
 @given(clusters())
@@ -59,7 +59,11 @@ def test_a_rebalance_uses_all_racks_and_leaves_nothing_to_do(cluster: tuple[Layo
     for replicas in after.values():
         assert racks_of(replicas, racks) == min(len(replicas), racks_of(racks, racks))
         assert all(led[replicas[0]] - led[node] <= 1 for node in replicas)
-    assert all(load[one] - load[other] <= 1 for one, other in permutations(racks, 2) if racks[one] == racks[other])
+    assert all(
+        load[permutation] - load[other] <= 1
+        for permutation, other in permutations(racks, 2)
+        if racks[permutation] == racks[other]
+    )
     assert rebalance(after, racks, racks) == []
 
 
@@ -86,7 +90,7 @@ def test_a_drain_moves_only_what_it_must_also_if_interrupted(
         return
     moves = vacate(layout, racks, racks, leaving)
     assert held(applied(layout, moves)).keys() <= staying
-    assert sum(one.copies for one in moves) == sum(held(layout)[node] for node in leaving)
+    assert sum(move.copies for move in moves) == sum(held(layout)[node] for node in leaving)
     for _, before, after in moves:
         assert racks_of(after, racks) >= min(racks_of(before, racks), racks_of(staying, racks))
     assert vacate(applied(layout, moves[:done]), racks, racks, leaving) == moves[done:]
@@ -98,7 +102,7 @@ def test_new_nodes_get_a_part_of_every_topic_among_ten_thousand_partitions() -> 
     layout = {TopicPartition(f"t{number // 100}", number % 100): tuple(row) for number, row in enumerate(rows)}
     moves = rebalance(layout, racks, racks)
     after = applied(layout, moves)
-    assert set(held(after).values()) == {2_500} and sum(one.copies for one in moves) == 7_500
+    assert set(held(after).values()) == {2_500} and sum(move.copies for move in moves) == 7_500
     by_topic = Counter((where.topic, node) for where, replicas in after.items() for node in replicas)
     assert set(by_topic.values()) <= {24, 25, 26}
 

@@ -157,8 +157,13 @@ def test_records_from_before_1970_and_without_a_timestamp_come_back(bootstrap: s
     code, _, err = run(bootstrap, "produce", "old", "--input", "json", given="\n".join(map(json.dumps, given)).encode())
     assert code == 0, err
     read = [json.loads(line) for line in run(bootstrap, "consume", "old", "-o", "json")[1].splitlines()]
-    assert [one["timestamp"] for one in read] == [-1, -86_400_000, 0, 5]
-    assert [one["time"] and one["time"][:10] for one in read] == [None, "1969-12-31", "1970-01-01", "1970-01-01"]
+    assert [record["timestamp"] for record in read] == [-1, -86_400_000, 0, 5]
+    assert [record["time"] and record["time"][:10] for record in read] == [
+        None,
+        "1969-12-31",
+        "1970-01-01",
+        "1970-01-01",
+    ]
 
 
 def test_a_record_for_a_partition_that_is_not_there_says_how_to_make_it(bootstrap: str) -> None:
@@ -228,7 +233,7 @@ def test_a_terminal_of_another_encoding_shows_escapes(bootstrap: str, command: s
         assert session.ends() == 0
         assert "\\u03bf\\u03bc\\u03ac\\u03b4\\u03b1" in session.shown
     names = run(bootstrap, "group", "ls", "-o", "json")[1]
-    assert "ομάδα" in {one["group"] for one in json.loads(names)}
+    assert "ομάδα" in {load["group"] for load in json.loads(names)}
 
 
 @pytest.mark.parametrize(

@@ -51,7 +51,7 @@ def test_a_transaction_that_its_coordinator_has_lost_is_reported_and_aborted(tmp
         assert health.returncode == 10 and "orders-0 has a hanging transaction from offset 0" in health.stdout
         assert "no coordinator knows it" in logeion(broker.bootstrap, "transaction", "ls", "--hanging", *young).stdout
         assert shown(broker.bootstrap, "transaction", "abort", "--hanging") == []
-        assert [one["topic"] for one in shown(broker.bootstrap, "transaction", "abort", "--hanging", "-y", *young)] == [
+        assert [row["topic"] for row in shown(broker.bootstrap, "transaction", "abort", "--hanging", "-y", *young)] == [
             "orders"
         ]
         assert committed(broker.bootstrap, "orders") == [b"blocked"]
@@ -73,4 +73,4 @@ def test_a_transaction_hangs_if_its_coordinator_lacks_the_partition_or_is_overdu
 ) -> None:
     info = TransactionInfo("id", state, 7, 1, 0, 10_000, 0, [TopicPartition("t", partition)])
     found = hanging([ProducerInfo("t", 0, 7, 0, 0, 0, 0, open_from=5)], [info], now_ms)
-    assert [one.transactional_id for one in found] == ids
+    assert [transaction.transactional_id for transaction in found] == ids

@@ -176,16 +176,16 @@ class FakeCluster(Cluster):
         answers = []
         for topic in request.topics:
             named: dict[str, Any] = {"topic_id": topic.topic_id} if by_id else {"topic": topic.topic}
-            for one in topic.partitions:
-                tp = TopicPartition(topic.topic, one.partition)
+            for partition in topic.partitions:
+                tp = TopicPartition(topic.topic, partition.partition)
                 code = self.refusals.get(tp, 0)
-                if not self.starts.get(tp, 0) <= one.fetch_offset <= self.end(tp):
+                if not self.starts.get(tp, 0) <= partition.fetch_offset <= self.end(tp):
                     code = OUT_OF_RANGE
-                if 0 <= one.current_leader_epoch != self.epoch:
-                    code = FENCED if one.current_leader_epoch < self.epoch else UNKNOWN_EPOCH
+                if 0 <= partition.current_leader_epoch != self.epoch:
+                    code = FENCED if partition.current_leader_epoch < self.epoch else UNKNOWN_EPOCH
                 if by_id and self._is_gone(topic.topic, topic.topic_id):
                     code = UNKNOWN_ID
-                records = b"".join(batch for end, batch in self.logs.get(tp, ()) if end > one.fetch_offset)
+                records = b"".join(batch for end, batch in self.logs.get(tp, ()) if end > partition.fetch_offset)
                 if code or records:
                     aborted = self.aborted.get(tp, ())
                     gone = [AbortedTransaction(producer_id=pid, first_offset=at) for pid, at in aborted]
@@ -205,9 +205,9 @@ class FakeCluster(Cluster):
         rows = []
         for topic in request.topics:
             entries = []
-            for one in topic.partitions:
-                tp = TopicPartition(topic.name, one.partition_index)
-                offset = self.end(tp) if one.timestamp == -1 else self.starts.get(tp, 0)
+            for partition in topic.partitions:
+                tp = TopicPartition(topic.name, partition.partition_index)
+                offset = self.end(tp) if partition.timestamp == -1 else self.starts.get(tp, 0)
                 entries.append(ListOffsetsPartitionResponse(partition_index=tp.partition, offset=offset))
             rows.append(ListOffsetsTopicResponse(name=topic.name, partitions=entries))
         return ListOffsetsResponse(topics=rows)
@@ -218,16 +218,16 @@ class FakeCluster(Cluster):
         if by_id and any(self._is_gone(topic.name, topic.topic_id) for topic in request.topics):
             code = UNKNOWN_ID
         news = {
-            TopicPartition(topic.name, one.partition_index): one.committed_offset
+            TopicPartition(topic.name, partition.partition_index): partition.committed_offset
             for topic in request.topics
-            for one in topic.partitions
+            for partition in topic.partitions
         }
         if not code:
             self.committed |= news
             self.committed_epochs |= {
-                TopicPartition(topic.name, one.partition_index): one.committed_leader_epoch
+                TopicPartition(topic.name, partition.partition_index): partition.committed_leader_epoch
                 for topic in request.topics
-                for one in topic.partitions
+                for partition in topic.partitions
             }
             self.commits.append(news)
         return OffsetCommitResponse(
@@ -236,8 +236,8 @@ class FakeCluster(Cluster):
                     name="" if by_id else topic.name,
                     topic_id=topic.topic_id if by_id else ZERO_UUID,
                     partitions=[
-                        OffsetCommitResponsePartition(partition_index=one.partition_index, error_code=code)
-                        for one in topic.partitions
+                        OffsetCommitResponsePartition(partition_index=partition.partition_index, error_code=code)
+                        for partition in topic.partitions
                     ],
                 )
                 for topic in request.topics
@@ -267,12 +267,12 @@ class FakeCluster(Cluster):
         rows = []
         for topic in request.topics:
             entries = []
-            for one in topic.partitions:
-                tp = TopicPartition(topic.topic, one.partition)
-                assert one.current_leader_epoch == self.epoch
+            for partition in topic.partitions:
+                tp = TopicPartition(topic.topic, partition.partition)
+                assert partition.current_leader_epoch == self.epoch
                 known = self.epochs.get(tp, [])
-                later = [first for first, epoch in known if epoch > one.leader_epoch]
-                before = [epoch for _, epoch in known if epoch <= one.leader_epoch]
+                later = [first for first, epoch in known if epoch > partition.leader_epoch]
+                before = [epoch for _, epoch in known if epoch <= partition.leader_epoch]
                 found = OffsetForLeaderPartitionResult(partition=tp.partition)
                 if before:
                     found.leader_epoch, found.end_offset = before[-1], min(later, default=self.end(tp))

@@ -59,7 +59,7 @@ def test_nothing_needs_to_be_entered_and_the_clients_end_commits(bootstrap: str,
                 await batch.commit()
                 break
             assert sum((await client.admin.group_offsets(topic)).values()) == 2
-            assert topic in [one.group for one in await client.admin.groups()]
+            assert topic in [group.group for group in await client.admin.groups()]
             producer.send_nowait(orders, Order(3), "ada")
         async with aio.Admin(bootstrap_servers=bootstrap) as admin:
             assert (await admin.group(topic)).members == [], "the client's end was the consumer's"
@@ -109,11 +109,11 @@ def test_an_end_that_fails_does_not_skip_the_others() -> None:
                 settings: dict[str, Any] = {"auto_offset_reset": "earliest"}
                 ends = [client.consume("a", group=f"g{n}", on_revoked=told, **settings) for n in range(2)]
                 ends.append(client.consume("a", **settings))
-                for one in ends:
-                    async for record in one:
+                for end in ends:
+                    async for record in end:
                         assert record.value == b"0"
                         break
-        assert all(one.closing.begun for one in ends) and cluster._closed
+        assert all(end.closing.begun for end in ends) and cluster._closed
         assert A0 not in cluster.committed
 
     run(work())

@@ -83,10 +83,12 @@ def test_batches_that_are_too_large_for_the_topic_are_sent_in_parts(bootstrap: s
             await producer.prepare(topic)
             sent = [producer.send_nowait(topic, value) for value in values]
             await producer.flush()
-        failed = {number: one.exception() for number, one in enumerate(sent) if one.exception() is not None}
+        failed = {
+            number: delivery.exception() for number, delivery in enumerate(sent) if delivery.exception() is not None
+        }
         assert list(failed) == [2000] and "the topic takes at most 100,000 (max.message.bytes)" in str(failed[2000])
         del values[2000], sent[2000]
-        assert [one.result().offset for one in sent] == list(range(2999))
+        assert [delivery.result().offset for delivery in sent] == list(range(2999))
         assert [record.value for record in (await read_all(client, topic))[0]] == values
 
     run(bootstrap, work)

@@ -178,7 +178,7 @@ def test_a_group_goes_on_where_it_has_committed(
     second.close()
     found = admin.list_group_offsets([topic])[topic]
     assert found[zero].offset == 10
-    assert topic in [one["group_id"] for one in admin.list_groups()]
+    assert topic in [group["group_id"] for group in admin.list_groups()]
     assert admin.delete_groups([topic]) == {topic: "OK"}
 
 
@@ -322,7 +322,7 @@ def test_transactions_are_aborted_committed_described_and_fenced(
             producer.begin_transaction()
             producer.send(topic, value, partition=0).get(30)
             end()
-        assert [(one.offset, one.value) for one in polled(consumer, 1)] == [(2, b"kept")]
+        assert [(record.offset, record.value) for record in polled(consumer, 1)] == [(2, b"kept")]
         producer.begin_transaction()
         producer.send_offsets_to_transaction({tp: kafka.OffsetAndMetadata(3, "", -1)}, consumer.group_metadata())
         producer.commit_transaction()
@@ -336,7 +336,9 @@ def test_transactions_are_aborted_committed_described_and_fenced(
         listed = admin.list_transactions(producer_id_filters=[info.producer_id])
         assert listed == {info.coordinator_id: [(topic, info.producer_id, "Ongoing")]}
         assert admin.find_hanging_transactions() == []
-        assert topic in [one["transactional_id"] for one in admin.find_hanging_transactions(None, -300_000)]
+        assert topic in [
+            transaction["transactional_id"] for transaction in admin.find_hanging_transactions(None, -300_000)
+        ]
         (state,) = admin.describe_producers([tp])[tp].active_producers
         assert state.current_transaction_start_offset == 4
         admin.abort_transaction(kafka.admin.AbortTransactionSpec(tp, *state[:2], state.coordinator_epoch))

@@ -153,6 +153,6 @@ def test_two_members_never_hold_a_partition_together() -> None:
             change = member.change(NAMES)
             member.released(change.revoked)
             member.taken(change.added)
-            held = [{tp.partition for tp in one.owned} for one in members]
+            held = [{tp.partition for tp in member.owned} for member in members]
             assert not held[0] & held[1], (seed, step, held)
         assert held[0] | held[1] == set(range(6)), (seed, held, target)

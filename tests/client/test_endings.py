@@ -81,7 +81,7 @@ def test_a_closed_producer_refuses_at_once_and_creates_no_topic(
         for topic in (known, f"{known}-new"):
             with pytest.raises(ClosedError):
                 producer.send(topic, b"")
-        assert f"{known}-new" not in [one.name for one in client.admin.topics()]
+        assert f"{known}-new" not in [topic.name for topic in client.admin.topics()]
 
 
 def test_whatever_other_threads_sent_before_a_close_is_flushed(

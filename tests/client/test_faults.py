@@ -283,7 +283,7 @@ def test_a_cancelled_send_leaves_its_record_on_the_way_once(
                 task.cancel()
             faults.clear()
             told = await asyncio.gather(*tasks, return_exceptions=True)
-            assert [isinstance(one, asyncio.CancelledError) for one in told] == [True, False] * 50
+            assert [isinstance(item, asyncio.CancelledError) for item in told] == [True, False] * 50
 
     asyncio.run(asyncio.wait_for(work(), WITHIN_S))
     values = [record.value for record in logeion_broker.records(topic)]
@@ -357,7 +357,7 @@ def test_what_a_cancelled_program_leaves_behind_is_said(
             asyncio.run(work(leave))
         (line,) = [record.getMessage() for record in caplog.records if record.name == "logeion.client"]
         assert said in line and "7 unacknowledged records" in line
-        assert all(isinstance(one.exception(), ClosedError) for one in left)
+        assert all(isinstance(delivery.exception(), ClosedError) for delivery in left)
         faults.clear()
 
 

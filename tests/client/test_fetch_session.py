@@ -44,8 +44,8 @@ def test_a_session_names_its_topics_in_one_way_and_ends_with_the_id_of_one() -> 
     for ids, epoch in ((None, 0), ({"t": "1", "u": "2"}, 0), ({"t": "1", "u": "2"}, 1), ({"t": "3", "u": "2"}, 0)):
         ask = session.ask({A: (5, 100, 1), C: (0, 100, 1)}, ids)
         assert ask.session_epoch == epoch and session.answered(0, 77)
-    assert [one.topic_id for one in ask.topics] == ["3", "2"]
-    assert [one.topic_id for one in session.ask({A: (5, 100, 1)}, {"t": "3"}).forgotten] == ["2"]
+    assert [topic.topic_id for topic in ask.topics] == ["3", "2"]
+    assert [topic.topic_id for topic in session.ask({A: (5, 100, 1)}, {"t": "3"}).forgotten] == ["2"]
 
 
 def test_without_sessions_every_fetch_says_everything() -> None:

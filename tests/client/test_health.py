@@ -36,7 +36,7 @@ def test_a_fenced_node_is_named_and_one_of_which_nobody_tells_is_not() -> None:
     nodes = (*NODES[:2], msgspec.structs.replace(NODES[2], fenced=True))
     assert verdict(WHOLE, nodes=nodes).fenced == (3,)
     assert not verdict(WHOLE, nodes=nodes).healthy
-    assert verdict(WHOLE, nodes=tuple(msgspec.structs.replace(one, fenced=None) for one in NODES)).healthy
+    assert verdict(WHOLE, nodes=tuple(msgspec.structs.replace(node, fenced=None) for node in NODES)).healthy
 
 
 def test_a_node_that_does_not_answer_is_named() -> None:

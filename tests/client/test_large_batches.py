@@ -95,15 +95,15 @@ def test_whatever_the_limit_each_record_that_fits_is_there_once_and_in_order(
     told = deliveries(acc, values)
     broker = SmallPartition(limit)
     deliver(acc, broker, fates)
-    assert acc.used == 0 and acc.records == 0 and all(one.done() for one in told)
-    sure = [value for value, one in zip(values, told, strict=True) if one.exception() is None]
+    assert acc.used == 0 and acc.records == 0 and all(delivery.done() for delivery in told)
+    sure = [value for value, delivery in zip(values, told, strict=True) if delivery.exception() is None]
     assert [value for value in broker.values if value in sure] == sure
     assert len(set(broker.values)) == len(broker.values)
     too_large = [value for value in values if len(value) + 61 + 10 > limit]
-    for value, one in zip(values, told, strict=True):
-        error = one.exception()
+    for value, delivery in zip(values, told, strict=True):
+        error = delivery.exception()
         if error is None:
-            offset = one.result().offset
+            offset = delivery.result().offset
             assert offset == -1 or broker.values[offset] == value
         elif not codec and isinstance(error, OutOfOrderSequenceNumberError):
             # A batch without an answer may have been written. Its parts are not sent in a new epoch once the broker has
@@ -185,8 +185,10 @@ def test_one_large_record_fails_alone_and_says_how_large_it_is(open_to_all: bool
             refused = broker.refused
             more = [producer.send_nowait("t", b"y" * 95) for _ in range(1000)]
         assert broker.refused == refused, "batches fit from then on"
-        assert all(one.exception() is None for one in more)
-        failed = [(number, one.exception()) for number, one in enumerate(told) if one.exception() is not None]
+        assert all(delivery.exception() is None for delivery in more)
+        failed = [
+            (number, delivery.exception()) for number, delivery in enumerate(told) if delivery.exception() is not None
+        ]
         assert [number for number, _ in failed] == [70]
         said = str(failed[0][1])
         assert "a single record has 20,0" in said and "max.message.bytes" in said and "raise" in said
@@ -202,7 +204,7 @@ def test_a_thread_that_waits_for_a_record_hears_of_it_when_its_part_is_settled()
     with broker.synchronous(linger_ms=1000) as producer:
         heard: list[int] = []
         sent = [producer.send("t", b"x" * 95).add_callback(lambda _: heard.append(1)) for _ in range(300)]
-        assert [one.exception(5) for one in sent] == [None] * 300 and sent[0].succeeded()
+        assert [delivery.exception(5) for delivery in sent] == [None] * 300 and sent[0].succeeded()
         producer.flush(5)
     assert len(heard) == 300
     assert sum(len(records) for _, records in broker.batches) == 300

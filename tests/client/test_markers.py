@@ -23,7 +23,7 @@ def test_a_commit_passes_markers_but_no_unfinished_record_and_never_goes_back(st
     def arrive(control):
         batch = build_batch([Record(position.next_fetch, 0, b"\0\0\0\1", b"")], control=control)
         position.fetched(memoryview(batch), 99)
-        unfinished.extend(one.offset for one in position.take()[0])
+        unfinished.extend(record.offset for record in position.take()[0])
 
     for step in steps:
         if step in ("record", "marker"):

@@ -173,7 +173,7 @@ def test_sticky_gives_everything_once_evenly_and_moves_no_more_than_it_must(
     assert len(every) == len(set(every))
     for member, tps in second.items():
         assert all(tp.topic in later[member] for tp in tps)
-        held = {tp for other, one in joined.items() if other != member for tp in one.owned}
+        held = {tp for other, theirs in joined.items() if other != member for tp in theirs.owned}
         assert not held & set(tps)
     # Once what moved is let go, joining again settles it: everything is given, and nothing moves any more.
     settled = second
@@ -199,14 +199,15 @@ def test_what_other_members_send_is_read_or_refused(data: bytes) -> None:
 
 
 def test_subscriptions_and_assignments_survive_the_way() -> None:
-    one = Subscription(("a", "b"), (T0, T1), 5)
-    assert decode_subscription(encode_subscription(one)) == one
+    subscription = Subscription(("a", "b"), (T0, T1), 5)
+    assert decode_subscription(encode_subscription(subscription)) == subscription
     assert decode_assignment(encode_assignment([T1, T0])) == [T0, T1]
 
 
 def answered(member: str, leader: str, generation: int, members_: dict[str, Subscription]) -> JoinGroupResponse:
     rows = [
-        JoinGroupResponseMember(member_id=name, metadata=encode_subscription(one)) for name, one in members_.items()
+        JoinGroupResponseMember(member_id=name, metadata=encode_subscription(member))
+        for name, member in members_.items()
     ]
     return JoinGroupResponse(
         generation_id=generation, protocol_name="cooperative-sticky", leader=leader, member_id=member, members=rows
@@ -231,7 +232,8 @@ def test_a_member_gets_its_id_joins_leads_and_follows_what_it_is_told() -> None:
     answer = answered("m", "m", 2, {"m": joining, "n": Subscription(("t",))})
     machine.joined(answer)
     shares = {
-        one.member_id: decode_assignment(bytes(one.assignment)) for one in machine.sync(answer, {"t": 2}).assignments
+        assignment.member_id: decode_assignment(bytes(assignment.assignment))
+        for assignment in machine.sync(answer, {"t": 2}).assignments
     }
     assert len(shares["m"]) == 1 and shares["n"] == []
     change = machine.synced(SyncGroupResponse(assignment=encode_assignment(shares["m"])))

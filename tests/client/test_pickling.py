@@ -36,7 +36,7 @@ RAW = RawRecord(5, 1, b"key", b"value", [("a", None)])
 WAYS: dict[str, Callable[[Any], Any]] = {
     "copied": copy.copy,
     "copied deeply": copy.deepcopy,
-    **{f"pickled by {number}": lambda one, n=number: pickle.loads(pickle.dumps(one, n)) for number in (2, 4, 5)},
+    **{f"pickled by {number}": lambda value, n=number: pickle.loads(pickle.dumps(value, n)) for number in (2, 4, 5)},
 }
 # What an argument of such a type may be.
 SAMPLES: dict[Any, Any] = {str: "some text", int: 7, float: 0.5, bool: True, TopicPartition: TopicPartition("t", 1)}
@@ -106,7 +106,7 @@ class Order(msgspec.Struct):
 @pytest.mark.parametrize("way", WAYS)
 def test_records_and_what_became_of_them_survive(way: str) -> None:
     tp = TopicPartition("t", 1)
-    for one in (
+    for value in (
         RAW,
         tp,
         logeion.Record("t", 1, 2, 3, "key", Order(4), [("a", b"1")]),
@@ -116,8 +116,8 @@ def test_records_and_what_became_of_them_survive(way: str) -> None:
         structs.OffsetAndMetadata(1, "note"),
         structs.OffsetAndTimestamp(1, 2),
     ):
-        again = WAYS[way](one)
-        assert again == one and type(again) is type(one)
+        again = WAYS[way](value)
+        assert again == value and type(again) is type(value)
 
 
 @pytest.mark.parametrize("way", WAYS)
@@ -143,16 +143,16 @@ def test_a_client_says_that_it_stays_in_its_process(logeion_broker: Broker, loge
             check(client, client.producer(), client.consume(topic), client.admin)
 
     def check(*made: Any) -> None:
-        for one in made:
+        for value in made:
             with pytest.raises(TypeError, match="connect in each process"):
-                pickle.dumps(one)
+                pickle.dumps(value)
 
     asyncio.run(main())
     theirs = KafkaProducer(bootstrap_servers=bootstrap), KafkaConsumer(topic, bootstrap_servers=bootstrap)
     with logeion.connect(bootstrap) as client, client.producer() as producer:
         check(client, producer, client.consume(topic), client.admin, producer.send(topic, b""), *theirs)
-    for one in theirs:
-        one.close()
+    for value in theirs:
+        value.close()
 
 
 def _refuse(kind: str) -> None:

@@ -225,10 +225,10 @@ def test_a_callback_that_raises_leaves_no_other_batch_behind(caplog: pytest.LogC
         async with broker.started() as producer:
             await producer.prepare("t")
             sent = [producer.send_nowait("t", b"x", partition=number) for number in range(3)]
-            for one in sent:
-                one.add_done_callback(lambda _: 1 / 0)
+            for delivery in sent:
+                delivery.add_done_callback(lambda _: 1 / 0)
             await producer.flush()
-            assert all(one.done() for one in sent)
+            assert all(delivery.done() for delivery in sent)
             await producer.send("t", b"more", partition=2)
 
     run(work)

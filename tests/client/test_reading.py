@@ -43,14 +43,14 @@ def test_a_batch_that_ends_in_a_mistake_hands_out_what_came_before_it_and_loses_
         cluster.write("a", 0, [b"1", b"2", b"three", b"4"])
         async with reader(cluster, NUMBERS, group_id="g") as numbers:
             first = await numbers.batch(500, 0.2)
-            assert [one.value for one in first] == [1, 2]
+            assert [record.value for record in first] == [1, 2]
             for _ in range(2):
                 with pytest.raises(DecodeError, match="offset 2"):
                     await numbers.batch(500, 0.2)
             await numbers.commit()
             assert cluster.committed == {A0: 2}, "the record that nobody could read is not finished"
             await numbers.seek(A0, 3)
-            assert [one.value for one in await numbers.batch(500, 0.05)] == [4]
+            assert [record.value for record in await numbers.batch(500, 0.05)] == [4]
         # The loop did not come back for another: this batch is read again.
         assert cluster.committed == {A0: 3}
 
@@ -69,8 +69,8 @@ def test_a_batch_that_is_cancelled_keeps_its_records_for_the_next() -> None:
             assert cluster.committed == {}, "nothing was handed out"
             assert records.position(A0) == 0
             batches = records.batches(max_records=3, max_wait=0.05)
-            assert [one.value for one in await anext(batches)] == [b"0", b"1", b"2"]
-            assert [one.value for one in await anext(batches)] == [b"3", b"4"]
+            assert [record.value for record in await anext(batches)] == [b"0", b"1", b"2"]
+            assert [record.value for record in await anext(batches)] == [b"3", b"4"]
             await records.commit()
         assert cluster.committed == {A0: 5}
 
@@ -87,12 +87,12 @@ def test_what_was_gathered_for_a_partition_that_moved_meanwhile_is_not_handed_ou
                     await records.batch(500, 60.0)
             await records.pause()
             await records.resume()
-            assert [one.value for one in await records.batch(500, 0.05)] == [b"0", b"1"]
+            assert [record.value for record in await records.batch(500, 0.05)] == [b"0", b"1"]
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(0.2):
                     await records.batch(500, 60.0)
             await records.seek(A0, 1)
-            assert [one.value for one in await records.batch(500, 0.05)] == [b"1"]
+            assert [record.value for record in await records.batch(500, 0.05)] == [b"1"]
 
     run(work())
 
@@ -107,9 +107,9 @@ def test_skipped_records_are_finished_with_those_before_them_and_not_sooner() ->
                     await numbers.batch(500, 60.0)
             await numbers.commit()
             assert cluster.committed == {}
-            assert [one.value for one in await numbers.batch(500, 0.01)] == [1]
+            assert [record.value for record in await numbers.batch(500, 0.01)] == [1]
         async with reader(cluster, Topic("a", value=int, on_decode_error="skip"), group_id="g") as numbers:
-            assert [one.value for one in await numbers.batch(500, 0.01)] == [1]
+            assert [record.value for record in await numbers.batch(500, 0.01)] == [1]
             await numbers.commit()
         assert cluster.committed == {A0: 3}
 
@@ -223,7 +223,7 @@ def test_a_consumer_starts_when_it_is_first_asked_for_a_record() -> None:
                 break
             await records.close()
             async for batch in (records := reader(cluster, **settings)).batches(max_wait=0.01):
-                assert [one.value for one in batch] == [b"1", b"2"]
+                assert [record.value for record in batch] == [b"1", b"2"]
                 break
             await records.close()
 
@@ -271,7 +271,7 @@ def test_what_an_aborted_transaction_wrote_is_left_out_if_asked_for(level: str) 
         if level == "read_committed":
             cluster.aborted[A0] = [(7, 0)]
         async with reader(cluster, isolation_level=level) as records:
-            values = [one.value for one in await records.batch(500, 0.05)]
+            values = [record.value for record in await records.batch(500, 0.05)]
         lost = [b"lost"] if level == "read_uncommitted" else []
         assert values == [*lost, b"kept", b"again", b"plain"]
 
@@ -293,7 +293,7 @@ def test_records_that_were_fetched_behind_answers_without_records_are_handed_out
             cluster.write("a", 0, [b"kept"])
             await until(lambda: position.next_fetch == cluster.end(A0))
             await records.fill(1)
-            assert [one.value for one in records.ready_batch(9)] == [b"kept"]
+            assert [record.value for record in records.ready_batch(9)] == [b"kept"]
 
     run(work())
 

@@ -70,13 +70,13 @@ def test_a_batch_that_is_being_gathered_when_records_are_lost_is_not_finished_by
         cluster = cluster_of([b"0", b"1"], [b"lost 2", b"lost 3"])
         async with reader(cluster, group_id="g", auto_commit_interval_ms=20) as records:
             gathering = asyncio.create_task(records.batch(500, 0.5))
-            await until(lambda: [one.next_record for one in records.reader.positions] == [4])
+            await until(lambda: [position.next_record for position in records.reader.positions] == [4])
             cluster.elect(A0, 2)
-            await until(lambda: any(one.moving for one in records.reader.positions) or gathering.done())
-            assert [one.value for one in await gathering] == [b"0", b"1", b"lost 2", b"lost 3"]
+            await until(lambda: any(position.moving for position in records.reader.positions) or gathering.done())
+            assert [record.value for record in await gathering] == [b"0", b"1", b"lost 2", b"lost 3"]
             assert cluster.committed == {}, "nobody has seen the first two by now"
             cluster.write("a", 0, [b"new 2"])
-            assert [one.value for one in await records.batch(500, 0.05)] == [b"new 2"]
+            assert [record.value for record in await records.batch(500, 0.05)] == [b"new 2"]
         assert cluster.committed == {A0: 2}
 
     run(work())
@@ -90,7 +90,7 @@ def test_what_was_committed_of_records_that_are_lost_is_taken_back() -> None:
             await records.commit()
             assert await take(records, 1) == [b"lost 1"]
             cluster.elect(A0, 1)
-            await until(lambda: any(one.moving for one in records.reader.positions))
+            await until(lambda: any(position.moving for position in records.reader.positions))
             await records.commit()
             assert cluster.committed == {A0: 2}
             cluster.write("a", 0, [b"new 1"])

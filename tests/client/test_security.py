@@ -57,12 +57,12 @@ def test_one_connection_outlasts_its_sessions_with_requests_under_way(monkeypatc
 
     async def main():
         async with aio.connect(**broker.admin) as client:
-            one = await client.cluster.any_connection()
+            connection = await client.cluster.any_connection()
             first_ends = time.monotonic() + 5.0
 
             async def keep_asking():
                 while len(logins) < 3 or time.monotonic() < first_ends + 0.5:
-                    assert (await one.request(3, MetadataRequest(topics=[]), timeout_s=20)).brokers
+                    assert (await connection.request(3, MetadataRequest(topics=[]), timeout_s=20)).brokers
                     await asyncio.sleep(0.001)
 
             await asyncio.gather(*(keep_asking() for _ in range(10)))

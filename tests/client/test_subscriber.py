@@ -128,7 +128,7 @@ def test_members_share_the_partitions_and_take_over_where_another_left(
             while not condition():
                 await asyncio.sleep(0.01)
 
-        one = asyncio.create_task(member(1, stop))
+        first = asyncio.create_task(member(1, stop))
         await until(lambda: len(assigned[1]) == 4)
         leave = asyncio.Event()
         two = asyncio.create_task(member(2, leave))
@@ -150,7 +150,7 @@ def test_members_share_the_partitions_and_take_over_where_another_left(
         await until(lambda: len(seen) >= 200)
         assert sorted(seen) == list(range(200))
         stop.set()
-        await one
+        await first
 
     run(bootstrap, work)
 

@@ -189,14 +189,14 @@ def test_an_expelled_member_may_join_again_inside_its_next_transaction(
 def test_an_expelled_member_commits_nothing_although_no_offset_moved(
     kafka_bootstrap: str, name: str, source: str, protocol: str, noticed: str
 ) -> None:
-    async def expel(one: Any) -> None:
+    async def expel(member: Any) -> None:
         """The member's task stands still, as in a frozen process, and the coordinator removes the member."""
-        one._task.cancel()
-        before = copy.deepcopy(one._membership)
-        await one._leave()
-        one._membership = before
+        member._task.cancel()
+        before = copy.deepcopy(member._membership)
+        await member._leave()
+        member._membership = before
         if noticed != "never":
-            await one._lose()
+            await member._lose()
 
     async def work() -> None:
         async with (
@@ -352,12 +352,12 @@ def test_an_admin_sees_an_open_transaction_and_aborts_it(
     admin, tp = client.admin, TopicPartition(name, 1)
     producer.begin_transaction()
     producer.send(name, b"open", partition=1).result()
-    assert name in [one.transactional_id for one in admin.transactions(states=["Ongoing"])]
-    assert name not in [one.transactional_id for one in admin.transactions(states=["Empty"])]
+    assert name in [transaction.transactional_id for transaction in admin.transactions(states=["Ongoing"])]
+    assert name not in [transaction.transactional_id for transaction in admin.transactions(states=["Empty"])]
     info = admin.transaction(name)
     assert (info.state, info.partitions, info.timeout_ms) == ("Ongoing", [tp], 60_000)
     assert info.started_ms == pytest.approx(time.time() * 1000, abs=60_000)
-    assert [(one.producer_id, one.open_from) for one in admin.producers([tp])] == [(info.producer_id, 0)]
+    assert [(producer.producer_id, producer.open_from) for producer in admin.producers([tp])] == [(info.producer_id, 0)]
     assert admin.hanging_transactions(older_than_s=0) == []
     admin.abort_transaction(name)
     with pytest.raises(TransactionFatalError):

@@ -229,38 +229,38 @@ def test_a_client_that_leaves_in_the_middle_of_a_frame_is_forgotten(broker: Brok
 
 
 def damaged_batches() -> dict[str, tuple[bytes, int]]:
-    one = good()
-    flipped = bytearray(one)
+    frame = good()
+    flipped = bytearray(frame)
     flipped[-1] ^= 1
     return {
         "no bytes": (b"", INVALID_RECORD),
-        "cut in its header": (one[:40], CORRUPT),
-        "cut in its records": (one[:-3], CORRUPT),
+        "cut in its header": (frame[:40], CORRUPT),
+        "cut in its records": (frame[:-3], CORRUPT),
         "bad CRC": (bytes(flipped), CORRUPT),
         "garbage": (bytes(range(64, 200)), CORRUPT),
-        "magic 0": (one[:16] + b"\0" + one[17:], UNSUPPORTED_FOR_FORMAT),
-        "magic 1": (one[:16] + b"\1" + one[17:], UNSUPPORTED_FOR_FORMAT),
-        "magic 3": (one[:16] + b"\3" + one[17:], CORRUPT),
-        "negative length": (one[:8] + struct.pack(">i", -1) + one[12:], CORRUPT),
-        "longest length": (one[:8] + struct.pack(">i", 2**31 - 1) + one[12:], TOO_LARGE),
-        "two batches": (one + one, INVALID_RECORD),
-        "base offset": (with_header(one, base_offset=5), INVALID_RECORD),
-        "no record": (with_header(one, count=0, last_offset_delta=-1), INVALID_RECORD),
-        "more records than offsets": (with_header(one, count=4), INVALID_RECORD),
-        "fewer records than offsets": (with_header(one, count=2), INVALID_RECORD),
-        "negative count": (with_header(one, count=-1), CORRUPT),
-        "lowest offset delta": (with_header(one, last_offset_delta=-(2**31)), INVALID_RECORD),
-        "control batch": (with_header(one, attributes=0x20), INVALID_RECORD),
+        "magic 0": (frame[:16] + b"\0" + frame[17:], UNSUPPORTED_FOR_FORMAT),
+        "magic 1": (frame[:16] + b"\1" + frame[17:], UNSUPPORTED_FOR_FORMAT),
+        "magic 3": (frame[:16] + b"\3" + frame[17:], CORRUPT),
+        "negative length": (frame[:8] + struct.pack(">i", -1) + frame[12:], CORRUPT),
+        "longest length": (frame[:8] + struct.pack(">i", 2**31 - 1) + frame[12:], TOO_LARGE),
+        "two batches": (frame + frame, INVALID_RECORD),
+        "base offset": (with_header(frame, base_offset=5), INVALID_RECORD),
+        "no record": (with_header(frame, count=0, last_offset_delta=-1), INVALID_RECORD),
+        "more records than offsets": (with_header(frame, count=4), INVALID_RECORD),
+        "fewer records than offsets": (with_header(frame, count=2), INVALID_RECORD),
+        "negative count": (with_header(frame, count=-1), CORRUPT),
+        "lowest offset delta": (with_header(frame, last_offset_delta=-(2**31)), INVALID_RECORD),
+        "control batch": (with_header(frame, attributes=0x20), INVALID_RECORD),
         # The request has no transactional id, which is checked first.
         "control batch of a transaction": (
-            with_header(one, attributes=0x30, producer_id=1),
+            with_header(frame, attributes=0x30, producer_id=1),
             TransactionalIdAuthorizationFailedError.code,
         ),
-        "delete horizon": (with_header(one, attributes=0x40), INVALID_RECORD),
-        "codec 5": (with_header(one, attributes=5), INVALID_RECORD),
-        "codec 7": (with_header(one, attributes=7), INVALID_RECORD),
-        "transaction without producer": (with_header(one, attributes=0x10), INVALID_RECORD),
-        "producer without sequence": (with_header(one, producer_id=1, producer_epoch=0), INVALID_RECORD),
+        "delete horizon": (with_header(frame, attributes=0x40), INVALID_RECORD),
+        "codec 5": (with_header(frame, attributes=5), INVALID_RECORD),
+        "codec 7": (with_header(frame, attributes=7), INVALID_RECORD),
+        "transaction without producer": (with_header(frame, attributes=0x10), INVALID_RECORD),
+        "producer without sequence": (with_header(frame, producer_id=1, producer_epoch=0), INVALID_RECORD),
         "from the future": (build_batch(some(at=now_ms() + 2 * 3600 * 1000)), INVALID_TIMESTAMP),
         "from the end of time": (build_batch(some(at=2**63 - 1)), INVALID_TIMESTAMP),
         "too large": (build_batch([Record(0, now_ms(), b"k", bytes(MIB + 100))]), TOO_LARGE),

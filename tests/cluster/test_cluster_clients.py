@@ -29,8 +29,8 @@ UNHEALTHY = 10
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with running_cluster(tmp_path_factory.mktemp("clients"), environment=PATIENT) as one:
-        yield one
+    with running_cluster(tmp_path_factory.mktemp("clients"), environment=PATIENT) as running:
+        yield running
 
 
 def logeion(cluster: Cluster, *arguments: str) -> subprocess.CompletedProcess[str]:
@@ -101,7 +101,7 @@ def read(cluster: Cluster, topic: str, count: int) -> list[int]:
     found: list[int] = []
 
     def more() -> bool:
-        found.extend(int(one.value() or b"") for one in consumer.consume(1000, 0.2) if one.error() is None)
+        found.extend(int(message.value() or b"") for message in consumer.consume(1000, 0.2) if message.error() is None)
         return len(found) >= count
 
     until(more, 30, f"{count} records of {topic}")
@@ -241,13 +241,13 @@ def test_health_tells_of_a_node_that_is_away_and_of_what_it_costs(cluster: Clust
     def one_controller() -> list[dict[str, float]] | None:
         """The nodes are asked in turn, and an election may come in between."""
         told = [metrics(cluster, node) for node in cluster.nodes]
-        active = sum(one["kafka_controller_kafkacontroller_activecontrollercount"] for one in told)
+        active = sum(row["kafka_controller_kafkacontroller_activecontrollercount"] for row in told)
         return told if active == 1 else None
 
     told = until(one_controller, 30, "one active controller")
-    assert sum(one["kafka_server_replicamanager_underreplicatedpartitions"] for one in told) == 0
-    led = sum(one["kafka_server_replicamanager_leadercount"] for one in told)
-    assert led == sum(one["kafka_server_replicamanager_partitioncount"] for one in told) / 3
+    assert sum(row["kafka_server_replicamanager_underreplicatedpartitions"] for row in told) == 0
+    led = sum(row["kafka_server_replicamanager_leadercount"] for row in told)
+    assert led == sum(row["kafka_server_replicamanager_partitioncount"] for row in told) / 3
     victim = 3
     cluster.pause_node(victim)
     try:
@@ -257,17 +257,17 @@ def test_health_tells_of_a_node_that_is_away_and_of_what_it_costs(cluster: Clust
             "the node is fenced",
         )
         assert not found["healthy"] and found["offline"] == []
-        assert {"watched"} <= {one["topic"] for one in found["under_replicated"]}
+        assert {"watched"} <= {partition["topic"] for partition in found["under_replicated"]}
         shown = logeion(cluster, "cluster", "health", "--timeout", "5")
         assert shown.returncode == UNHEALTHY and f"node {victim} is fenced" in shown.stdout
         described = as_json(cluster, "topic", "describe", "watched", "--timeout", "5")
-        assert {one["state"] for one in described["partitions"]} == {"under-replicated"}
-        assert all(one["offline"] == [victim] for one in described["partitions"])
-        states = {one["node"]: one["state"] for one in as_json(cluster, "cluster", "nodes", "--timeout", "5")}
+        assert {partition["state"] for partition in described["partitions"]} == {"under-replicated"}
+        assert all(partition["offline"] == [victim] for partition in described["partitions"])
+        states = {node["node"]: node["state"] for node in as_json(cluster, "cluster", "nodes", "--timeout", "5")}
         assert states == {1: "running", 2: "running", 3: "fenced"}
         with urllib.request.urlopen(f"http://{cluster.admin(1)}/api/cluster", timeout=30) as answer:
             told = json.load(answer)
-        assert not told["healthy"] and [one["state"] for one in told["nodes"]] == ["running", "running", "fenced"]
+        assert not told["healthy"] and [node["state"] for node in told["nodes"]] == ["running", "running", "fenced"]
         with urllib.request.urlopen(f"http://{cluster.admin(1)}/metrics/cluster", timeout=30) as answer:
             assert "kafka_brokers 2\n" in answer.read().decode()
     finally:
@@ -350,18 +350,20 @@ def test_kafkas_own_tools_move_replicas_and_leaders_and_see_the_quorum(cluster: 
     assert f"Leader: {wanted[0]}" in tool("topics", "--describe", "--topic", "tooled")
     assert tool("topics", "--describe", "--under-replicated-partitions") == ""
     held = json.loads(tool("log-dirs", "--describe", "--topic-list", "tooled").splitlines()[-1])
-    names = [part["partition"] for one in held["brokers"] for folder in one["logDirs"] for part in folder["partitions"]]
+    names = [
+        part["partition"] for broker in held["brokers"] for folder in broker["logDirs"] for part in folder["partitions"]
+    ]
     assert names == ["tooled-0"] * 3
 
 
 def test_voters_are_shown_and_one_at_a_time_is_changed(cluster: Cluster) -> None:
     cluster.wait_healthy()
     shown = as_json(cluster, "cluster", "voters")
-    assert sorted(one["node"] for one in shown["members"]) == [1, 2, 3]
-    leaver = next(one["node"] for one in shown["members"] if one["node"] != shown["leader"])
+    assert sorted(member["node"] for member in shown["members"]) == [1, 2, 3]
+    leaver = next(member["node"] for member in shown["members"] if member["node"] != shown["leader"])
     removed = as_json(cluster, "cluster", "voters", "--remove", str(leaver))
-    assert sorted(one["node"] for one in removed["members"] if one["role"] != "observer") == sorted(
+    assert sorted(member["node"] for member in removed["members"] if member["role"] != "observer") == sorted(
         {1, 2, 3} - {leaver}
     )
     added = as_json(cluster, "cluster", "voters", "--add", str(leaver))
-    assert sorted(one["node"] for one in added["members"] if one["role"] != "observer") == [1, 2, 3]
+    assert sorted(member["node"] for member in added["members"] if member["role"] != "observer") == [1, 2, 3]

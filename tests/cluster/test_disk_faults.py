@@ -165,7 +165,7 @@ def shown(broker: Broker) -> str:
     """What ``logeion actors`` says of the sick partition."""
     command = [sys.executable, "-m", "logeion", "actors", "-b", broker.bootstrap, "-o", "json"]
     rows = json.loads(subprocess.run(command, capture_output=True, text=True, check=True, timeout=20).stdout)
-    return str(next(one for one in rows if one["id"] == f"partition/{SICK}-0"))
+    return str(next(row for row in rows if row["id"] == f"partition/{SICK}-0"))
 
 
 # A full disk ----------------------------------------------------------------------------------------------------------
@@ -369,4 +369,8 @@ def test_a_directory_of_another_partition_is_named(stopped: tuple[Broker, list[b
 
 
 def test_the_node_is_made_of_processes_that_are_gone_at_the_end(broker: Broker) -> None:
-    until(lambda: all(one["pid"] and psutil.pid_exists(one["pid"]) for one in actors(broker).values()), 30, "all run")
+    until(
+        lambda: all(actor["pid"] and psutil.pid_exists(actor["pid"]) for actor in actors(broker).values()),
+        30,
+        "all run",
+    )

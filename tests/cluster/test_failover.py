@@ -25,8 +25,8 @@ UNLISTED = ("command", "admin", "logger", "spare")
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with running_cluster(tmp_path_factory.mktemp("cluster")) as one:
-        yield one
+    with running_cluster(tmp_path_factory.mktemp("cluster")) as running:
+        yield running
 
 
 def test_every_node_lists_the_processes_that_run(cluster: Cluster) -> None:
@@ -36,7 +36,7 @@ def test_every_node_lists_the_processes_that_run(cluster: Cluster) -> None:
     def listed_as_they_run() -> list[tuple[int, int, str]] | None:
         """A spare that was forked a moment ago goes by its Supervisor's title still."""
         running = sorted(
-            (one.pid, one.node, one.kind) for one in cluster.actors() if one.kind not in (*UNLISTED, "worker")
+            (actor.pid, actor.node, actor.kind) for actor in cluster.actors() if actor.kind not in (*UNLISTED, "worker")
         )
         listed = sorted(
             (row["pid"] or 0, node, row["kind"])
@@ -114,8 +114,8 @@ def test_a_hung_follower_holds_back_acks_all_alone_and_only_for_a_while(tmp_path
 
 @pytest.fixture
 def patient(tmp_path: Path) -> Iterator[Cluster]:
-    with running_cluster(tmp_path / "cluster", environment=PATIENT) as one:
-        yield one
+    with running_cluster(tmp_path / "cluster", environment=PATIENT) as cluster:
+        yield cluster
 
 
 def test_the_judge_sees_what_acks_1_loses(patient: Cluster, tmp_path: Path) -> None:

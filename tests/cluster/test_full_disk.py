@@ -80,7 +80,7 @@ class Clients:
     def send(self, topic: str, count: int) -> None:
         self.offer(topic, count)
         assert self.producer.flush(WAIT_S) == 0
-        assert all(isinstance(one, int) for one in self.outcomes)
+        assert all(isinstance(outcome, int) for outcome in self.outcomes)
 
     def delete_records(self, topic: str) -> None:
         (answer,) = self.admin.delete_records([TopicPartition(topic, 0, -1)]).values()

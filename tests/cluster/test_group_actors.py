@@ -34,8 +34,8 @@ idle_exit_ms = 300
 def broker(tmp_path: Path) -> Iterator[Broker]:
     settings = tmp_path / "settings.toml"
     settings.write_text(QUICK)
-    with running_broker(tmp_path / "broker", "--config", str(settings)) as one:
-        yield one
+    with running_broker(tmp_path / "broker", "--config", str(settings)) as running:
+        yield running
 
 
 @pytest.fixture
@@ -74,7 +74,7 @@ def commit(broker: Broker, group: str, topic: str, offset: int) -> None:
 
 def committed(admin: Any, group: str) -> dict[tuple[str, int], int]:
     found = admin.list_group_offsets({group: None})[group]
-    return {(where.topic, where.partition): one.offset for where, one in found.items()}
+    return {(where.topic, where.partition): offset.offset for where, offset in found.items()}
 
 
 def test_an_idle_coordinator_goes_and_what_it_knew_is_answered_without_it(broker: Broker, admin: Any) -> None:
@@ -83,7 +83,7 @@ def test_an_idle_coordinator_goes_and_what_it_knew_is_answered_without_it(broker
     until(lambda: not coordinators(broker), 30, "an idle coordinator ends")
     assert committed(admin, "simple") == {("t", 0): 7}
     assert admin.describe_groups(["simple"])["simple"]["group_state"] == "Empty"
-    assert [one["group_id"] for one in admin.list_groups()] == ["simple"]
+    assert [group["group_id"] for group in admin.list_groups()] == ["simple"]
     assert not coordinators(broker), "asking started no process"
     commit(broker, "simple", "t", 9)
     assert committed(admin, "simple") == {("t", 0): 9}
@@ -104,12 +104,12 @@ def test_a_group_outlives_the_leader_of_its_offsets_and_everything_else(
         for partition in range(4):
             producer.send("t", f"{victim} {partition}".encode(), partition=partition).get(30)
             sent += 1
-        until_told(lambda: sum(len(one.records) for one in members) == sent, 20, members)  # noqa: B023
+        until_told(lambda: sum(len(member.records) for member in members) == sent, 20, members)  # noqa: B023
         until_told(lambda: sum(committed(admin, "g").values()) == sent, 20, members)  # noqa: B023
         after = len(members[0].of("assigning")) + len(members[1].of("assigning"))
         assert after == before, f"the death of {victim} moved partitions\n{broker.tail()}"
     producer.close()
-    assert all(event["ok"] for one in members for event in one.of("commit"))
+    assert all(event["ok"] for member in members for event in member.of("commit"))
 
 
 def test_a_group_outlives_the_gateway(broker: Broker, admin: Any, start: Callable[..., MemberProcess]) -> None:
@@ -179,7 +179,7 @@ def fill(directory: Path, groups: int, topic_id: str = "") -> None:
             for number in range(begin, begin + 500)
             for partition in range(3)
         ]
-        batch = memoryview(build_batch([one.record(at, now) for at, one in enumerate(stored)]))
+        batch = memoryview(build_batch([stored_record.record(at, now) for at, stored_record in enumerate(stored)]))
         log.append(batch, read_header(batch), epoch=1, now_ms=now)
     log.sync()
     log.advance_high_watermark(log.end_offset)

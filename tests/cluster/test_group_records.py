@@ -169,7 +169,10 @@ def dumped(broker: Broker, topic: str, decoder: str) -> list[tuple[Any, Any]]:
 @pytest.mark.oracle
 def test_kafkas_dump_tool_decodes_every_type_of_record(broker: Broker) -> None:
     found = dumped(broker, "__consumer_offsets", "--offsets-decoder")
-    assert len(found) == sum(bool(one.key and one.value and not is_msgpack(one.key)) for one in logged(broker))
+    assert len(found) == sum(
+        bool(stored_record.key and stored_record.value and not is_msgpack(stored_record.key))
+        for stored_record in logged(broker)
+    )
     of = {(int(key["type"]), *key["data"].values()): value for key, value in found}
     (fixed,) = (key[2] for key in of if key[0] == 5 and key[2] != "a")
     assert (of[1, "idle", "t", 0]["offset"], of[1, "copier", "t", 0]["offset"]) == (7, 9)
@@ -179,7 +182,7 @@ def test_kafkas_dump_tool_decodes_every_type_of_record(broker: Broker) -> None:
     assert of[7, "mixed", "a"]["topicPartitions"][0]["partitions"] == [0]
     assert of[8, "mixed", "a"]["assignedPartitions"][0]["assignmentEpochs"] == [1]
     states = dumped(broker, "__transaction_state", "--transaction-log-decoder")
-    assert [one["transactionStatus"] for key, one in states if key["data"]["transactionalId"] == "copy"][:3] == [
+    assert [state["transactionStatus"] for key, state in states if key["data"]["transactionalId"] == "copy"][:3] == [
         0,
         1,
         2,

@@ -24,8 +24,8 @@ BACK_S, CONTROL_S, SLACK_S = 5.0, 3.0, 5.0
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with running_cluster(tmp_path_factory.mktemp("hangs")) as one:
-        yield one
+    with running_cluster(tmp_path_factory.mktemp("hangs")) as running:
+        yield running
 
 
 @pytest.fixture(autouse=True)

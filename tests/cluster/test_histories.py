@@ -144,7 +144,7 @@ def test_an_acknowledgement_of_a_deposed_leader_is_found_though_no_client_tells_
         (nodes.folders[0] / KEY / f"{0:020d}.log").open("ab").write(file.read())
     judged = judge_ops(nodes.history())
     assert judged.findings.strict["zombie-ack"] == 1, judged.findings.kept
-    (found,) = [one for one in judged.findings.kept if one.anomaly == "zombie-ack"]
+    (found,) = [finding for finding in judged.findings.kept if finding.anomaly == "zombie-ack"]
     assert "epoch 1 after one of epoch 2" in found.note
     assert judged.keys[KEY]["epochs_known"] == judged.keys[KEY]["leaders_known"] == 3
 
@@ -156,7 +156,7 @@ def test_two_who_led_in_one_epoch_are_found(tmp_path: Path) -> None:
     nodes.acked(1, 10.0, 1, 1, read=False)
     nodes.truncate(1)
     nodes.acked(1, 20.0, 1, 1, 2)
-    notes = [one.note for one in judge_ops(nodes.history()).findings.kept if one.anomaly == "zombie-ack"]
+    notes = [finding.note for finding in judge_ops(nodes.history()).findings.kept if finding.anomaly == "zombie-ack"]
     assert len(notes) == 1 and "both acknowledged in epoch 1" in notes[0]
 
 
@@ -198,7 +198,7 @@ def test_a_batch_that_is_written_in_part_counts_when_it_is_whole(tmp_path: Path)
     nodes.append(1, 0, 4, record)
     path.unlink()
     nodes.tail.look()
-    assert [(one.value, one.batch.epoch, one.node) for one in nodes.tail.gone[KEY]] == [(value, 4, 1)]
+    assert [(record.value, record.batch.epoch, record.node) for record in nodes.tail.gone[KEY]] == [(value, 4, 1)]
 
 
 def test_the_sends_of_a_client_that_was_killed_are_known(tmp_path: Path) -> None:
@@ -214,7 +214,7 @@ def test_the_sends_of_a_client_that_was_killed_are_known(tmp_path: Path) -> None
     load.history = tmp_path / "load-1.jsonl"
     assert load.whole_lines() == {first}
     assert load.history.read_bytes().count(b"\n") == 1
-    assert [(one.value, one.partition) for one in begun(load.history)] == [(first, 0), (second, 1)]
+    assert [(record.value, record.partition) for record in begun(load.history)] == [(first, 0), (second, 1)]
 
 
 class Unborn:

@@ -20,7 +20,9 @@ PARTITIONS, ROUNDS = 4, 12
 def produce(broker, partitions=PARTITIONS):
     with logeion.connect(broker.bootstrap) as client, client.producer() as producer:
         for number in range(ROUNDS):
-            for sent in [producer.send("t", b"value-%d" % number, partition=one) for one in range(partitions)]:
+            for sent in [
+                producer.send("t", b"value-%d" % number, partition=partition) for partition in range(partitions)
+            ]:
                 sent.result(ANSWER_S)
 
 

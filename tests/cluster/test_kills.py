@@ -19,8 +19,8 @@ from tests.harness.broker import READY_S, STOP_S, Broker, gone, running_broker, 
 
 @pytest.fixture
 def broker(tmp_path: Path) -> Iterator[Broker]:
-    with running_broker(tmp_path) as one:
-        yield one
+    with running_broker(tmp_path) as running:
+        yield running
 
 
 def kill(broker: Broker, *names: str) -> dict[int, str]:

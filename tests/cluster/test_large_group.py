@@ -15,13 +15,15 @@ PARTITIONS = max(LARGE_GROUP, PAGE_ITEMS) + 1
 
 
 def commit(admin: AdminClient, offsets: dict[int, int]) -> None:
-    asked = ConsumerGroupTopicPartitions("g", [TopicPartition("t", *one) for one in offsets.items()])
-    assert not any(one.error for one in admin.alter_consumer_group_offsets([asked])["g"].result(30).topic_partitions)
+    asked = ConsumerGroupTopicPartitions("g", [TopicPartition("t", *offset) for offset in offsets.items()])
+    assert not any(
+        partition.error for partition in admin.alter_consumer_group_offsets([asked])["g"].result(30).topic_partitions
+    )
 
 
 def committed(admin: AdminClient) -> dict[int, int]:
     found = admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions("g")])["g"].result(30)
-    return {one.partition: one.offset for one in found.topic_partitions}
+    return {partition.partition: partition.offset for partition in found.topic_partitions}
 
 
 def test_a_large_group_has_all_its_offsets_after_a_restart(tmp_path: Path) -> None:

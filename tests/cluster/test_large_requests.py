@@ -47,7 +47,7 @@ def test_ten_thousand_topics_are_described_and_too_many_are_refused(client: RawC
     many, one = (response(client, "DescribeConfigs").results for _ in range(2))
     assert one[0].configs and many == one * 10_000
     client.socket.sendall(request("DescribeConfigs", "resources", 25_001))
-    assert all("25000 are allowed" in one.error_message for one in response(client, "DescribeConfigs").results)
+    assert all("25000 are allowed" in result.error_message for result in response(client, "DescribeConfigs").results)
 
 
 def test_a_small_produce_does_not_overtake_a_large_one_whose_client_has_left(broker: Broker, client: RawClient) -> None:
@@ -63,11 +63,11 @@ def test_a_small_produce_does_not_overtake_a_large_one_whose_client_has_left(bro
 
 def test_a_large_fetch_is_answered_and_its_session_waits_for_a_record(broker: Broker, client: RawClient) -> None:
     client.socket.sendall(request("Fetch", "topics.partitions", PARTITIONS))
-    assert [b"settle" in bytes(one.records) for one in response(client, "Fetch").responses[0].partitions] == [
-        True
-    ] * PARTITIONS
+    assert [
+        b"settle" in bytes(partition.records) for partition in response(client, "Fetch").responses[0].partitions
+    ] == [True] * PARTITIONS
     client.socket.sendall(request("Fetch", "topics.partitions", PARTITIONS, fetch_offset=5))
-    assert {one.error_code for one in response(client, "Fetch").responses[0].partitions} == {1}
+    assert {partition.error_code for partition in response(client, "Fetch").responses[0].partitions} == {1}
     client.socket.sendall(request("Fetch", "topics.partitions", PARTITIONS, fetch_offset=1, session_epoch=0))
     session = response(client, "Fetch").session_id
     client.socket.sendall(request("Fetch", "", 0, session_id=session, session_epoch=1, max_wait_ms=200_000))
@@ -80,12 +80,12 @@ def test_a_large_fetch_is_answered_and_its_session_waits_for_a_record(broker: Br
 def test_a_large_commit_is_read_back(client: RawClient) -> None:
     def committed() -> bool:
         client.socket.sendall(request("OffsetCommit", "topics.partitions", PARTITIONS, committed_offset=int))
-        return not any(one.error_code for one in response(client, "OffsetCommit").topics[0].partitions)
+        return not any(partition.error_code for partition in response(client, "OffsetCommit").topics[0].partitions)
 
     until(committed, 50)
     client.socket.sendall(request("OffsetFetch", "groups.topics.partition_indexes", PARTITIONS + 2_000))
     found = response(client, "OffsetFetch").groups[0].topics[0].partitions
-    assert [one.committed_offset for one in found] == [*range(PARTITIONS), *[-1] * 2_000]
+    assert [partition.committed_offset for partition in found] == [*range(PARTITIONS), *[-1] * 2_000]
 
 
 @pytest.mark.parametrize(

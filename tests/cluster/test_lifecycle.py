@@ -187,7 +187,9 @@ def move_a_coordinator(cluster: Secured) -> None:
         return cluster.ask("consume", "orders", "-g", "billing", "-n", str(number), cluster.profile()).split()
 
     first = consume(100)
-    [node] = [one for one in (3, 4) if cluster.shown(f"actor move coordinator/billing {one} --dry-run")["moves"]]
+    [node] = [
+        number for number in (3, 4) if cluster.shown(f"actor move coordinator/billing {number} --dry-run")["moves"]
+    ]
     cluster.run(f"actor move coordinator/billing {node} -y")
     assert sorted(first + consume(300)) == RECORDS
     assert runs(cluster, "coordinator/billing", node)

@@ -32,8 +32,8 @@ SETTINGS = "[controller]\nrebalance_ms = 1000\nsession_ms = 3000\n[replica]\nlag
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Served]:
-    with served(tmp_path_factory.mktemp("served"), ["a", "a", "b", "c"], SETTINGS, older=True) as one:
-        yield one
+    with served(tmp_path_factory.mktemp("served"), ["a", "a", "b", "c"], SETTINGS, older=True) as running:
+        yield running
 
 
 def create(cluster: Served, topic: str, replicas: Sequence[int], partitions: int = 1, **configs: str) -> None:
@@ -75,7 +75,7 @@ def values(cluster: Served, topic: str) -> list[bytes]:
     found: list[bytes] = []
 
     def more() -> bool:
-        found.extend(one.value() or b"" for one in consumer.consume(100, 0.2) if one.error() is None)
+        found.extend(message.value() or b"" for message in consumer.consume(100, 0.2) if message.error() is None)
         return len(found) >= end
 
     until(more, 20, f"{end} records of {topic}")
@@ -166,12 +166,14 @@ def test_a_throttled_move_takes_its_time_however_many_partitions_it_has(cluster:
     took = time.monotonic() - began
     assert took > 1.2, took
     assert {cluster.partition("heavy", number).replicas for number in range(4)} == {(3,)}
-    assert not [one for one in cluster.json("topic", "config", "heavy") if "throttled" in one["name"] and one["value"]]
+    assert not [row for row in cluster.json("topic", "config", "heavy") if "throttled" in row["name"] and row["value"]]
 
 
 def test_an_upgrade_of_one_node_after_another_is_finalised_at_its_end(cluster: Served) -> None:
     def level() -> int:
-        [feature] = [one for one in cluster.json("cluster", "features") if one["name"] == "metadata.version"]
+        [feature] = [
+            feature for feature in cluster.json("cluster", "features") if feature["name"] == "metadata.version"
+        ]
         return int(feature["level"])
 
     assert level() == 1

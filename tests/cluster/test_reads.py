@@ -35,7 +35,7 @@ def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Broker]:
 
 def serves(gateway: psutil.Process, client: WireClient) -> bool:
     port = client.socket.getsockname()[1]
-    return any(one.raddr and one.raddr.port == port for one in gateway.net_connections("tcp"))
+    return any(connection.raddr and connection.raddr.port == port for connection in gateway.net_connections("tcp"))
 
 
 def at_each_gateway(broker: Broker, stack: contextlib.ExitStack) -> list[WireClient]:
@@ -78,7 +78,7 @@ def missed(readers: list[WireClient], offset: int) -> list[str]:
         while watermark < 0:
             assert time.monotonic() < deadline, f"reader {number} is told nothing"
             (topic,) = reader.fetch({(TOPIC, 0): 0, (TOPIC, 1): offset}).responses
-            (told,) = (one for one in topic.partitions if one.partition_index == 1)
+            (told,) = (partition for partition in topic.partitions if partition.partition_index == 1)
             watermark, records = told.high_watermark, told.records
         while latest < 0:
             assert time.monotonic() < deadline, f"reader {number} is not told the end"
@@ -99,7 +99,7 @@ def test_a_gateway_that_watches_sees_a_record_whose_notice_it_has_not_read_yet(b
     """The reader's gateway is stopped. The fetch begins to arrive before the notice does, so it is served first."""
     with contextlib.ExitStack() as stack:
         writer, reader = at_each_gateway(broker, stack)
-        [gateway] = (one for one in map(psutil.Process, broker.pids("gateway")) if serves(one, reader))
+        [gateway] = (process for process in map(psutil.Process, broker.pids("gateway")) if serves(process, reader))
         for _ in range(5):
             offset = produce(writer) + 1
             for _ in range(2):

@@ -24,8 +24,8 @@ VERSIONS = struct.pack(">ihhih", 10, 18, 0, 7, -1)
 
 @pytest.fixture
 def broker(tmp_path: Path) -> Iterator[Broker]:
-    with running_broker(tmp_path) as one:
-        yield one
+    with running_broker(tmp_path) as running:
+        yield running
 
 
 def logs_closed_connections(broker: Broker) -> bool:
@@ -85,16 +85,21 @@ def test_one_address_has_as_many_connections_as_all_brokers_were_told(broker: Br
         with contextlib.ExitStack() as stack:
             opened = [stack.enter_context(socket.create_connection((host, int(port)), 30)) for _ in range(count)]
             answered = 0
-            for one in opened:
+            for sock in opened:
                 with contextlib.suppress(ConnectionError):
-                    one.sendall(VERSIONS)
-                    answered += len(one.recv(8)) == 8
+                    sock.sendall(VERSIONS)
+                    answered += len(sock.recv(8)) == 8
             return answered
 
     until(lambda: kept(9) == 5, 30, "the limit holds")
     # Until the Gateway has closed those five, it would refuse the next client too.
     gateway = psutil.Process(broker.pid_of("] gateway"))
-    until(lambda: not any(one.raddr and one.laddr.port == int(port) for one in gateway.net_connections()), 30)
+    until(
+        lambda: (
+            not any(connection.raddr and connection.laddr.port == int(port) for connection in gateway.net_connections())
+        ),
+        30,
+    )
     assert Admin(broker.bootstrap).alter(BROKER, "", ("max.connections.per.ip", DELETE, None)) == 0
     until(lambda: kept(9) == 9, 30, "the node's own limit holds again")
 

@@ -19,7 +19,7 @@ def spare_of(cluster: Cluster, node: int, but: int = 0) -> Actor:
     """The spare of this node that has another pid than ``but``, once it is there."""
 
     def waiting() -> Actor | None:
-        return next((one for one in cluster.actors("spare", node=node) if one.pid != but), None)
+        return next((actor for actor in cluster.actors("spare", node=node) if actor.pid != but), None)
 
     found: Actor = until(waiting, SOON_S, f"a spare on node {node}\n{cluster.tail()}")
     return found

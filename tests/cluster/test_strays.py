@@ -37,9 +37,9 @@ def test_a_node_that_missed_a_deletion_removes_that_topic_and_keeps_unknown_part
 
         def holders():
             return sorted(
-                (one.name.partition(".")[0], one.suffix)
-                for one in data.iterdir()
-                if (one / SEGMENT).exists() and "__" not in one.name
+                (entry.name.partition(".")[0], entry.suffix)
+                for entry in data.iterdir()
+                if (entry / SEGMENT).exists() and "__" not in entry.name
             )
 
         kept = [("newer", ".stray"), (stays, ".stray"), (f"{stays}-0", ""), (f"{stays}-0", ".cut")]

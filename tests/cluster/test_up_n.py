@@ -104,11 +104,11 @@ class Several:
 
 @pytest.fixture
 def several(tmp_path: Path) -> Iterator[Several]:
-    one = Several(tmp_path)
+    nodes = Several(tmp_path)
     try:
-        yield one
+        yield nodes
     finally:
-        one.destroy()
+        nodes.destroy()
 
 
 def serves(address: str) -> bool:

@@ -69,7 +69,11 @@ def scraping(cluster: Cluster, folder: Path) -> Iterator[Evaluate]:
         with suppress(httpx.TransportError):
             answer = client.get("/api/v1/query", params={"query": query})
             if answer.status_code != 503:
-                return [one for one in answer.raise_for_status().json()["data"]["result"] if one["value"][1] != "NaN"]
+                return [
+                    series
+                    for series in answer.raise_for_status().json()["data"]["result"]
+                    if series["value"][1] != "NaN"
+                ]
         return []
 
     with (

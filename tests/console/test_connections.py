@@ -76,7 +76,7 @@ async def test_a_stalled_connection_gives_way_but_a_request_in_work_stays(
             reader = await send(STALLS[stall])
             if STALLS[stall].endswith(b"\n"):
                 assert b"200" in await reader.readline()
-            await until(lambda: sum(not one._waits() for one in state.connections) == 1)
+            await until(lambda: sum(not connection._waits() for connection in state.connections) == 1)
         assert b"200" in await (await send(GET % b"")).readline() and len(state.connections) <= 4
         go.set()
         assert b"200" in await patient.readline()

@@ -274,8 +274,8 @@ def test_a_bad_request_is_told_what_is_wrong(nodes: Cluster) -> None:
 def total(nodes: Cluster, name: str, topic: str) -> float:
     """A scrape leaves out the figures of a process that answers late."""
     pages = (httpx.get(f"{address(nodes, node)}/metrics", timeout=60).text for node in nodes.nodes)
-    samples = (one for page in pages for family in text_string_to_metric_families(page) for one in family.samples)
-    return sum(one.value for one in samples if one.name == name and one.labels["topic"] == topic)
+    samples = (sample for page in pages for family in text_string_to_metric_families(page) for sample in family.samples)
+    return sum(sample.value for sample in samples if sample.name == name and sample.labels["topic"] == topic)
 
 
 def test_the_counters_of_a_topic_agree_with_its_log(nodes: Cluster) -> None:

@@ -18,7 +18,7 @@ def test_prometheus_reads_every_name_label_and_value() -> None:
             Metric("things_total", "counter", "a\nb", [({"topic": odd, "partition": "0"}, 1.5), ({}, 2**40)]),
         ]
     )
-    families = {one.name: one for one in text_string_to_metric_families(page)}
+    families = {family.name: family for family in text_string_to_metric_families(page)}
     assert set(families) == {"kafka_brokers", "things"}
     [brokers] = families["kafka_brokers"].samples
     assert (brokers.labels, brokers.value, families["kafka_brokers"].type) == ({}, 3.0, "gauge")

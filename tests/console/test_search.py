@@ -51,7 +51,7 @@ def batch_of(*offsets: int) -> bytes:
 )
 def test_searches_that_continue_each_other_find_each_match_once(offsets: list[int], size: int, wanted: Search) -> None:
     found = pages(b"".join(batch_of(*offsets[at : at + size]) for at in range(0, len(offsets), size)), wanted)
-    matches = [one for one in offsets if wanted.low <= one < wanted.high and wanted.contains in str(one)]
+    matches = [offset for offset in offsets if wanted.low <= offset < wanted.high and wanted.contains in str(offset)]
     assert [record.offset for page in found for record in page.records] == sorted(matches, reverse=wanted.backward)
     assert all(len(page.records) <= wanted.limit and (wanted.share == 1 or page.searched <= size) for page in found)
 

@@ -32,9 +32,9 @@ def test_a_node_tells_when_its_certificates_expire_and_counts_what_it_refuses(tm
         assert 0 < value(EXPIRY, "expired.pem") < time.time() < value(EXPIRY, "node.pem") <= value(EXPIRY, "ca.pem")
         # The empty password stands for the right one.
         for mechanism, passwords in (("PLAIN", ["", "bad"]), ("SCRAM-SHA-256", ["bad"]), ("OAUTHBEARER", ["bad"])):
-            with SecuredClient(addresses["SASL_PLAINTEXT"]) as one, suppress(logeion.errors.KafkaError):
+            with SecuredClient(addresses["SASL_PLAINTEXT"]) as refused, suppress(logeion.errors.KafkaError):
                 for password in passwords:
-                    one.log_in(mechanism, files.conversation(mechanism, password=password))
+                    refused.log_in(mechanism, files.conversation(mechanism, password=password))
         with SecuredClient(addresses["SSL"], files.context()) as without_certificate:
             assert without_certificate.is_closed()
         until(lambda: (value(LOGINS, '"SASL_PLAINTEXT"'), value(LOGINS, '"SSL"')) == (3, 1), 30, "the failed logins")

@@ -118,7 +118,9 @@ def test_groups_go_on_with_the_same_record_and_only_committed_records_are_kept(c
     for offset in range(13):
         moved = case.admin.group_offsets(f"{case.name}-{offset}")[TopicPartition(case.copy, 0)]
         assert moved <= 3
-        assert new[moved:] == [one.value for one in old if one.offset >= offset and one.value.startswith(b"keep")]
+        assert new[moved:] == [
+            record.value for record in old if record.offset >= offset and record.value.startswith(b"keep")
+        ]
 
 
 def test_transactions_that_run_during_a_back_up_are_saved_whole(case: Case) -> None:

@@ -175,9 +175,9 @@ def services(out: Path, *addresses: str) -> dict[str, Any]:
 
 
 def test_the_commands_of_the_image_and_of_compose_work_without_an_engine(hosts: list[Host], shared: Path) -> None:
-    assert [one["network_mode"] for one in services(shared / "three", *ADDRESSES).values()] == ["host"] * 3
+    assert [service["network_mode"] for service in services(shared / "three", *ADDRESSES).values()] == ["host"] * 3
     local = services(shared / "local")
-    assert [one["ports"][0]["published"] for one in local.values()] == ["9092", "9093", "9094"]
+    assert [item["ports"][0]["published"] for item in local.values()] == ["9092", "9093", "9094"]
     build, finish = re.findall(r"^RUN (.*)", (ROOT / "Dockerfile").read_text().replace("\\\n", ""), re.M)
     hosts[0].sh(f"cp -a /shared/clone /src; {build}")
     # A node with a name may not bind loopback. These addresses exist only in the private network.

@@ -63,8 +63,8 @@ class View(NamedTuple):
     def whole(self, nodes: int) -> bool:
         """All nodes are there, and each partition has a leader and all its replicas in the ISR."""
         return len(self.brokers) == nodes and all(
-            one.error == 0 and one.leader >= 0 and sorted(one.isr) == sorted(one.replicas)
-            for one in self.partitions.values()
+            partition.error == 0 and partition.leader >= 0 and sorted(partition.isr) == sorted(partition.replicas)
+            for partition in self.partitions.values()
         )
 
 
@@ -90,7 +90,7 @@ def view_at(address: str, timeout_s: float = ASK_S) -> View:
     partitions = {}
     for topic in answer.topics:
         for each in topic.partitions:
-            one = Partition(
+            partition = Partition(
                 topic.name,
                 each.partition_index,
                 each.leader_id,
@@ -100,7 +100,7 @@ def view_at(address: str, timeout_s: float = ASK_S) -> View:
                 tuple(each.offline_replicas),
                 each.error_code,
             )
-            partitions[one.key] = one
+            partitions[partition.key] = partition
     brokers = {each.node_id: f"{each.host}:{each.port}" for each in answer.brokers}
     return View(brokers, answer.controller_id, partitions)
 
@@ -241,7 +241,7 @@ class Cluster:
         self._seen |= {pid: processes.started(pid) for pid in pids}
         found = processes.actors(pids)
         if kind in ("", *SHARED):
-            for worker in [one for one in found if one.kind == "worker" and node in (0, one.node)]:
+            for worker in [actor for actor in found if actor.kind == "worker" and node in (0, actor.node)]:
                 found += self._residents(worker)
         return [
             actor
@@ -334,8 +334,8 @@ class Cluster:
         led = sorted(actor.name for actor in running if actor.kind == "partition")
         followed = sum(1 for actor in running if actor.kind == "replica")
         partitions = views[0].partitions.values()
-        return led == sorted(one.key for one in partitions) and followed == sum(
-            len(one.replicas) - 1 for one in partitions
+        return led == sorted(partition.key for partition in partitions) and followed == sum(
+            len(partition.replicas) - 1 for partition in partitions
         )
 
     def wait_healthy(self, seconds: float = READY_S) -> None:
@@ -356,7 +356,11 @@ class Cluster:
                 continue
             if not view.whole(self.count):
                 found.append(f"node {node} sees {sorted(view.brokers)}")
-                found.extend(f"  {one}" for one in view.partitions.values() if sorted(one.isr) != sorted(one.replicas))
+                found.extend(
+                    f"  {partition}"
+                    for partition in view.partitions.values()
+                    if sorted(partition.isr) != sorted(partition.replicas)
+                )
         found.append(", ".join(sorted(map(str, self.actors()))))
         return "\n".join(found)
 
@@ -381,7 +385,7 @@ class Cluster:
         for pid in victims:
             self._stopped.pop(pid, None)
             signals.send([pid], signal.SIGKILL)
-        until(lambda: not any(lives(*one) for one in victims.items()), STOP_S, "the killed nodes are gone")
+        until(lambda: not any(lives(*victim) for victim in victims.items()), STOP_S, "the killed nodes are gone")
 
     def pause(self, *actors: Actor) -> None:
         """SIGSTOP of these; those that share a process stand still alone."""

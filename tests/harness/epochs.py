@@ -159,7 +159,7 @@ class Tail(threading.Thread):
         known = self._values.setdefault(key, OrderedDict())
         for name in sorted(segments)[-self.newest :]:
             for batch in segments[name].follow(known):
-                self.gone[key] += [Gone(*one, batch, node) for one in known.get(batch, ())]
+                self.gone[key] += [Gone(*record, batch, node) for record in known.get(batch, ())]
         while len(known) > KEPT:
             known.popitem(last=False)
 

@@ -190,7 +190,7 @@ class Faults:
         return self.chance.choice(found)
 
     def _led_by(self, node: int) -> list[str]:
-        return sorted({one.name for one in self.cluster.actors("partition", node=node)} & set(self.keys))
+        return sorted({actor.name for actor in self.cluster.actors("partition", node=node)} & set(self.keys))
 
     def _controller(self) -> int:
         def leading() -> int | None:

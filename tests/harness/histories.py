@@ -276,9 +276,9 @@ class Run:
             while at < end:
                 assert time.monotonic() < deadline, f"{key}: read to {at} of {end}"
                 asked = time.monotonic()
-                got = [one for one in consumer.consume(1000, 0.1) if one.error() is None]
+                got = [message for message in consumer.consume(1000, 0.1) if message.error() is None]
                 if got:
-                    records = [[one.offset(), read_value(one.value())] for one in got]
+                    records = [[message.offset(), read_value(message.value())] for message in got]
                     self.history.write("poll", "ok", proc, asked, [["poll", {key: records}]])
                     at = got[-1].offset() + 1
             self.history.write("final", "ok", proc, began, {key: [0, end]})
@@ -304,7 +304,10 @@ class Run:
             consumer = Consumer({"bootstrap.servers": self.cluster.bootstrap, "group.id": group})
             began = time.monotonic()
             wanted = [TopicPartition(self.topic, number) for number in range(self.partitions)]
-            told = {f"{self.topic}-{one.partition}": one.offset for one in consumer.committed(wanted, 30.0)}
+            told = {
+                f"{self.topic}-{partition.partition}": partition.offset
+                for partition in consumer.committed(wanted, 30.0)
+            }
             known = {key: at for key, at in told.items() if at >= 0}
             self.history.write("committed", "ok", self.proc, began, known, group=group)
             consumer.close()

@@ -97,7 +97,7 @@ class Served:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
         command.wait(STOP_S)
-        until(lambda: not any(lives(*one) for one in tree.items()), STOP_S, f"the end of node {node}")
+        until(lambda: not any(lives(*process) for process in tree.items()), STOP_S, f"the end of node {node}")
         if lose:
             shutil.rmtree(self.folder / f"data-{node}")
 
@@ -147,8 +147,8 @@ class Served:
                 topic, each.partition_index, each.leader_id, each.leader_epoch,
                 tuple(each.replica_nodes), tuple(each.isr_nodes), tuple(each.offline_replicas), each.error_code,
             )
-            for one in answer.topics if one.name == topic
-            for each in one.partitions if each.partition_index == number
+            for listed in answer.topics if listed.name == topic
+            for each in listed.partitions if each.partition_index == number
         ]  # fmt: skip
         return found
 

@@ -23,7 +23,9 @@ from logeion.host import portable
 
 # On a Mac there is only one of them.
 linux = importlib.import_module("logeion.host.linux") if sys.platform == "linux" else None
-TWINS = pytest.mark.parametrize("twin", [pytest.param(one, id=one.__name__) for one in (linux, portable) if one])
+TWINS = pytest.mark.parametrize(
+    "twin", [pytest.param(module, id=module.__name__) for module in (linux, portable) if module]
+)
 BOTH = pytest.mark.skipif(linux is None, reason="linux.py needs Linux")
 
 
@@ -125,11 +127,11 @@ def test_a_part_of_a_file_is_sent(twin: ModuleType, tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(data)
     with socket.create_server(("127.0.0.1", 0)) as server, (tmp_path / "file").open("rb") as file:
         with socket.create_connection(server.getsockname()) as client, server.accept()[0] as accepted:
-            for one in (client, accepted):
-                twin.prepare_stream(one, 100_000)
-                twin.notice_lost_peer(one, unanswered_ms=2000, idle_s=5, interval_s=1, probes=3)
-                assert one.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)
-                assert one.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
+            for sock in (client, accepted):
+                twin.prepare_stream(sock, 100_000)
+                twin.notice_lost_peer(sock, unanswered_ms=2000, idle_s=5, interval_s=1, probes=3)
+                assert sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)
+                assert sock.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
             accepted.setblocking(False)
             received, position, waits = b"", 1_000, 0
             while position < len(data):

@@ -150,16 +150,18 @@ def play(wanted: argparse.Namespace) -> bool:
     names = itertools.islice(drawn(wanted.faults, wanted.seed), wanted.count or None)
     end, clean = time.monotonic() + wanted.minutes * 60, True
     for number in itertools.count(1):
-        one = Round(cluster, number, wanted.seed)
+        chaos_round = Round(cluster, number, wanted.seed)
         seconds = float("inf") if wanted.count else min(wanted.round_seconds, end - time.monotonic())
-        one.play(names, seconds, wanted.per_second)
-        entry = results.Round(rack.folder.name, wanted.hosts, one.outcome, +one.faults.effects, one.samples)
+        chaos_round.play(names, seconds, wanted.per_second)
+        entry = results.Round(
+            rack.folder.name, wanted.hosts, chaos_round.outcome, +chaos_round.faults.effects, chaos_round.samples
+        )
         results.append(wanted.results, entry)
-        print(f"round {number}: {results.headline([entry])}", *one.outcome.notes, sep="\n")
-        clean &= one.outcome.valid is True
-        if wanted.count or one.interrupted or time.monotonic() > end:
+        print(f"round {number}: {results.headline([entry])}", *chaos_round.outcome.notes, sep="\n")
+        clean &= chaos_round.outcome.valid is True
+        if wanted.count or chaos_round.interrupted or time.monotonic() > end:
             break
-        one.clear()
+        chaos_round.clear()
     rack.close()
     return clean
 

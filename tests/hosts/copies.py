@@ -16,7 +16,7 @@ from tests.hosts.sandbox import run
 
 def _logs(data: Path) -> list[Path]:
     """The directories of all partitions, also of internal topics."""
-    return [one for one in sorted(data.glob("*-[0-9]")) if one.name != METADATA]
+    return [folder for folder in sorted(data.glob("*-[0-9]")) if folder.name != METADATA]
 
 
 def _ends(data: Path) -> Iterator[tuple[Path, list[int]]]:
@@ -59,7 +59,7 @@ def empty(data: Path, chance: random.Random) -> int:
             for log in logs:
                 shutil.rmtree(log)
         case _:
-            for segment in (one for log in logs for one in log.glob("*.log")):
+            for segment in (path for log in logs for path in log.glob("*.log")):
                 os.truncate(segment, 0)
     return len(logs)
 

@@ -41,7 +41,7 @@ def address(number: int) -> str:
 
 def between(some: Iterable[int], others: Iterable[int]) -> set[Link]:
     """The links between two groups of hosts, in both directions."""
-    return {link for one in some for other in others if one != other for link in ((one, other), (other, one))}
+    return {link for host in some for other in others if host != other for link in ((host, other), (other, host))}
 
 
 def _ip(*lines: str, within: tuple[str, ...] = ()) -> None:

@@ -28,7 +28,7 @@ ROUNDS_MAX = 1000
 # The faults whose pauses are also shown together. A node restarts as a whole after its Supervisor or admin is killed.
 LOSSES = {
     "any process": [
-        f"{one}_kill" for one in ["leader", "replica", "coordinator", "worker", "gateway", "controller", "node_actor"]
+        f"{kind}_kill" for kind in ["leader", "replica", "coordinator", "worker", "gateway", "controller", "node_actor"]
     ],
     "any node": ["supervisor_kill", "admin_kill", "node_kill"],
     "any host": ["power_one", "unplug"],
@@ -86,13 +86,14 @@ def seed_of(run: Run) -> int | None:
 
 
 def headline(rounds: list[Round]) -> str:
-    outcomes = [one.outcome for one in rounds]
-    seconds, acked = sum(one.seconds for one in outcomes), sum(one.acked for one in outcomes)
-    anomalies = sum((Counter(one.anomalies) for one in outcomes), Counter())
-    load = statistics.median([sample.load for one in rounds for sample in one.samples] or [math.nan])
+    outcomes = [chaos_round.outcome for chaos_round in rounds]
+    seconds, acked = sum(outcome.seconds for outcome in outcomes), sum(outcome.acked for outcome in outcomes)
+    anomalies = sum((Counter(outcome.anomalies) for outcome in outcomes), Counter())
+    load = statistics.median([sample.load for chaos_round in rounds for sample in chaos_round.samples] or [math.nan])
     return (
-        f"{sum(sum(one.counts.values()) for one in outcomes)} faults in {seconds:.0f} s, {acked} records acknowledged "
-        f"({acked / max(seconds, 1):.0f}/s), load average {load:.1f}, {sum(one.valid is True for one in outcomes)} of "
+        f"{sum(sum(outcome.counts.values()) for outcome in outcomes)} faults in {seconds:.0f} s, "
+        f"{acked} records acknowledged ({acked / max(seconds, 1):.0f}/s), load average {load:.1f}, "
+        f"{sum(outcome.valid is True for outcome in outcomes)} of "
         f"{len(rounds)} rounds clean, anomalies: {dict(anomalies) or 'none'}"
     )
 
@@ -100,10 +101,10 @@ def headline(rounds: list[Round]) -> str:
 def growth(samples: list[Sample]) -> str:
     """The slope of a node's memory in the second half of a run, with its standard error."""
     warm_up_s = max(WARM_UP_S, (samples[-1].at_s - samples[0].at_s) / 2) if samples else 0
-    warm = [one for one in samples if one.at_s >= samples[0].at_s + warm_up_s]
+    warm = [sample for sample in samples if sample.at_s >= samples[0].at_s + warm_up_s]
     if len(warm) < SAMPLES_MIN:
         return "the run is too short to tell"
-    hours, sizes = [one.at_s / 3600 for one in warm], [one.memory / MIB for one in warm]
+    hours, sizes = [sample.at_s / 3600 for sample in warm], [sample.memory / MIB for sample in warm]
     slope, start = statistics.linear_regression(hours, sizes)
     scatter = statistics.stdev(size - start - slope * hour for hour, size in zip(hours, sizes, strict=True))
     error = scatter / statistics.stdev(hours) / math.sqrt(len(warm) - 2)
@@ -114,9 +115,11 @@ def _row(name: str, rounds: list[Round]) -> list[object]:
     """Only faults of clean rounds count as passed. The pauses are those of all rounds."""
     counts: Counter[int | None] = Counter()
     gaps = []
-    for one, fault in itertools.product(rounds, LOSSES.get(name, [name])):
-        counts[one.hosts if one.outcome.valid is True else None] += one.outcome.counts.get(fault, 0)
-        gaps += one.outcome.gaps.get(fault, ())
+    for chaos_round, fault in itertools.product(rounds, LOSSES.get(name, [name])):
+        counts[chaos_round.hosts if chaos_round.outcome.valid is True else None] += chaos_round.outcome.counts.get(
+            fault, 0
+        )
+        gaps += chaos_round.outcome.gaps.get(fault, ())
     pauses = percentiles([gap / 1000 for gap in gaps])
     return [name, counts[3], counts[5], counts[None], *(round(pauses.get(p, 0)) for p in ("p50", "p99", "p100"))]
 
@@ -125,17 +128,21 @@ def shown(runs: list[Run]) -> str:
     lines = []
     for rounds, end in runs:
         lines.append(f"{rounds[0].hosts} hosts: {headline(rounds)}" if rounds else "a run without a round")
-        lines += [f"  {note.splitlines()[0]}" for one in rounds for note in one.outcome.notes]
-        lines.append(f"  memory of a node: {growth([sample for one in rounds for sample in one.samples])}")
+        lines += [f"  {note.splitlines()[0]}" for chaos_round in rounds for note in chaos_round.outcome.notes]
+        lines.append(
+            f"  memory of a node: {growth([sample for chaos_round in rounds for sample in chaos_round.samples])}"
+        )
         lines.append(f"  left behind after {end.seconds} s: {end.left_behind or 'nothing'}" if end else "  no end")
-    every = [one for rounds, _ in runs for one in rounds]
-    names = sorted({name for one in every for name in one.outcome.counts})
+    every = [chaos_round for rounds, _ in runs for chaos_round in rounds]
+    names = sorted({name for chaos_round in every for name in chaos_round.outcome.counts})
     names += [loss for loss, faults in LOSSES.items() if set(faults) & set(names)]
     head = ("fault", "clean, 3 hosts", "clean, 5 hosts", "in other rounds", "pause p50 ms", "p99", "most")
-    effects = sum((Counter(one.effects) for one in every if one.outcome.valid is True), Counter())
+    effects = sum(
+        (Counter(chaos_round.effects) for chaos_round in every if chaos_round.outcome.valid is True), Counter()
+    )
     lines += [table(head, [_row(name, every) for name in names]), f"in clean rounds: {dict(effects)}"]
-    clean = [one.outcome for one in every if one.outcome.valid is True]
-    dated, acked = sum(one.dated for one in clean), sum(one.acked for one in clean)
+    clean = [chaos_round.outcome for chaos_round in every if chaos_round.outcome.valid is True]
+    dated, acked = sum(chaos_round.dated for chaos_round in clean), sum(chaos_round.acked for chaos_round in clean)
     lines.append(f"checked for a deposed leader: {dated} of their {acked} acknowledgements")
     return "\n".join([*lines, f"together: {headline(every)}"])
 

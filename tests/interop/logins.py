@@ -120,7 +120,9 @@ def with_confluent(login: Login) -> str:
     producer = confluent_kafka.Producer(librdkafka_settings(login) | {"error_cb": events.append, "log_level": 0})
     for pause in login.pauses_ms:
         time.sleep(pause / 1000)
-        producer.produce(login.topic, login.value, on_delivery=lambda error, one: events.append(error or one.offset()))
+        producer.produce(
+            login.topic, login.value, on_delivery=lambda error, message: events.append(error or message.offset())
+        )
         while not events:
             producer.poll(0.02)
         if not isinstance(offset := events.pop(0), int):

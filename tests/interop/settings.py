@@ -75,7 +75,7 @@ class Admin:
     def listed(self, kinds: list[int], version: int = 1) -> list[tuple[int, str]]:
         answer = self.ask(74, ListConfigResourcesRequest(resource_types=kinds), version)
         assert answer.error_code == 0
-        return [(one.resource_type, one.resource_name) for one in answer.config_resources]
+        return [(resource.resource_type, resource.resource_name) for resource in answer.config_resources]
 
 
 def until(condition: Callable[[], bool], seconds: float = 20) -> None:

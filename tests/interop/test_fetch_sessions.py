@@ -31,7 +31,7 @@ def topic(client: WireClient) -> str:
 
 def told(answer: Any) -> dict[int, Any]:
     """By partition, in the order of the answer."""
-    return {one.partition_index: one for topic in answer.responses for one in topic.partitions}
+    return {partition.partition_index: partition for topic in answer.responses for partition in topic.partitions}
 
 
 def test_after_a_full_fetch_only_news_is_told(client: WireClient, topic: str) -> None:
@@ -101,20 +101,20 @@ def test_a_session_stays_with_names_or_with_ids(client: WireClient) -> None:
 
 def test_a_partition_in_error_is_told_each_time(client: WireClient, topic: str) -> None:
     first = client.fetch({(topic, 0): 0, (topic, 9): 0}, session=(0, 0))
-    assert {number: one.error_code for number, one in told(first).items()} == {0: 0, 9: UNKNOWN_TOPIC}
+    assert {number: partition.error_code for number, partition in told(first).items()} == {0: 0, 9: UNKNOWN_TOPIC}
     for epoch in (1, 2):
         answer = client.fetch({}, session=(first.session_id, epoch))
-        assert {number: one.error_code for number, one in told(answer).items()} == {9: UNKNOWN_TOPIC}
+        assert {number: partition.error_code for number, partition in told(answer).items()} == {9: UNKNOWN_TOPIC}
 
 
 def test_partitions_take_turns_when_an_answer_has_no_room_for_all(client: WireClient, topic: str) -> None:
     for number in range(3):
         client.produce(topic, number, count=50)
     answer = client.fetch({(topic, 0): 0, (topic, 1): 0, (topic, 2): 0}, session=(0, 0), max_bytes=1)
-    served = [number for number, one in told(answer).items() if one.records]
+    served = [number for number, partition in told(answer).items() if partition.records]
     for epoch in (1, 2):
         answer = client.fetch({}, session=(answer.session_id, epoch), max_bytes=1)
-        served += [number for number, one in told(answer).items() if one.records]
+        served += [number for number, partition in told(answer).items() if partition.records]
     # Nobody moves on, and yet each has its turn; the first of a full fetch may be served twice.
     assert served[0] == 0 and len(served) == 3 and len(set(served[1:])) == 2
 

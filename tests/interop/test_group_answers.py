@@ -105,7 +105,7 @@ def test_what_a_member_may_subscribe_to(subscription: dict[str, Any], code: int,
 
 
 def numbers(partitions: list[ConsumerGroupHeartbeatTopicPartitions]) -> list[int]:
-    return sorted(number for one in partitions for number in one.partitions)
+    return sorted(number for partition in partitions for number in partition.partitions)
 
 
 def test_a_commit_of_an_older_epoch_counts_while_its_partitions_are_the_members(asker: Asker) -> None:

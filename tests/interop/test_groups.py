@@ -139,7 +139,7 @@ def everything(topic: str) -> set[tuple[str, int]]:
 
 def until_taken(members: list[MemberProcess], values: range, seconds: float = PATIENCE_S) -> None:
     wanted = {str(value) for value in values}
-    until_told(lambda: {value for one in members for value in one.values} >= wanted, seconds, members)
+    until_told(lambda: {value for member in members for value in member.values} >= wanted, seconds, members)
 
 
 @pytest.mark.parametrize("kind", ALL)
@@ -319,8 +319,8 @@ def test_a_live_group_moves_to_the_other_protocol_and_back(
         until_owned(members, everything(topic))
     produce(topic, sent, 100)
     until_taken(gone + members, range(sent + 100))
-    values = [value for one in gone + members for value in one.values]
+    values = [value for member in gone + members for value in member.values]
     assert len(values) == len(set(values)), "a record was given again: its offset was lost, or it had two owners"
-    assert [one.of("error") for one in gone + members] == [[]] * 6
+    assert [member.of("error") for member in gone + members] == [[]] * 6
     for member in members:
         member.close()

@@ -27,7 +27,7 @@ def test_a_replica_moves_to_its_own_directory_and_to_no_unknown_one(
     shown = tool("org.apache.kafka.tools.LogDirsCommand", bootstrap, "--describe", "--topic-list", topic)
     [broker] = json.loads(shown[shown.index("{") :])["brokers"]
     [directory] = broker["logDirs"]
-    assert [one["partition"] for one in directory["partitions"]] == [f"{topic}-0"]
+    assert [partition["partition"] for partition in directory["partitions"]] == [f"{topic}-0"]
 
     def moved(where: str) -> str:
         wanted = {"topic": topic, "partition": 0, "replicas": [broker["broker"]], "log_dirs": [where]}

@@ -16,7 +16,11 @@ ROUNDS = 20
 
 def named(answer: Any) -> dict[tuple[str, int], Any]:
     """The partitions of a Fetch answer."""
-    return {(topic.topic, one.partition_index): one for topic in answer.responses for one in topic.partitions}
+    return {
+        (topic.topic, partition.partition_index): partition
+        for topic in answer.responses
+        for partition in topic.partitions
+    }
 
 
 @pytest.mark.parametrize("acks", [-1, 1])

@@ -68,12 +68,12 @@ def test_the_bad_records_of_a_batch_are_named(
     )
     answer = produced(bootstrap, topic, kinds, codec)
     assert answer.error_code == code
-    assert [one.batch_index for one in answer.record_errors] == numbers
-    assert all(one.batch_index_error_message for one in answer.record_errors)
+    assert [error.batch_index for error in answer.record_errors] == numbers
+    assert all(error.batch_index_error_message for error in answer.record_errors)
     assert bool(answer.error_message) == bool(code)
 
 
 def test_a_producer_that_stamps_its_batch_itself_has_only_bad_records(bootstrap: str, make_topic: MakeTopic) -> None:
     topic = make_topic(message_timestamp_type="LogAppendTime")
     answer = produced(bootstrap, topic, [FINE, FINE], 0, stamped=True)
-    assert (answer.error_code, [one.batch_index for one in answer.record_errors]) == (INVALID_TIMESTAMP, [0, 1])
+    assert (answer.error_code, [error.batch_index for error in answer.record_errors]) == (INVALID_TIMESTAMP, [0, 1])

@@ -137,8 +137,11 @@ OWN = {
 @pytest.mark.parametrize("name", ATTEMPTS)
 def test_a_client_gets_in_by_every_way_and_gets_kafkas_errors(place: Place, name: str) -> None:
     need(name)
-    ways = [("SSL", None), *((listener, one) for listener in ("SASL_PLAINTEXT", "SASL_SSL") for one in MECHANISMS)]
-    logins = {f"{listener} {one}": place.login(listener, one) for listener, one in ways} | refused_logins(place)
+    ways = [
+        ("SSL", None),
+        *((listener, mechanism) for listener in ("SASL_PLAINTEXT", "SASL_SSL") for mechanism in MECHANISMS),
+    ]
+    logins = {f"{listener} {way}": place.login(listener, way) for listener, way in ways} | refused_logins(place)
     if name == "kcat":
         # kcat can only make unsigned tokens.
         logins = {case: login for case, login in logins.items() if login.mechanism != "OAUTHBEARER"}

@@ -178,7 +178,7 @@ def test_rows_have_kafkas_types_synonyms_and_read_only_flags(admin: Admin, topic
     for key, (kind, synonym) in KEYS_OF_TOPICS.items():
         row = rows[key]
         assert (row.config_type, row.read_only) == (kind, False), key
-        assert [one.name for one in row.synonyms] == ([synonym] if synonym else []), key
+        assert [synonym.name for synonym in row.synonyms] == ([synonym] if synonym else []), key
         assert row.documentation
     rows = {row.name: row for row in admin.describe(BROKER, admin.broker).configs}
     shown = {key: (rows[key].config_type, rows[key].read_only) for key in KEYS_OF_BROKERS}

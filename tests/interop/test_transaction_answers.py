@@ -56,7 +56,10 @@ class Producer:
 
         def codes() -> list[int]:
             results = self.ask(24, version, request).results_by_topic_v3_and_below[0].results_by_partition
-            return [one.partition_error_code for one in sorted(results, key=lambda one: one.partition_index)]
+            return [
+                result.partition_error_code
+                for result in sorted(results, key=lambda partition: partition.partition_index)
+            ]
 
         return patiently(codes, [[code] * len(partitions) for code in (*NOT_YET, CONCURRENT, 3)])
 
@@ -190,7 +193,12 @@ def test_the_log_has_each_state_in_kafkas_format(producer: Producer) -> None:
     reader = Consumer({"bootstrap.servers": producer.bootstrap, "group.id": producer.name, "enable.auto.commit": False})
     topic, found = "__transaction_state", list[Any]()
     try:
-        reader.assign([TopicPartition(topic, one, 0) for one in reader.list_topics(topic, 30).topics[topic].partitions])
+        reader.assign(
+            [
+                TopicPartition(topic, partition, 0)
+                for partition in reader.list_topics(topic, 30).topics[topic].partitions
+            ]
+        )
         while len(found) < 4:
             record: Any = reader.poll(30)
             name, state = records.decode(record.key(), record.value()) or ("", None)

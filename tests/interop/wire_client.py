@@ -86,7 +86,7 @@ class WireClient:
         while True:
             asked = MetadataRequest(topics=[MetadataRequestTopic(name=name)])
             told = self.ask(METADATA, 12, asked).topics[0]
-            if len(told.partitions) == partitions and all(one.leader_id >= 0 for one in told.partitions):
+            if len(told.partitions) == partitions and all(partition.leader_id >= 0 for partition in told.partitions):
                 break
             assert time.monotonic() < deadline, f"{name} has no leaders"
             time.sleep(0.05)

@@ -19,7 +19,7 @@ def test_a_flipped_bit_in_any_byte_of_a_segment_or_an_index_is_found() -> None:
     log.close()
     disk.names[f"{DIRECTORY}/{12:020d}.snapshot"].data.clear()  # as after a power cut
     assert not mending.scrubbed(log.store, log.config).finding
-    for name in [one for one in disk.names if one.endswith((".log", "index"))]:
+    for name in [name for name in disk.names if name.endswith((".log", "index"))]:
         data = disk.names[name].data
         for at in range(len(data)):
             data[at] ^= 1 << at % 8

@@ -45,9 +45,11 @@ def test_a_full_map_knows_the_last_offset_of_each_key(keys: list[bytes]) -> None
 
 @given(RECORDS, st.randoms(), st.none() | st.just(NOW))
 def test_a_thinned_batch_equals_a_new_one(records: list[Record], chance: random.Random, horizon: int | None) -> None:
-    kept = [one for one in records if chance.random() < 0.5] or records
+    kept = [record for record in records if chance.random() < 0.5] or records
     batch = memoryview(build_batch(records))
-    made = finish(rebuilt(bytes(one in kept for one in records), horizon, read_header(batch), batch[HEADER_SIZE:]))
+    made = finish(
+        rebuilt(bytes(record in kept for record in records), horizon, read_header(batch), batch[HEADER_SIZE:])
+    )
     assert made == build_batch(kept, base_offset=0, last_offset=len(records) - 1, delete_horizon_ms=horizon)
 
 

@@ -101,7 +101,7 @@ def committed(log: Log, size: int = 300) -> list[int]:
                 if header.is_control and read_marker(data[at:], header) == (False, 0):
                     dropping.discard(header.producer_id)
                 elif header.producer_id not in dropping:
-                    found += [one.offset for one in read_records(data[at : at + header.size], max_bytes=1000)]
+                    found += [record.offset for record in read_records(data[at : at + header.size], max_bytes=1000)]
                 offset = header.next_offset
     return found
 
@@ -208,7 +208,7 @@ def test_the_search_in_an_index_finds_all_later_entries_also_in_a_shortened_file
     entries = [Ended(7, 3 * number, 3 * number + 2, 3 * number + 3) for number in range(count)]
     data = txn_index.encode(entries) + b"torn"
     found = txn_index.ending_from(lambda size, at: data[at : at + size], count + cut, offset)
-    assert list(found) == [one for one in entries if one.last_offset >= offset]
+    assert list(found) == [entry for entry in entries if entry.last_offset >= offset]
 
 
 @given(st.none() | st.binary(max_size=6), st.none() | st.binary(max_size=8))
@@ -322,7 +322,9 @@ def live(seed: int) -> None:
         settle(log)
         assert log.last_stable_offset == len(life.given)
         life.check(log)
-        assert not [one for one in verify(DIRECTORY, log.store.files).problems if one.path.endswith(".txnindex")]
+        assert not [
+            problem for problem in verify(DIRECTORY, log.store.files).problems if problem.path.endswith(".txnindex")
+        ]
 
 
 @pytest.mark.parametrize("seed", range(40))

@@ -156,7 +156,7 @@ def test_the_jitter_of_segment_ms_differs_from_segment_to_segment_and_is_a_part_
         append(log, b"a", timestamp=NOW + minute * 60_000)
         if len(log.segments) > before:
             lengths.append(minute)
-    spans = [two - one for one, two in pairwise(lengths)]
+    spans = [two - earlier for earlier, two in pairwise(lengths)]
     assert all(30 <= span <= 61 for span in spans)
     assert len(set(spans)) > 10
 

@@ -70,7 +70,7 @@ def test_large_answers_of_two_users_stay_apart(files: Secrets, broker: Broker, v
             waiting[user] = answer, int.from_bytes(answer.read(4)), names
         for answer, size, names in waiting.values():
             _, body = decode_response(32, 1, answer.read(size))
-            assert not {one.resource_name for one in body.results} ^ set(names)
+            assert not {result.resource_name for result in body.results} ^ set(names)
     assert kernel_sessions() == before
 
 

@@ -41,7 +41,7 @@ def lowest() -> list[str]:
     """Each dependency at its lower bound."""
     pins = []
     for requirement in map(Requirement, NEWEST):
-        bounds = [one.version for one in requirement.specifier if one.operator == ">="]
+        bounds = [specifier.version for specifier in requirement.specifier if specifier.operator == ">="]
         if not bounds:
             raise SetupError(f"{requirement} needs a lower bound (>=) in setup.cfg")
         pins.append(f"{requirement.name}=={bounds[0]}")

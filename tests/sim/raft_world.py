@@ -332,11 +332,11 @@ class World:
         if self.calm:
             return
         numbers = list(self.hosts)
-        one = self.random.choice(numbers)
+        chosen = self.random.choice(numbers)
         what = self.random.random()
         newest = self.newest_leader()
         if what < 0.25:
-            self.crash(one)
+            self.crash(chosen)
         elif what < 0.35 and newest is not None:
             self.crash(newest.number)
         elif what < 0.40:
@@ -348,21 +348,21 @@ class World:
             self.note(f"cut off {sorted(side)}")
         elif what < 0.65:
             deaf = self.random.random() < 0.5
-            self.cut = {(b, one) if deaf else (one, b) for b in numbers if b != one}
-            self.note(f"{one} {'hears' if deaf else 'reaches'} nobody")
+            self.cut = {(b, chosen) if deaf else (chosen, b) for b in numbers if b != chosen}
+            self.note(f"{chosen} {'hears' if deaf else 'reaches'} nobody")
         elif what < 0.70 and len(numbers) > 1:
             a, b = self.random.sample(numbers, 2)
             self.cut |= {(a, b)}
             self.note(f"{a} does not reach {b}")
         elif what < 0.72 and newest is not None:
-            self.replace_disk(one, newest)
+            self.replace_disk(chosen, newest)
         elif what < 0.76 and newest is not None:
             self.note(f"{newest.number} resigns")
             newest.take(Resign())
         elif what < 0.88 and self.changes and newest is not None and newest.raft is not None:
-            voting = one in newest.raft.log.voters
-            self.note(f"{'remove' if voting else 'add'} {one}")
-            newest.take(RemoveVoter(one) if voting else AddVoter(one))
+            voting = chosen in newest.raft.log.voters
+            self.note(f"{'remove' if voting else 'add'} {chosen}")
+            newest.take(RemoveVoter(chosen) if voting else AddVoter(chosen))
         else:
             self.cut = set()
         self.after(self.random.expovariate(3.0), self.fault)

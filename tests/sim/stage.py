@@ -80,7 +80,11 @@ class Stage(ClusterWorld):
         """What decides, at the quorum's leader."""
 
         def deciding() -> list[ControllerMachine]:
-            return [one.member._machine for one in self.controllers() if one.member._machine is not None]
+            return [
+                controller.member._machine
+                for controller in self.controllers()
+                if controller.member._machine is not None
+            ]
 
         self.wait(lambda: bool(deciding()), "no controller decides")
         return deciding()[-1]

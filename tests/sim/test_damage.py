@@ -194,7 +194,7 @@ def test_a_follower_keeps_the_committed_records_that_an_operator_has_given_up() 
 def test_a_voter_with_a_wrong_term_does_not_open_its_log_and_gets_a_new_one_once_that_is_moved_away() -> None:
     stage = Rotting(scrub_ms=0)
     host, directory = stage.down(stage.first), f"{DATA}/{DIRECTORY}"
-    file = next(one for name, one in host.disk.names[directory].items() if name.endswith(".log"))
+    file = next(file for name, file in host.disk.names[directory].items() if name.endswith(".log"))
     file.write([at for at, _ in iter_headers(bytes(file.data))][-1] + 13, b"\1")
     with pytest.raises(DamageError, match="leader epoch"):
         VoterStorage(Path(DATA), now_ms=lambda: 0, files=ProcessFiles(host.disk)).open(stage.first, (1, 2, 3))

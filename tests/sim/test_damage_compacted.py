@@ -17,9 +17,9 @@ class Compacted(Rotting):
 
     def __init__(self) -> None:
         super().__init__(compact=True)
-        self.run_until(lambda: all(names.CLEANER in self.files(one) for one in self.nodes), 60.0, "not compacted")
+        self.run_until(lambda: all(names.CLEANER in self.files(node) for node in self.nodes), 60.0, "not compacted")
         self.sound = self.content(self.first)
-        assert b"<1>" not in self.sound and all(b"<%d>" % one in self.sound for one in range(0, BATCHES, 2))
+        assert b"<1>" not in self.sound and all(b"<%d>" % number in self.sound for number in range(0, BATCHES, 2))
 
     def batch(self, producer_id: int, sequence: int, count: int) -> bytes:
         key = b"odd" if sequence % 2 else b"%d" % sequence

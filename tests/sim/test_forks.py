@@ -79,7 +79,7 @@ def fork_without_a_commit(stage):
         host.start()
 
     def leaders():
-        return [one.host for one in stage.controllers() if one.member.leader == one.host]
+        return [controller.host for controller in stage.controllers() if controller.member.leader == controller.host]
 
     for _ in range(2):
         stage.wait(leaders)
@@ -112,7 +112,7 @@ def test_a_voter_that_has_lost_only_the_end_of_its_log_elects_no_older_log():
     for node in (2, 3):
         stage.hosts[node].start()
     stage.run(stage.engine.time + 10)
-    assert not any(one.member.decides for one in stage.controllers())
+    assert not any(controller.member.decides for controller in stage.controllers())
     late.start()
     stage.restored()
 
@@ -123,7 +123,7 @@ def test_a_history_is_bounded_and_contradicts_none_of_its_own_earlier_states():
         image.apply_all(history.next_part(image, offset, str(offset)))
         states.append(history.of(image, offset + 5))
     assert len(states[-1].parts) == history.PARTS_MAX
-    assert not any(states[-1].contradicts(one) or one.contradicts(states[-1]) for one in states)
+    assert not any(states[-1].contradicts(state) or state.contradicts(states[-1]) for state in states)
     assert history.History(states[-9].end + 6, states[-9].parts).contradicts(states[-1])
 
 

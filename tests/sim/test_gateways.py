@@ -67,8 +67,8 @@ class Sleeper(AsyncProcess):
         self.errors.append(error)
 
     async def sleep(self, *seconds: float) -> None:
-        for one in seconds:
-            await asyncio.sleep(one)
+        for second in seconds:
+            await asyncio.sleep(second)
             self.woken.append(round(self.engine.time, 3))
 
 

@@ -62,8 +62,8 @@ class Scene:
     def coordinator(self) -> CoordinatorProcess | None:
         """The newest that serves."""
         found = [host.processes.get("coordinator/group-0") for host in self.stage.hosts.values()]
-        serving = [one for one in found if isinstance(one, CoordinatorProcess) and one.serves]
-        return max(serving, key=lambda one: one.spec.epoch or 0, default=None)
+        serving = [process for process in found if isinstance(process, CoordinatorProcess) and process.serves]
+        return max(serving, key=lambda process: process.spec.epoch or 0, default=None)
 
 
 @pytest.fixture
@@ -89,10 +89,10 @@ def test_a_coordinator_that_is_cut_off_commits_nothing_while_another_one_does(sc
     assert first is not None
     stage, others = scene.stage, [number for number in scene.stage.hosts if number != first.host]
     stage.network.block([pair for o in others for pair in ((first.host, o), (o, first.host))])
-    one = m.OffsetToCommit(topic="t", partition=0, offset=1_000_000, metadata="zombie")
+    commit = m.OffsetToCommit(topic="t", partition=0, offset=1_000_000, metadata="zombie")
     member = scene.site.members[0]
     request = m.CommitOffsets(
-        group="group-0", generation=member.epoch, member_id=member.member_id, offsets=[one], instance_id=None
+        group="group-0", generation=member.epoch, member_id=member.member_id, offsets=[commit], instance_id=None
     )
     answers: list[m.Message | None] = []
     assert first.on is not None

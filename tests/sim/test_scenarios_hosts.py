@@ -10,7 +10,7 @@ from tests.sim.world.process import Process
 
 def quorum_leader(stage: Stage) -> Process:
     stage.controller()
-    return next(one for one in stage.controllers() if one.member.decides)
+    return next(controller for controller in stage.controllers() if controller.member.decides)
 
 
 @pytest.mark.parametrize("seed", range(1, 4))
@@ -58,8 +58,8 @@ def test_no_gateway_answers_from_an_old_snapshot_after_a_power_cut_of_all_hosts(
     hosts = [stage.down(node, power=True) for node in stage.hosts]
     for host in hosts:
         host.start()
-    stage.wait(lambda: any(one.serves for one in stage.gateways()))
-    assert all(one.gateway.applied > known for one in stage.gateways() if one.serves)
+    stage.wait(lambda: any(gateway.serves for gateway in stage.gateways()))
+    assert all(gateway.gateway.applied > known for gateway in stage.gateways() if gateway.serves)
     stage.calm()
 
 
@@ -71,5 +71,5 @@ def test_a_gateway_that_restarts_without_a_quorum_serves_the_leaders_of_its_host
     stage.run(stage.engine.time + 2.0)
     old = stage.a_gateway(node)
     old.kill()
-    stage.wait(lambda: any(one is not old and one.serves for one in stage.gateways()))
+    stage.wait(lambda: any(gateway is not old and gateway.serves for gateway in stage.gateways()))
     assert stage.key in stage.a_gateway(node).gateway.leaders

@@ -26,7 +26,7 @@ def at_rest(monkeypatch: pytest.MonkeyPatch, configs: dict[str, str]) -> tuple[S
     stage.faults.ask_controller(m.AlterConfigs(resource="topic", name=TOPIC, changes=changes))
     replicas: list[Any] = [stage.leader(), *map(stage.follower, stage.followers())]
     pass_time(stage, 1.0)
-    assert all(one.log.resting for one in replicas)
+    assert all(replica.log.resting for replica in replicas)
     return stage, replicas
 
 
@@ -34,23 +34,23 @@ def at_rest(monkeypatch: pytest.MonkeyPatch, configs: dict[str, str]) -> tuple[S
 def test_idle_replicas_say_nothing_set_no_timer_and_stay_at_rest(monkeypatch: pytest.MonkeyPatch, policy: str) -> None:
     stage, replicas = at_rest(monkeypatch, {"cleanup.policy": policy})
     signs: list[object] = []
-    for one in replicas:
-        one.says = one.log.on_wake = lambda *what: signs.append(what)
+    for replica in replicas:
+        replica.says = replica.log.on_wake = lambda *what: signs.append(what)
     pass_time(stage, 8.0)
     assert signs == [] and len(stage.isr) == 3
-    for service in (one.shell.serving for one in replicas):
+    for service in (replica.shell.serving for replica in replicas):
         assert [service._alarm._timer, service.upkeep._alarm._timer, service.upkeep.compaction._timer] == [None] * 3
 
 
 def test_a_record_wakes_all_replicas(monkeypatch: pytest.MonkeyPatch) -> None:
     stage, replicas = at_rest(monkeypatch, {})
     stage.send(stage.producer())
-    assert [(one.alive, one.log.synced_end) for one in replicas] == [(True, 4)] * 3
-    assert all(one.shell.serving.upkeep._alarm._timer is not None for one in replicas)
+    assert [(replica.alive, replica.log.synced_end) for replica in replicas] == [(True, 4)] * 3
+    assert all(replica.shell.serving.upkeep._alarm._timer is not None for replica in replicas)
 
 
 def test_retention_reaches_logs_at_rest(monkeypatch: pytest.MonkeyPatch) -> None:
     stage, replicas = at_rest(monkeypatch, {"retention.ms": "4000"})
     assert replicas[0].log.start_offset == 0
     stage.judge.trimming(replicas[0].host, stage.truth, 3, 3)
-    stage.wait(lambda: all(one.log.start_offset == 3 and one.log.resting for one in replicas))
+    stage.wait(lambda: all(replica.log.start_offset == 3 and replica.log.resting for replica in replicas))

@@ -184,10 +184,12 @@ def test_a_slice_that_says_nothing_new_interrupts_nothing() -> None:
     leader, follower = stage.leader(), stage.follower(stage.followers()[0])
     start, dial = leader.machine.epoch_start, follower.machine.dial
     assert not [
-        one for one in leader.machine.slice_changed(leader.machine.slice, leader.now) if type(one) is ProposeIsr
+        effect
+        for effect in leader.machine.slice_changed(leader.machine.slice, leader.now)
+        if type(effect) is ProposeIsr
     ]
     effects = follower.machine.slice_changed(follower.machine.slice, follower.now)
-    assert not [one for one in effects if isinstance(one, Dial)]
+    assert not [effect for effect in effects if isinstance(effect, Dial)]
     hung = stage.followers()[1]
     stage.follower(hung).freeze()
     stage.send(producer, 2)

@@ -227,7 +227,7 @@ def test_a_fetch_that_diverges_is_no_progress() -> None:
         max_bytes=1000,
         wait_ms=500,
     )
-    [told] = [one for one in machine.fetched(known.lane, fetch, leader.now) if isinstance(one, Tell)]
+    [told] = [effect for effect in machine.fetched(known.lane, fetch, leader.now) if isinstance(effect, Tell)]
     assert isinstance(told.message, m.LogFetched)
     assert (told.message.diverging_epoch, told.message.diverging_end) == (0, 0)
     assert (known.end, machine.high_watermark, machine.isr) == before
@@ -261,7 +261,7 @@ def test_a_fetch_before_the_log_start_is_out_of_range_even_if_it_diverges() -> N
         wait_ms=500,
     )
     known.acknowledged = -1
-    [told] = [one for one in leader.machine.fetched(known.lane, fetch, leader.now) if isinstance(one, Tell)]
+    [told] = [effect for effect in leader.machine.fetched(known.lane, fetch, leader.now) if isinstance(effect, Tell)]
     assert isinstance(told.message, m.LogFetched) and told.message.code == OffsetOutOfRangeError.code
     assert told.message.diverging_epoch == -1
 

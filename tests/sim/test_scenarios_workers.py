@@ -15,11 +15,11 @@ def test_neighbours_end_only_with_their_worker_and_all_come_back(fault: str) -> 
     leader = stage.leader()
     assert leader.resident is not None
     worker = leader.resident.worker
-    others = [worker, *(one for one in worker.inside if one is not leader)]
+    others = [worker, *(process for process in worker.inside if process is not leader)]
     stage.give(producer, 3)
     {"the actor crashes": leader.kill, "the worker dies": worker.kill, "the worker hangs": worker.freeze}[fault]()
     stage.wait(lambda: not leader.alive, "Node does not end the worker", 30.0)
     stage.send(producer, 3)
     stage.calm()
-    assert [one.alive for one in others] == [fault == "the actor crashes"] * 3
+    assert [other.alive for other in others] == [fault == "the actor crashes"] * 3
     assert stage.truth.end == 9

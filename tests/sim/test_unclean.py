@@ -54,7 +54,7 @@ def test_nobody_leads_until_an_admin_decides() -> None:
     controller = stage.hosts[1].processes["controller"]
     wish = m.PartitionToElect(topic="t", partition=0)
     answer = stage.ask(controller, m.ElectLeaders(partitions=[wish], unclean=True))
-    assert isinstance(answer, m.PartitionsDecided) and [one.code for one in answer.results] == [0]
+    assert isinstance(answer, m.PartitionsDecided) and [result.code for result in answer.results] == [0]
     leader = stage.leader()
     assert (judge.unclean, judge.wishes_granted) == (1, 1)
     stage.append(leader)

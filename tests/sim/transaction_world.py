@@ -110,7 +110,7 @@ class TransactionWorld(ClusterWorld):
 
     @property
     def is_producing(self) -> bool:
-        return any(isinstance(one, Producer) and not one.done for one in self.callers)
+        return any(isinstance(caller, Producer) and not caller.done for caller in self.callers)
 
     def make_actor(self, host: Host, spec: ActorSpec, pid: int) -> Process:
         if spec.kind == "partition":
@@ -136,7 +136,7 @@ class TransactionWorld(ClusterWorld):
         raise Crashed(self.crashes[0])
 
     def settled(self) -> bool:
-        return all(one.done for one in self.callers) and self.transactions.idle and super().settled()
+        return all(caller.done for caller in self.callers) and self.transactions.idle and super().settled()
 
     def _live(self) -> None:
         self.boot()

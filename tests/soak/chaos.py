@@ -213,21 +213,27 @@ def summary(path: Path) -> str:
     runs = [json.loads(line) for line in path.read_text().splitlines()]
     outcomes = [msgspec.convert(run["outcome"], Outcome) for run in runs]
     whole = Outcome(
-        seed=-1, seconds=sum(one.seconds for one in outcomes), valid=all(one.valid is True for one in outcomes)
+        seed=-1,
+        seconds=sum(outcome.seconds for outcome in outcomes),
+        valid=all(outcome.valid is True for outcome in outcomes),
     )
-    for one in outcomes:
-        whole.operations += one.operations
-        whole.acked += one.acked
-        whole.unsure += one.unsure
-        whole.refused += one.refused
-        whole.dated += one.dated
-        whole.gone += one.gone
-        whole.replicas += one.replicas
-        whole.batches += one.batches
-        for mine, more in ((whole.counts, one.counts), (whole.anomalies, one.anomalies)):
+    for outcome in outcomes:
+        whole.operations += outcome.operations
+        whole.acked += outcome.acked
+        whole.unsure += outcome.unsure
+        whole.refused += outcome.refused
+        whole.dated += outcome.dated
+        whole.gone += outcome.gone
+        whole.replicas += outcome.replicas
+        whole.batches += outcome.batches
+        for mine, more in ((whole.counts, outcome.counts), (whole.anomalies, outcome.anomalies)):
             for name, count in more.items():
                 mine[name] = mine.get(name, 0) + count
-        for lists, added in ((whole.gaps, one.gaps), (whole.heals, one.heals), (whole.controls, one.controls)):
+        for lists, added in (
+            (whole.gaps, outcome.gaps),
+            (whole.heals, outcome.heals),
+            (whole.controls, outcome.controls),
+        ):
             for name, values in added.items():
                 lists.setdefault(name, []).extend(values)
     commits = sorted({run["commit"] for run in runs})

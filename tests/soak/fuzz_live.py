@@ -243,9 +243,9 @@ class Sender:
             for key, _ in self._selector.select(0.01):
                 key.data.read()
             now = time.monotonic()
-            for one in waiting:
-                if one.sock.fileno() >= 0 and now - one.since > PATIENCE_S:
-                    self.ended(one, "torn, and the client left" if one.torn else "waits")
+            for talk in waiting:
+                if talk.sock.fileno() >= 0 and now - talk.since > PATIENCE_S:
+                    self.ended(talk, "torn, and the client left" if talk.torn else "waits")
         self._selector.close()
 
     def _open(self) -> None:
@@ -253,9 +253,9 @@ class Sender:
             return
         sock = socket.create_connection(self._address, 30)
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        one = Talk(self, sock)
-        self._selector.register(sock, selectors.EVENT_READ, one)
-        one.send()
+        talk = Talk(self, sock)
+        self._selector.register(sock, selectors.EVENT_READ, talk)
+        talk.send()
 
     def next(self) -> tuple[bytes, float] | None:
         if self._left <= 0:
@@ -263,22 +263,22 @@ class Sender:
         self._left -= 1
         return next(self._frames)
 
-    def answered(self, one: Talk) -> None:
+    def answered(self, talk: Talk) -> None:
         self.outcomes["answered"] += 1
-        self.slowest_s = max(self.slowest_s, time.monotonic() - one.since)
+        self.slowest_s = max(self.slowest_s, time.monotonic() - talk.since)
         if self._left > 0:
-            one.send()
+            talk.send()
         else:
-            self._close(one)
+            self._close(talk)
 
-    def ended(self, one: Talk, outcome: str) -> None:
+    def ended(self, talk: Talk, outcome: str) -> None:
         self.outcomes[outcome] += 1
-        self._close(one)
+        self._close(talk)
         self._open()
 
-    def _close(self, one: Talk) -> None:
-        self._selector.unregister(one.sock)
-        one.sock.close()
+    def _close(self, talk: Talk) -> None:
+        self._selector.unregister(talk.sock)
+        talk.sock.close()
 
 
 class Talk:

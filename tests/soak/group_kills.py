@@ -122,8 +122,8 @@ class Population:
                 goes.process.kill()
 
     def end(self) -> None:
-        for one in self.all:
-            one.end()
+        for member in self.all:
+            member.end()
 
 
 def run(
@@ -145,14 +145,14 @@ def run(
         until_owned(population.there, everything, 30)
         # A partition each is not yet the last word of the joins: with the even split they are over.
         until_told(
-            lambda: all(len(one.owned) == PARTITIONS // MEMBERS for one in population.there), 30, population.there
+            lambda: all(len(member.owned) == PARTITIONS // MEMBERS for member in population.there), 30, population.there
         )
         producing = Producing(broker.bootstrap, topic, PER_SECOND)
         for _ in range(kills):
             broker.process_of(f"coordinator/{group}")
             killed = time.monotonic()
             broker.kill(f"coordinator/{group}")
-            counts = [len(one.of("commit")) for one in population.there]
+            counts = [len(member.of("commit")) for member in population.there]
             first_kill = first_kill or killed
             if churn or chance.random() < 0.2:
                 # The next kill finds the group in the middle of something.
@@ -164,7 +164,7 @@ def run(
             else:
                 until_told(
                     lambda counts=counts: all(
-                        len(one.of("commit")) > n for one, n in zip(population.there, counts, strict=True)
+                        len(member.of("commit")) > n for member, n in zip(population.there, counts, strict=True)
                     ),
                     20,
                     population.there,
@@ -176,38 +176,38 @@ def run(
         assert not producing.failed, producing.failed[:3]
         wanted = sum(len(offsets) for offsets in producing.acked.values())
         until_told(
-            lambda: len({(r["partition"], r["offset"]) for one in population.all for r in one.records}) >= wanted,
+            lambda: len({(r["partition"], r["offset"]) for member in population.all for r in member.records}) >= wanted,
             30,
             population.there,
         )
         until_told(lambda: lag(admin, group, producing.acked) == 0, 20, population.there)
         closing = time.monotonic()
-        for one in population.there:
-            one.close()
+        for member in population.there:
+            member.close()
     finally:
         if producing is not None:
             producing.stop()
         population.end()
     final = positions(admin, group)
     admin.close()
-    everybody = [(f"m{number}", one) for number, one in enumerate(population.all)]
-    commits = [commit for name, one in everybody for commit in commits_of(name, one)]
+    everybody = [(f"m{number}", member) for number, member in enumerate(population.all)]
+    commits = [commit for name, member in everybody for commit in commits_of(name, member)]
     return Outcome(
         verdicts=judge(
             producing.acked,
-            [delivery for name, one in everybody for delivery in deliveries_of(name, one)],
-            [assignment for name, one in everybody for assignment in assignments_of(name, one)],
+            [delivery for name, member in everybody for delivery in deliveries_of(name, member)],
+            [assignment for name, member in everybody for assignment in assignments_of(name, member)],
             commits,
             final,
         ),
         kills=kills,
         records=wanted,
-        delivered=sum(len(one.records) for one in population.all),
+        delivered=sum(len(member.records) for member in population.all),
         commits=sum(1 for commit in commits if commit.ok),
         refused=sum(1 for commit in commits if not commit.ok),
         generations=len({commit.generation for commit in commits if commit.ok}),
         rebalances=sum(
-            1 for one in population.all for event in one.of("assigning") if first_kill < event["t"] < closing
+            1 for member in population.all for event in member.of("assigning") if first_kill < event["t"] < closing
         ),
         longest_s=longest,
     )
@@ -215,7 +215,7 @@ def run(
 
 def positions(admin: Any, group: str) -> dict[tuple[str, int], int]:
     found = admin.list_group_offsets({group: None})[group]
-    return {(where.topic, where.partition): one.offset for where, one in found.items()}
+    return {(where.topic, where.partition): partition.offset for where, partition in found.items()}
 
 
 def lag(admin: Any, group: str, acked: dict[tuple[str, int], list[int]]) -> int:

@@ -93,16 +93,16 @@ def hang(cluster: Cluster, key: str) -> Waits:
     with RawClient(address) as client:
         produce(-1)(client)
     asking = [Asking(address, ask) for ask in (produce(-1), produce(1), fetch)]
-    until(lambda: all(len(one.waits) > 50 or one.error for one in asking), 20, "answers")
-    for one in asking:
-        one.waits.clear()
+    until(lambda: all(len(asker.waits) > 50 or asker.error for asker in asking), 20, "answers")
+    for asker in asking:
+        asker.waits.clear()
     cluster.pause(follower)
     over = time.monotonic() + STOPPED_S
     until(lambda: asking[0].error or any(began > over for began, _ in asking[0].waits), 30, "acks=all goes on")
     cluster.resume_all()
-    acks_all, acks_1, fetches = (one.end() for one in asking)
+    acks_all, acks_1, fetches = (asker.end() for asker in asking)
     held, freed = asking[0].waits[acks_all.index(max(acks_all))]
-    meanwhile = min(sum(held < began and end < freed for began, end in one.waits) for one in asking[1:])
+    meanwhile = min(sum(held < began and end < freed for began, end in asker.waits) for asker in asking[1:])
     return Waits(max(acks_all), max(acks_1), quantile(acks_1, 0.99), max(fetches), quantile(fetches, 0.99), meanwhile)
 
 
@@ -118,7 +118,7 @@ def main() -> int:
             found.append(hang(cluster, f"{TOPIC}-0"))
             print(found[-1], flush=True)
     worst = Waits(*(max(column) for column in zip(*found, strict=True)))
-    worst = worst._replace(answered_meanwhile=min(one.answered_meanwhile for one in found))
+    worst = worst._replace(answered_meanwhile=min(result.answered_meanwhile for result in found))
     print(f"the worst of {len(found)}: {worst}")
     return 0 if worst.acks_all_ms < HELD_MAX_S * 1000 else 1
 

@@ -73,7 +73,7 @@ def measure(folder: Path, earlier: str, restarts: int) -> dict[str, Any]:
         began = time.monotonic()
         roll(cluster, run, "upgrade", "--run", f"touch '{folder}/upgrade-{{node}}'", "--finalise")
         assert not cluster.sources and all(
-            one["level"] == one["highest"] for one in cluster.json("cluster", "features")
+            feature["level"] == feature["highest"] for feature in cluster.json("cluster", "features")
         )
         for _ in range(restarts):
             roll(cluster, run, "restart")

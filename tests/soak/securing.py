@@ -86,7 +86,7 @@ def roll(cluster: Served, settings: dict[int, str], application: Application) ->
 
 def _in_sync(application: Application) -> bool:
     topics = application.producer.list_topics(TOPIC, timeout=30).topics
-    return [len(one.isrs) for one in topics[TOPIC].partitions.values()] == [3, 3, 3]
+    return [len(partition.isrs) for partition in topics[TOPIC].partitions.values()] == [3, 3, 3]
 
 
 def _settings(cluster: Served, files: Secrets, ports: list[int]) -> tuple[dict[int, str], dict[int, str]]:

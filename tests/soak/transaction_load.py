@@ -70,7 +70,9 @@ class Writer:
         except TransactionFatalError as error:
             fatal = True
             self.load.fatal[f"version {self.version}, {plan}: {type(error.__cause__).__name__}"] += 1
-        op.value = [["send", key, [one.result().offset if op.type == "ok" else None, v]] for key, v, one in sent]
+        op.value = [
+            ["send", key, [delivery.result().offset if op.type == "ok" else None, v]] for key, v, delivery in sent
+        ]
         self.load.note(op)
         self.load.outcomes[f"{plan}: {op.type}"] += 1
         if fatal and producer is self.producer:
@@ -149,7 +151,7 @@ class Load:
             reader = tasks.create_task(self._read(next(self.numbers), {}))
             work = [self._write(Writer(self, self.groups[n], 1 + n % 2)) for n in range(WRITERS)]
             work += [self._copy(Writer(self, f"{self.copiers}-{version}", version)) for version in (1, 2)]
-            await asyncio.wait([tasks.create_task(one) for one in work])
+            await asyncio.wait([tasks.create_task(item) for item in work])
             await self._read_to_the_end()
             reader.cancel()
 
@@ -194,9 +196,9 @@ class Load:
             while not consumer.finished:
                 began = time.monotonic()
                 for tp, records in (await consumer.getmany()).items():
-                    pairs = [[one.offset, int(one.value or b"")] for one in records]
+                    pairs = [[record.offset, int(record.value or b"")] for record in records]
                     self.note(Op("poll", "ok", proc, began, value=[["poll", {key_of(tp): pairs}]]))
-                    found.update((tp.partition, one.offset) for one in records)
+                    found.update((tp.partition, record.offset) for record in records)
         return found
 
     async def _read_to_the_end(self) -> None:

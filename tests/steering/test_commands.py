@@ -107,7 +107,7 @@ def test_a_delay_slows_answers_and_ends_by_itself(cluster, run, send):
     send(topic, b"late").result(30)
     assert time.monotonic() - began >= 0.4
     run("chaos delay 2 --by 1ms --for 200ms --yes")
-    eventually(lambda: [one["delay_ms"] for one in run.json("tree")["faults"]] == [400], "the short delay to end")
+    eventually(lambda: [fault["delay_ms"] for fault in run.json("tree")["faults"]] == [400], "the short delay to end")
 
 
 def test_a_disconnected_node_drops_its_clients(cluster, run):
@@ -129,7 +129,10 @@ def test_a_struck_node_loses_its_leaders_until_heal(cluster, run, verb, state):
     run(f"chaos {verb} 1 --for 10m --yes")
     others = Commands(cluster.address(2))
     with logeion.connect(others.bootstrap, request_timeout_ms=2000) as client:
-        eventually(lambda: all(1 not in one.in_sync for one in client.admin.topic(topic).partitions), "smaller ISRs")
+        eventually(
+            lambda: all(1 not in partition.in_sync for partition in client.admin.topic(topic).partitions),
+            "smaller ISRs",
+        )
     eventually(lambda: others.json("tree")["nodes"][0]["state"] == state, state)
     run("chaos heal")
     cluster.wait_healthy()

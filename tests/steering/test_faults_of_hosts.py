@@ -73,7 +73,7 @@ def test_a_flipped_bit_is_found_and_mended(cluster, topic, send):
     before, leader = cluster.records(topic), cluster.actor(f"partition/{topic}-0")
     cluster.flip(leader)
     logged(cluster, f"{topic}-0 on node {leader.node} is restored")
-    assert [one.value for one in cluster.records(topic)] == [one.value for one in before]
+    assert [record.value for record in cluster.records(topic)] == [record.value for record in before]
 
 
 def test_records_get_the_time_of_a_clock_that_has_jumped_or_stands(cluster, run, topic, send):
@@ -142,8 +142,8 @@ def at(node):
 
 
 def test_the_shapes_of_bad_networks():
-    def heard(one, me):
-        return [node for node in range(1, 6) if node != me and not math.isinf(delay_s([one], at(me), at(node)))]
+    def heard(peer, me):
+        return [node for node in range(1, 6) if node != me and not math.isinf(delay_s([peer], at(me), at(node)))]
 
     assert [heard(fault("ring", 1, 2, 3, 4, 5), me) for me in (1, 3)] == [[2, 5], [2, 4]]
     assert [heard(fault("one-way", 1), me) for me in (1, 2)] == [[], [1, 3, 4, 5]]

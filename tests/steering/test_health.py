@@ -16,14 +16,14 @@ def get(cluster, path, node=1):
 def shown(cluster):
     """The stalled partitions on the console's first page."""
     overview = get(cluster, "/api/overview").json()
-    return [f"{one['topic']}-{one['partition']}" for one in overview["stalled"]["rows"] if not overview["healthy"]]
+    return [f"{row['topic']}-{row['partition']}" for row in overview["stalled"]["rows"] if not overview["healthy"]]
 
 
 def stalled(run):
     """The errors by partition, from ``cluster health``."""
     code, out, _ = run.attempt("cluster health --timeout 2 -o json")
     found = json.loads(out)["stalled"] if code == 10 else ()
-    return {f"{one['topic']}-{one['partition']}": one["error"] for one in found}
+    return {f"{row['topic']}-{row['partition']}": row["error"] for row in found}
 
 
 def test_a_leader_that_does_not_answer_is_named_and_the_check_writes_nothing(cluster, run):
@@ -37,7 +37,7 @@ def test_a_leader_that_does_not_answer_is_named_and_the_check_writes_nothing(clu
     eventually(lambda: "(1 stalled)" in run("top --once"), "the headline of top")
     run("actor resume partition/silent-4")
     run("cluster health --wait 40")
-    assert {one["end"] for one in run.json("topic describe silent")["partitions"]} == {0}
+    assert {partition["end"] for partition in run.json("topic describe silent")["partitions"]} == {0}
 
 
 def test_a_full_disk_is_unhealthy_before_any_producer_has_tried(cluster, run):

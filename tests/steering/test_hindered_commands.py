@@ -39,7 +39,7 @@ def test_a_topic_that_is_deleted_while_it_moves_leaves_no_throttle(cluster, run)
         assert code == 1 and "deleted during the move" in err
 
         def rates():
-            return [one.value for one in client.admin.broker_configs(target) if "throttled" in one.name]
+            return [config.value for config in client.admin.broker_configs(target) if "throttled" in config.name]
 
         eventually(lambda: "1000" not in rates(), rates)
 

@@ -172,7 +172,7 @@ def test_the_last_error_names_the_exception_without_its_bytes():
     errors, logger = [], logging.Logger("alone")
     logger.addHandler(recent := RecentLog("worker/1.1", errors.append))
     logger.critical("actor ends actor=partition/t-10", exc_info=KeyError(b"private"))
-    assert [one.summary for one in errors] == ["KeyError: <bytes>"]
+    assert [error.summary for error in errors] == ["KeyError: <bytes>"]
     assert recent.of("partition/t-10", 0) and not recent.of("partition/t-1", 0)
 
 
@@ -192,14 +192,14 @@ def test_long_and_hostile_names_fit_a_narrow_terminal():
 def test_a_report_finds_what_is_lost_doubled_or_swapped_and_gives_each_gap_to_its_step():
     seen = Seen([0.9, 0.99, 2.5, 2.6], [0.9, 1.0, 1.1], written={0: 0, 1: 2, 2: 1, 3: 3}, kept={0: 0, 1: 2, 2: 1, 3: 1})
     report = make_report([Played(0, "none"), Played(1, "kill"), Played(2, "heal")], [seen], [(1.5, "Late")], 2.7, None)
-    assert [(one.write_gap_ms, one.read_gap_ms) for one in report.steps] == [(90, 100), (1510, 1600), (100, 0)]
+    assert [(step.write_gap_ms, step.read_gap_ms) for step in report.steps] == [(90, 100), (1510, 1600), (100, 0)]
     assert report.problems == ["1 record lost", "1 record doubled", "1 record out of order"]
-    assert [one["errors"] for one in msgspec.to_builtins(report.steps)] == [{}, {"Late": 1}, {}]
+    assert [builtin["errors"] for builtin in msgspec.to_builtins(report.steps)] == [{}, {"Late": 1}, {}]
 
 
 def test_the_example_scenarios_have_every_verb():
     scenarios = [read_scenario(ROOT / f"docs/examples/{name}.toml") for name in ("failover", "hosts")]
-    assert {one.do for scenario in scenarios for one in scenario.step} == set(CHAOS_VERBS)
+    assert {step.do for scenario in scenarios for step in scenario.step} == set(CHAOS_VERBS)
 
 
 @pytest.mark.parametrize(
@@ -222,7 +222,7 @@ def test_a_wrong_scenario_is_refused_with_its_place(tmp_path, content, words):
 
 def completions(line):
     completer = ShellCompleter(lambda kind: [f"my {kind}", "my \x1b[2J"])
-    return [one.text.strip() for one in completer.get_completions(Document(line), None)]
+    return [completion.text.strip() for completion in completer.get_completions(Document(line), None)]
 
 
 @pytest.mark.parametrize(
@@ -244,7 +244,7 @@ def test_completion_knows_what_each_place_takes(line, offered):
 
 @given(st.lists(st.sampled_from(["watch", "1", "chaos", "kill", "-o", "'", '"', " ", " ", "\\"]), max_size=8))
 def test_completion_offers_whole_words_for_any_line(parts):
-    assert all(len(shlex.split(one)) == 1 for one in completions("".join(parts)))
+    assert all(len(shlex.split(completion)) == 1 for completion in completions("".join(parts)))
 
 
 def test_the_history_is_private_and_keeps_no_password(tmp_path, monkeypatch):

@@ -49,20 +49,20 @@ class Terminal:
 
 @pytest.fixture(scope="module")
 def terminal(shared, tmp_path_factory):
-    one = Terminal(tmp_path_factory.mktemp("shell"))
+    started = Terminal(tmp_path_factory.mktemp("shell"))
     shared.topic(name="orders")
     with logeion.connect(shared.bootstrap) as client:
         client.admin.commit_group_offsets("billing", {logeion.TopicPartition("orders", 0): 0})
-    one.tmux(
+    started.tmux(
         "new-session", "-d", "-x", "120", "-y", "40", sys.executable, "-m", "logeion", "shell", "-b", shared.address(1)
     )
     try:
-        one.shows("3 nodes")
-        yield one
-        one.type("C-d")
-        eventually(lambda: not one.screen(), one.screen)
+        started.shows("3 nodes")
+        yield started
+        started.type("C-d")
+        eventually(lambda: not started.screen(), started.screen)
     finally:
-        one.tmux("kill-server")
+        started.tmux("kill-server")
 
 
 @pytest.mark.parametrize(

@@ -23,7 +23,7 @@ def must_print(run, command, *lines):
 
     def printed():
         shown = [" ".join(line.split()) for line in run.attempt(command)[1].splitlines()]
-        return all(any(re.fullmatch(one, line) for line in shown) for one in wanted)
+        return all(any(re.fullmatch(item, line) for line in shown) for item in wanted)
 
     eventually(printed, lambda: "".join(run.attempt(command)[1:]))
 

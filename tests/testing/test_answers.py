@@ -33,7 +33,7 @@ def codes(message: object) -> list[int]:
             value = getattr(message, name)
             found += [value] if name.endswith("error_code") else codes(value)
     elif isinstance(message, list):
-        found = [code for one in message for code in codes(one)]
+        found = [code for item in message for code in codes(item)]
     return found
 
 
@@ -85,8 +85,8 @@ def test_refused_metadata_keeps_the_brokers() -> None:
     told = frame((METADATA, 9, "response"), MetadataResponse(brokers=[broker], topics=[topic]))
     _, decoded = decode_response(METADATA, 9, refused_metadata(parse_header(asked), told, 5)[4:])
     assert isinstance(decoded, MetadataResponse)
-    assert [one.port for one in decoded.brokers] == [9092]
-    assert [(one.name, one.error_code, one.partitions) for one in decoded.topics] == [("a", 5, [])]
+    assert [broker.port for broker in decoded.brokers] == [9092]
+    assert [(topic.name, topic.error_code, topic.partitions) for topic in decoded.topics] == [("a", 5, [])]
 
 
 @pytest.mark.parametrize(("acks", "silent"), [(0, True), (1, False), (-1, False)])

@@ -110,7 +110,7 @@ def test_answers_of_pipelined_requests_keep_their_order_around_a_refused_one(
     fault = faults.error("Produce", "NOT_ENOUGH_REPLICAS").times(5)
     with logeion.connect(logeion_broker.bootstrap) as client, client.producer(linger_ms=0, batch_size=100) as producer:
         sent = [producer.send(topic, b"%03d" % n, partition=0) for n in range(200)]
-        assert [one.result(20).offset for one in sent] == list(range(200))
+        assert [delivery.result(20).offset for delivery in sent] == list(range(200))
     assert fault.hits == 5
     assert [record.value for record in logeion_broker.records(topic)] == [b"%03d" % n for n in range(200)]
 

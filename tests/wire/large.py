@@ -66,17 +66,17 @@ def filled(api: Api, path: Path, count: int, given: Mapping[str, Any] = {}) -> S
             if path[:1] == (field.name,) and field.struct:
                 values[field.name] = structs(field.struct, path[1:], 1 if path[1:] else count)
             elif path[:1] == (field.name,):
-                one = value(field)
-                values[field.name] = [*map(one, range(count))] if callable(one) else [one] * count
+                item = value(field)
+                values[field.name] = [*map(item, range(count))] if callable(item) else [item] * count
             elif field.present and (field.name in given or not field.array):
-                one = value(field)
-                if one is not None or field.nullable:
-                    values[field.name] = one
-        varying = [(name, one) for name, one in values.items() if callable(one)]
+                item = value(field)
+                if item is not None or field.nullable:
+                    values[field.name] = item
+        varying = [(name, value) for name, value in values.items() if callable(value)]
         made = [kind(**values) for _ in range(many)]
-        for name, one in varying:
+        for name, item in varying:
             for number, struct in enumerate(made):
-                setattr(struct, name, one(number))
+                setattr(struct, name, item(number))
         return made
 
     return structs(api.request, path, 1)[0]

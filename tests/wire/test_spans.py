@@ -38,7 +38,7 @@ def test_walk_and_parser_agree_on_whole_and_on_damaged_records(records: list[Rec
         with pytest.raises(CorruptMessageError):
             list(walk)
     else:
-        assert list(walk) == [(one.offset, one.timestamp, one.key, one.value is None) for one in parsed]
+        assert list(walk) == [(record.offset, record.timestamp, record.key, record.value is None) for record in parsed]
 
 
 def test_the_headers_of_one_record_take_many_pages_and_count_against_a_limit() -> None:
@@ -61,4 +61,4 @@ def test_the_parts_of_a_batch_have_all_its_records() -> None:
 def test_gzip_members_may_end_anywhere_in_a_piece(sizes: list[tuple[int, int]]) -> None:
     members = [random.Random(1).randbytes(noise) + bytes(zeros) for noise, zeros in sizes]
     plain = b"".join(members)
-    assert bytes(decompress(GZIP, b"".join(gzip.compress(one, 1) for one in members), len(plain))) == plain
+    assert bytes(decompress(GZIP, b"".join(gzip.compress(member, 1) for member in members), len(plain))) == plain

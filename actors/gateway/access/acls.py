@@ -106,12 +106,14 @@ async def delete_acls(
         _check_enabled(gateway)
         check_count(request.filters)
         reply = await commit(
-            gateway, m.DeleteAcls(filters=[_filter(one) async for one in paced(request.filters)]), m.AclsDeleted
+            gateway,
+            m.DeleteAcls(filters=[_filter(acl_filter) async for acl_filter in paced(request.filters)]),
+            m.AclsDeleted,
         )
     except KafkaError as error:
         return cluster_refusals.delete_acls(request, error)
     results = [
-        apis.DeleteAclsFilterResult(0, None, [_deleted(one) async for one in paced(acls)])
+        apis.DeleteAclsFilterResult(0, None, [_deleted(acl) async for acl in paced(acls)])
         async for acls in paced(reply.deleted)
     ]
     return apis.DeleteAclsResponse(filter_results=results)

@@ -21,13 +21,15 @@ def delete_acls(request: apis.DeleteAclsRequest, error: KafkaError) -> apis.Dele
 
 async def alter_quotas(request: apis.AlterClientQuotasRequest, error: KafkaError) -> apis.AlterClientQuotasResponse:
     """The error for each entity."""
-    entries = [failed(apis.AlteredQuota, error, entity=one.entity) async for one in paced(request.entries)]
+    entries = [failed(apis.AlteredQuota, error, entity=entry.entity) async for entry in paced(request.entries)]
     return apis.AlterClientQuotasResponse(entries=entries)
 
 
 async def alter_users(request: apis.AlterUserScramCredentialsRequest, error: KafkaError) -> apis.Struct:
     """The error for each user."""
-    users = {one.name async for one in paced(request.deletions)} | {one.name async for one in paced(request.upsertions)}
+    users = {deletion.name async for deletion in paced(request.deletions)} | {
+        upsertion.name async for upsertion in paced(request.upsertions)
+    }
     results = [
         failed(apis.AlterUserScramCredentialsResult, error, user=user) async for user in paced(await in_order(users))
     ]

@@ -64,10 +64,10 @@ async def _hide_assignments(call: Call) -> Any:
     response = await in_handler(call)
     async for at, described in paced(enumerate(response.groups)):
         denials = [
-            call.rights.denial(DESCRIBE, TOPIC, one.topic_name)
+            call.rights.denial(DESCRIBE, TOPIC, topic.topic_name)
             async for member in paced(described.members)
-            async for one in paced((*member.assignment.topic_partitions, *member.target_assignment.topic_partitions))
-            if one.topic_name
+            async for topic in paced((*member.assignment.topic_partitions, *member.target_assignment.topic_partitions))
+            if topic.topic_name
         ]
         if error := next(filter(None, denials), None):
             response.groups[at] = _not_described(described.group_id, error)
@@ -89,7 +89,7 @@ async def list_groups(call: Call) -> Any:
     response = await call.handle()
     if not call.rights.allows(DESCRIBE, CLUSTER):
         response.groups = [
-            one async for one in paced(response.groups) if call.rights.allows(DESCRIBE, GROUP, one.group_id)
+            group async for group in paced(response.groups) if call.rights.allows(DESCRIBE, GROUP, group.group_id)
         ]
     return response
 
@@ -106,12 +106,14 @@ def _may_commit(call: Call, asked: apis.OffsetCommitRequestTopic) -> KafkaError 
 
 async def _not_committed(topic: apis.OffsetCommitRequestTopic, error: KafkaError) -> apis.OffsetCommitResponseTopic:
     kind = apis.OffsetCommitResponsePartition
-    rows = [failed(kind, error, partition_index=one.partition_index) async for one in paced(topic.partitions)]
+    rows = [
+        failed(kind, error, partition_index=partition.partition_index) async for partition in paced(topic.partitions)
+    ]
     return apis.OffsetCommitResponseTopic(name=topic.name, topic_id=topic.topic_id, partitions=rows)
 
 
 async def _none_committed(asked: apis.OffsetCommitRequest, error: KafkaError) -> apis.OffsetCommitResponse:
-    return apis.OffsetCommitResponse(topics=[await _not_committed(one, error) async for one in paced(asked.topics)])
+    return apis.OffsetCommitResponse(topics=[await _not_committed(topic, error) async for topic in paced(asked.topics)])
 
 
 offset_commit: Rule = whole(
@@ -123,7 +125,9 @@ offset_commit: Rule = whole(
 
 async def _not_deleted(topic: apis.OffsetDeleteRequestTopic, error: KafkaError) -> apis.OffsetDeleteResponseTopic:
     kind = apis.OffsetDeleteResponsePartition
-    rows = [failed(kind, error, partition_index=one.partition_index) async for one in paced(topic.partitions)]
+    rows = [
+        failed(kind, error, partition_index=partition.partition_index) async for partition in paced(topic.partitions)
+    ]
     return apis.OffsetDeleteResponseTopic(name=topic.name, partitions=rows)
 
 
@@ -133,14 +137,16 @@ offset_delete: Rule = whole(group(DELETE), then=each("topics", named(READ, TOPIC
 async def _hide_offsets(call: Call, asked: Any, answer: Any) -> None:
     """Hide the offsets in topics that the client may not describe. A topic that the client named gets an error."""
     if asked.topics is None:
-        answer.topics = [one async for one in paced(answer.topics) if call.rights.allows(DESCRIBE, TOPIC, one.name)]
+        answer.topics = [
+            topic async for topic in paced(answer.topics) if call.rights.allows(DESCRIBE, TOPIC, topic.name)
+        ]
         return
     async for topic in paced(answer.topics):
         # The result for an unknown topic id has no name and no offsets.
         if topic.name and (error := call.rights.denial(DESCRIBE, TOPIC, topic.name)):
             topic.partitions = [
-                failed(type(one), error, partition_index=one.partition_index, committed_offset=-1)
-                async for one in paced(topic.partitions)
+                failed(type(partition), error, partition_index=partition.partition_index, committed_offset=-1)
+                async for partition in paced(topic.partitions)
             ]
 
 
@@ -156,7 +162,7 @@ async def _not_fetched(topic: apis.OffsetFetchRequestTopic, error: KafkaError) -
 async def _fetch_one(call: Call) -> Any:
     if error := call.rights.denial(DESCRIBE, GROUP, call.request.group_id):
         # aiokafka looks for an error only in the partitions. Without one there, it would reset its positions.
-        topics = [await _not_fetched(one, error) async for one in paced(call.request.topics or ())]
+        topics = [await _not_fetched(topic, error) async for topic in paced(call.request.topics or ())]
         return failed(apis.OffsetFetchResponse, error, topics=topics)
     response = await call.handle()
     await _hide_offsets(call, call.request, response)
@@ -172,9 +178,9 @@ async def _fetch_allowed(call: Call) -> Any:
 
 _fetch_several = each(
     "groups",
-    lambda call, one: call.rights.denial(DESCRIBE, GROUP, one.group_id),
+    lambda call, group: call.rights.denial(DESCRIBE, GROUP, group.group_id),
     "groups",
-    lambda one, error: failed(apis.OffsetFetchResponseGroup, error, group_id=one.group_id),
+    lambda group, error: failed(apis.OffsetFetchResponseGroup, error, group_id=group.group_id),
     then=_fetch_allowed,
 )
 

@@ -83,14 +83,14 @@ async def alter_client_quotas(
         _check_entity(entity)
         if len(asked.ops) > PARTS_MAX:
             raise InvalidRequestError(f"{len(asked.ops)} changes of one entity; {PARTS_MAX} are allowed")
-        if listed[entity] > 1 or len({one.key for one in asked.ops}) < len(asked.ops):
+        if listed[entity] > 1 or len({op.key for op in asked.ops}) < len(asked.ops):
             raise InvalidRequestError("the entity or one of its quotas is listed more than once")
         return [_record(entity, change) for change in asked.ops]
 
     results = await alter_each(gateway, request.entries, records, validate_only=request.validate_only)
     entries = [
-        apis.AlteredQuota(*result, one.entity)
-        async for one, result in paced(zip(request.entries, results, strict=True))
+        apis.AlteredQuota(*result, entry.entity)
+        async for entry, result in paced(zip(request.entries, results, strict=True))
     ]
     return apis.AlterClientQuotasResponse(entries=entries)
 
@@ -98,9 +98,11 @@ async def alter_client_quotas(
 def _selects(request: apis.DescribeClientQuotasRequest, entity: Entity) -> bool:
     names = dict(entity)
     return (not request.strict or len(names) == len(request.components)) and all(
-        one.entity_type in names
-        and (one.match_type == ANY or names[one.entity_type] == _name(one.entity_type, one.match))
-        for one in request.components
+        component.entity_type in names
+        and (
+            component.match_type == ANY or names[component.entity_type] == _name(component.entity_type, component.match)
+        )
+        for component in request.components
     )
 
 
@@ -109,9 +111,9 @@ async def describe_client_quotas(
 ) -> apis.DescribeClientQuotasResponse:
     """Handler of DescribeClientQuotas. A strict filter leaves out entities with further types."""
     try:
-        _check_types([one.entity_type for one in request.components[:PARTS_MAX]], UnsupportedVersionError)
-        async for one in paced(request.components):
-            if one.match_type not in ((DEFAULT, ANY) if one.match is None else (EXACT,)):
+        _check_types([component.entity_type for component in request.components[:PARTS_MAX]], UnsupportedVersionError)
+        async for component in paced(request.components):
+            if component.match_type not in ((DEFAULT, ANY) if component.match is None else (EXACT,)):
                 raise InvalidRequestError("a filter must have the match type 0 and a name, or 1 or 2 and no name")
     except KafkaError as error:
         return failed(apis.DescribeClientQuotasResponse, error)

@@ -84,7 +84,10 @@ class Throttle:
             return
         self._take(REQUEST_TIME, 100 * cpu_s, REQUEST_PAUSE_S)
         if header.api_key == FETCH:
-            self._take(FETCH_RATE, sum(len(one.records or b"") for topic in body.responses for one in topic.partitions))
+            self._take(
+                FETCH_RATE,
+                sum(len(partition.records or b"") for topic in body.responses for partition in topic.partitions),
+            )
         if not self.paused:
             return
         pause_ms = round(1000 * min(self._left_s(), LONGEST_S))

@@ -24,7 +24,9 @@ DELETE_IDS_SINCE = 6
 
 async def _no_offsets(topic: apis.ListOffsetsTopic, error: KafkaError) -> apis.ListOffsetsTopicResponse:
     kind = apis.ListOffsetsPartitionResponse
-    rows = [failed(kind, error, partition_index=one.partition_index) async for one in paced(topic.partitions)]
+    rows = [
+        failed(kind, error, partition_index=partition.partition_index) async for partition in paced(topic.partitions)
+    ]
     return apis.ListOffsetsTopicResponse(name=topic.name, partitions=rows)
 
 
@@ -34,8 +36,8 @@ list_offsets: Rule = each("topics", named(DESCRIBE, TOPIC), "topics", _no_offset
 async def _not_trimmed(topic: apis.DeleteRecordsTopic, error: KafkaError) -> apis.DeleteRecordsTopicResult:
     kind = apis.DeleteRecordsPartitionResult
     rows = [
-        failed(kind, error, partition_index=one.partition_index, low_watermark=-1)
-        async for one in paced(topic.partitions)
+        failed(kind, error, partition_index=partition.partition_index, low_watermark=-1)
+        async for partition in paced(topic.partitions)
     ]
     return apis.DeleteRecordsTopicResult(name=topic.name, partitions=rows)
 
@@ -49,8 +51,8 @@ def _may_see_epochs(call: Call, topic: apis.OffsetForLeaderTopic) -> KafkaError 
 
 async def _no_epochs(topic: apis.OffsetForLeaderTopic, error: KafkaError) -> apis.OffsetForLeaderTopicResult:
     rows = [
-        failed(apis.OffsetForLeaderPartitionResult, error, partition=one.partition)
-        async for one in paced(topic.partitions)
+        failed(apis.OffsetForLeaderPartitionResult, error, partition=partition.partition)
+        async for partition in paced(topic.partitions)
     ]
     return apis.OffsetForLeaderTopicResult(topic=topic.topic, partitions=rows)
 
@@ -116,7 +118,7 @@ _delete_states = each(
     "topics",
     _may_delete,
     "responses",
-    lambda one, error: failed(apis.DeletableTopicResult, error, name=one.name, topic_id=one.topic_id),
+    lambda topic, error: failed(apis.DeletableTopicResult, error, name=topic.name, topic_id=topic.topic_id),
 )
 
 

@@ -42,8 +42,8 @@ async def add_partitions_to_txn(call: Call) -> Any:
     if of_id is None and not any(errors):
         return await call.handle()
     results = [
-        await _not_added(one, error or OperationNotAttemptedError())
-        async for one, error in paced(zip(topics, errors, strict=True))
+        await _not_added(topic, error or OperationNotAttemptedError())
+        async for topic, error in paced(zip(topics, errors, strict=True))
     ]
     return apis.AddPartitionsToTxnResponse(results_by_topic_v3_and_below=results)
 
@@ -61,7 +61,7 @@ async def _no_markers(request: apis.WriteTxnMarkersRequest, error: KafkaError) -
     return apis.WriteTxnMarkersResponse(
         markers=[
             apis.WritableTxnMarkerResult(
-                producer_id=marker.producer_id, topics=[await refused(one) async for one in paced(marker.topics)]
+                producer_id=marker.producer_id, topics=[await refused(topic) async for topic in paced(marker.topics)]
             )
             async for marker in paced(request.markers)
         ]
@@ -75,7 +75,9 @@ async def _not_committed(
     topic: apis.TxnOffsetCommitRequestTopic, error: KafkaError
 ) -> apis.TxnOffsetCommitResponseTopic:
     kind = apis.TxnOffsetCommitResponsePartition
-    rows = [failed(kind, error, partition_index=one.partition_index) async for one in paced(topic.partitions)]
+    rows = [
+        failed(kind, error, partition_index=partition.partition_index) async for partition in paced(topic.partitions)
+    ]
     return apis.TxnOffsetCommitResponseTopic(name=topic.name, partitions=rows)
 
 
@@ -105,7 +107,9 @@ describe_producers: Rule = each("topics", named(READ, TOPIC), "topics", _no_prod
 async def _hide_topics(call: Call) -> Any:
     response = await call.handle()
     async for state in paced(response.transaction_states):
-        state.topics = [one async for one in paced(state.topics) if call.rights.allows(DESCRIBE, TOPIC, one.topic)]
+        state.topics = [
+            topic async for topic in paced(state.topics) if call.rights.allows(DESCRIBE, TOPIC, topic.topic)
+        ]
     return response
 
 
@@ -123,6 +127,6 @@ async def list_transactions(call: Call) -> Any:
     response, allows = await call.handle(), call.rights.allows
     states = response.transaction_states
     response.transaction_states = [
-        one async for one in paced(states) if allows(DESCRIBE, TRANSACTIONAL_ID, one.transactional_id)
+        state async for state in paced(states) if allows(DESCRIBE, TRANSACTIONAL_ID, state.transactional_id)
     ]
     return response

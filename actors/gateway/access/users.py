@@ -93,5 +93,7 @@ async def describe_user_scram_credentials(
         ]
         return result(user=user, credential_infos=infos)
 
-    asked = await counted([one.name async for one in paced(request.users)] if request.users else await in_order(known))
-    return apis.DescribeUserScramCredentialsResponse(results=[describe(*one) async for one in paced(asked.items())])
+    asked = await counted(
+        [user.name async for user in paced(request.users)] if request.users else await in_order(known)
+    )
+    return apis.DescribeUserScramCredentialsResponse(results=[describe(*item) async for item in paced(asked.items())])

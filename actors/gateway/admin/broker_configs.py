@@ -114,8 +114,8 @@ def _kafkas(gateway: GatewayState, local: tuple[str, int]) -> list[Row]:
             "advertised.listeners",
             "list",
             [
-                f"{one.label}://{show_address(own.host, own.port) if one is used else advertised(one)}"
-                for one in listeners
+                f"{listener.label}://{show_address(own.host, own.port) if listener is used else advertised(listener)}"
+                for listener in listeners
             ],
             None,
             "the address at which clients reach this broker",
@@ -329,7 +329,7 @@ def _text(value: object) -> str | None:
     if isinstance(value, list):
         return ",".join(map(str, value))
     if isinstance(value, dict):
-        return ",".join(f"{key}={one}" for key, one in value.items())
+        return ",".join(f"{key}={item}" for key, item in value.items())
     return str(value)
 
 

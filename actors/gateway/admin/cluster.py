@@ -68,9 +68,13 @@ async def describe_cluster(
     fenced = gateway.image.fenced
     brokers = [
         DescribeClusterBroker(
-            broker_id=one.node, host=one.host, port=one.port, rack=one.rack, is_fenced=one.node in fenced
+            broker_id=endpoint.node,
+            host=endpoint.host,
+            port=endpoint.port,
+            rack=endpoint.rack,
+            is_fenced=endpoint.node in fenced,
         )
-        for one in endpoints(gateway, connection.local, fenced=request.include_fenced_brokers)
+        for endpoint in endpoints(gateway, connection.local, fenced=request.include_fenced_brokers)
     ]
     return DescribeClusterResponse(
         cluster_id=gateway.image.cluster_id,

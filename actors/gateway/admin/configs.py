@@ -217,7 +217,7 @@ async def _alter_all(
 ) -> list[AlterConfigsResourceResponse]:
     """One response for each resource (kind, name, changes); a resource listed twice is refused, as in Kafka."""
     deadline = Deadline(TIMEOUT_S)
-    count = await counted(one[:2] for one in resources)
+    count = await counted(resource[:2] for resource in resources)
     responses = []
     async for kind, name, changes in paced(resources):
         response = AlterConfigsResourceResponse(error_message=None, resource_type=kind, resource_name=name)
@@ -238,14 +238,14 @@ async def alter_configs(
     """Handler of AlterConfigs, the old form: named keys are set, all others go back to their defaults."""
     resources = [
         (
-            one.resource_type,
-            one.resource_name,
+            resource.resource_type,
+            resource.resource_name,
             [
                 (config.name, DELETE if config.value is None else SET, config.value)
-                async for config in paced(one.configs)
+                async for config in paced(resource.configs)
             ],
         )
-        async for one in paced(request.resources)
+        async for resource in paced(request.resources)
     ]
     responses = await _alter_all(gateway, resources, validate_only=request.validate_only, replace=True)
     return AlterConfigsResponse(responses=responses)
@@ -257,11 +257,11 @@ async def incremental_alter_configs(
     """Handler of IncrementalAlterConfigs (KIP-339): set, delete, append and subtract; other keys stay as they are."""
     resources = [
         (
-            one.resource_type,
-            one.resource_name,
-            [(config.name, config.config_operation, config.value) async for config in paced(one.configs)],
+            resource.resource_type,
+            resource.resource_name,
+            [(config.name, config.config_operation, config.value) async for config in paced(resource.configs)],
         )
-        async for one in paced(request.resources)
+        async for resource in paced(request.resources)
     ]
     responses = await _alter_all(gateway, resources, validate_only=request.validate_only, replace=False)
     return IncrementalAlterConfigsResponse(responses=responses)

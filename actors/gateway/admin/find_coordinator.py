@@ -49,13 +49,13 @@ async def find_coordinator(
     found = [await _find(gateway, connection, request.key_type, key, deadline) async for key in paced(keys)]
     if several:
         return FindCoordinatorResponse(coordinators=found)
-    one = found[0]
+    coordinator = found[0]
     return FindCoordinatorResponse(
-        error_code=one.error_code,
-        error_message=one.error_message,
-        node_id=one.node_id,
-        host=one.host,
-        port=one.port,
+        error_code=coordinator.error_code,
+        error_message=coordinator.error_message,
+        node_id=coordinator.node_id,
+        host=coordinator.host,
+        port=coordinator.port,
     )
 
 
@@ -70,12 +70,12 @@ async def _find(
             node = await gateway.transactions.find(key, deadline)
         else:
             raise InvalidRequestError(f"{key_type} is not a type of coordinator key")
-        one = next((end for end in endpoints(gateway, connection.local) if end.node == node), None)
-        if one is None:
+        endpoint = next((end for end in endpoints(gateway, connection.local) if end.node == node), None)
+        if endpoint is None:
             raise CoordinatorNotAvailableError(f"node {node} has no listener {connection.listener.label}")
     except KafkaError as error:
         if isinstance(error, TransactionalIdAuthorizationFailedError):
             # Logged here, because Java's client shows only the name of the error.
             log.warning("client %r at %s: %s", connection.client_id, show_address(*connection.peer), error)
         return Coordinator(key=key, node_id=-1, port=-1, error_code=error.code, error_message=told(error))
-    return Coordinator(key=key, node_id=node, host=one.host, port=one.port, error_message=None)
+    return Coordinator(key=key, node_id=node, host=endpoint.host, port=endpoint.port, error_message=None)

@@ -70,18 +70,18 @@ async def elect_leaders(
         ]
         return ElectLeadersResponse(error_code=error.code, replica_election_results=await _elected(results))
     if again:
-        results = [_forgiven(one, ElectionNotNeededError.code) async for one in paced(results)]
+        results = [_forgiven(result, ElectionNotNeededError.code) async for result in paced(results)]
     if everything:
-        results = [one async for one in paced(results) if one.code != ElectionNotNeededError.code]
+        results = [result async for result in paced(results) if result.code != ElectionNotNeededError.code]
     return ElectLeadersResponse(replica_election_results=await _elected(results))
 
 
 async def _elected(results: list[m.PartitionResult]) -> list[ReplicaElectionResult]:
     topics: dict[str, ReplicaElectionResult] = {}
-    async for one in paced(results):
-        entry = topics.setdefault(one.topic, ReplicaElectionResult(topic=one.topic, partition_result=[]))
+    async for result in paced(results):
+        entry = topics.setdefault(result.topic, ReplicaElectionResult(topic=result.topic, partition_result=[]))
         entry.partition_result.append(
-            ElectedPartition(partition_id=one.partition, error_code=one.code, error_message=told(one.reason))
+            ElectedPartition(partition_id=result.partition, error_code=result.code, error_message=told(result.reason))
         )
     return list(topics.values())
 
@@ -93,13 +93,13 @@ async def alter_partition_reassignments(
     deadline = Deadline.of_request(request.timeout_ms)
     allow = request.allow_replication_factor_change
     wanted = [
-        m.PartitionToReassign(topic=topic.name, partition=one.partition_index, replicas=one.replicas)
+        m.PartitionToReassign(topic=topic.name, partition=partition.partition_index, replicas=partition.replicas)
         async for topic in paced(request.topics)
-        async for one in paced(topic.partitions)
+        async for partition in paced(topic.partitions)
     ]
     try:
         check_partitions(gateway, len(wanted))
-        if len({(one.topic, one.partition) async for one in paced(wanted)}) < len(wanted):
+        if len({(partition.topic, partition.partition) async for partition in paced(wanted)}) < len(wanted):
             raise InvalidRequestError("a partition is listed more than once in this request")
         message = m.ReassignPartitions(partitions=wanted, allow_factor_change=allow)
         results, again = await _decided(gateway, message, deadline)
@@ -108,13 +108,13 @@ async def alter_partition_reassignments(
             allow_replication_factor_change=allow, error_code=error.code, error_message=told(error)
         )
     responses: dict[str, ReassignableTopicResponse] = {}
-    async for asked, one in paced(zip(wanted, results, strict=True)):
+    async for asked, result in paced(zip(wanted, results, strict=True)):
         if again and asked.replicas is None:
-            one = _forgiven(one, NoReassignmentInProgressError.code)
+            result = _forgiven(result, NoReassignmentInProgressError.code)
         entry = responses.setdefault(asked.topic, ReassignableTopicResponse(name=asked.topic, partitions=[]))
         entry.partitions.append(
             ReassignablePartitionResponse(
-                partition_index=asked.partition, error_code=one.code, error_message=told(one.reason)
+                partition_index=asked.partition, error_code=result.code, error_message=told(result.reason)
             )
         )
     return AlterPartitionReassignmentsResponse(

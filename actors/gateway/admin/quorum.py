@@ -75,11 +75,11 @@ async def describe_quorum(
         return DescribeQuorumResponse(error_code=error.code, error_message=told(error))
     nodes = [
         QuorumNode(
-            node_id=one.voter,
+            node_id=voter.voter,
             listeners=[QuorumListener(name=LISTENER, host=broker.cluster_host, port=broker.cluster_port)],
         )
-        for one in quorum.voters
-        if (broker := gateway.image.brokers.get(one.voter)) is not None
+        for voter in quorum.voters
+        if (broker := gateway.image.brokers.get(voter.voter)) is not None
     ]
     return DescribeQuorumResponse(
         error_message=None,
@@ -99,21 +99,21 @@ def _described(gateway: GatewayState, quorum: m.QuorumDescribed, topic: QuorumTo
         entry.leader_id, entry.leader_epoch = quorum.leader, quorum.term
         entry.high_watermark = quorum.committed
         now_ms = gateway.system.now_ms()
-        entry.current_voters = [_replica(gateway, one, quorum, now_ms) for one in quorum.voters]
-        entry.observers = [_replica(gateway, one, quorum, now_ms) for one in quorum.observers]
+        entry.current_voters = [_replica(gateway, voter, quorum, now_ms) for voter in quorum.voters]
+        entry.observers = [_replica(gateway, observer, quorum, now_ms) for observer in quorum.observers]
     return described
 
 
-def _replica(gateway: GatewayState, one: m.VoterState, quorum: m.QuorumDescribed, now_ms: int) -> QuorumReplica:
-    broker = gateway.image.brokers.get(one.voter)
+def _replica(gateway: GatewayState, voter: m.VoterState, quorum: m.QuorumDescribed, now_ms: int) -> QuorumReplica:
+    broker = gateway.image.brokers.get(voter.voter)
     # The leader has no contact time of its own; like Kafka, show the time of this request for it.
-    heard = now_ms if one.voter == quorum.leader else now_ms - one.contact_ms if one.contact_ms >= 0 else -1
+    heard = now_ms if voter.voter == quorum.leader else now_ms - voter.contact_ms if voter.contact_ms >= 0 else -1
     return QuorumReplica(
-        replica_id=one.voter,
+        replica_id=voter.voter,
         replica_directory_id=broker.directory_id if broker is not None else ZERO_UUID,
-        log_end_offset=one.end,
+        log_end_offset=voter.end,
         last_fetch_timestamp=heard,
-        last_caught_up_timestamp=heard if one.end >= quorum.committed else -1,
+        last_caught_up_timestamp=heard if voter.end >= quorum.committed else -1,
     )
 
 
@@ -140,16 +140,20 @@ async def update_features(
         return UpdateFeaturesResponse(error_code=InvalidRequestError.code, error_message=reason)
     changes = [
         m.FeatureChange(
-            name=one.feature,
-            level=ours(one.feature, one.max_version_level),
-            upgrade=one.upgrade_type if header.api_version else SAFE_DOWNGRADE if one.allow_downgrade else UPGRADE,
+            name=update.feature,
+            level=ours(update.feature, update.max_version_level),
+            upgrade=update.upgrade_type
+            if header.api_version
+            else SAFE_DOWNGRADE
+            if update.allow_downgrade
+            else UPGRADE,
         )
-        async for one in paced(request.feature_updates)
+        async for update in paced(request.feature_updates)
     ]
     try:
         if not changes:
             raise InvalidRequestError("no feature is named")
-        if len({one.name async for one in paced(changes)}) < len(changes):
+        if len({change.name async for change in paced(changes)}) < len(changes):
             raise InvalidRequestError("a feature is listed more than once in this request")
         message = m.UpdateFeatures(changes=changes, validate_only=request.validate_only)
         reply, _ = await ask_through(gateway, message, m.Recorded, deadline)  # may safely be done twice
@@ -158,7 +162,7 @@ async def update_features(
         return UpdateFeaturesResponse(error_code=error.code, error_message=told(error))
     return UpdateFeaturesResponse(
         error_message=None,
-        results=[UpdatableFeatureResult(feature=one.name, error_message=None) async for one in paced(changes)],
+        results=[UpdatableFeatureResult(feature=change.name, error_message=None) async for change in paced(changes)],
     )
 
 

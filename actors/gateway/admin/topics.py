@@ -186,12 +186,12 @@ async def delete_topics(
     going = by_name + by_id
     if going:
         message = m.DeleteTopics(
-            names=[one.name async for one in paced(by_name) if one.name],
-            topic_ids=[one.topic_id async for one in paced(by_id)],
+            names=[topic.name async for topic in paced(by_name) if topic.name],
+            topic_ids=[topic.topic_id async for topic in paced(by_id)],
         )
         present = [
-            gateway.image.topic(one.name) if one.name else gateway.image.topic_by_id(one.topic_id)
-            async for one in paced(going)
+            gateway.image.topic(topic.name) if topic.name else gateway.image.topic_by_id(topic.topic_id)
+            async for topic in paced(going)
         ]
         try:
             check_count(gateway, len(going))
@@ -232,7 +232,9 @@ async def create_partitions(
             _fail(result, InvalidRequestError("this topic is listed more than once in this request"))
         else:
             assignments = (
-                None if topic.assignments is None else [list(one.broker_ids) async for one in paced(topic.assignments)]
+                None
+                if topic.assignments is None
+                else [list(assignment.broker_ids) async for assignment in paced(topic.assignments)]
             )
             growing.append(m.GrowTopic(name=topic.name, count=topic.count, assignments=assignments))
     if growing:
@@ -252,7 +254,7 @@ async def create_partitions(
                 failed.error_code, failed.error_message = outcome.code, told(outcome.reason)
             if not request.validate_only:
                 await until_running(
-                    gateway, [one.topic_id async for one in paced(reply.results) if not one.code], deadline
+                    gateway, [result.topic_id async for result in paced(reply.results) if not result.code], deadline
                 )
     return CreatePartitionsResponse(results=list(results.values()))
 

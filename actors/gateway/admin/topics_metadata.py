@@ -175,8 +175,8 @@ async def metadata(
     by_id = header.api_version >= IDS_SINCE
     # A name beside an id does not count: one large topic could be asked for under many names.
     asked = {
-        (one.topic_id, None if by_id and one.topic_id != ZERO_UUID else one.name): one
-        async for one in paced(request.topics or ())
+        (topic.topic_id, None if by_id and topic.topic_id != ZERO_UUID else topic.name): topic
+        async for topic in paced(request.topics or ())
     }
     failed: dict[str, int] = {}
     if request.allow_auto_topic_creation and gateway.config.topics.auto_create:
@@ -208,17 +208,18 @@ async def metadata(
         topics = [await _described(gateway, topic) async for topic in paced(await _visible(gateway, rights))]
     else:
         topics = [
-            await _answer(gateway, one, header.api_version, rights, failed) async for one in paced(asked.values())
+            await _answer(gateway, topic, header.api_version, rights, failed) async for topic in paced(asked.values())
         ]
     async for entry in paced(topics if request.include_topic_authorized_operations else ()):
         if entry.name and not entry.error_code:
             entry.topic_authorized_operations = rights.operations(TOPIC, entry.name)
     brokers = endpoints(gateway, connection.local)
     if len(brokers) < len(gateway.image.brokers) or shown != gateway.shown:
-        await _hide_unreachable(topics, {one.node for one in brokers}, header.api_version)
+        await _hide_unreachable(topics, {broker.node for broker in brokers}, header.api_version)
     response = MetadataResponse(
         brokers=[
-            MetadataResponseBroker(node_id=one.node, host=one.host, port=one.port, rack=one.rack) for one in brokers
+            MetadataResponseBroker(node_id=broker.node, host=broker.host, port=broker.port, rack=broker.rack)
+            for broker in brokers
         ],
         cluster_id=gateway.image.cluster_id,
         controller_id=controller_among(gateway, brokers),

@@ -46,7 +46,7 @@ def endpoints(gateway: GatewayState, local: tuple[str, int], *, fenced: bool = F
 
 def controller_among(gateway: GatewayState, brokers: list[Endpoint]) -> int:
     """The node for administrative requests; this node if the quorum's leader lacks the client's listener."""
-    return gateway.controller_id if any(one.node == gateway.controller_id for one in brokers) else gateway.node
+    return gateway.controller_id if any(broker.node == gateway.controller_id for broker in brokers) else gateway.node
 
 
 def alive(gateway: GatewayState, node: int) -> bool:
@@ -65,10 +65,10 @@ def tell_leader(
     if partition is None or partition.leader < 0 or partition.leader == gateway.node:
         return
     result.current_leader = LeaderIdAndEpoch(leader_id=partition.leader, leader_epoch=partition.leader_epoch)
-    if any(one.node_id == partition.leader for one in response.node_endpoints):
+    if any(endpoint.node_id == partition.leader for endpoint in response.node_endpoints):
         return
     response.node_endpoints += [
-        NodeEndpoint(node_id=one.node, host=one.host, port=one.port, rack=one.rack)
-        for one in endpoints(gateway, local)
-        if one.node == partition.leader
+        NodeEndpoint(node_id=endpoint.node, host=endpoint.host, port=endpoint.port, rack=endpoint.rack)
+        for endpoint in endpoints(gateway, local)
+        if endpoint.node == partition.leader
     ]

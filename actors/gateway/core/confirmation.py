@@ -118,7 +118,7 @@ class Confirmation:
     def _leads(self, quorum: QuorumDescribed) -> bool:
         """Whether the answering controller heard from most voters just now; one that was paused itself has not."""
         recent_ms = self._gateway.config.controller.election_ms
-        heard = sum(one.voter == quorum.leader or 0 <= one.contact_ms <= recent_ms for one in quorum.voters)
+        heard = sum(voter.voter == quorum.leader or 0 <= voter.contact_ms <= recent_ms for voter in quorum.voters)
         return 2 * heard > len(quorum.voters)
 
     def close(self) -> None:

@@ -226,7 +226,7 @@ async def each(items: Sequence[Item], work: Callable[[Item], Awaitable[Result]])
 
 async def each_once(items: Sequence[Item], work: Callable[[Item], Awaitable[Result]]) -> list[Result]:
     """``each`` for work that only reads. Equal items share one result, so a large result takes its memory once."""
-    keys = [msgspec.msgpack.encode(one) if isinstance(one, msgspec.Struct) else one async for one in paced(items)]
+    keys = [msgspec.msgpack.encode(item) if isinstance(item, msgspec.Struct) else item async for item in paced(items)]
     distinct = {key: item async for key, item in paced(zip(keys, items, strict=True))}
     results = await each(list(distinct.values()), work)
     found = {key: result async for key, result in paced(zip(distinct, results, strict=True))}

@@ -49,7 +49,7 @@ class Waiters:
         if not known:
             return
         looked_at = [waiter for subject in {ANYTHING, *subjects} if subject in known for waiter in known[subject]]
-        for waiter in sorted(looked_at, key=lambda one: one.number):
+        for waiter in sorted(looked_at, key=lambda waiter: waiter.number):
             subject = waiter.lacks()
             if subject == waiter.subject:
                 continue

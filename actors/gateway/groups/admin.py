@@ -90,14 +90,14 @@ async def describe_groups(
             protocol_data=found.protocol,
             members=[
                 DescribedGroupMember(
-                    member_id=one.member_id,
-                    group_instance_id=one.instance_id,
-                    client_id=one.client_id,
-                    client_host=one.client_host,
-                    member_metadata=one.metadata,
-                    member_assignment=one.assignment,
+                    member_id=member.member_id,
+                    group_instance_id=member.instance_id,
+                    client_id=member.client_id,
+                    client_host=member.client_host,
+                    member_metadata=member.metadata,
+                    member_assignment=member.assignment,
                 )
-                async for one in paced(found.members)
+                async for member in paced(found.members)
             ],
             authorized_operations=operations,
         )
@@ -118,10 +118,13 @@ async def list_groups(
     return ListGroupsResponse(
         groups=[
             ListedGroup(
-                group_id=one.group, protocol_type=one.protocol_type, group_state=one.state, group_type=one.group_type
+                group_id=group.group,
+                protocol_type=group.protocol_type,
+                group_state=group.state,
+                group_type=group.group_type,
             )
-            async for one in paced(sorted(entries, key=lambda entry: entry.group))
-            if (not states or one.state.lower() in states) and (not types or one.group_type in types)
+            async for group in paced(sorted(entries, key=lambda entry: entry.group))
+            if (not states or group.state.lower() in states) and (not types or group.group_type in types)
         ]
     )
 
@@ -152,8 +155,8 @@ async def delete_groups(
 async def _assignment(partitions: list[m.TopicPartitions]) -> ConsumerGroupAssignment:
     return ConsumerGroupAssignment(
         topic_partitions=[
-            ConsumerGroupTopicPartitions(topic_id=one.topic_id, topic_name=one.name, partitions=one.partitions)
-            async for one in paced(partitions)
+            ConsumerGroupTopicPartitions(topic_id=topic.topic_id, topic_name=topic.name, partitions=topic.partitions)
+            async for topic in paced(partitions)
         ]
     )
 
@@ -182,19 +185,19 @@ async def consumer_group_describe(
             assignor_name=found.assignor,
             members=[
                 ConsumerGroupMember(
-                    member_id=one.member_id,
-                    instance_id=one.instance_id,
-                    rack_id=one.rack_id,
-                    member_epoch=one.member_epoch,
-                    client_id=one.client_id,
-                    client_host=one.client_host,
-                    subscribed_topic_names=one.subscribed_topics,
-                    subscribed_topic_regex=one.subscribed_regex,
-                    assignment=await _assignment(one.owned),
-                    target_assignment=await _assignment(one.target),
-                    member_type=CLASSIC_MEMBER if one.classic else CONSUMER_MEMBER,
+                    member_id=member.member_id,
+                    instance_id=member.instance_id,
+                    rack_id=member.rack_id,
+                    member_epoch=member.member_epoch,
+                    client_id=member.client_id,
+                    client_host=member.client_host,
+                    subscribed_topic_names=member.subscribed_topics,
+                    subscribed_topic_regex=member.subscribed_regex,
+                    assignment=await _assignment(member.owned),
+                    target_assignment=await _assignment(member.target),
+                    member_type=CLASSIC_MEMBER if member.classic else CONSUMER_MEMBER,
                 )
-                async for one in paced(found.members)
+                async for member in paced(found.members)
             ],
             authorized_operations=operations,
         )

@@ -105,7 +105,8 @@ async def join_group(
         client_host=host_of(connection),
         protocol_type=request.protocol_type,
         protocols=[
-            m.GroupProtocol(name=one.name, metadata=bytes(one.metadata)) async for one in paced(request.protocols)
+            m.GroupProtocol(name=protocol.name, metadata=bytes(protocol.metadata))
+            async for protocol in paced(request.protocols)
         ],
         session_timeout_ms=request.session_timeout_ms,
         rebalance_timeout_ms=rebalance_ms,
@@ -117,7 +118,8 @@ async def join_group(
         _check_group(request.group_id)
         _check_count(gateway, len(request.protocols), "protocols", MOST_PROTOCOLS)
         _check_size(
-            sum([len(one.name) + len(one.metadata) async for one in paced(request.protocols)]), "a member's metadata"
+            sum([len(protocol.name) + len(protocol.metadata) async for protocol in paced(request.protocols)]),
+            "a member's metadata",
         )
         joined = await gateway.groups.ask(request.group_id, message, m.GroupJoined, timeout_s)
     except KafkaError as error:
@@ -131,8 +133,10 @@ async def join_group(
         skip_assignment=joined.skip_assignment,
         member_id=joined.member_id,
         members=[
-            JoinGroupResponseMember(member_id=one.member_id, group_instance_id=one.instance_id, metadata=one.metadata)
-            async for one in paced(joined.members)
+            JoinGroupResponseMember(
+                member_id=member.member_id, group_instance_id=member.instance_id, metadata=member.metadata
+            )
+            async for member in paced(joined.members)
         ],
     )
 
@@ -148,12 +152,14 @@ async def sync_group(
         instance_id=request.group_instance_id,
         protocol_type=request.protocol_type,
         protocol=request.protocol_name,
-        assignments={one.member_id: bytes(one.assignment) async for one in paced(request.assignments)},
+        assignments={
+            assignment.member_id: bytes(assignment.assignment) async for assignment in paced(request.assignments)
+        },
     )
     try:
         _check_group(request.group_id)
         _check_count(gateway, len(request.assignments), "assignments")
-        _check_size(sum([len(one.assignment) async for one in paced(request.assignments)]), "assignments")
+        _check_size(sum([len(assignment.assignment) async for assignment in paced(request.assignments)]), "assignments")
         synced = await gateway.groups.ask(request.group_id, message, m.GroupSynced, SYNC_S)
     except KafkaError as error:
         synced = m.GroupSynced(code=error.code)
@@ -196,8 +202,8 @@ async def leave_group(
     several = header.api_version >= SEVERAL_LEAVE_SINCE
     if several:
         leaving = [
-            m.LeavingMember(member_id=one.member_id, instance_id=one.group_instance_id)
-            async for one in paced(request.members)
+            m.LeavingMember(member_id=member.member_id, instance_id=member.group_instance_id)
+            async for member in paced(request.members)
         ]
     else:
         leaving = [m.LeavingMember(member_id=request.member_id)]
@@ -209,8 +215,8 @@ async def leave_group(
             message = m.LeaveGroup(group=request.group_id, members=piece)
             left = await gateway.groups.ask(request.group_id, message, m.GroupLeft, ANSWER_S)
             members += [
-                MemberResponse(member_id=one.member_id, group_instance_id=one.instance_id, error_code=one.code)
-                async for one in paced(left.members)
+                MemberResponse(member_id=member.member_id, group_instance_id=member.instance_id, error_code=member.code)
+                async for member in paced(left.members)
             ]
             if left.code:
                 break
@@ -258,14 +264,17 @@ async def consumer_group_heartbeat(
         assignor=request.server_assignor,
         owned=None
         if owned is None
-        else [m.TopicPartitions(topic_id=one.topic_id, partitions=list(one.partitions)) async for one in paced(owned)],
+        else [
+            m.TopicPartitions(topic_id=topic.topic_id, partitions=list(topic.partitions))
+            async for topic in paced(owned)
+        ],
     )
     try:
         _check_group(request.group_id)
         if not request.member_id and header.api_version > 0:
             raise InvalidRequestError("from version 1 on, a member must give its own id")
         _check_count(gateway, len(request.subscribed_topic_names or ()), "topics")
-        _check_count(gateway, sum([len(one.partitions) or 1 async for one in paced(owned or ())]), "partitions")
+        _check_count(gateway, sum([len(topic.partitions) or 1 async for topic in paced(owned or ())]), "partitions")
         _check_size(sum([len(name) async for name in paced(request.subscribed_topic_names or ())]), "a subscription")
         answer = await gateway.groups.ask(request.group_id, message, m.ConsumerHeartbeatAnswered, ANSWER_S)
     except KafkaError as error:
@@ -276,8 +285,8 @@ async def consumer_group_heartbeat(
     if answer.assignment is not None:
         assignment = ConsumerGroupHeartbeatAssignment(
             topic_partitions=[
-                ConsumerGroupHeartbeatTopicPartitions(topic_id=one.topic_id, partitions=one.partitions)
-                async for one in paced(answer.assignment)
+                ConsumerGroupHeartbeatTopicPartitions(topic_id=topic.topic_id, partitions=topic.partitions)
+                async for topic in paced(answer.assignment)
             ]
         )
     return ConsumerGroupHeartbeatResponse(

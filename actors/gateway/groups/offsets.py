@@ -106,9 +106,9 @@ class Commit:
             async for row in paced(rows):
                 row.error_code = error.code
             return
-        async for row, one in paced(zip(rows, partitions, strict=True)):
-            metadata = one.committed_metadata or ""
-            if one.partition_index not in topic.partitions:
+        async for row, partition in paced(zip(rows, partitions, strict=True)):
+            metadata = partition.committed_metadata or ""
+            if partition.partition_index not in topic.partitions:
                 row.error_code = UnknownTopicOrPartitionError.code
             elif len(metadata) > self._gateway.config.groups.offset_metadata_max_bytes:
                 row.error_code = OffsetMetadataTooLargeError.code
@@ -118,9 +118,9 @@ class Commit:
                 self._offsets.append(
                     m.OffsetToCommit(
                         topic=topic.name,
-                        partition=one.partition_index,
-                        offset=one.committed_offset,
-                        leader_epoch=one.committed_leader_epoch,
+                        partition=partition.partition_index,
+                        offset=partition.committed_offset,
+                        leader_epoch=partition.committed_leader_epoch,
                         metadata=metadata,
                         topic_id=topic.topic_id,
                     )
@@ -135,8 +135,8 @@ class Commit:
 
     def answer(self, code: int, codes: Sequence[int] = ()) -> None:
         """Give all valid offsets this error code. If ``code`` is 0, each offset gets its own from ``codes``."""
-        for row, one in zip(self._rows, [code] * len(self._rows) if code else codes, strict=True):
-            row.error_code = one
+        for row, error_code in zip(self._rows, [code] * len(self._rows) if code else codes, strict=True):
+            row.error_code = error_code
 
 
 async def offset_commit(
@@ -147,7 +147,8 @@ async def offset_commit(
     response, commit = OffsetCommitResponse(topics=[]), Commit(gateway, version)
     async for asked in paced(request.topics):
         rows = [
-            OffsetCommitResponsePartition(partition_index=one.partition_index) async for one in paced(asked.partitions)
+            OffsetCommitResponsePartition(partition_index=partition.partition_index)
+            async for partition in paced(asked.partitions)
         ]
         response.topics.append(OffsetCommitResponseTopic(name=asked.name, topic_id=asked.topic_id, partitions=rows))
         await commit.add(asked.name, asked.topic_id, asked.partitions, rows)
@@ -192,7 +193,9 @@ async def offset_fetch(
         return OffsetFetchResponse(groups=await each_once(request.groups, fetch))
     topics = None
     if request.topics is not None:
-        topics = [_Wanted(one.name, ZERO_UUID, list(one.partition_indexes)) async for one in paced(request.topics)]
+        topics = [
+            _Wanted(topic.name, ZERO_UUID, list(topic.partition_indexes)) async for topic in paced(request.topics)
+        ]
     try:
         message = m.FetchOffsets(
             group=request.group_id, partitions=await _flat(topics), require_stable=request.require_stable
@@ -203,14 +206,14 @@ async def offset_fetch(
             error_code=error.code,
             topics=[
                 OffsetFetchResponseTopic(
-                    name=one.name,
+                    name=topic.name,
                     partitions=[
                         # Some clients (aiokafka) look for an error only here. Without it they would start at offset 0.
                         OffsetFetchResponsePartition(partition_index=number, committed_offset=-1, error_code=error.code)
-                        async for number in paced(one.partitions)
+                        async for number in paced(topic.partitions)
                     ],
                 )
-                async for one in paced(topics or [])
+                async for topic in paced(topics or [])
             ],
         )
     return OffsetFetchResponse(
@@ -219,13 +222,13 @@ async def offset_fetch(
                 name=name,
                 partitions=[
                     OffsetFetchResponsePartition(
-                        partition_index=one.partition,
-                        committed_offset=one.offset,
-                        committed_leader_epoch=one.leader_epoch,
-                        metadata=one.metadata,
-                        error_code=one.code,
+                        partition_index=offset.partition,
+                        committed_offset=offset.offset,
+                        committed_leader_epoch=offset.leader_epoch,
+                        metadata=offset.metadata,
+                        error_code=offset.code,
                     )
-                    async for one in paced(offsets)
+                    async for offset in paced(offsets)
                 ],
             )
             async for name, offsets in paced((await _grouped(found)).items())
@@ -236,13 +239,15 @@ async def offset_fetch(
 async def _flat(topics: list[_Wanted] | None) -> list[tuple[str, int]] | None:
     if topics is None:
         return None
-    return [(one.name, number) async for one in paced(topics) if one.name async for number in paced(one.partitions)]
+    return [
+        (topic.name, number) async for topic in paced(topics) if topic.name async for number in paced(topic.partitions)
+    ]
 
 
 async def _grouped(offsets: list[m.OffsetToCommit]) -> dict[str, list[m.OffsetToCommit]]:
     topics: dict[str, list[m.OffsetToCommit]] = {}
-    async for one in paced(offsets):
-        topics.setdefault(one.topic, []).append(one)
+    async for offset in paced(offsets):
+        topics.setdefault(offset.topic, []).append(offset)
     return topics
 
 
@@ -279,23 +284,27 @@ async def _fetch(
     unknown: list[OffsetFetchResponseTopics] = []
     if asked.topics is not None:
         topics = []
-        async for one in paced(asked.topics):
+        async for asked_topic in paced(asked.topics):
             try:
-                name = _topic(gateway, one.name, one.topic_id, version).name if version >= IDS_SINCE else one.name
+                name = (
+                    _topic(gateway, asked_topic.name, asked_topic.topic_id, version).name
+                    if version >= IDS_SINCE
+                    else asked_topic.name
+                )
             except UnknownTopicIdError as error:
                 unknown.append(
                     OffsetFetchResponseTopics(
-                        topic_id=one.topic_id,
+                        topic_id=asked_topic.topic_id,
                         partitions=[
                             OffsetFetchResponsePartitions(
                                 partition_index=number, committed_offset=-1, error_code=error.code
                             )
-                            async for number in paced(one.partition_indexes)
+                            async for number in paced(asked_topic.partition_indexes)
                         ],
                     )
                 )
                 continue
-            topics.append(_Wanted(name, one.topic_id, list(one.partition_indexes)))
+            topics.append(_Wanted(name, asked_topic.topic_id, list(asked_topic.partition_indexes)))
     message = m.FetchOffsets(
         group=asked.group_id,
         partitions=await _flat(topics),
@@ -316,13 +325,13 @@ async def _fetch(
                 topic_id=ids.get(name, ZERO_UUID),
                 partitions=[
                     OffsetFetchResponsePartitions(
-                        partition_index=one.partition,
-                        committed_offset=one.offset,
-                        committed_leader_epoch=one.leader_epoch,
-                        metadata=one.metadata,
-                        error_code=one.code,
+                        partition_index=offset.partition,
+                        committed_offset=offset.offset,
+                        committed_leader_epoch=offset.leader_epoch,
+                        metadata=offset.metadata,
+                        error_code=offset.code,
                     )
-                    async for one in paced(offsets)
+                    async for offset in paced(offsets)
                 ],
             )
             async for name, offsets in paced(found.items())
@@ -343,7 +352,8 @@ async def offset_delete(
     async for asked in paced(request.topics):
         topic = gateway.image.topic(asked.name)
         rows = [
-            OffsetDeleteResponsePartition(partition_index=one.partition_index) async for one in paced(asked.partitions)
+            OffsetDeleteResponsePartition(partition_index=partition.partition_index)
+            async for partition in paced(asked.partitions)
         ]
         response.topics.append(OffsetDeleteResponseTopic(name=asked.name, partitions=rows))
         async for row in paced(rows):

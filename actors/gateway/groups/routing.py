@@ -284,7 +284,11 @@ class Groups(CoordinatorTopic):
         if topic is None:
             return []
         gateway = self._gateway
-        keys = [(topic.topic_id, one) for one in topic.partitions if not gateway.leader_code(topic.topic_id, one)]
+        keys = [
+            (topic.topic_id, partition)
+            for partition in topic.partitions
+            if not gateway.leader_code(topic.topic_id, partition)
+        ]
         entries: dict[str, m.GroupEntry] = {}
         for key in keys:
             listed = await self.ask_index(key, message, m.GroupsListed, deadline)

@@ -44,8 +44,8 @@ async def txn_offset_commit(
     response, commit = TxnOffsetCommitResponse(topics=[]), Commit(gateway, header.api_version)
     async for asked in paced(request.topics):
         rows = [
-            TxnOffsetCommitResponsePartition(partition_index=one.partition_index)
-            async for one in paced(asked.partitions)
+            TxnOffsetCommitResponsePartition(partition_index=partition.partition_index)
+            async for partition in paced(asked.partitions)
         ]
         response.topics.append(TxnOffsetCommitResponseTopic(name=asked.name, partitions=rows))
         await commit.add(asked.name, ZERO_UUID, asked.partitions, rows)

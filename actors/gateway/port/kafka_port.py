@@ -137,7 +137,7 @@ class Port:
     def _sweep(self) -> None:
         self._sweeping = self._gateway.loop.call_later(self._idle_s / 4, self._sweep)
         oldest = self._gateway.loop.time() - self._idle_s
-        for connection in [one for one in self.connections if one.idle_since < oldest]:
+        for connection in [connection for connection in self.connections if connection.idle_since < oldest]:
             connection.close(f"idle for {self._idle_s:.0f} s")
 
     def close(self) -> None:

@@ -46,9 +46,11 @@ class Passwords:
         stored = {name: found for name in scram.HASHES if (found := image.security.credential(user, name)) is not None}
         mechanism = mechanism or next(iter(stored), scram.SHA_256)
         if mechanism in stored:
-            one = stored[mechanism]
-            keys = partial(scram.Credential, one.salt, one.stored_key, one.server_key, one.iterations)
-            return Account(mechanism, one.salt, one.iterations, keys)
+            credential = stored[mechanism]
+            keys = partial(
+                scram.Credential, credential.salt, credential.stored_key, credential.server_key, credential.iterations
+            )
+            return Account(mechanism, credential.salt, credential.iterations, keys)
         password = (None if stored else self._file.get().get(user)) or secrets.token_hex()
         salt, iterations = hmac.digest(self._salt_key, f"{mechanism},{user}".encode(), "sha256"), scram.ITERATIONS_MIN
         return Account(mechanism, salt, iterations, lambda: _derived(mechanism, password, salt, iterations))

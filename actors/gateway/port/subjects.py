@@ -80,10 +80,10 @@ def subject_of(certificate: bytes) -> str:
     parts = []
     for group in reversed(x509.load_der_x509_certificate(certificate).subject.rdns):
         written = [
-            f"{one.rfc4514_attribute_name}={_escaped(str(one.value))}"
-            if one.rfc4514_attribute_name in _KEYWORDS
-            else f"{one.oid.dotted_string}=#{_only_value(x509.Name([one]).public_bytes()).hex()}"
-            for one in group
+            f"{attribute.rfc4514_attribute_name}={_escaped(str(attribute.value))}"
+            if attribute.rfc4514_attribute_name in _KEYWORDS
+            else f"{attribute.oid.dotted_string}=#{_only_value(x509.Name([attribute]).public_bytes()).hex()}"
+            for attribute in group
         ]
         parts.append("+".join(written))
     return ",".join(parts)
@@ -91,7 +91,9 @@ def subject_of(certificate: bytes) -> str:
 
 def _escaped(value: str) -> str:
     special = r'[,=+<>#;"\\]|\A[ \r]+|[ \r]+\Z'
-    return re.sub(special, lambda found: "".join(f"\\{one}" for one in found[0]), value).replace("\0", "\\00")
+    return re.sub(special, lambda found: "".join(f"\\{attribute}" for attribute in found[0]), value).replace(
+        "\0", "\\00"
+    )
 
 
 def _only_value(name: bytes) -> bytes:

@@ -65,12 +65,12 @@ async def _producers(gateway: GatewayState, name: str, index: int, deadline: Dea
     )
     return [
         ActiveProducer(
-            producer_id=one.producer_id,
-            producer_epoch=one.producer_epoch,
-            last_sequence=one.last_sequence,
-            last_timestamp=one.last_timestamp,
-            coordinator_epoch=one.coordinator_epoch,
-            current_txn_start_offset=one.transaction_start,
+            producer_id=producer.producer_id,
+            producer_epoch=producer.producer_epoch,
+            last_sequence=producer.last_sequence,
+            last_timestamp=producer.last_timestamp,
+            coordinator_epoch=producer.coordinator_epoch,
+            current_txn_start_offset=producer.transaction_start,
         )
-        async for one in paced(listed.producers)
+        async for producer in paced(listed.producers)
     ]

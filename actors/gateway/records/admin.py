@@ -86,9 +86,9 @@ async def delete_records(
         return DeleteRecordsPartitionResult(partition_index=index, low_watermark=trimmed.low_watermark)
 
     asked = [
-        (one.name, part.partition_index, part.offset)
-        async for one in paced(request.topics)
-        async for part in paced(one.partitions)
+        (topic.name, part.partition_index, part.offset)
+        async for topic in paced(request.topics)
+        async for part in paced(topic.partitions)
     ]
     places, patience_s = asyncio.Semaphore(TRIMS), min(STUCK_S, TRIMS * deadline.share(len(asked)))
 
@@ -108,8 +108,8 @@ async def delete_records(
     results = iter(await each(asked, trim_in_turn))
     return DeleteRecordsResponse(
         topics=[
-            DeleteRecordsTopicResult(name=one.name, partitions=list(islice(results, len(one.partitions))))
-            async for one in paced(request.topics)
+            DeleteRecordsTopicResult(name=topic.name, partitions=list(islice(results, len(topic.partitions))))
+            async for topic in paced(request.topics)
         ]
     )
 
@@ -145,12 +145,13 @@ async def offset_for_leader_epoch(
 
     results = iter(
         await each(
-            [(one.topic, asked) async for one in paced(request.topics) async for asked in paced(one.partitions)], end_of
+            [(topic.topic, asked) async for topic in paced(request.topics) async for asked in paced(topic.partitions)],
+            end_of,
         )
     )
     return OffsetForLeaderEpochResponse(
         topics=[
-            OffsetForLeaderTopicResult(topic=one.topic, partitions=list(islice(results, len(one.partitions))))
-            async for one in paced(request.topics)
+            OffsetForLeaderTopicResult(topic=topic.topic, partitions=list(islice(results, len(topic.partitions))))
+            async for topic in paced(request.topics)
         ]
     )

@@ -534,7 +534,8 @@ def _committed(
                 piece.release()
         if aborted is not None:
             return piece, [
-                AbortedTransaction(producer_id=one.producer_id, first_offset=one.first_offset) for one in aborted
+                AbortedTransaction(producer_id=transaction.producer_id, first_offset=transaction.first_offset)
+                for transaction in aborted
             ]
     raise KafkaStorageError(f"the segments of {view.directory} were replaced while they were read")
 

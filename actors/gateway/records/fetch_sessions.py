@@ -335,11 +335,15 @@ class Sessions:
 
     def _least(self, size: int, now_ms: int, spared: Session | None) -> Session | None:
         """The session to remove in favour of one with ``size`` partitions; None if there is none."""
-        longest = next((one for one in self._sessions.values() if one is not spared), None)
+        longest = next((session for session in self._sessions.values() if session is not spared), None)
         if longest is None or now_ms - longest.used_ms > self._idle_ms:
             return longest
-        old = [one for one in self._sessions.values() if one is not spared and now_ms - one.created_ms > self._idle_ms]
-        smallest = min(old, key=lambda one: len(one.parts), default=None)
+        old = [
+            session
+            for session in self._sessions.values()
+            if session is not spared and now_ms - session.created_ms > self._idle_ms
+        ]
+        smallest = min(old, key=lambda session: len(session.parts), default=None)
         return smallest if smallest is not None and len(smallest.parts) < size else None
 
     def _end(self, number: int) -> None:

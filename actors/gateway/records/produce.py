@@ -175,7 +175,9 @@ class ProduceCall:
         if self.acks != 0:
             self.exchange.answer(self.response)
             return
-        codes = {one.error_code for topic in self.response.responses for one in topic.partition_responses} - {0}
+        codes = {response.error_code for topic in self.response.responses for response in topic.partition_responses} - {
+            0
+        }
         self.frame.release()
         self.exchange.drop()
         if codes:

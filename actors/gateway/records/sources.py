@@ -275,10 +275,10 @@ class Source:
             sleeper.wake(note)
 
 
-def _newer(one: Advanced, other: Advanced) -> bool:
+def _newer(state: Advanced, other: Advanced) -> bool:
     """Whether ``one`` is the later state; False if they are equal."""
-    if one.epoch != other.epoch:
-        return one.epoch > other.epoch
-    if one.high_watermark != other.high_watermark:
-        return one.high_watermark > other.high_watermark
-    return (one.log_start, one.end) > (other.log_start, other.end)
+    if state.epoch != other.epoch:
+        return state.epoch > other.epoch
+    if state.high_watermark != other.high_watermark:
+        return state.high_watermark > other.high_watermark
+    return (state.log_start, state.end) > (other.log_start, other.end)

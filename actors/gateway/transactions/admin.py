@@ -69,8 +69,10 @@ async def write_txn_markers(
         ]
         results = iter(await each(asked, write))
         topics = [
-            WritableTxnMarkerTopicResult(name=one.name, partitions=list(islice(results, len(one.partition_indexes))))
-            async for one in paced(marker.topics)
+            WritableTxnMarkerTopicResult(
+                name=topic.name, partitions=list(islice(results, len(topic.partition_indexes)))
+            )
+            async for topic in paced(marker.topics)
         ]
         response.markers.append(WritableTxnMarkerResult(producer_id=marker.producer_id, topics=topics))
     return response
@@ -133,7 +135,7 @@ def _described(entry: m.TransactionEntry) -> DescribedTransaction:
         producer_epoch=entry.producer_epoch,
         topics=[
             DescribedTransactionTopic(topic=topic, partitions=[index for _, index in partitions])
-            for topic, partitions in groupby(entry.partitions, key=lambda one: one[0])
+            for topic, partitions in groupby(entry.partitions, key=lambda item: item[0])
         ],
     )
 
@@ -145,9 +147,9 @@ async def list_transactions(
     try:
         is_wanted = _filter(request, gateway.system.now_ms())
         found = [
-            ListedTransaction(one.transactional_id, one.producer_id, one.state)
-            async for one in _entries(gateway)
-            if is_wanted(one)
+            ListedTransaction(entry.transactional_id, entry.producer_id, entry.state)
+            async for entry in _entries(gateway)
+            if is_wanted(entry)
         ]
     except KafkaError as error:
         # Clients ask each node, and ask again only after this code.
@@ -173,7 +175,11 @@ def _filter(request: ListTransactionsRequest, now_ms: int) -> Callable[[m.Transa
 
 async def _entries(gateway: GatewayState) -> AsyncIterator[m.TransactionEntry]:
     topic = gateway.image.topic(TRANSACTIONS_TOPIC)
-    led = [one.partition for one in topic.partitions.values() if one.leader == gateway.node] if topic else []
+    led = (
+        [partition.partition for partition in topic.partitions.values() if partition.leader == gateway.node]
+        if topic
+        else []
+    )
     for partition in led:
         after, more = "", True
         while more:

@@ -148,7 +148,7 @@ class Transactions(CoordinatorTopic):
 
         def on_reply(reply: m.AnyMessage | LaneError) -> None:
             if isinstance(reply, m.Enlisted):
-                done({one: _not_added(one) for one in reply.missing})
+                done({partition: _not_added(partition) for partition in reply.missing})
                 return
             error = as_kafka(reply, COORDINATOR)
             if error.retriable and until - loop.time() > 2 * AGAIN_S:

@@ -58,8 +58,8 @@ async def add_partitions_to_txn(
             AddPartitionsToTxnTopicResult(
                 name=topic.name,
                 results_by_partition=[
-                    AddPartitionsToTxnPartitionResult(one, codes.get((topic.name, one), 0))
-                    async for one in paced(topic.partitions)
+                    AddPartitionsToTxnPartitionResult(partition, codes.get((topic.name, partition), 0))
+                    async for partition in paced(topic.partitions)
                 ],
             )
             async for topic in paced(asked.topics)
@@ -82,12 +82,12 @@ async def _add(
 ) -> dict[m.NamedPartition, int]:
     """The error codes of the partitions that have one."""
     codes = {
-        (topic.name, one): _objection(gateway, topic.name, one)
+        (topic.name, partition): _objection(gateway, topic.name, partition)
         async for topic in paced(asked.topics)
-        async for one in paced(topic.partitions)
+        async for partition in paced(topic.partitions)
     }
     if any(codes.values()):
-        return {one: code or OperationNotAttemptedError.code async for one, code in paced(codes.items())}
+        return {partition: code or OperationNotAttemptedError.code async for partition, code in paced(codes.items())}
     try:
         enlisted = await _enlist(gateway, asked, list(codes), add=not asked.verify_only)
     except KafkaError as error:

@@ -80,17 +80,21 @@ class Injector:
 
     def outage(self, node: int) -> Fault | None:
         """The fault for which this whole node is dead or paused."""
-        whole = (one for one in self.active.values() if one.verb not in HINDERING and Target(node) in one.targets)
+        whole = (
+            fault for fault in self.active.values() if fault.verb not in HINDERING and Target(node) in fault.targets
+        )
         if node in self._shell.machine.image.fenced:
             return next(whole, None)
         recently = self._shell.loop.time() - FENCED_WITHIN_S
-        return next((one for one in whole if self._timers[one.id].when() - one.seconds > recently), None)
+        return next((target for target in whole if self._timers[target.id].when() - target.seconds > recently), None)
 
     def excuses(self, actor: str) -> bool:
         """Whether an operator has paused this actor or its worker. Such an actor is not taken for hung."""
         worker = self._shell.workers.place_of(actor)
         names = (actor, worker.actor if worker is not None else actor)
-        return any(one.actor in names for fault in self.active.values() if not fault.chaos for one in self._here(fault))
+        return any(
+            target.actor in names for fault in self.active.values() if not fault.chaos for target in self._here(fault)
+        )
 
     def greeted(self, process: str) -> None:
         """A process has connected."""
@@ -134,7 +138,7 @@ class Injector:
         await self._inspector.ask(message.actor if worker is None else worker.actor, message, DISTURB_S)
 
     def _here(self, fault: Fault) -> list[Target]:
-        return [one for one in fault.targets if one.node == self._node]
+        return [target for target in fault.targets if target.node == self._node]
 
     async def _strike_node(self, fault: Fault, key: bytes) -> None:
         if fault.verb == "disconnect":
@@ -195,12 +199,12 @@ class Injector:
             self._shell.loop.call_later(AGAIN_S, self._shell.loop.run_in_executor, None, node_faults.end, *place)
 
     def _forget_pauses(self, target: Target) -> None:
-        for fault in [one for one in self.active.values() if one.verb == "pause"]:
+        for fault in [fault for fault in self.active.values() if fault.verb == "pause"]:
             self._drop(fault, target)
 
     def _drop(self, fault: Fault, target: Target) -> None:
         """End the fault for one of its targets."""
-        others = [one for one in fault.targets if one.name != target.name]
+        others = [other for other in fault.targets if other.name != target.name]
         if not others:
             self._end(fault.id)
         elif fault.id in self.active and len(others) < len(fault.targets):
@@ -225,12 +229,12 @@ class Injector:
         if worker is not None:
             inspector.tell(worker.actor, m.Disturb(actor=target.actor, how="resume"))
             return
-        others = {inspector.pid(one) for one in inspector.processes() if one != target.actor}
+        others = {inspector.pid(process) for process in inspector.processes() if process != target.actor}
         signals.send(inspector.stopped & {inspector.pid(target.actor)}, signal.SIGCONT)
         self._note_stopped(inspector.stopped & others)
 
     def _hinder(self) -> None:
-        faults = [one for one in self.active.values() if one.verb in HINDERING]
+        faults = [fault for fault in self.active.values() if fault.verb in HINDERING]
         if faults != self._hindrances:
             self._hindrances = faults
             for process in self._inspector.processes():

@@ -134,7 +134,7 @@ class NodeSteering:
         self.injector.spare_last_copy(fault)
         if order.dry_run:
             return fault
-        struck = {one.node for one in found}
+        struck = {report.node for report in found}
         if away := [node for node in struck if self.injector.outage(node) is not None]:
             raise HttpError(503, f"node {away[0]} is out on purpose already", "`logeion chaos heal` brings it back")
         await self._spread(fault, struck)
@@ -144,8 +144,8 @@ class NodeSteering:
         """The struck nodes come first, for they may refuse. This node is last if the fault may end this Node."""
         message = m.Inflict(fault=fault, key=self._shell.system.chance.randbytes(16))
         ends_me = any(
-            one.node == self._node and one.actor.partition("/")[0] in ("", "node", "supervisor")
-            for one in fault.targets
+            target.node == self._node and target.actor.partition("/")[0] in ("", "node", "supervisor")
+            for target in fault.targets
         )
         last = {self._node} if ends_me and fault.verb not in HINDERING else set()
 

@@ -115,20 +115,20 @@ def _actor(name: str, trees: Sequence[NodeTree], controller: int) -> ActorDetail
 
 def fault_of(order: Order, targets: list[Target], nodes: int, *, chaos: bool, name: str, now_ms: int) -> Fault:
     """The fault for an order with these targets, in a cluster of so many nodes. Raises ``HttpError``."""
-    verb, whole = order.verb, sum(not one.actor for one in targets)
+    verb, whole = order.verb, sum(not target.actor for target in targets)
     if bool(targets) == (verb == "heal"):
         raise HttpError(400, "heal takes no target" if targets else f"{verb} needs a target", LISTS)
     if whole and not chaos:
         raise HttpError(400, "a number is a whole node, not an actor", "`logeion chaos` acts on whole nodes")
     if (verb == "partition" and nodes in (1, whole)) or (verb == "delay" and whole and nodes == 1):
         raise HttpError(400, f"{verb} acts between nodes, and no other node is left", "`logeion up -n 3` runs three")
-    for one in targets:
-        kind = one.actor.partition("/")[0]
+    for target in targets:
+        kind = target.actor.partition("/")[0]
         if kind == "supervisor" and verb != "kill":
-            raise HttpError(400, "a supervisor can only be killed", f"the target {one.node} is the whole node")
+            raise HttpError(400, "a supervisor can only be killed", f"the target {target.node} is the whole node")
         if kind == "node" and verb in ("pause", "resume", "restart"):
-            message = f"{one.actor} carries out these orders, and cannot {verb} itself"
-            raise HttpError(400, message, f"kill {one.actor}, or take the whole node: the target {one.node}")
+            message = f"{target.actor} carries out these orders, and cannot {verb} itself"
+            raise HttpError(400, message, f"kill {target.actor}, or take the whole node: the target {target.node}")
     _check_fault_of_hosts(order, targets, nodes)
     seconds = order.seconds if verb in ("pause", *HINDERING) or (verb == "kill" and whole) else 0.0
     field, words = AMOUNTS.get(verb, ("", ""))
@@ -140,7 +140,7 @@ def fault_of(order: Order, targets: list[Target], nodes: int, *, chaos: bool, na
 
 
 def _check_fault_of_hosts(order: Order, targets: list[Target], nodes: int) -> None:
-    verb, actors = order.verb, [one.actor for one in targets if one.actor]
+    verb, actors = order.verb, [target.actor for target in targets if target.actor]
     if actors and verb in (*HOST_VERBS, *NETWORK_VERBS):
         raise HttpError(400, f"{verb} strikes whole nodes", f"take {NODE_OF}{actors[0]}")
     if verb == "flip" and (len(targets) > 1 or not targets[0].actor.startswith(("partition/", "replica/"))):
@@ -164,7 +164,9 @@ def last_copy(image: MetadataImage, fault: Fault, active: Iterable[Fault]) -> st
     """A partition that this fault, with those in force, would leave without a sound replica in sync; or nothing."""
     if fault.verb not in DESTROYING:
         return ""
-    struck = {target.node for one in (fault, *active) if one.verb in DESTROYING for target in one.targets}
+    struck = {
+        target.node for each_fault in (fault, *active) if each_fault.verb in DESTROYING for target in each_fault.targets
+    }
     for target in fault.targets:
         for state in [partition_of(image, target.actor)] if target.actor else image.partitions_of(target.node):
             if state is not None and not any(image.eligible(node) for node in state.isr if node not in struck):

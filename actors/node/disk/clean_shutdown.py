@@ -46,7 +46,11 @@ def leave(data_dir: Path, directory_id: str, files: Files = DISK) -> None:
     """Sync the logs that no actor has synced, and write the mark. All actors must have ended well."""
     path = data_dir / NAME
     try:
-        logs = [one.path for one in partitions(data_dir, files) if not files.exists(f"{one.path}/{CLEAN_SHUTDOWN}")]
+        logs = [
+            partition.path
+            for partition in partitions(data_dir, files)
+            if not files.exists(f"{partition.path}/{CLEAN_SHUTDOWN}")
+        ]
         device = _sync_all(files, str(data_dir)) if len(logs) > FEW else None
         for directory in map(str, logs):
             if device is not None and files.identity_at(directory)[0] == device:

@@ -63,24 +63,30 @@ class Sweeper:
         """Once, at the start: remove what earlier Nodes left, and directories that do not belong on this node."""
         try:
             found = await self._off_loop(directories.partitions, self._data_dir)
-            foreign = [one for one in found if (one.topic_id, one.partition) not in machine.locals]
-            unknown = [one for one in foreign if machine.image.partition(one.topic_id, one.partition) is None]
+            foreign = [
+                directory for directory in found if (directory.topic_id, directory.partition) not in machine.locals
+            ]
+            unknown = [
+                directory
+                for directory in foreign
+                if machine.image.partition(directory.topic_id, directory.partition) is None
+            ]
             going = [
                 RemoveDirectory(
-                    topic=one.topic,
-                    topic_id=one.topic_id,
-                    partition=one.partition,
-                    stray=one.topic_id not in machine.image.deleted,
+                    topic=directory.topic,
+                    topic_id=directory.topic_id,
+                    partition=directory.partition,
+                    stray=directory.topic_id not in machine.image.deleted,
                 )
-                for one in unknown
+                for directory in unknown
             ]
             for effect, result in zip(going, await self._off_loop(self._put_aside, going), strict=True):
                 self._note(effect, result)
-            for one in foreign:
-                key = (one.topic_id, one.partition)
+            for directory in foreign:
+                key = (directory.topic_id, directory.partition)
                 if machine.image.partition(*key) is not None and key not in machine.locals:
-                    log.info("%s: is assigned to other nodes by now, and removed", one.path)
-                    self._step(Stray(topic_id=one.topic_id, partition=one.partition))
+                    log.info("%s: is assigned to other nodes by now, and removed", directory.path)
+                    self._step(Stray(topic_id=directory.topic_id, partition=directory.partition))
             left = await self._off_loop(directories.leftovers, self._data_dir)
             noted = await self._off_loop(lambda files: held.noted(Store(files, str(self._data_dir))))
             await self._off_loop(self._forget, [key for key in noted if key not in machine.locals])
@@ -155,12 +161,14 @@ class Sweeper:
 
     def _put_aside(self, some: list[RemoveDirectory], files: Files) -> list[Path | OSError | None]:
         # The notes go first: a note without its directory means damage.
-        self._forget([(one.topic_id, one.partition) for one in some], files)
+        self._forget([(directory.topic_id, directory.partition) for directory in some], files)
         results: list[Path | OSError | None] = []
-        for one in some:
-            suffix = STRAY if one.stray else directories.FAILED if one.keep else DELETED
+        for directory in some:
+            suffix = STRAY if directory.stray else directories.FAILED if directory.keep else DELETED
             try:
-                aside = directories.put_aside(self._data_dir, one.topic, one.topic_id, one.partition, suffix, files)
+                aside = directories.put_aside(
+                    self._data_dir, directory.topic, directory.topic_id, directory.partition, suffix, files
+                )
             except OSError as error:
                 results.append(error)
             else:

@@ -41,7 +41,7 @@ def open_guard(config: Config, data_dir: Path) -> Guard:
         # A node on a full disk still serves.
         log.warning("the admin token cannot be written: %s", error)
     addresses = [section.advertise for section in config.listeners.all()] + [config.cluster.advertise]
-    advertised = [parse_address(one, 0)[0] for one in addresses if one]
+    advertised = [parse_address(address, 0)[0] for address in addresses if address]
     return Guard(
         token=token,
         read_token=tokens.derived(token.encode(), tokens.READ),
@@ -53,7 +53,7 @@ def open_guard(config: Config, data_dir: Path) -> Guard:
 
 def _secured(config: Config) -> bool:
     """Whether a Kafka client may need credentials or a permission to read records."""
-    return config.acls.enabled or any(one.protocol != "PLAINTEXT" for one in config.listeners.all())
+    return config.acls.enabled or any(listener.protocol != "PLAINTEXT" for listener in config.listeners.all())
 
 
 def console_address(config: Config, admin: str) -> str:

@@ -23,9 +23,13 @@ class HttpConnection(H11Protocol):
 
     def connection_made(self, transport: Any) -> None:
         if len(self.connections) >= CONNECTIONS_MAX:
-            waiting = [one for one in self.connections if isinstance(one, HttpConnection) and one._waits()]
+            waiting = [
+                connection
+                for connection in self.connections
+                if isinstance(connection, HttpConnection) and connection._waits()
+            ]
             if waiting:
-                min(waiting, key=lambda one: one._since)._end()
+                min(waiting, key=lambda connection: connection._since)._end()
         super().connection_made(transport)
         self._wait_anew()
 

@@ -68,7 +68,7 @@ class Processes:
         self._stopping: set[str] = set()
         # When an actor last ended by order, and when the Supervisor was last asked about an overdue actor.
         self._ended_at = self._asked_at = float("-inf")
-        self._deadlines: Deadlines[Process] = Deadlines(lambda one: one.deadline)
+        self._deadlines: Deadlines[Process] = Deadlines(lambda process: process.deadline)
         # The actors' messages that came before the Supervisor's first list.
         self._early: dict[tuple[str, type], Greeted | Reported] = {}
 

@@ -82,9 +82,9 @@ class Companions:
     @property
     def deadlines(self) -> Iterable[float]:
         """When something is due."""
-        for one in self.all.values():
-            if one.retry_at is not None:
-                yield one.retry_at
+        for companion in self.all.values():
+            if companion.retry_at is not None:
+                yield companion.retry_at
 
     @property
     def listing(self) -> int:
@@ -104,24 +104,24 @@ class Companions:
     def want(self, asker: str, wish: m.EnsureCoordinator, now: float) -> None:
         """Have a group's Coordinator run. ``asker`` is told at once if it runs already, else all gateways later."""
         actor = COORDINATOR + wish.group
-        one = self.all.get(actor)
-        if one is None:
+        companion = self.all.get(actor)
+        if companion is None:
             if len(self.all) >= self.coordinators_max:
                 # Clients may name any number of groups. Idle Coordinators make room before long.
                 cause = f"{len(self.all)} coordinators run on this node (groups.coordinators_max)"
                 stopped = m.CoordinatorStopped(group=wish.group, incarnation=0, cause=cause)
                 self.machine.emit(ToGateways(message=stopped, actor=asker))
                 return
-            one = self.all[actor] = Companion(actor=actor, group=wish.group, key=None, upkeep=wish.upkeep)
-        one.key = (wish.topic_id, wish.partition)
-        one.wanted = True
-        one.upkeep = one.upkeep and wish.upkeep
+            companion = self.all[actor] = Companion(actor=actor, group=wish.group, key=None, upkeep=wish.upkeep)
+        companion.key = (wish.topic_id, wish.partition)
+        companion.wanted = True
+        companion.upkeep = companion.upkeep and wish.upkeep
         process = self.processes.all.get(actor)
         if process is not None and process.state == "running":
-            self._tell(one, process, asker)
-        elif one.offline:
-            self.machine.emit(ToGateways(message=self._stopped(one, 0), actor=asker))
-        self._try(one)
+            self._tell(companion, process, asker)
+        elif companion.offline:
+            self.machine.emit(ToGateways(message=self._stopped(companion, 0), actor=asker))
+        self._try(companion)
 
     def follow(self, key: Key, now: float) -> None:
         """The leader of this partition has come, gone or changed its epoch."""
@@ -135,15 +135,15 @@ class Companions:
             standing = self.all.setdefault(actor, Companion(actor=actor, group=None, key=key))
             # The leadership may have come back before the earlier companion has ended.
             standing.key, standing.wanted = key, True
-        for one in [one for one in self.all.values() if one.key == key]:
+        for companion in [companion for companion in self.all.values() if companion.key == key]:
             if not here:
-                one.wanted = False
-            process = self.processes.all.get(one.actor)
+                companion.wanted = False
+            process = self.processes.all.get(companion.actor)
             if process is None:
-                if one.wanted:
-                    self._try(one)
+                if companion.wanted:
+                    self._try(companion)
                 else:
-                    self._drop(one)
+                    self._drop(companion)
             elif (
                 process.epoch is not None
                 and process.state != "stopping"
@@ -151,20 +151,25 @@ class Companions:
             ):
                 # The companion's leader epoch is over, so its further work is of no use.
                 self.processes.stop(process, now, force=True)
-                self.machine.emit(ToGateways(message=self._stopped(one, process.incarnation)))
+                self.machine.emit(ToGateways(message=self._stopped(companion, process.incarnation)))
         if epoch is not None:
-            for actor in [actor for actor, one in self.all.items() if one.key == key and one.wanted]:
+            for actor in [actor for actor, companion in self.all.items() if companion.key == key and companion.wanted]:
                 self._try(self.all[actor])
 
-    def _try(self, one: Companion) -> None:
+    def _try(self, companion: Companion) -> None:
         """Queue this companion's start, if the companion may start now."""
-        if one.retry_at is None and self._can_start(one):
-            self._queue[one.actor] = None
+        if companion.retry_at is None and self._can_start(companion):
+            self._queue[companion.actor] = None
 
-    def _can_start(self, one: Companion) -> bool:
-        if not one.wanted or one.actor in self.processes.all or one.key is None or not self.machine.settled:
+    def _can_start(self, companion: Companion) -> bool:
+        if (
+            not companion.wanted
+            or companion.actor in self.processes.all
+            or companion.key is None
+            or not self.machine.settled
+        ):
             return False
-        return self.machine.serving_epoch(one.key) is not None
+        return self.machine.serving_epoch(companion.key) is not None
 
     @property
     def waiting(self) -> bool:
@@ -176,47 +181,47 @@ class Companions:
         while self._queue and room > 0:
             actor = next(iter(self._queue))
             del self._queue[actor]
-            one = self.all.get(actor)
-            if one is not None and self._can_start(one):
-                self._start(one, now)
+            companion = self.all.get(actor)
+            if companion is not None and self._can_start(companion):
+                self._start(companion, now)
                 room -= 1
 
-    def _start(self, one: Companion, now: float) -> None:
-        assert one.key is not None
-        topic_id, partition = one.key
-        epoch = self.machine.serving_epoch(one.key)
+    def _start(self, companion: Companion, now: float) -> None:
+        assert companion.key is not None
+        topic_id, partition = companion.key
+        epoch = self.machine.serving_epoch(companion.key)
         assert epoch is not None
         incarnation = self.machine.new_incarnation()
         process = Process(
-            actor=one.actor,
+            actor=companion.actor,
             incarnation=incarnation,
             state="asked",
             topic_id=topic_id,
             partition=partition,
             epoch=epoch,
-            restarts=one.restarts,
+            restarts=companion.restarts,
         )
         self.processes.asked(process, now)
-        flags = {UPKEEP: one.upkeep, KAFKA_FORMAT: writes_kafka_format(self.machine.image)}
+        flags = {UPKEEP: companion.upkeep, KAFKA_FORMAT: writes_kafka_format(self.machine.image)}
         self.machine.emit(
             Start(
-                actor=one.actor,
+                actor=companion.actor,
                 incarnation=incarnation,
-                topic=TRANSACTIONS_TOPIC if one.actor.startswith(TRANSACTIONS) else OFFSETS_TOPIC,
+                topic=TRANSACTIONS_TOPIC if companion.actor.startswith(TRANSACTIONS) else OFFSETS_TOPIC,
                 topic_id=topic_id,
                 partition=partition,
                 epoch=epoch,
                 configs={name: "true" for name, holds in flags.items() if holds},
                 kind=KIND,
-                group=one.group,
-                restarts=one.restarts,
+                group=companion.group,
+                restarts=companion.restarts,
             )
         )
-        one.upkeep = False
+        companion.upkeep = False
 
-    def _drop(self, one: Companion) -> None:
-        self.all.pop(one.actor, None)
-        self._queue.pop(one.actor, None)
+    def _drop(self, companion: Companion) -> None:
+        self.all.pop(companion.actor, None)
+        self._queue.pop(companion.actor, None)
 
     # The companions that run
 
@@ -228,20 +233,20 @@ class Companions:
 
     def listed(self) -> None:
         """The Supervisor's list has come: the missing companions may start."""
-        for one in list(self.all.values()):
-            self._try(one)
+        for companion in list(self.all.values()):
+            self._try(companion)
 
     def on_exited(self, process: Process, event: m.ActorExited, now: float) -> None:
         """A companion is gone."""
-        one = self._of(process)
+        companion = self._of(process)
         if process.state != "stopping":
             process.restarts = max(process.restarts, event.restarts)
-            one.note_exit(process, now)
-        self.machine.emit(ToGateways(message=self._stopped(one, process.incarnation)))
-        if one.wanted and one.key is not None:
-            self._try(one)
+            companion.note_exit(process, now)
+        self.machine.emit(ToGateways(message=self._stopped(companion, process.incarnation)))
+        if companion.wanted and companion.key is not None:
+            self._try(companion)
         else:
-            self._drop(one)
+            self._drop(companion)
 
     def on_greeted(self, process: Process, now: float) -> None:
         """A companion has connected (again)."""
@@ -251,19 +256,19 @@ class Companions:
 
     def on_reported(self, process: Process, change: m.StateChanged, now: float) -> None:
         """A companion reports its state."""
-        one = self._of(process)
+        companion = self._of(process)
         if change.state == "failed":
-            one.cause = change.cause
+            companion.cause = change.cause
         elif process.state == "stopping":
             return
         elif change.state == "stopping" and change.cause == IDLE:
             # Any later request for the group starts a new Coordinator.
-            one.wanted = False
+            companion.wanted = False
             self.processes.ends(process, now)
-            self.machine.emit(ToGateways(message=self._stopped(one, process.incarnation)))
+            self.machine.emit(ToGateways(message=self._stopped(companion, process.incarnation)))
         elif change.state == "running":
-            one.note_running()
-            self._tell(one, process, None)
+            companion.note_running()
+            self._tell(companion, process, None)
 
     def on_late(self, process: Process, now: float) -> None:
         """Kill a companion that starts too slowly, unless it has connected.
@@ -279,16 +284,16 @@ class Companions:
             if process.state == "running":
                 self._tell(self._of(process), process, gateway)
 
-    def _tell(self, one: Companion, process: Process, gateway: str | None) -> None:
+    def _tell(self, companion: Companion, process: Process, gateway: str | None) -> None:
         """Tell this gateway, or all gateways, that the companion runs."""
         if process.topic_id is None or process.partition is None or process.epoch is None:
             return
-        if one.actor.startswith(TRANSACTIONS):
+        if companion.actor.startswith(TRANSACTIONS):
             return  # gateways of all hosts find this companion by the metadata
         message: m.CoordinatorRunning | m.IndexRunning
-        if one.group is not None:
+        if companion.group is not None:
             message = m.CoordinatorRunning(
-                group=one.group,
+                group=companion.group,
                 topic_id=process.topic_id,
                 partition=process.partition,
                 epoch=process.epoch,
@@ -304,19 +309,19 @@ class Companions:
         self.machine.emit(ToGateways(message=message, actor=gateway))
 
     @staticmethod
-    def _stopped(one: Companion, incarnation: int) -> m.CoordinatorStopped | m.IndexStopped:
-        if one.group is not None:
-            cause = one.cause if one.offline else ""
-            return m.CoordinatorStopped(group=one.group, incarnation=incarnation, cause=cause)
-        topic_id, partition = one.key or ("", -1)
+    def _stopped(companion: Companion, incarnation: int) -> m.CoordinatorStopped | m.IndexStopped:
+        if companion.group is not None:
+            cause = companion.cause if companion.offline else ""
+            return m.CoordinatorStopped(group=companion.group, incarnation=incarnation, cause=cause)
+        topic_id, partition = companion.key or ("", -1)
         return m.IndexStopped(topic_id=topic_id, partition=partition, incarnation=incarnation)
 
     # Time
 
     def elapsed(self, now: float) -> None:
         """Start the companions whose back-off is over, and deal with overdue companions."""
-        for one in list(self.all.values()):
-            if one.retry_at is not None and one.retry_at <= now:
-                one.retry_at = None
-                self._try(one)
+        for companion in list(self.all.values()):
+            if companion.retry_at is not None and companion.retry_at <= now:
+                companion.retry_at = None
+                self._try(companion)
         self.processes.elapsed(now)

@@ -56,7 +56,7 @@ def cluster_row(image: MetadataImage, quorum_leader: int) -> ClusterRow:
             leads=leads[broker.node],
             replicas=len(image.partitions_of(broker.node)),
         )
-        for broker in sorted(image.brokers.values(), key=lambda one: one.node)
+        for broker in sorted(image.brokers.values(), key=lambda broker: broker.node)
     ]
     offline, under_replicated = image.offline(), image.under_replicated()
     healthy = quorum_leader >= 0 and not image.fenced and not offline and not under_replicated
@@ -157,7 +157,7 @@ def cluster_metrics(image: MetadataImage) -> list[Metric]:
     """What kafka_exporter would tell of topics and brokers, as far as metadata goes."""
     states = [
         (_named(image, state), state)
-        for topic in sorted(image.topics.values(), key=lambda one: one.name)
+        for topic in sorted(image.topics.values(), key=lambda topic: topic.name)
         for _, state in sorted(topic.partitions.items())
     ]
     missing = {(state.topic_id, state.partition) for state in image.under_replicated()}
@@ -169,7 +169,7 @@ def cluster_metrics(image: MetadataImage) -> list[Metric]:
             "kafka_broker_info",
             "gauge",
             "1 for each node that is not fenced",
-            [({"id": str(one.node), "address": f"{one.host}:{one.port}"}, 1) for one in alive],
+            [({"id": str(broker.node), "address": f"{broker.host}:{broker.port}"}, 1) for broker in alive],
         ),
         Metric(
             "kafka_topic_partitions",

@@ -11,7 +11,7 @@ def hand_over(image: MetadataImage, node: int, broker_epoch: int | None, full: m
     state = image.partition(full.topic_id, full.partition)
     if state is None or broker_epoch is None or state.leader_epoch != full.epoch:
         return None
-    others = [one for one in state.isr if one != node and image.eligible(one)]
+    others = [replica for replica in state.isr if replica != node and image.eligible(replica)]
     if len(others) < image.min_isr(image.topics[full.topic_id].name):
         return None
     down = m.DownReplica(topic_id=full.topic_id, partition=full.partition, leader_epoch=full.epoch, lost=False)

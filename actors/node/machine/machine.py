@@ -91,7 +91,7 @@ class NodeMachine:
         self.broker_epoch: int | None = None
         self.locals: dict[Key, Local] = {}
         # The partitions to look at again, and when.
-        self.retries: Deadlines[Local] = Deadlines(lambda one: one.retry_at)
+        self.retries: Deadlines[Local] = Deadlines(lambda local: local.retry_at)
         self.fixed: dict[str, m.ActorEntry] = {}
         self._next_incarnation = first_incarnation
         # The number of the last list that was asked of the Supervisor. An earlier Node's lists have lower numbers.
@@ -139,8 +139,8 @@ class NodeMachine:
             case m.ActorsListed() | m.ActorStarted() | m.ActorExited():
                 self._supervisor(event, now)
             case Several():
-                for one in event.events:
-                    self._supervisor(one, now)
+                for inner in event.events:
+                    self._supervisor(inner, now)
             case Greeted():
                 self._greeted(event, now)
             case Reported():

@@ -56,7 +56,7 @@ class Pings:
         self._running = running
         self._emit = emit
         self._waiting: dict[str, Waiting] = {}
-        self._deadlines: Deadlines[Waiting] = Deadlines(lambda one: one.deadline)
+        self._deadlines: Deadlines[Waiting] = Deadlines(lambda ping: ping.deadline)
         self._round: deque[str] = deque()
         self._next_at: float | None = None
         self._per_tick, self._pause_s = 1, ROUND_S
@@ -79,60 +79,60 @@ class Pings:
         """Ping an actor whose answer another actor misses, unless the suspected actor does not run."""
         if self._running(actor) != incarnation:
             return
-        one = self._waiting.get(actor)
-        if one is None or one.incarnation != incarnation:
+        ping = self._waiting.get(actor)
+        if ping is None or ping.incarnation != incarnation:
             self._ping(actor, incarnation, now, SUSPECT_S)
-        elif not one.killed and one.deadline is not None and now + SUSPECT_S < one.deadline:
-            self._wait(one, now + SUSPECT_S)
+        elif not ping.killed and ping.deadline is not None and now + SUSPECT_S < ping.deadline:
+            self._wait(ping, now + SUSPECT_S)
 
     def ponged(self, actor: str, incarnation: int) -> None:
         """The actor has answered its ping."""
-        one = self._waiting.get(actor)
-        if one is not None and one.incarnation == incarnation and not one.killed:
-            self._forget(one)
+        ping = self._waiting.get(actor)
+        if ping is not None and ping.incarnation == incarnation and not ping.killed:
+            self._forget(ping)
 
     def at_work(self, actor: str, incarnation: int, now: float) -> None:
         """Give the actor more time: its process computes, or waits for a CPU or a disk."""
-        one = self._waiting.get(actor)
-        if one is None or one.incarnation != incarnation or one.killed or one.deadline is None:
+        ping = self._waiting.get(actor)
+        if ping is None or ping.incarnation != incarnation or ping.killed or ping.deadline is None:
             return
-        if now < one.asked + AT_WORK_S:
-            self._wait(one, max(one.deadline, now + SUSPECT_S))
+        if now < ping.asked + AT_WORK_S:
+            self._wait(ping, max(ping.deadline, now + SUSPECT_S))
 
     def gone(self, actor: str, incarnation: int) -> None:
         """The actor has ended, or its lane has closed."""
-        one = self._waiting.get(actor)
-        if one is not None and one.incarnation == incarnation:
-            self._forget(one)
+        ping = self._waiting.get(actor)
+        if ping is not None and ping.incarnation == incarnation:
+            self._forget(ping)
 
-    def _wait(self, one: Waiting, deadline: float) -> None:
-        one.deadline = deadline
-        self._deadlines.note(one)
+    def _wait(self, ping: Waiting, deadline: float) -> None:
+        ping.deadline = deadline
+        self._deadlines.note(ping)
 
-    def _forget(self, one: Waiting) -> None:
-        del self._waiting[one.actor]
-        one.deadline = None
+    def _forget(self, ping: Waiting) -> None:
+        del self._waiting[ping.actor]
+        ping.deadline = None
 
     def _ping(self, actor: str, incarnation: int, now: float, patience_s: float) -> None:
         before = self._waiting.get(actor)
         if before is not None:
             self._forget(before)
-        one = self._waiting[actor] = Waiting(actor, incarnation, now, now + patience_s)
-        self._deadlines.note(one)
+        ping = self._waiting[actor] = Waiting(actor, incarnation, now, now + patience_s)
+        self._deadlines.note(ping)
         self._emit(SendPing(actor=actor, incarnation=incarnation))
 
     def elapsed(self, now: float) -> list[str]:
         """Ping the next actors, and kill hung actors. Returns the killed actors that have still not ended."""
         stuck = []
-        for one in self._deadlines.due(now):
-            if not one.killed and one.deadline is not None and now - one.deadline > LATE_S:
-                self._wait(one, now + SUSPECT_S)
+        for ping in self._deadlines.due(now):
+            if not ping.killed and ping.deadline is not None and now - ping.deadline > LATE_S:
+                self._wait(ping, now + SUSPECT_S)
                 continue
-            if one.killed:
-                stuck.append(one.actor)
-            self._wait(one, now + (KILL_AGAIN_S if one.killed else SUSPECT_S))
-            one.killed = True
-            self._emit(Stop(actor=one.actor, incarnation=one.incarnation, force=True))
+            if ping.killed:
+                stuck.append(ping.actor)
+            self._wait(ping, now + (KILL_AGAIN_S if ping.killed else SUSPECT_S))
+            ping.killed = True
+            self._emit(Stop(actor=ping.actor, incarnation=ping.incarnation, force=True))
         if self._next_at is not None and self._next_at <= now:
             self._go_round(now)
         return stuck

@@ -71,7 +71,11 @@ class Readiness:
         while self._compared and not self._is_compared(image.partition(*self._compared[-1])):
             self._compared.pop()
         if not self._compared:
-            self._compared = [(one.topic_id, one.partition) for one in image.partitions() if self._is_compared(one)]
+            self._compared = [
+                (partition.topic_id, partition.partition)
+                for partition in image.partitions()
+                if self._is_compared(partition)
+            ]
         return not self._compared or now >= self._compared_until
 
     def _is_compared(self, state: PartitionChanged | None) -> bool:

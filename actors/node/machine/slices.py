@@ -81,9 +81,9 @@ def make_slice(
     )
 
 
-def same(one: m.Slice | None, other: m.Slice) -> bool:
+def same(previous: m.Slice | None, other: m.Slice) -> bool:
     """Whether two slices are equal apart from ``applied``."""
-    return one is not None and msgspec.structs.replace(one, applied=other.applied) == other
+    return previous is not None and msgspec.structs.replace(previous, applied=other.applied) == other
 
 
 class Dirty:

@@ -113,7 +113,7 @@ class Workers:
     def deadline(self) -> float | None:
         """When ``elapsed`` is due."""
         moments = list(self.processes.deadlines)
-        moments += [one.empty_since + EMPTY_S for one in self.all.values() if one.empty_since is not None]
+        moments += [worker.empty_since + EMPTY_S for worker in self.all.values() if worker.empty_since is not None]
         return min(moments, default=None)
 
     def place_of(self, actor: str) -> Worker | None:
@@ -134,18 +134,18 @@ class Workers:
             worker.waiting[effect.actor] = effect
 
     def _choose(self, actor: str, now: float) -> Worker:
-        usable = [one for one in self.all.values() if not self._is_ending(one)]
+        usable = [worker for worker in self.all.values() if not self._is_ending(worker)]
         if actor == self._moving[0]:
             left, self._moving = self._moving[1], ("", "")
             if len(usable) < self.most:
                 return self._fork(now)
-            return min(usable, key=lambda one: (one.actor == left, self._balance.load(one.actor, now)))
+            return min(usable, key=lambda worker: (worker.actor == left, self._balance.load(worker.actor, now)))
         if actor.startswith(TRANSACTIONS) and len(usable) >= self.most:
             # Each transaction waits for two appends. In the leader's worker they wake no other process.
             beside = self._places.get(f"partition/{actor.removeprefix(TRANSACTIONS)}")
             if beside is not None and beside in usable:
                 return beside
-        best = min(usable, key=lambda one: self._balance.weight(one.actor, len(one.actors), now), default=None)
+        best = min(usable, key=lambda worker: self._balance.weight(worker.actor, len(worker.actors), now), default=None)
         if best is not None and (not best.actors or len(usable) >= self.most):
             return best
         return self._fork(now)
@@ -208,7 +208,7 @@ class Workers:
                 if before is not None and before.number > message.number:
                     message = msgspec.structs.replace(message, number=before.number)
                 self._list = message
-                self.processes.found([one for one in message.actors if one.kind == KIND], message.number, now)
+                self.processes.found([actor for actor in message.actors if actor.kind == KIND], message.number, now)
                 self._pass_list_on()
             case m.ActorStarted():
                 self.processes.started(message, now)
@@ -226,7 +226,7 @@ class Workers:
         if found is None:
             return
         workers = [self._worker(actor, process.incarnation) for actor, process in self.processes.all.items()]
-        if not all(one.ready or one.fresh for one in workers):
+        if not all(worker.ready or worker.fresh for worker in workers):
             return
         self._list = None
         actors = list(found.actors)
@@ -236,7 +236,7 @@ class Workers:
                 m.ActorEntry(actor=actor, kind=_kind(actor), incarnation=incarnation, pid=process.pid)
                 for actor, incarnation in worker.actors.items()
             )
-        highest = max([found.highest, *(one.highest for one in workers)])
+        highest = max([found.highest, *(worker.highest for worker in workers)])
         self._orders.append(ToMachine([msgspec.structs.replace(found, actors=actors, highest=highest)]))
 
     def _worker(self, actor: str, incarnation: int) -> Worker:
@@ -329,7 +329,7 @@ class Workers:
                 self._leave(worker, message)
                 self._note_empty(worker, now)
             return
-        running = {one.actor: one.incarnation for one in message.actors}
+        running = {actor.actor: actor.incarnation for actor in message.actors}
         worker.highest = max(worker.highest, message.highest)
         lost = [
             m.ActorExited(actor=actor, incarnation=incarnation)
@@ -354,7 +354,7 @@ class Workers:
 
     def _relieve(self, worker: Worker, report: m.WorkerBusy, now: float) -> None:
         """Move one of the worker's leaders, if another worker has much less to do."""
-        others = [one.actor for one in self.all.values() if one is not worker and not self._is_ending(one)]
+        others = [other.actor for other in self.all.values() if other is not worker and not self._is_ending(other)]
         if len(others) + 1 < self.most:
             others.append("a new worker")
         # A leader that has moved needs a new epoch from the Controller.

@@ -80,7 +80,7 @@ class Chronicle:
             self._quorum_leader = quorum_leader
             who = f"node {quorum_leader}" if quorum_leader >= 0 else "no node"
             self._note("info", "quorum.leader", f"{who} leads the metadata quorum", leader=quorum_leader)
-        inside = {node: one.broker_epoch for node, one in image.brokers.items() if node not in image.fenced}
+        inside = {node: broker.broker_epoch for node, broker in image.brokers.items() if node not in image.fenced}
         for node in sorted(inside.keys() - self._inside.keys()):
             self._note("info", "node.unfenced", f"node {node} is let in", node=node)
         for node in sorted(self._inside.keys() - inside.keys()):

@@ -91,8 +91,8 @@ class ClusterApi:
             return _RANKS[worst], topic.internal, topic.name, worst, topic
 
         await next_turn()
-        ranks = sorted(await mapped(ranked, (one for one in image.topics.values() if match in one.name.lower())))
-        rows = await mapped(lambda one: _topic_row(one[4], one[3], logs), ranks[query.skip : query.skip + query.limit])
+        ranks = sorted(await mapped(ranked, (topic for topic in image.topics.values() if match in topic.name.lower())))
+        rows = await mapped(lambda row: _topic_row(row[4], row[3], logs), ranks[query.skip : query.skip + query.limit])
         return {"total": len(ranks), "rows": rows, "at_ms": at_ms}
 
     def _problem(self, topic: Topic, state: PartitionChanged) -> str:
@@ -124,7 +124,7 @@ class ClusterApi:
             }
 
         rows = await mapped(row, topic.partitions.values())
-        rows.sort(key=lambda one: (_RANKS[one["problem"]], one["partition"]))
+        rows.sort(key=lambda row: (_RANKS[row["problem"]], row["partition"]))
         summary = _topic_row(topic, rows[0]["problem"] if rows else "", logs)
         return {**summary, **query.page(rows), "configs": image.topic_configs(topic.name), "at_ms": at_ms}
 

@@ -97,7 +97,9 @@ class GroupsApi:
             owned = _owned(image, group, member)
             owners.update(dict.fromkeys(owned, member))
             members.append({**_member(member), "partitions": len(owned)})
-        committed = {(one.topic, one.partition): one.offset for one in fetched.offsets if one.offset >= 0}
+        committed = {
+            (offset.topic, offset.partition): offset.offset for offset in fetched.offsets if offset.offset >= 0
+        }
 
         def row(key: tuple[str, int]) -> dict[str, Any]:
             topic, offset = image.topic(key[0]), committed.get(key)
@@ -112,8 +114,8 @@ class GroupsApi:
             }
 
         rows = await mapped(row, sorted(committed.keys() | owners.keys()))
-        rows.sort(key=lambda one: -(one["lag"] or 0))
-        lags = [one["lag"] for one in rows if one["committed"] is not None]
+        rows.sort(key=lambda row: -(row["lag"] or 0))
+        lags = [row["lag"] for row in rows if row["committed"] is not None]
         return {
             **query.page(rows),
             "name": query.name,
@@ -148,5 +150,5 @@ def _owned(image: MetadataImage, group: m.GroupDescribed, member: m.DescribedMem
     if group.protocol_type == "consumer" and 0 < len(member.assignment) <= ASSIGNMENT_MAX:
         with suppress(ValueError):
             return read_assignment(member.assignment).partitions
-    known = [one for one in member.owned if one.topic_id in image.topics]
-    return [(image.topics[one.topic_id].name, number) for one in known for number in one.partitions]
+    known = [topic for topic in member.owned if topic.topic_id in image.topics]
+    return [(image.topics[topic.topic_id].name, number) for topic in known for number in topic.partitions]

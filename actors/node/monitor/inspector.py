@@ -73,7 +73,10 @@ class Inspector:
     def processes(self) -> list[str]:
         """The processes that Node can talk to, and Node itself."""
         shell = self._shell
-        return [shell.spec.actor, *(one for one in {*shell.machine.fixed, *shell.workers.all} if one in self._lanes)]
+        return [
+            shell.spec.actor,
+            *(actor for actor in {*shell.machine.fixed, *shell.workers.all} if actor in self._lanes),
+        ]
 
     def pid(self, process: str) -> int:
         """The pid of a process; 0 if it does not run."""
@@ -98,7 +101,7 @@ class Inspector:
                 return await self.ask(process, message)
             return None
 
-        return [one for one in await asyncio.gather(*map(ask, self.processes())) if one is not None]
+        return [answer for answer in await asyncio.gather(*map(ask, self.processes())) if answer is not None]
 
     def tell(self, process: str, message: Asked) -> None:
         """Send a message, which a paused process gets later."""
@@ -109,7 +112,9 @@ class Inspector:
 
     async def lines(self, message: m.ReadLines) -> list[Line]:
         """All processes are asked: the actor may have run, or may start next, in any worker."""
-        lines = {line for one in await self.ask_all(message) if isinstance(one, m.LinesRead) for line in one.lines}
+        lines = {
+            line for answer in await self.ask_all(message) if isinstance(answer, m.LinesRead) for line in answer.lines
+        }
         if not message.trace:
             lines.update(self.errors.lines(message.actor, message.after_us))
         return sorted(lines, key=lambda line: line.at_us)

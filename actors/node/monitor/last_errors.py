@@ -44,4 +44,4 @@ class LastErrors:
 
     def lines(self, actor: str, after_us: int) -> list[Line]:
         """The actor's newer error lines."""
-        return [one.line for one in self._lines if one.actor == actor and one.line.at_us > after_us]
+        return [line.line for line in self._lines if line.actor == actor and line.line.at_us > after_us]

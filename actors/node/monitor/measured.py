@@ -81,12 +81,14 @@ class Measured:
                 asyncio.to_thread(_certificates, self._config),
                 offsets.processes("worker", question),
                 offsets.processes("gateway", question),
-                asyncio.to_thread(self._host, [self._inspector.pid(one) for one in processes]),
+                asyncio.to_thread(self._host, [self._inspector.pid(process) for process in processes]),
             )
             await next_turn()
             names = {topic_id: topic.name for topic_id, topic in self._monitor.machine.image.topics.items()}
             logs = [log for answer in workers.values() for log in answer.logs if log.topic_id in names]
-            used = {actor: one.usage for actor, one in (workers | gateways).items() if one.usage} | {"node": usage()}
+            used = {actor: report.usage for actor, report in (workers | gateways).items() if report.usage} | {
+                "node": usage()
+            }
             return [
                 *_clients(names, gateways),
                 *_refusals(gateways),
@@ -95,7 +97,7 @@ class Measured:
                 *log_metrics(names, logs, self._late_ms),
                 *self._processes(used),
                 *of_host,
-                *self._actors([one for one in inspected if isinstance(one, m.Inspected)], len(processes)),
+                *self._actors([report for report in inspected if isinstance(report, m.Inspected)], len(processes)),
                 *event_metrics(self._monitor.chronicle),
             ]
 
@@ -120,17 +122,19 @@ class Measured:
             ("kafka_server_kafkaserver_linux_disk_read_bytes", "read", "bytes read from disk by"),
             ("kafka_server_kafkaserver_linux_disk_write_bytes", "written", "bytes written to disk by"),
         ):
-            sums = self._totals[name].add({actor: getattr(one, field) for actor, one in used.items()}, whole=False)
+            sums = self._totals[name].add(
+                {actor: getattr(report, field) for actor, report in used.items()}, whole=False
+            )
             make = counter if name.endswith("_total") else gauge
             yield make(name, f"{doc} Node, Gateways and workers", sum(sums.values()))
         yield gauge("process_open_fds", "open files of the process with the most", max(u.files for u in used.values()))
         yield gauge("process_max_fds", "limit of open files", resource.getrlimit(resource.RLIMIT_NOFILE)[0])
-        self._idle = {one.pid: self._idle_of(one) for one in used.values()}
+        self._idle = {report.pid: self._idle_of(report) for report in used.values()}
         for name, kind in (
             ("kafka_network_socketserver_networkprocessoravgidle_percent", "gateway"),
             ("kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent", "worker"),
         ):
-            known = [self._idle[one.pid][2] for actor, one in used.items() if actor.startswith(kind)]
+            known = [self._idle[report.pid][2] for actor, report in used.items() if actor.startswith(kind)]
             if shares := [share for share in known if share is not None]:
                 yield gauge(name, f"idle share of the {kind}s since the last scrape, 0 to 1", sum(shares) / len(shares))
 
@@ -140,19 +144,21 @@ class Measured:
         return last if now - at < IDLE_S else (now, used.cpu_s, max(0.0, 1 - (used.cpu_s - cpu_s) / (now - at)))
 
     def _actors(self, answers: list[m.Inspected], asked: int) -> Iterator[Metric]:
-        work = {actor: one for answer in answers for actor, one in answer.work.items()}
+        work = {actor: actor_work for answer in answers for actor, actor_work in answer.work.items()}
         owed = sum((Counter(answer.owed) for answer in answers), Counter[str]())
         waiting = Counter(dict.fromkeys(KINDS, 0))
         for actor, count in (
-            owed | Counter({actor: one.waiting for actor, one in work.items() if one.waiting})
+            owed | Counter({actor: actor_work.waiting for actor, actor_work in work.items() if actor_work.waiting})
         ).items():
             waiting[actor.partition("/")[0]] += count
-        seconds = {actor: one.handler_s for actor, one in work.items()}
+        seconds = {actor: actor_work.handler_s for actor, actor_work in work.items()}
         handlers = self._totals["handlers"].add(seconds, whole=len(answers) == asked)
         machine = self._monitor.machine
-        restarts = {actor: one.restarts for actor, one in machine.fixed.items()}
-        restarts |= {one.actor: one.restarts for one in machine.locals.values() if one.restarts}
-        restarts |= {one.actor: one.restarts for one in machine.companions.all.values() if one.restarts}
+        restarts = {actor: process.restarts for actor, process in machine.fixed.items()}
+        restarts |= {local.actor: local.restarts for local in machine.locals.values() if local.restarts}
+        restarts |= {
+            companion.actor: companion.restarts for companion in machine.companions.all.values() if companion.restarts
+        }
         yield by_label("logeion_actor_waiting_messages", "messages that actors have not answered", "kind", waiting)
         yield by_label("logeion_actor_handler_seconds_total", "time in which actors ran", "kind", handlers)
         yield by_label("logeion_actor_restarts_total", "restarts of an actor", "actor", restarts)

@@ -34,7 +34,7 @@ def offset_metrics(image: MetadataImage, offsets: Offsets) -> list[Metric]:
     # The image goes on changing while the page is written.
     names = {topic.topic_id: topic.name for topic in image.topics.values()}
     logs = offsets.logs
-    shown = [(of_partition(names[one.topic_id], one.partition), one) for one in logs.values() if one.topic_id in names]
+    shown = [(of_partition(names[log.topic_id], log.partition), log) for log in logs.values() if log.topic_id in names]
 
     def topics() -> Iterator[tuple[str, str, list[tuple[int, int]]]]:
         """Where each group stands in the topics that still exist, after the labels of group and topic."""
@@ -70,8 +70,8 @@ def offset_metrics(image: MetadataImage, offsets: Offsets) -> list[Metric]:
             yield {"consumergroup": group.group}, group.members
 
     topic, group = "kafka_topic_partition", "kafka_consumergroup"
-    ends = ((labels, one.end) for labels, one in shown)
-    starts = ((labels, one.start) for labels, one in shown)
+    ends = ((labels, partition.end) for labels, partition in shown)
+    starts = ((labels, partition.start) for labels, partition in shown)
     return [
         Metric(f"{topic}_current_offset", "gauge", "the offset behind the last record that can be read", ends),
         Metric(f"{topic}_oldest_offset", "gauge", "the offset of the first record", starts),

@@ -55,7 +55,9 @@ class OffsetsGathering:
         # Positions first: a log never ends before a position that was committed earlier.
         topic = self._peers.image().topic(OFFSETS_TOPIC)
         if topic is not None:
-            whole = await asyncio.gather(*(self._positions(one, offsets.groups) for one in topic.partitions.values()))
+            whole = await asyncio.gather(
+                *(self._positions(partition, offsets.groups) for partition in topic.partitions.values())
+            )
             offsets.all_groups = all(whole)
         offsets.logs = await self.logs()
         return offsets
@@ -77,7 +79,7 @@ class OffsetsGathering:
     async def logs(self) -> dict[Key, m.LogEnds]:
         """The logs of all leaders that answer."""
         answers = await self.nodes(m.DescribeLogs(), LOGS_S)
-        return {(one.topic_id, one.partition): one for answer in answers.values() if answer for one in answer.logs}
+        return {(log.topic_id, log.partition): log for answer in answers.values() if answer for log in answer.logs}
 
     async def nodes(self, question: m.DescribeLogs, timeout_s: float) -> dict[int, m.LogsDescribed | None]:
         """The answers of this node and of all nodes that are not fenced; None for a silent node."""
@@ -90,7 +92,9 @@ class OffsetsGathering:
         """The answers of this host's workers or Gateways, by their ids."""
         actors = [actor for actor in self._lanes if actor.startswith(kind)]
         replies = await asyncio.gather(*(self._ask(actor, question) for actor in actors))
-        return {actor: one for actor, one in zip(actors, replies, strict=True) if isinstance(one, m.LogsDescribed)}
+        return {
+            actor: reply for actor, reply in zip(actors, replies, strict=True) if isinstance(reply, m.LogsDescribed)
+        }
 
     async def _ask(self, actor: str, question: m.Message) -> m.AnyMessage | None:
         with suppress(LaneError, KeyError):
@@ -119,10 +123,10 @@ class OffsetsGathering:
         answers, stalled = await asyncio.gather(self.processes("gateway", question), self.stalled.get())
         for answer in answers.values():
             connections.update(answer.connections)
-            for one in answer.traffic.values():
-                total.records_in += one.records_in
-                total.bytes_in += one.bytes_in
-                total.bytes_out += one.bytes_out
+            for traffic in answer.traffic.values():
+                total.records_in += traffic.records_in
+                total.bytes_in += traffic.bytes_in
+                total.bytes_out += traffic.bytes_out
         return m.LogsDescribed(
             logs=[], traffic={"": total} if answers else {}, connections=connections, stalled=stalled
         )
@@ -130,7 +134,11 @@ class OffsetsGathering:
     async def _find_stalled(self) -> list[Key]:
         """The partitions led here that could take no records, at the last look too: a quick start is no stall."""
         workers, node = await self.processes("worker", m.DescribeLogs(clients=True)), self._peers.node
-        led = {(one.topic_id, one.partition) for one in self._peers.image().partitions_of(node) if one.leader == node}
+        led = {
+            (partition.topic_id, partition.partition)
+            for partition in self._peers.image().partitions_of(node)
+            if partition.leader == node
+        }
         before, self._unable = self._unable, led.difference(*(answer.able for answer in workers.values()))
         return list(before & self._unable)
 

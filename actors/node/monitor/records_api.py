@@ -68,10 +68,10 @@ class RecordsApi:
         numbers = sorted(topic.partitions) if query.partition is None else [query.partition]
         searches = _searches(query, numbers[:PARTITIONS_MAX])
         results = await self._search_all(topic, searches, query.time_ms)
-        problems = [f"partition {number}: {one}" for number, one in results.items() if isinstance(one, str)]
+        problems = [f"partition {number}: {result}" for number, result in results.items() if isinstance(result, str)]
         if len(numbers) > PARTITIONS_MAX:
             problems.append(f"only the first {PARTITIONS_MAX} partitions are searched; choose a partition")
-        answers = {number: one for number, one in results.items() if not isinstance(one, str)}
+        answers = {number: result for number, result in results.items() if not isinstance(result, str)}
         return {**merged(query, answers), "partitions": len(topic.partitions), "problems": problems}
 
     async def _record(self, call: Call) -> object:
@@ -128,7 +128,7 @@ def merged(query: RecordsQuery, answers: dict[int, m.LogSearched]) -> dict[str, 
     """The first records of all partitions by their time, and the cursor from which the next page loses no record."""
     backward = query.order == "newest"
     lists = [answer.found.records for answer in answers.values()]
-    records = list(islice(heapq.merge(*lists, key=lambda one: one.timestamp, reverse=backward), query.limit))
+    records = list(islice(heapq.merge(*lists, key=lambda record: record.timestamp, reverse=backward), query.limit))
     cursor, more = _read(query.cursor), False
     for number, answer in answers.items():
         found = answer.found
@@ -142,7 +142,7 @@ def merged(query: RecordsQuery, answers: dict[int, m.LogSearched]) -> dict[str, 
         "more": more,
         "cursor": _written(cursor),
         # A new leader's high watermark may be lower for a moment.
-        "ends": _written(since | {number: max(one.end, since.get(number, 0)) for number, one in answers.items()}),
+        "ends": _written(since | {number: max(answer.end, since.get(number, 0)) for number, answer in answers.items()}),
     }
 
 

@@ -18,14 +18,17 @@ _SHOWN = {"asked": "starting"}
 def actor_rows(machine: NodeMachine, states: Mapping[str, str], pids: Mapping[str, int]) -> list[ActorRow]:
     """One row an actor, the supervisor first; ``states`` and ``pids`` are what the fixed actors said last."""
     rows = [_fixed(machine, entry, states, pids) for entry in machine.fixed.values()]
-    for local in sorted(machine.locals.values(), key=lambda one: (one.topic, one.partition)):
+    for local in sorted(machine.locals.values(), key=lambda local: (local.topic, local.partition)):
         if local.wanted and (machine.due(local) or local.actor in machine.processes):
             rows.append(_partition(machine, local))
     known = {row.id for row in rows}
     for process in machine.processes.values():
         if process.actor not in known:
             rows.append(_leaving(machine, process))
-    rows += (_companion(machine, one) for one in sorted(machine.companions.all.values(), key=lambda one: one.actor))
+    rows += (
+        _companion(machine, companion)
+        for companion in sorted(machine.companions.all.values(), key=lambda companion: companion.actor)
+    )
     return rows
 
 
@@ -70,26 +73,26 @@ def _partition(machine: NodeMachine, local: Local) -> ActorRow:
     )
 
 
-def _companion(machine: NodeMachine, one: Companion) -> ActorRow:
+def _companion(machine: NodeMachine, companion: Companion) -> ActorRow:
     """A Coordinator (its id ends in its group) or a group index."""
-    process = machine.companions.processes.all.get(one.actor)
+    process = machine.companions.processes.all.get(companion.actor)
     if process is not None:
         state = _SHOWN.get(process.state, process.state)
     else:
-        state = "failed" if one.offline else "starting"
-    topic_id, partition = one.key or (None, None)
+        state = "failed" if companion.offline else "starting"
+    topic_id, partition = companion.key or (None, None)
     topic = machine.image.topic_by_id(topic_id) if topic_id is not None else None
     return ActorRow(
         kind="coordinator",
-        id=one.actor,
+        id=companion.actor,
         node=machine.node,
         pid=(process.pid or None) if process is not None else None,
         topic=topic.name if topic is not None else None,
         partition=partition,
         epoch=process.epoch if process is not None else None,
         state=state,
-        restarts=max(one.restarts, process.restarts if process is not None else 0),
-        cause=one.cause,
+        restarts=max(companion.restarts, process.restarts if process is not None else 0),
+        cause=companion.cause,
     )
 
 

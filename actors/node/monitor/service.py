@@ -131,4 +131,4 @@ def _fate(view: LogView, state: m.Advanced, batch: ByteRange, header: BatchHeade
     aborted = view.aborted(batch, last_stable=state.last_stable, last_abort=state.last_abort, end_segment=state.segment)
     if aborted is None:
         raise LaneError("the log was compacted during the search; search again")
-    return "aborted" if any(one.producer_id == header.producer_id for one in aborted) else "committed"
+    return "aborted" if any(transaction.producer_id == header.producer_id for transaction in aborted) else "committed"

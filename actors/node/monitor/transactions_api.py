@@ -39,9 +39,14 @@ class TransactionsApi:
     async def _ask_entries(self) -> tuple[list[m.TransactionEntry], bool]:
         topic, entries = self._monitor.machine.image.topic(TRANSACTIONS_TOPIC), list[m.TransactionEntry]()
         whole = await asyncio.gather(
-            *(self._list(one, entries) for one in (topic.partitions.values() if topic else ()))
+            *(self._list(partition, entries) for partition in (topic.partitions.values() if topic else ()))
         )
-        entries.sort(key=lambda one: (one.started_ms if one.state.startswith(_OPEN) else 2**63, one.transactional_id))
+        entries.sort(
+            key=lambda transaction: (
+                transaction.started_ms if transaction.state.startswith(_OPEN) else 2**63,
+                transaction.transactional_id,
+            )
+        )
         return entries, all(whole)
 
     async def _list(self, state: PartitionChanged, entries: list[m.TransactionEntry]) -> bool:
@@ -75,5 +80,5 @@ class TransactionsApi:
             }
             for log in sorted(held, key=lambda log: -log.transaction_idle_ms)[: query.limit]
         ]
-        page = query.page([one for one in entries if match in one.transactional_id.lower()])
+        page = query.page([entry for entry in entries if match in entry.transactional_id.lower()])
         return {**page, "complete": complete, "partitions": partitions, "at_ms": at_ms}

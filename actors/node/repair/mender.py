@@ -92,7 +92,7 @@ class Mender:
                 return ""
             if left := await self._fill_all(scrub):
                 directory = copy.store.directory
-                places = "; ".join(f"{directory}/{one}" for one in left[:NAMED])
+                places = "; ".join(f"{directory}/{damage}" for damage in left[:NAMED])
                 return (
                     f"{places}; no replica that answers has these damaged records: start the other replicas, "
                     f"restore the file from a backup, or give the records up: logeion log accept-loss {directory}"
@@ -137,7 +137,7 @@ class Mender:
         """Whether a peer had the next batches."""
         topic_id, partition = self._copy.key
         asked = m.ReadCopy(topic_id=topic_id, partition=partition, offset=patch.offset, end=hole.end)
-        for node in [one for one in self._copy.peers if one not in self._silent]:
+        for node in [peer for peer in self._copy.peers if peer not in self._silent]:
             answer = None
             if node not in self._machine.image.fenced:
                 answer = await self._peers.try_ask(node, m.REPAIR, asked, m.CopyRead, ASK_S)

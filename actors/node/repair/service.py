@@ -55,7 +55,7 @@ class Repairs:
 
     def metrics(self) -> list[Metric]:
         """The figures since this Node has started."""
-        counts, damaged = self._counts, sum(bool(one.damage) for one in self.copies.machine.locals.values())
+        counts, damaged = self._counts, sum(bool(local.damage) for local in self.copies.machine.locals.values())
         restored = counts["replica.restored"] + counts["replica.replaced"]
         return [
             gauge("logeion_replicas_damaged", "replicas here that wait for their repair", damaged),

@@ -76,7 +76,7 @@ def act(path: str, order: Order, yes: bool, output: str, bootstrap: str, timeout
         planned = cluster.order(path, msgspec.structs.replace(order, dry_run=True))
         confirm(in_line(f"{planned.text[0].upper()}{planned.text[1:]}?"), False, unattended=False)
         # A leader may move meanwhile. Only what was confirmed is struck.
-        order = msgspec.structs.replace(order, targets=[one.name for one in planned.targets])
+        order = msgspec.structs.replace(order, targets=[target.name for target in planned.targets])
     fault = cluster.order(path, order)
     if output == "json":
         print_json(msgspec.to_builtins(fault))

@@ -65,7 +65,7 @@ class Top:
     def picture(self, overview: Answer, topics: Answer, groups: Answer, tree: Tree) -> Picture:
         """The next picture."""
         self._before, self._series = self._series, {}
-        trees = {one.node: one for one in tree.nodes}
+        trees = {node.node: node for node in tree.nodes}
         nodes = [
             self._node(row, overview["at_ms"], trees[row["node"]]) for row in overview["nodes"] if row["node"] in trees
         ]
@@ -77,7 +77,7 @@ class Top:
             Section(("GROUP", ">MEMBERS", ">LAG", "", ""), lagging, groups["total"]),
             _actors(tree),
         ]
-        return partial(_fitted, lines, [one for one in sections if one.rows])
+        return partial(_fitted, lines, [section for section in sections if section.rows])
 
     def _noted(self, name: object, row: Answer, figure: str, at_ms: int) -> Series:
         series = self._series[figure, name] = self._before.get((figure, name)) or Series()
@@ -87,10 +87,10 @@ class Top:
 
     def _node(self, row: Answer, at_ms: int, tree: NodeTree) -> list[Text]:
         records, *traffic = (
-            self._noted(row["node"], row, one, at_ms).rate() for one in ("records_in", "bytes_in", "bytes_out")
+            self._noted(row["node"], row, key, at_ms).rate() for key in ("records_in", "bytes_in", "bytes_out")
         )
         numbers = map(_number, (row["leads"], row["connections"], records))
-        sizes = (cell(size_text(one) or "-") for one in (*traffic, tree.memory))
+        sizes = (cell(size_text(figure) or "-") for figure in (*traffic, tree.memory))
         return [
             cell(row["node"]),
             state_cell(tree.state),
@@ -101,7 +101,7 @@ class Top:
 
     def _topics(self, topics: Answer) -> Section:
         found = [(row, self._noted(row["name"], row, "written", topics["at_ms"])) for row in topics["rows"]]
-        found.sort(key=lambda one: (one[0]["problem"] != "offline", one[0]["internal"], -(one[1].rate() or 0)))
+        found.sort(key=lambda row: (row[0]["problem"] != "offline", row[0]["internal"], -(row[1].rate() or 0)))
         rows = [
             [
                 cell(row["name"]),
@@ -115,7 +115,7 @@ class Top:
         return Section(("TOPIC", ">SIZE", ">RECORDS/S", "", ""), rows, len(found))
 
     def _group(self, row: Answer, at_ms: int) -> list[Text]:
-        lag, committed = (self._noted(row["name"], row, one, at_ms) for one in ("lag", "committed"))
+        lag, committed = (self._noted(row["name"], row, key, at_ms) for key in ("lag", "committed"))
         stuck = row["members"] and len(set(committed.within(STUCK_MS))) == 1 and all(lag.within(STUCK_MS))
         remark = (
             cell("stuck", "bold red")
@@ -126,7 +126,7 @@ class Top:
             cell(row["name"]),
             _number(row["members"]),
             _number(row["lag"]),
-            _chart([one for _, one in lag.samples]),
+            _chart([sample for _, sample in lag.samples]),
             remark,
         ]
 
@@ -146,10 +146,18 @@ def _headline(overview: Answer, groups: int) -> Text:
 
 
 def _actors(tree: Tree) -> Section:
-    found = sorted((one for node in tree.nodes for one in node.actors if one.troubled), key=lambda one: -one.restarts)
+    found = sorted(
+        (actor for node in tree.nodes for actor in node.actors if actor.troubled), key=lambda actor: -actor.restarts
+    )
     rows = [
-        [cell(one.id), cell(one.node), _number(one.restarts), state_cell(one.state), cell(trouble(one), "red")]
-        for one in found
+        [
+            cell(actor.id),
+            cell(actor.node),
+            _number(actor.restarts),
+            state_cell(actor.state),
+            cell(trouble(actor), "red"),
+        ]
+        for actor in found
     ]
     return Section(("ACTOR", ">NODE", ">RESTARTS", "STATE", "LAST ERROR"), rows, len(rows))
 
@@ -159,8 +167,8 @@ def _number(value: int | None) -> Text:
 
 
 def _chart(values: Sequence[int | None]) -> Text:
-    most = max((one or 0 for one in values[-CHART:]), default=0) or 1
-    bars = (" " if one is None else BARS[math.ceil(one / most * (len(BARS) - 1))] for one in values[-CHART:])
+    most = max((value or 0 for value in values[-CHART:]), default=0) or 1
+    bars = (" " if value is None else BARS[math.ceil(value / most * (len(BARS) - 1))] for value in values[-CHART:])
     return Text("".join(bars).ljust(CHART), "cyan")
 
 
@@ -168,7 +176,7 @@ def _fitted(first: list[Text], sections: list[Section], width: int, height: int)
     """Short sections are whole, and the others share the lines that are left."""
     room = height - len(first) - 2 * len(sections)
     most = max(
-        (one for one in range(1, ROWS_MAX + 1) if sum(min(one, len(s.rows)) for s in sections) <= room), default=1
+        (rows for rows in range(1, ROWS_MAX + 1) if sum(min(rows, len(s.rows)) for s in sections) <= room), default=1
     )
     lines = list(first)
     for (head, *others), rows, total in sections:

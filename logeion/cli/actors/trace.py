@@ -30,5 +30,5 @@ def trace(actor: str, lines: int | None, match: str, output: str, bootstrap: str
     first = cluster.get(PATH, Lines, target=actor)
     note(f"tracing {first.target}; Ctrl-C ends")
     traced = follow(cluster, PATH, actor, first)
-    for line in islice((one for one in traced if match in f"{one.peer} {one.text}" or one.kind == "note"), lines):
+    for line in islice((line for line in traced if match in f"{line.peer} {line.text}" or line.kind == "note"), lines):
         print_line(line, output)

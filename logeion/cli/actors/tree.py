@@ -57,7 +57,7 @@ def tree(
 
 def _narrowed(node: NodeTree, match: str, problems: bool) -> NodeTree:
     """The wanted actors, and their parents."""
-    wanted = [one for one in node.actors if match in one.id and (one.troubled or not problems)]
-    kept = {name for one in wanted for name in (one.id, one.parent)}
+    wanted = [actor for actor in node.actors if match in actor.id and (actor.troubled or not problems)]
+    kept = {name for actor in wanted for name in (actor.id, actor.parent)}
     omitted = node.omitted if len(wanted) >= SHOWN else 0
-    return replace(node, actors=[one for one in node.actors if one.id in kept], omitted=omitted)
+    return replace(node, actors=[actor for actor in node.actors if actor.id in kept], omitted=omitted)

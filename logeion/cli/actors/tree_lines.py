@@ -41,8 +41,8 @@ def trouble(actor: ActorDetail) -> str:
 
 def fault_lines(faults: Sequence[Fault]) -> list[Text]:
     """A line for each fault in force."""
-    left = (time_text(one.at_ms / 1000 + one.seconds - time.time()) for one in faults)
-    return [cell(f"on purpose: {one.text} ({rest} left)", "yellow") for one, rest in zip(faults, left, strict=True)]
+    left = (time_text(fault.at_ms / 1000 + fault.seconds - time.time()) for fault in faults)
+    return [cell(f"on purpose: {fault.text} ({rest} left)", "yellow") for fault, rest in zip(faults, left, strict=True)]
 
 
 def tree_lines(tree: Tree, width: int, height: int) -> list[Text]:
@@ -67,25 +67,25 @@ def _node_rows(node: NodeTree) -> Iterator[_Row]:
     """The row of a node also stands for its supervisor."""
     name = cell(f"node {node.node}", "bold")
     yield [name, state_cell(node.state), Text(), Text(), Text(), cell(size_text(node.memory), "bold")], "", node.error
-    workers = {one.id for one in node.actors if one.kind == "worker"}
+    workers = {actor.id for actor in node.actors if actor.kind == "worker"}
     children: dict[str | None, list[ActorDetail]] = {}
-    for one in node.actors:
-        if one.kind != "supervisor":
-            children.setdefault(one.parent if one.parent in workers else None, []).append(one)
-    children.get(None, []).sort(key=lambda one: (one.kind == "worker", one.id))
+    for actor in node.actors:
+        if actor.kind != "supervisor":
+            children.setdefault(actor.parent if actor.parent in workers else None, []).append(actor)
+    children.get(None, []).sort(key=lambda actor: (actor.kind == "worker", actor.id))
     yield from _actor_rows(children, None, "")
 
 
 def _actor_rows(children: Mapping[str | None, list[ActorDetail]], parent: str | None, guides: str) -> Iterator[_Row]:
-    for one in children.get(parent, ()):
-        branch, below = ("└ ", "  ") if one is children[parent][-1] else ("├ ", "│ ")
+    for actor in children.get(parent, ()):
+        branch, below = ("└ ", "  ") if actor is children[parent][-1] else ("├ ", "│ ")
         cells = [
-            Text.assemble((guides + branch, "dim"), cell(one.id)),
-            state_cell(one.state),
-            cell(one.epoch),
-            cell(one.restarts, "bold yellow" if one.restarts else "dim"),
-            cell(one.waiting, "" if one.waiting else "dim"),
-            cell(size_text(one.memory)),
+            Text.assemble((guides + branch, "dim"), cell(actor.id)),
+            state_cell(actor.state),
+            cell(actor.epoch),
+            cell(actor.restarts, "bold yellow" if actor.restarts else "dim"),
+            cell(actor.waiting, "" if actor.waiting else "dim"),
+            cell(size_text(actor.memory)),
         ]
-        yield cells, guides + below + ("│" if one.id in children else ""), trouble(one)
-        yield from _actor_rows(children, one.id, guides + below)
+        yield cells, guides + below + ("│" if actor.id in children else ""), trouble(actor)
+        yield from _actor_rows(children, actor.id, guides + below)

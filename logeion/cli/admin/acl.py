@@ -88,9 +88,9 @@ def _print(acls: Sequence[Acl], output: str) -> None:
         print_json(msgspec.to_builtins(acls))
         return
     rows = [
-        (one.principal, "deny" if one.deny else "allow", one.operation, one.resource, one.name,
-         "prefixed" if one.prefixed else "literal", one.host)
-        for one in acls
+        (acl.principal, "deny" if acl.deny else "allow", acl.operation, acl.resource, acl.name,
+         "prefixed" if acl.prefixed else "literal", acl.host)
+        for acl in acls
     ]  # fmt: skip
     print_table(["principal", "permission", "operation", "resource", "name", "pattern", "host"], rows)
 
@@ -105,7 +105,7 @@ def _wanted(operations: list[str], options: dict[str, Any]) -> list[tuple[str, s
     ]
     unused = set(operations) - {word for word, _, _ in found}
     for kind, name in resources:
-        if unused or not any(one[1] == kind for one in found):
+        if unused or not any(acl[1] == kind for acl in found):
             raise click.UsageError(f"the operations of --{kind} are all, {', '.join(OPERATIONS[kind])}")
         if kind == "topic" and "*" in name and (name != "*" or options["prefixed"]):
             raise click.UsageError(f"no topic matches {name!r}: write * alone, or a prefix without * and --prefixed")
@@ -129,7 +129,7 @@ def _create(user: str, operations: list[str], options: dict[str, Any], *, deny: 
     async def work(admin: AccessAdmin) -> list[Acl]:
         from logeion.client.acls import Acl
 
-        acls = [Acl(user, *one, options["prefixed"] and one[1] != "cluster", deny, host) for one in wanted]
+        acls = [Acl(user, *acl, options["prefixed"] and acl[1] != "cluster", deny, host) for acl in wanted]
         await admin.create_acls(acls)
         return acls
 
@@ -176,7 +176,7 @@ def _select(
                     host=options["host"],
                 )
             )
-        return sorted(one for one in found if not operations or one.operation.replace("_", "-") in operations)
+        return sorted(acl for acl in found if not operations or acl.operation.replace("_", "-") in operations)
 
     return run_admin(options["bootstrap"], options["timeout_s"], work)
 

@@ -66,15 +66,18 @@ async def examine(cluster: Cluster, older_than_s: float | None = OLDER_THAN_S) -
     try:
         quorum = await operations.quorum()
         controller = quorum.leader if quorum.leader >= 0 else None
-        voting = {one.node for one in quorum.voters}
-        adding = {(one.topic, one.partition): len(one.adding) for one in await operations.reassignments()}
+        voting = {voter.node for voter in quorum.voters}
+        adding = {
+            (reassignment.topic, reassignment.partition): len(reassignment.adding)
+            for reassignment in await operations.reassignments()
+        }
     except KafkaError as error:
         if error.name == "CLUSTER_AUTHORIZATION_FAILED":
             raise
         # A broker without these APIs still has a controller. Any other error means that there is none.
         if error.name != "UNSUPPORTED_VERSION":
             controller = None
-    least = await operations.min_in_sync(one.topic for one in partitions)
+    least = await operations.min_in_sync(partition.topic for partition in partitions)
     silent = await operations.silent(node for node in state.nodes if not node.fenced)
     found = await _with_unregistered(cluster, judge(state, controller, partitions, least, adding, silent), voting)
     found = await _with_losses(cluster, found)
@@ -103,12 +106,15 @@ async def _with_stalled(cluster: Cluster, found: Health, partitions: list[Partit
     if found.controller is None:
         return found
     away = {-1, *found.fenced, *found.silent}
-    return replace(found, stalled=tuple(await stalled(cluster, [one for one in partitions if one.leader not in away])))
+    return replace(
+        found,
+        stalled=tuple(await stalled(cluster, [partition for partition in partitions if partition.leader not in away])),
+    )
 
 
 async def _with_unregistered(cluster: Cluster, found: Health, voting: set[int]) -> Health:
     """Adds the voters without a registration. Apache Kafka's voters need none, so a node must prove to be Logeion's."""
-    registered = {one.node for one in found.nodes}
+    registered = {node.node for node in found.nodes}
     answering = registered - {*found.fenced, *found.silent}
     if voting <= registered or not answering:
         return found
@@ -247,25 +253,25 @@ def _health_object(found: Health) -> dict[str, Any]:
         "silent": list(found.silent),
         "topics": found.topics,
         "partitions": found.partitions,
-        "offline": [_partition_object(one) for one in found.offline],
-        "stalled": [{**_partition_object(one.state), "error": one.error} for one in found.stalled],
-        "under_min_isr": [_partition_object(one) for one in found.under_min_isr],
-        "under_replicated": [_partition_object(one) for one in found.under_replicated],
-        "hanging_transactions": [hanging_object(one) for one in found.hanging],
+        "offline": [_partition_object(partition) for partition in found.offline],
+        "stalled": [{**_partition_object(stalled.state), "error": stalled.error} for stalled in found.stalled],
+        "under_min_isr": [_partition_object(partition) for partition in found.under_min_isr],
+        "under_replicated": [_partition_object(partition) for partition in found.under_replicated],
+        "hanging_transactions": [hanging_object(transaction) for transaction in found.hanging],
         "losses": list(found.losses),
         "problems": found.problems,
     }
 
 
-def _partition_object(one: PartitionState) -> dict[str, Any]:
+def _partition_object(partition: PartitionState) -> dict[str, Any]:
     return {
-        "topic": one.topic,
-        "partition": one.partition,
-        "leader": one.leader if one.leader >= 0 else None,
-        "replicas": list(one.replicas),
-        "in_sync": list(one.in_sync),
-        "eligible": None if one.eligible is None else list(one.eligible),
-        "offline": list(one.offline),
+        "topic": partition.topic,
+        "partition": partition.partition,
+        "leader": partition.leader if partition.leader >= 0 else None,
+        "replicas": list(partition.replicas),
+        "in_sync": list(partition.in_sync),
+        "eligible": None if partition.eligible is None else list(partition.eligible),
+        "offline": list(partition.offline),
     }
 
 
@@ -293,20 +299,20 @@ async def _node_rows(cluster: Cluster) -> list[dict[str, Any]]:
     state = await operations.describe()
     partitions = await operations.partitions()
     quorum = await _quorum(operations)
-    voters = set() if quorum is None else {one.node for one in quorum.voters}
+    voters = set() if quorum is None else {voter.node for voter in quorum.voters}
     leader = state.controller_id if quorum is None else quorum.leader
     cordoned = await known_as_cordoned(cluster)
     return [
         {
-            "node": one.node,
-            "address": f"{one.host}:{one.port}",
-            "rack": one.rack,
-            "state": "fenced" if one.fenced else _running_state(cordoned.get(one.node), one.node, partitions),
-            "role": "controller" if one.node == leader else "voter" if one.node in voters else "broker",
-            "leads": sum(partition.leader == one.node for partition in partitions),
-            "replicas": sum(one.node in partition.replicas for partition in partitions),
+            "node": node.node,
+            "address": f"{node.host}:{node.port}",
+            "rack": node.rack,
+            "state": "fenced" if node.fenced else _running_state(cordoned.get(node.node), node.node, partitions),
+            "role": "controller" if node.node == leader else "voter" if node.node in voters else "broker",
+            "leads": sum(partition.leader == node.node for partition in partitions),
+            "replicas": sum(node.node in partition.replicas for partition in partitions),
         }
-        for one in state.nodes
+        for node in state.nodes
     ]
 
 
@@ -315,7 +321,7 @@ def _running_state(cordoned: bool | None, node: int, partitions: list[PartitionS
         return "silent"
     if not cordoned:
         return "running"
-    return "draining" if any(node in one.replicas for one in partitions) else "drained"
+    return "draining" if any(node in partition.replicas for partition in partitions) else "drained"
 
 
 async def _quorum(operations: Operations) -> QuorumState | None:
@@ -341,17 +347,17 @@ def describe(output: str, bootstrap: str, timeout_s: float) -> None:
         return await examine(cluster), await _quorum(operations), await operations.features()
 
     found, quorum, features = run_client(bootstrap, timeout_s, work)
-    levels = {one.name: one.level for one in features}
+    levels = {feature.name: feature.level for feature in features}
     if output == "json":
-        voters = None if quorum is None else [one.node for one in quorum.voters]
+        voters = None if quorum is None else [voter.node for voter in quorum.voters]
         epoch = None if quorum is None else quorum.epoch
         print_json({**_health_object(found), "voters": voters, "controller_epoch": epoch, "features": levels})
         return
     rows = [
         ("cluster", found.cluster_id),
         ("controller", found.controller),
-        ("voters", None if quorum is None else ",".join(str(one.node) for one in quorum.voters)),
-        ("nodes", ",".join(str(one.node) for one in found.nodes)),
+        ("voters", None if quorum is None else ",".join(str(voter.node) for voter in quorum.voters)),
+        ("nodes", ",".join(str(node.node) for node in found.nodes)),
         ("topics", found.topics),
         ("partitions", found.partitions),
         ("under-replicated", len(found.under_replicated)),
@@ -415,11 +421,11 @@ def unregister(node: int, output: str, bootstrap: str, timeout_s: float) -> None
 
         operations = Operations(cluster)
         await operations.unregister(node)
-        return [one for one in await operations.partitions() if node in one.replicas]
+        return [partition for partition in await operations.partitions() if node in partition.replicas]
 
     left = run_client(bootstrap, timeout_s, work)
     if output == "json":
-        print_json({"unregistered": node, "partitions": [_partition_object(one) for one in left]})
+        print_json({"unregistered": node, "partitions": [_partition_object(partition) for partition in left]})
         return
     say(f"node {node} is not registered any more")
     if left:
@@ -453,13 +459,13 @@ def voters(added: int | None, removed: int | None, output: str, bootstrap: str, 
     quorum = run_client(bootstrap, timeout_s, work)
     rows = [
         {
-            "node": one.node,
-            "role": role if one.node != quorum.leader else "controller",
-            "end": one.end,
-            "behind": max(0, quorum.high_watermark - one.end),
+            "node": member.node,
+            "role": role if member.node != quorum.leader else "controller",
+            "end": member.end,
+            "behind": max(0, quorum.high_watermark - member.end),
         }
         for role, members in (("voter", quorum.voters), ("observer", quorum.observers))
-        for one in members
+        for member in members
     ]
     if output == "json":
         print_json(

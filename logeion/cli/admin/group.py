@@ -53,12 +53,12 @@ def ls(output: str, bootstrap: str, timeout_s: float) -> None:
     if output == "json":
         print_json(
             [
-                {"group": one.group, "kind": one.kind, "state": one.state, "protocol_type": one.protocol_type}
-                for one in shown
+                {"group": group.group, "kind": group.kind, "state": group.state, "protocol_type": group.protocol_type}
+                for group in shown
             ]
         )
         return
-    print_table(["group", "kind", "state"], [(one.group, one.kind, one.state) for one in shown])
+    print_table(["group", "kind", "state"], [(group.group, group.kind, group.state) for group in shown])
 
 
 def _as_object(info: GroupInfo, rows: list[Row]) -> dict[str, object]:
@@ -161,13 +161,13 @@ def members(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
         print_json(
             [
                 {
-                    "member": one.member_id,
-                    "instance": one.instance_id,
-                    "client": one.client_id,
-                    "host": one.host,
-                    "partitions": [list(where) for where in one.partitions],
+                    "member": member.member_id,
+                    "instance": member.instance_id,
+                    "client": member.client_id,
+                    "host": member.host,
+                    "partitions": [list(where) for where in member.partitions],
                 }
-                for one in info.members
+                for member in info.members
             ]
         )
         return

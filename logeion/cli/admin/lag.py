@@ -83,7 +83,7 @@ async def all_rows(cluster: Cluster) -> list[tuple[GroupInfo, list[Row]]]:
             denied.append(name)
             return None
 
-    found = await _together(known, [one.group for one in await groups.ls()])
+    found = await _together(known, [group.group for group in await groups.ls()])
     if denied:
         names = ", ".join(map(repr, sorted(denied)[:5])) + ", …" * (len(denied) > 5)
         note(f"warning: this user may not describe {count(len(denied), 'group')}: {names}")
@@ -150,7 +150,7 @@ async def bounds(
             info = await cluster.topic(topic, fresh=True)
         except UnknownTopicOrPartitionError:
             return
-        there = {one.index for one in info.partitions if all_of_them or one.leader >= 0}
+        there = {partition.index for partition in info.partitions if all_of_them or partition.leader >= 0}
         offsets = await Consumer(cluster).offsets(topic, there.intersection(numbers), timestamp)
         found.update((TopicPartition(topic, number), offset) for number, offset in offsets.items())
 
@@ -159,5 +159,5 @@ async def bounds(
             async with asyncio.timeout(min(OFFSETS_S, cluster.deadline_s / 2)):
                 await ask(topic, numbers)
 
-    await asyncio.gather(*((ask if all_of_them else ask_briefly)(*one) for one in topics.items()))
+    await asyncio.gather(*((ask if all_of_them else ask_briefly)(*topic) for topic in topics.items()))
     return found

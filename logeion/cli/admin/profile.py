@@ -77,8 +77,8 @@ def ls(output: str) -> None:
     """List the profiles."""
     columns = ["profile", "bootstrap", "protocol"]
     rows = [
-        (one.source, one.bootstrap or None, one.values.get("security.protocol", "PLAINTEXT"))
-        for one in map(profiles.load, profiles.names())
+        (profile.source, profile.bootstrap or None, profile.values.get("security.protocol", "PLAINTEXT"))
+        for profile in map(profiles.load, profiles.names())
     ]
     if output == "json":
         print_json([dict(zip(columns, row, strict=True)) for row in rows])

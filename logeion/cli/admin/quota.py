@@ -94,7 +94,9 @@ def ls(output: str, bootstrap: str, timeout_s: float) -> None:
         print_json(msgspec.to_builtins(found))
         return
     rows = [
-        (one.user, one.client_id, one.ip, key, f"{value:.15g}") for one in found for key, value in one.values.items()
+        (quota.user, quota.client_id, quota.ip, key, f"{value:.15g}")
+        for quota in found
+        for key, value in quota.values.items()
     ]
     print_table(["user", "client-id", "ip", "quota", "value"], rows)
 
@@ -107,8 +109,12 @@ def delete(keys: tuple[str, ...], bootstrap: str, timeout_s: float, **options: A
     entity = _entity(**options)
 
     async def work(admin: AccessAdmin) -> list[str]:
-        own = [one for one in await admin.quotas() if all(getattr(one, kind) == name for kind, name in entity.items())]
-        present = [key for one in own for key in one.values]
+        own = [
+            quota
+            for quota in await admin.quotas()
+            if all(getattr(quota, kind) == name for kind, name in entity.items())
+        ]
+        present = [key for quota in own for key in quota.values]
         if not present or not set(keys).issubset(present):
             raise CliError("there is no such quota", f"`{again('quota ls')}` lists the quotas", NOT_FOUND)
         await admin.set_quota(dict.fromkeys(keys or present), **entity)

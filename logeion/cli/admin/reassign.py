@@ -98,7 +98,9 @@ def reassign(
         moves: Moves = {}
         if limit is not None and target is not None:
             # The limit is set before the moves begin, or their first seconds would run at full speed.
-            moves = moves_of([one for one in await operations.partitions() if _key(one) in wanted], target)
+            moves = moves_of(
+                [partition for partition in await operations.partitions() if _key(partition) in wanted], target
+            )
             await Throttling(cluster).limit(moves, limit)
         results = await operations.reassign(dict.fromkeys(wanted, target))
         if wait:
@@ -112,8 +114,8 @@ def reassign(
     tell(run_client(bootstrap, timeout_s, work), "cancelled" if cancel else "moved" if wait else "moving", output)
 
 
-def _key(one: PartitionState) -> tuple[str, int]:
-    return one.topic, one.partition
+def _key(partition: PartitionState) -> tuple[str, int]:
+    return partition.topic, partition.partition
 
 
 def rate_of(text: str) -> int:
@@ -130,7 +132,7 @@ async def _unthrottle(cluster: Cluster) -> None:
     from logeion.client.admin.throttling import Throttling
 
     operations = Operations(cluster)
-    topics = {one.topic for one in await operations.partitions()}
+    topics = {partition.topic for partition in await operations.partitions()}
     await Throttling(cluster).lift_all(topics, (node.node for node in (await operations.describe()).nodes))
 
 
@@ -145,7 +147,11 @@ async def _done(operations: Operations, wanted: list[TopicPartition], timeout_s:
     """Waits until all moves of these partitions are finished. Raises CliError after ``timeout_s``."""
     until = time.monotonic() + timeout_s
     with Progress(len(wanted)) as progress:
-        while left := [one for one in await operations.reassignments() if (one.topic, one.partition) in wanted]:
+        while left := [
+            reassignment
+            for reassignment in await operations.reassignments()
+            if (reassignment.topic, reassignment.partition) in wanted
+        ]:
             if time.monotonic() > until:
                 lift = f"; remove the throttle later: `{again('cluster reassign --unthrottle')}`" if throttled else ""
                 raise CliError(
@@ -176,13 +182,13 @@ def _show_moves(moves: list[Reassignment], output: str) -> None:
         print_json(
             [
                 {
-                    "topic": one.topic,
-                    "partition": one.partition,
-                    "replicas": list(one.replicas),
-                    "adding": list(one.adding),
-                    "removing": list(one.removing),
+                    "topic": move.topic,
+                    "partition": move.partition,
+                    "replicas": list(move.replicas),
+                    "adding": list(move.adding),
+                    "removing": list(move.removing),
                 }
-                for one in moves
+                for move in moves
             ]
         )
         return
@@ -190,11 +196,11 @@ def _show_moves(moves: list[Reassignment], output: str) -> None:
         ["topic", "partition", "replicas", "adding", "removing"],
         [
             (
-                one.topic,
-                one.partition,
-                *(",".join(map(str, nodes)) for nodes in (one.replicas, one.adding, one.removing)),
+                move.topic,
+                move.partition,
+                *(",".join(map(str, nodes)) for nodes in (move.replicas, move.adding, move.removing)),
             )
-            for one in moves
+            for move in moves
         ],
     )
 

@@ -142,13 +142,13 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
 
         async def ask(leader: int) -> None:
             # If one leader does not answer, the other partitions are still shown.
-            led = [one.partition for one in partitions if one.leader == leader]
+            led = [partition.partition for partition in partitions if partition.leader == leader]
             with suppress(LogeionError, TimeoutError):
                 async with asyncio.timeout(min(OFFSETS_S, timeout_s / 2)):
                     starts.update(await consumer.offsets(name, led, EARLIEST))
                     ends.update(await consumer.offsets(name, led, LATEST))
 
-        await asyncio.gather(*map(ask, {one.leader for one in partitions if one.leader >= 0}))
+        await asyncio.gather(*map(ask, {partition.leader for partition in partitions if partition.leader >= 0}))
         return info, partitions, least, starts, ends
 
     info, partitions, least, starts, ends = run_client(bootstrap, timeout_s, work)
@@ -157,18 +157,18 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
         described["min_in_sync"] = least
         described["partitions"] = [
             {
-                "partition": one.partition,
-                "leader": one.leader if one.leader >= 0 else None,
-                "epoch": one.epoch,
-                "replicas": list(one.replicas),
-                "in_sync": list(one.in_sync),
-                "eligible": None if one.eligible is None else list(one.eligible),
-                "offline": list(one.offline),
-                "state": _state(one, least),
-                "start": starts.get(one.partition),
-                "end": ends.get(one.partition),
+                "partition": partition.partition,
+                "leader": partition.leader if partition.leader >= 0 else None,
+                "epoch": partition.epoch,
+                "replicas": list(partition.replicas),
+                "in_sync": list(partition.in_sync),
+                "eligible": None if partition.eligible is None else list(partition.eligible),
+                "offline": list(partition.offline),
+                "state": _state(partition, least),
+                "start": starts.get(partition.partition),
+                "end": ends.get(partition.partition),
             }
-            for one in partitions
+            for partition in partitions
         ]
         print_json(described)
         return
@@ -176,17 +176,17 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
         ["partition", "leader", "epoch", "replicas", "in sync", "eligible", "state", "start", "end"],
         [
             (
-                one.partition,
-                one.leader if one.leader >= 0 else None,
-                one.epoch,
-                ",".join(map(str, one.replicas)),
-                ",".join(map(str, one.in_sync)) or None,
-                ",".join(map(str, one.eligible or ())) or None,
-                _state(one, least),
-                starts.get(one.partition),
-                ends.get(one.partition),
+                partition.partition,
+                partition.leader if partition.leader >= 0 else None,
+                partition.epoch,
+                ",".join(map(str, partition.replicas)),
+                ",".join(map(str, partition.in_sync)) or None,
+                ",".join(map(str, partition.eligible or ())) or None,
+                _state(partition, least),
+                starts.get(partition.partition),
+                ends.get(partition.partition),
             )
-            for one in partitions
+            for partition in partitions
         ],
     )
 
@@ -220,7 +220,7 @@ def config(
         admin = Admin(cluster)
         await existing_topic(cluster, name)
         # A broker accepts the reset of any name.
-        if keys and (unknown := set(keys) - {one.name for one in await admin.topic_configs(name)}):
+        if keys and (unknown := set(keys) - {config.name for config in await admin.topic_configs(name)}):
             raise click.UsageError(f"--unset {min(unknown)}: a topic has no such setting")
         if wanted or keys:
             await admin.alter_topic(name, set_values=wanted, unset=keys)
@@ -228,9 +228,9 @@ def config(
 
     values = run_client(bootstrap, timeout_s, work)
     if output == "json":
-        print_json([{"name": one.name, "value": one.value, "source": one.source} for one in values])
+        print_json([{"name": value.name, "value": value.value, "source": value.source} for value in values])
     else:
-        print_table(["name", "value", "source"], [(one.name, one.value, one.source) for one in values])
+        print_table(["name", "value", "source"], [(value.name, value.value, value.source) for value in values])
 
 
 @topic.command()

@@ -80,10 +80,14 @@ def ls(only_open: bool, hanging: bool, older_than_s: float, output: str, bootstr
     if hanging:
         found = _run(bootstrap, timeout_s, lambda admin: admin.hanging_transactions(older_than_s=older_than_s))
         columns = ["topic", "partition", "open_from", "producer_id", "reason"]
-        _print([hanging_object(one) for one in found], columns, output)
+        _print([hanging_object(transaction) for transaction in found], columns, output)
     else:
         ids = _run(bootstrap, timeout_s, lambda admin: admin.transactions(states=OPEN_STATES if only_open else ()))
-        _print([asdict(one) for one in ids], ["transactional_id", "state", "producer_id", "coordinator"], output)
+        _print(
+            [asdict(transactional_id) for transactional_id in ids],
+            ["transactional_id", "state", "producer_id", "coordinator"],
+            output,
+        )
 
 
 @transaction.command()
@@ -143,9 +147,9 @@ def abort(
 
 def _abort_hanging(older_than_s: float, yes: bool, output: str, bootstrap: str, timeout_s: float) -> None:
     found = _run(bootstrap, timeout_s, lambda admin: admin.hanging_transactions(older_than_s=older_than_s))
-    orphans = [one for one in found if one.transactional_id is None]
-    for one in found:
-        note(str(one))
+    orphans = [transaction for transaction in found if transaction.transactional_id is None]
+    for transaction in found:
+        note(str(transaction))
 
     async def work(admin: TransactionAdmin) -> None:
         for orphan in orphans:
@@ -155,7 +159,7 @@ def _abort_hanging(older_than_s: float, yes: bool, output: str, bootstrap: str, 
         confirm(f"Abort {count(len(orphans), 'hanging transaction')}?", yes, unattended=False)
         _run(bootstrap, timeout_s, work)
     if output == "json":
-        print_json([hanging_object(one) for one in orphans])
+        print_json([hanging_object(orphan) for orphan in orphans])
     else:
         say(f"aborted {count(len(orphans), 'hanging transaction')}")
     if left := len(found) - len(orphans):

@@ -87,7 +87,7 @@ def _set(name: str, mechanism: str | None, iterations: int, bootstrap: str, time
     secret = _read_password(name)
 
     async def work(admin: AccessAdmin) -> None:
-        exists = any(one.name == name for one in await admin.users())
+        exists = any(user.name == name for user in await admin.users())
         if new and exists:
             raise CliError(f"user {name!r} exists already", f"`{again('user password NAME')}` changes the password")
         if not new and not exists:
@@ -120,9 +120,9 @@ def ls(output: str, bootstrap: str, timeout_s: float) -> None:
     """List the users. Users of sasl.users_file, of certificates and of tokens are not listed."""
     users = run_admin(bootstrap, timeout_s, lambda admin: admin.users())
     if output == "json":
-        print_json([{"name": one.name, "mechanisms": one.mechanisms} for one in users])
+        print_json([{"name": user.name, "mechanisms": user.mechanisms} for user in users])
     else:
-        print_table(["user", "mechanisms"], [(one.name, ",".join(sorted(one.mechanisms))) for one in users])
+        print_table(["user", "mechanisms"], [(user.name, ",".join(sorted(user.mechanisms))) for user in users])
 
 
 @user.command()

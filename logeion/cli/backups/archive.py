@@ -60,7 +60,7 @@ class SavedTopic(msgspec.Struct, frozen=True):
     @property
     def size(self) -> int:
         """The bytes of the topic's files."""
-        return sum(one.size for one in self.partitions)
+        return sum(partition.size for partition in self.partitions)
 
 
 class SavedSettings(msgspec.Struct, frozen=True):

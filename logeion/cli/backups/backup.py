@@ -76,7 +76,7 @@ def verify(folder: Path) -> None:
     with file_errors(folder):
         manifest = archive.read_manifest(folder)
         contents.check(folder, manifest.topics)
-    rows = [(one.name, len(one.partitions), one.replicas, size_text(one.size)) for one in manifest.topics]
+    rows = [(topic.name, len(topic.partitions), topic.replicas, size_text(topic.size)) for topic in manifest.topics]
     print_table(["topic", "partitions", "replicas", "size"], rows)
     say(f"intact: {_summary(manifest.topics, manifest.shared)}, saved at {manifest.created}")
     _warn(manifest)
@@ -129,18 +129,18 @@ def restore(
             say(f"skipped {name}: it exists")
         wanted = [
             replace(
-                one,
-                replicas=replicas or one.replicas,
-                settings=one.settings | settings,
-                offsets=[] if "groups" in skip else one.offsets,
+                topic,
+                replicas=replicas or topic.replicas,
+                settings=topic.settings | settings,
+                offsets=[] if "groups" in skip else topic.offsets,
             )
-            for one in chosen
-            if one.name not in there
+            for topic in chosen
+            if topic.name not in there
         ]
         shared = replace(manifest.shared, **{part: [] for part in SHARED if topics or part in skip})
         job = Restore(cluster, folder, wanted, shared)
         await job.check()
-        users = [one for one in await new_users(AccessAdmin(cluster), shared) if one.name in known]
+        users = [user for user in await new_users(AccessAdmin(cluster), shared) if user.name in known]
         if not dry_run:
             await job.run(known, largest)
         say(f"{'would restore' if dry_run else 'restored'} {_summary(wanted, replace(shared, users=users), 'user')}")
@@ -159,7 +159,7 @@ def _chosen(manifest: Manifest, arguments: tuple[str, ...]) -> list[SavedTopic]:
     """The named topics, under their new names."""
     from msgspec.structs import replace
 
-    saved = {one.name: one for one in manifest.topics}
+    saved = {topic.name: topic for topic in manifest.topics}
     chosen = {}
     for argument in arguments:
         name, _, new = argument.partition("=")
@@ -185,8 +185,8 @@ def _passwords(file: Path) -> dict[str, str]:
 
 def _summary(topics: list[SavedTopic], shared: Shared, user: str = "user name") -> str:
     numbers = {
-        "group": len({one.group for topic in topics for one in topic.offsets}),
-        "cluster setting": sum(len(one.values) for one in shared.settings),
+        "group": len({offset.group for topic in topics for offset in topic.offsets}),
+        "cluster setting": sum(len(setting.values) for setting in shared.settings),
         "ACL": len(shared.acls),
         "quota": len(shared.quotas),
         user: len(shared.users),

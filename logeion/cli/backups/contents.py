@@ -25,12 +25,12 @@ def decoded(path: Path, saved: archive.SavedPartition) -> Iterator[tuple[BatchHe
     for header, batch in archive.batches(path, saved.size):
         try:
             records = batch_records(batch, header, max_bytes=RECORDS_BYTES_MAX)
-            if not all(-(2**63) <= one.timestamp < 2**63 for one in records):
+            if not all(-(2**63) <= record.timestamp < 2**63 for record in records):
                 raise CorruptMessageError("a timestamp has more than 64 bits")
         except LogeionError as error:
             yield header, [], str(error)
         else:
-            yield header, [one for one in records if one.offset >= saved.start], ""
+            yield header, [record for record in records if record.offset >= saved.start], ""
 
 
 def check(folder: Path, topics: list[archive.SavedTopic], *, skip_unreadable: bool = False) -> dict[str, int]:
@@ -48,6 +48,6 @@ def check(folder: Path, topics: list[archive.SavedTopic], *, skip_unreadable: bo
                             "`logeion backup restore --skip unreadable` restores all other records",
                         )
                     note(f"warning: {where} are left out: {fault}")
-                sizes = [size_bound(one.key, one.value, one.headers) for one in records]
+                sizes = [size_bound(record.key, record.value, record.headers) for record in records]
                 largest[topic.name] = max([largest[topic.name], *sizes])
     return largest

@@ -111,7 +111,9 @@ async def create(cluster: Cluster, folder: Path, topics: list[TopicInfo], *, who
     for tp, copy in copies.items():
         saved[numbers[tp.topic]].partitions.append(await asyncio.to_thread(copy.finish))
     for topic in saved:
-        topic.offsets.extend(one for one in offsets[topic.name] if one.partition < len(topic.partitions))
+        topic.offsets.extend(
+            partition for partition in offsets[topic.name] if partition.partition < len(topic.partitions)
+        )
     created = datetime.now(UTC).isoformat(timespec="seconds")
     manifest = Manifest(archive.FORMAT, created, cluster.metadata.cluster_id, saved, of_cluster, warnings)
     archive.finish(folder, manifest)
@@ -120,7 +122,9 @@ async def create(cluster: Cluster, folder: Path, topics: list[TopicInfo], *, who
 
 async def _replicas(cluster: Cluster, topics: list[TopicInfo]) -> dict[str, int]:
     """Each topic's replication factor. During a reassignment the metadata lists old and new replicas together."""
-    counts = {(topic.name, one.index): len(one.replicas) for topic in topics for one in topic.partitions}
+    counts = {
+        (topic.name, partition.index): len(partition.replicas) for topic in topics for partition in topic.partitions
+    }
     if max(counts.values(), default=0) > 1:
         # A user without rights on the cluster, and a cluster without a quorum, still get their back-up.
         with contextlib.suppress(LogeionError, TimeoutError):
@@ -131,8 +135,8 @@ async def _replicas(cluster: Cluster, topics: list[TopicInfo]) -> dict[str, int]
     now = {topic.name: topic for topic in await Admin(cluster).topics()}
     return {
         topic.name: min(
-            [counts[topic.name, one.index] for one in topic.partitions]
-            + [len(one.replicas) for one in now.get(topic.name, topic).partitions]
+            [counts[topic.name, partition.index] for partition in topic.partitions]
+            + [len(partition.replicas) for partition in now.get(topic.name, topic).partitions]
         )
         for topic in topics
     }
@@ -140,13 +144,13 @@ async def _replicas(cluster: Cluster, topics: list[TopicInfo]) -> dict[str, int]
 
 async def _described(cluster: Cluster, number: int, topic: TopicInfo, replicas: int) -> SavedTopic:
     own, inherited = {}, {}
-    for one in await Admin(cluster).topic_configs(topic.name):
-        if one.value is None or shared.THROTTLE in one.name:
+    for config in await Admin(cluster).topic_configs(topic.name):
+        if config.value is None or shared.THROTTLE in config.name:
             continue
-        if one.source == "topic":
-            own[one.name] = one.value
-        elif one.name in INHERITED:
-            inherited[one.name] = one.value
+        if config.source == "topic":
+            own[config.name] = config.value
+        elif config.name in INHERITED:
+            inherited[config.name] = config.value
     return SavedTopic(number, topic.name, replicas, own, inherited, [], [])
 
 
@@ -177,8 +181,8 @@ async def _group_offsets(cluster: Cluster) -> Offsets:
     found: Offsets = defaultdict(list)
 
     async def read(group: str) -> None:
-        for tp, one in (await groups.committed(group)).items():
-            found[tp.topic].append(SavedOffset(group, tp.partition, one.offset, one.metadata))
+        for tp, offset in (await groups.committed(group)).items():
+            found[tp.topic].append(SavedOffset(group, tp.partition, offset.offset, offset.metadata))
 
-    await for_each([one.group for one in await groups.ls() if one.kind.lower() != "share"], read)
+    await for_each([group.group for group in await groups.ls() if group.kind.lower() != "share"], read)
     return found

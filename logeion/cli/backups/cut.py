@@ -91,7 +91,7 @@ async def _committing(cluster: Cluster) -> set[int]:
         answer = cast(apis.ListTransactionsResponse, await cluster.call(LIST_TRANSACTIONS, request, node=node))
         if answer.error_code:
             raise refusal(answer.error_code, f"the transactions of node {node}")
-        found.update(one.producer_id for one in answer.transaction_states)
+        found.update(state.producer_id for state in answer.transaction_states)
 
     with contextlib.suppress(UnsupportedVersionError):
         await for_each(list(cluster.metadata.brokers), ask)

@@ -106,7 +106,7 @@ async def _produce(cluster: Cluster, tp: TopicPartition, batch: bytes) -> int:
     data = apis.TopicProduceData(tp.topic, info.topic_id, [apis.PartitionProduceData(tp.partition, batch)])
     request = apis.ProduceRequest(acks=-1, timeout_ms=int(cluster.request_timeout_s * 1000), topic_data=[data])
     answer = cast(apis.ProduceResponse, await cluster.call(PRODUCE, request, node=cluster.metadata.leader(*tp)))
-    one = answer.responses[0].partition_responses[0]
-    if one.error_code:
-        raise for_code(one.error_code)(f"{tp.topic}-{tp.partition}: {one.error_message or 'a batch is refused'}")
-    return one.base_offset
+    result = answer.responses[0].partition_responses[0]
+    if result.error_code:
+        raise for_code(result.error_code)(f"{tp.topic}-{tp.partition}: {result.error_message or 'a batch is refused'}")
+    return result.base_offset

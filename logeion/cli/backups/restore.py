@@ -43,9 +43,9 @@ FILLING = {
 async def existing(cluster: Cluster, topics: list[SavedTopic]) -> set[str]:
     """The names of the topics that the cluster has. Raises CliError for a topic that a restore has left unfinished."""
     admin = AccessAdmin(cluster)
-    names = {one.name for one in await admin.topics()}.intersection(one.name for one in topics)
+    names = {topic.name for topic in await admin.topics()}.intersection(topic.name for topic in topics)
     for name in sorted(names):
-        if all(FILLING.get(one.name, one.value) == one.value for one in await admin.topic_configs(name)):
+        if all(FILLING.get(config.name, config.value) == config.value for config in await admin.topic_configs(name)):
             raise CliError(f"an earlier restore has left {name} unfinished", again(f"topic delete {name}"))
     return names
 
@@ -71,7 +71,7 @@ class Restore:
                 raise CliError(
                     f"{topic.name} needs {topic.replicas} nodes", "start more nodes, or add --replicas N"
                 ) from error
-        await for_each({one.group for topic in self._topics for one in topic.offsets}, self._check_group)
+        await for_each({offset.group for topic in self._topics for offset in topic.offsets}, self._check_group)
         await shared.check(self._admin, self._shared)
 
     async def _check_group(self, group: str) -> None:
@@ -106,7 +106,7 @@ class Restore:
 
         async def ask() -> dict[str, str]:
             answer = cast(apis.CreateTopicsResponse, await self._admin.call(CREATE_TOPICS, request))
-            return {one.name: one.value or "" for one in checked_result(answer.topics[0]).configs or ()}
+            return {config.name: config.value or "" for config in checked_result(answer.topics[0]).configs or ()}
 
         settings = await self._cluster.retrying(ask, what=f"the settings of {topic.name}")
         if not settings:
@@ -136,8 +136,8 @@ class Restore:
 
     async def _fill(self, topic: SavedTopic, limit: int) -> list[Refill]:
         marks: dict[int, set[int]] = defaultdict(set)
-        for one in topic.offsets:
-            marks[one.partition].add(one.offset)
+        for offset in topic.offsets:
+            marks[offset.partition].add(offset.offset)
         refills = [
             Refill(archive.records_file(self._folder, topic.number, index), saved, marks[index])
             for index, saved in enumerate(topic.partitions)
@@ -154,22 +154,23 @@ class Restore:
 
     async def _commit(self, topic: SavedTopic, refills: list[Refill]) -> None:
         saved: dict[str, dict[TopicPartition, SavedOffset]] = defaultdict(dict)
-        for one in topic.offsets:
-            saved[one.group][TopicPartition(topic.name, one.partition)] = one
+        for offset in topic.offsets:
+            saved[offset.group][TopicPartition(topic.name, offset.partition)] = offset
 
         async def commit(group: str) -> None:
-            offsets = {tp: refills[tp.partition].moved(one.offset) for tp, one in saved[group].items()}
-            await self._groups.commit(group, offsets, {tp: one.metadata for tp, one in saved[group].items()})
+            offsets = {tp: refills[tp.partition].moved(offset.offset) for tp, offset in saved[group].items()}
+            await self._groups.commit(group, offsets, {tp: offset.metadata for tp, offset in saved[group].items()})
 
         await for_each(saved, commit)
 
 
 def _report(topic: SavedTopic, refills: list[Refill], settings: dict[str, str]) -> None:
-    records = count(sum(one.count for one in refills), "record")
-    offsets = "new offsets" if any(one.renumbered for one in refills) else "the same offsets"
-    say(f"restored {topic.name}: {records} at {offsets}, {count(len({one.group for one in topic.offsets}), 'group')}")
+    records = count(sum(refill.count for refill in refills), "record")
+    offsets = "new offsets" if any(refill.renumbered for refill in refills) else "the same offsets"
+    groups = count(len({offset.group for offset in topic.offsets}), "group")
+    say(f"restored {topic.name}: {records} at {offsets}, {groups}")
     retention = int(settings["retention.ms"]) if "delete" in settings["cleanup.policy"] else -1
-    if retention >= 0 and any(0 <= one.first_timestamp < time.time() * 1000 - retention for one in refills):
+    if retention >= 0 and any(0 <= refill.first_timestamp < time.time() * 1000 - retention for refill in refills):
         note(
             f"warning: retention will delete old records of {topic.name}; a restore with -c retention.ms=-1 keeps them"
         )

@@ -31,7 +31,7 @@ async def read(cluster: Cluster) -> Shared:
     resources = [(BROKER_RESOURCE, ""), *await _if_offered(_resources(admin, CLIENT_METRICS, GROUP))]
     settings = [await _settings(admin, *resource) for resource in resources]
     return Shared(
-        [one for one in settings if one.values],
+        [setting for setting in settings if setting.values],
         await _if_offered(admin.acls()),
         await _if_offered(admin.quotas()),
         await _if_offered(admin.users()),
@@ -44,9 +44,9 @@ async def all_topics(cluster: Cluster) -> list[TopicInfo]:
     before = set(await _if_offered(_resources(admin, TOPIC_RESOURCE)))
     topics = await admin.topics()
     lasting = before.intersection(await _if_offered(_resources(admin, TOPIC_RESOURCE)))
-    if hidden := {name for kind, name in lasting if kind == TOPIC_RESOURCE} - {one.name for one in topics}:
+    if hidden := {name for kind, name in lasting if kind == TOPIC_RESOURCE} - {topic.name for topic in topics}:
         raise CliError(f"this user may not see {min(hidden)}", "use a super user, or name the topics", NOT_AUTHORISED)
-    return [one for one in topics if not one.internal]
+    return [topic for topic in topics if not topic.internal]
 
 
 async def _if_offered(listing: Awaitable[list[T]]) -> list[T]:
@@ -60,15 +60,15 @@ async def _resources(admin: AccessAdmin, *kinds: int) -> list[tuple[int, str]]:
     assert isinstance(answer, apis.ListConfigResourcesResponse)
     if answer.error_code:
         raise refusal(answer.error_code, "the list of resources with settings")
-    return [(one.resource_type, one.resource_name) for one in answer.config_resources]
+    return [(resource.resource_type, resource.resource_name) for resource in answer.config_resources]
 
 
 async def _settings(admin: AccessAdmin, kind: int, name: str) -> SavedSettings:
     resource = apis.DescribeConfigsResource(resource_type=kind, resource_name=name, configuration_keys=None)
     answer = await admin.call(DESCRIBE_CONFIGS, apis.DescribeConfigsRequest(resources=[resource]))
     assert isinstance(answer, apis.DescribeConfigsResponse)
-    own = [one for one in checked_result(answer.results[0]).configs if one.config_source == OWN_SOURCE[kind]]
-    values = {one.name: one.value for one in own if one.value is not None and THROTTLE not in one.name}
+    own = [config for config in checked_result(answer.results[0]).configs if config.config_source == OWN_SOURCE[kind]]
+    values = {config.name: config.value for config in own if config.value is not None and THROTTLE not in config.name}
     return SavedSettings(kind, name, values)
 
 
@@ -87,7 +87,7 @@ async def check(admin: AccessAdmin, saved: Shared) -> None:
 
 async def _check_defaults(admin: AccessAdmin, saved: Shared) -> None:
     """A default such as log.retention.ms could delete records of the topics that the cluster has already."""
-    wanted = next((one.values for one in saved.settings if one.kind == BROKER_RESOURCE), {})
+    wanted = next((setting.values for setting in saved.settings if setting.kind == BROKER_RESOURCE), {})
     if wanted and any(not topic.internal for topic in await admin.topics()):
         now = (await _settings(admin, BROKER_RESOURCE, "")).values
         for key in wanted.keys() & BROKER_NAMES.keys():
@@ -97,9 +97,9 @@ async def _check_defaults(admin: AccessAdmin, saved: Shared) -> None:
 
 async def write_settings(admin: AccessAdmin, saved: Shared, *, validate_only: bool = False) -> None:
     """Sets the saved settings. Other settings stay as they are."""
-    for one in saved.settings:
-        changes = [apis.IncrementalAlterableConfig(key, SET, value) for key, value in one.values.items()]
-        resource = apis.IncrementalAlterConfigsResource(one.kind, one.name, changes)
+    for setting in saved.settings:
+        changes = [apis.IncrementalAlterableConfig(key, SET, value) for key, value in setting.values.items()]
+        resource = apis.IncrementalAlterConfigsResource(setting.kind, setting.name, changes)
         request = apis.IncrementalAlterConfigsRequest([resource], validate_only)
         answer = await admin.call(INCREMENTAL_ALTER_CONFIGS, request)
         assert isinstance(answer, apis.IncrementalAlterConfigsResponse)

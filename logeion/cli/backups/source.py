@@ -25,7 +25,7 @@ class Source:
         self.cluster: Cluster = cluster
         self._ids = {topic.name: topic.topic_id for topic in topics}
         self.partitions: list[TopicPartition] = [
-            TopicPartition(topic.name, one.index) for topic in topics for one in topic.partitions
+            TopicPartition(topic.name, partition.index) for topic in topics for partition in topic.partitions
         ]
 
     async def _leader(self, tp: TopicPartition) -> int:
@@ -47,10 +47,10 @@ class Source:
             request = apis.ListOffsetsRequest(-1, int(committed), topics, int(self.cluster.request_timeout_s * 1000))
             answer = cast(apis.ListOffsetsResponse, await self.cluster.call(LIST_OFFSETS, request, node=node))
             for topic in answer.topics:
-                for one in topic.partitions:
-                    if one.error_code:
-                        raise refusal(one.error_code, f"the offsets of {topic.name}-{one.partition_index}")
-                    found[TopicPartition(topic.name, one.partition_index)] = one.offset
+                for partition in topic.partitions:
+                    if partition.error_code:
+                        raise refusal(partition.error_code, f"the offsets of {topic.name}-{partition.partition_index}")
+                    found[TopicPartition(topic.name, partition.partition_index)] = partition.offset
 
         async def ask_all() -> None:
             led: dict[int, list[TopicPartition]] = {}

@@ -55,17 +55,19 @@ def certs(out: Path, nodes: tuple[str, ...], clients: tuple[str, ...], days: int
     """
     if not nodes and not clients:
         nodes, clients = (",".join(LOOPBACK),), ("admin",)
-    wanted = [one for number, text in enumerate(nodes, 1) for one in _of_node(number, text)]
+    wanted = [certificate for number, text in enumerate(nodes, 1) for certificate in _of_node(number, text)]
     wanted += map(_of_client, clients)
     try:
-        _check_new(out, [one.name for one in wanted], renew)
-        authorities = {name: Authority(out, name) for name in sorted({one.authority for one in wanted})}
-        for one in wanted:
-            authorities[one.authority].issue(one.name, hosts=one.hosts, subject=one.subject, days=days)
+        _check_new(out, [certificate.name for certificate in wanted], renew)
+        authorities = {name: Authority(out, name) for name in sorted({certificate.authority for certificate in wanted})}
+        for certificate in wanted:
+            authorities[certificate.authority].issue(
+                certificate.name, hosts=certificate.hosts, subject=certificate.subject, days=days
+            )
     except (OSError, ConfigError) as error:
         raise CliError(str(error), "restore the file, or name another directory with --out") from error
     rows = [(name, "an authority; keep its key off the nodes") for name in authorities]
-    rows += [(one.name, one.purpose) for one in wanted]
+    rows += [(certificate.name, certificate.purpose) for certificate in wanted]
     print_table(["files", "for"], [(f"{out / name}.pem, .key", purpose) for name, purpose in rows])
     if nodes:
         click.echo(f'\nSettings of {wanted[0].name}:\n\n[listeners]\nprotocol = "SSL"\nclient_auth = "required"')
@@ -106,8 +108,8 @@ def _check_new(out: Path, names: list[str], renew: bool) -> None:
                 )
 
 
-def _print_section(section: str, out: Path, one: Wanted) -> None:
-    files = {**files_of(out, one.name)._asdict(), "ca_file": files_of(out, one.authority).cert_file}
+def _print_section(section: str, out: Path, certificate: Wanted) -> None:
+    files = {**files_of(out, certificate.name)._asdict(), "ca_file": files_of(out, certificate.authority).cert_file}
     click.echo(f"\n[{section}]")
     for key, file in files.items():
         click.echo(f"{key} = {json.dumps(str(file), ensure_ascii=False)}")

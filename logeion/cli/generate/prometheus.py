@@ -168,5 +168,8 @@ def configuration(nodes: Sequence[str], token_file: str = "", ca_file: str = "")
             lines.append(f"    tls_config: {{ca_file: {json.dumps(ca_file)}}}")
         if token_file:
             lines.append(f"    authorization: {{credentials_file: {json.dumps(token_file)}}}")
-        lines += ("    static_configs:", f"      - targets: {json.dumps([one.rpartition('/')[2] for one in targets])}")
+        lines += (
+            "    static_configs:",
+            f"      - targets: {json.dumps([target.rpartition('/')[2] for target in targets])}",
+        )
     return "\n".join(lines)

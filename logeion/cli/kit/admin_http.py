@@ -134,7 +134,9 @@ def find_nodes(bootstrap: str, timeout_s: float, *, patience_s: float = 5.0) -> 
     """
 
     async def ask(admin: Admin, node: int, host: str) -> AdminNode:
-        told = {one.name: one.value or "" for one in await admin.broker_configs(node, [ADMIN_LISTENER, DATA_DIR])}
+        told = {
+            config.name: config.value or "" for config in await admin.broker_configs(node, [ADMIN_LISTENER, DATA_DIR])
+        }
         if not told.get(ADMIN_LISTENER):
             raise CliError(
                 f"the brokers at {bootstrap} have no setting {ADMIN_LISTENER}",

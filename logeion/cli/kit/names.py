@@ -79,7 +79,7 @@ async def matching_topics(cluster: Cluster, names: Iterable[str]) -> tuple[str, 
     existing = sorted(info.name for info in await Admin(cluster).topics() if not info.internal)
     found = []
     for name in names:
-        matches = [one for one in existing if fnmatchcase(one, name)] if is_pattern(name) else [name]
+        matches = [candidate for candidate in existing if fnmatchcase(candidate, name)] if is_pattern(name) else [name]
         if not matches:
             raise CliError(f"no topic matches {name!r}", f"`{again('topic ls')}` lists the topics", NOT_FOUND)
         found += matches
@@ -91,7 +91,7 @@ async def no_group(cluster: Cluster, name: str) -> CliError:
     from logeion.client.admin.groups import Groups
 
     try:
-        near = nearest(name, [one.group for one in await Groups(cluster).ls()])
+        near = nearest(name, [group.group for group in await Groups(cluster).ls()])
     except LogeionError:
         near = None
     meant = f"; did you mean {near!r}?" if near else ""
@@ -122,8 +122,8 @@ async def _auto_create(cluster: Cluster) -> str | None:
     from logeion.client.admin.admin import Admin
 
     try:
-        for one in await Admin(cluster).broker_configs(min(cluster.metadata.brokers), [AUTO_CREATE]):
-            return one.value
+        for config in await Admin(cluster).broker_configs(min(cluster.metadata.brokers), [AUTO_CREATE]):
+            return config.value
     except LogeionError:
         pass  # a client may be allowed to write, but not to read settings
     return None
@@ -138,7 +138,7 @@ async def named(cluster: Cluster, names: Iterable[str]) -> list[TopicPartition]:
             raise CliError(
                 f"{name!r} is not TOPIC:PARTITION", "write the partition as a number, such as orders:0", USAGE
             )
-        indexes = [one.index for one in (await existing_topic(cluster, topic)).partitions]
+        indexes = [partition.index for partition in (await existing_topic(cluster, topic)).partitions]
         if colon and int(number) not in indexes:
             raise CliError(
                 f"topic {topic!r} has {count(len(indexes), 'partition')}, but no partition {int(number)}",

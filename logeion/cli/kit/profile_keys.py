@@ -99,11 +99,11 @@ def check_unread(unread: Mapping[str, Any], written: Collection[str], settings: 
             raise ConfigError(f"{name}: the commands fetch no tokens; name a file by sasl.oauthbearer.token.file")
         if mechanism != "OAUTHBEARER" and name.startswith("sasl.oauthbearer."):
             continue
-        if name == "config.providers" and any("${" in str(one) for one in settings.values()):
+        if name == "config.providers" and any("${" in str(setting) for setting in settings.values()):
             raise ConfigError(f"{name} is not supported: write the value in place of each ${{…}}")
         # A key with a prefix, such as producer.security.protocol, is harmless beside the same key without it.
-        missing = [one for one in _DECIDING if one not in written]
-        close = [one for one in missing if name.strip("\"'").endswith(one)]
+        missing = [key for key in _DECIDING if key not in written]
+        close = [key for key in missing if name.strip("\"'").endswith(key)]
         close = close or difflib.get_close_matches(name, missing, cutoff=0.9)
         if close or of_tls or name.startswith(("sasl.", "security.", "proxy.", "socks5.")):
             advice = f"did you mean {close[0]}?" if close else "remove it if the connection may do without it"

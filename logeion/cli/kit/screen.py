@@ -33,7 +33,7 @@ def cell(value: object, style: str = "") -> Text:
 
 def columns(heads: Sequence[str], rows: Sequence[Sequence[Text]], first_max: int = UNLIMITED) -> list[Text]:
     """The heads and the rows, aligned. A head that begins with ``>`` marks a column of numbers."""
-    table = [[Text(head.lstrip(">"), "bold") for head in heads], *([one.copy() for one in row] for row in rows)]
+    table = [[Text(head.lstrip(">"), "bold") for head in heads], *([cell.copy() for cell in row] for row in rows)]
     for row in table:
         if row[0].cell_len > first_max:
             # Names differ most at their ends.

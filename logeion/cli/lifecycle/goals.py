@@ -46,7 +46,7 @@ def emptied(seen: Survey, nodes: Sequence[int], heir: int | None = None, *, for_
             f"add, start or undrain a node; or keep fewer replicas with `{again('cluster reassign TOPIC --to NODES')}`"
         )
         raise CliError(str(error), hint) from None
-    begun = [where for where, one in seen.under_way.items() if set(nodes) & set(one.before)]
+    begun = [where for where, reassignment in seen.under_way.items() if set(nodes) & set(reassignment.before)]
     return Plan(_checked(seen, moves, begun), _votes(seen, nodes, heir, for_good))
 
 
@@ -75,13 +75,13 @@ def actor_move(seen: Survey, actor: str, node: int) -> Move:
     replicas, leader = seen.layout[where], seen.partitions[where].leader
     if follower is None:
         giver = node if node in replicas else leader if leader in replicas else replicas[0]
-        return Move(where, replicas, (node, *(one for one in replicas if one != giver)))
+        return Move(where, replicas, (node, *(replica for replica in replicas if replica != giver)))
     there = f"the replicas are on the nodes {listed(replicas)}"
     if follower not in replicas and node not in replicas:
         raise CliError(f"there is no actor {actor}", there, NOT_FOUND)
     if follower in replicas and node in replicas and node != follower:
         raise CliError(f"node {node} has a replica of this partition already", f"name another node: {there}")
-    return Move(where, replicas, tuple(node if one == follower else one for one in replicas))
+    return Move(where, replicas, tuple(node if replica == follower else replica for replica in replicas))
 
 
 def moved(seen: Survey, actor: str, node: int) -> Plan:
@@ -110,9 +110,16 @@ def _home(seen: Survey, actor: str) -> tuple[TopicPartition, int | None]:
 
 def _checked(seen: Survey, moves: Iterable[Move], begun: Iterable[TopicPartition]) -> list[Move]:
     """The ``begun`` moves and then the new moves. Raises CliError for a move that could not end."""
-    found, running = {where: seen.under_way[where] for where in begun} | {one.where: one for one in moves}, seen.running
+    found, running = (
+        {where: seen.under_way[where] for where in begun} | {move.where: move for move in moves},
+        seen.running,
+    )
     # A new target would drop a replica that the move under way has brought in sync. So that move ends first, if it can.
-    found |= {where: one for where, one in seen.under_way.items() if where in found and running.issuperset(one.after)}
+    found |= {
+        where: reassignment
+        for where, reassignment in seen.under_way.items()
+        if where in found and running.issuperset(reassignment.after)
+    }
     for where, move in found.items():
         name, state = f"{where.topic}-{where.partition}", seen.partitions[where]
         if state.leader < 0:

@@ -58,7 +58,7 @@ class Mover:
             with contextlib.suppress(DuplicateVoterError, VoterNotFoundError):
                 await (self._operations.add_voter if gains else self._operations.remove_voter)(node)
             quorum = await self._operations.quorum()
-            return "" if any(one.node == node for one in quorum.voters) == gains else "the voters have not changed"
+            return "" if any(voter.node == node for voter in quorum.voters) == gains else "the voters have not changed"
 
         await until(missing, self._wait_s)
         note(f"node {node} {'votes now' if gains else 'no longer votes'}")
@@ -89,7 +89,7 @@ class Mover:
             return
         if self._pace.rate:
             await self._throttling.limit(_sides(moves), self._pace.rate)
-        wanted = {one.where: one.after for one in moves}
+        wanted = {move.where: move.after for move in moves}
 
         async def ask() -> None:
             for error in (await self._operations.reassign(wanted)).values():
@@ -101,31 +101,31 @@ class Mover:
 
     async def _still_valid(self, moves: Sequence[Move]) -> list[Move]:
         """Leaves out the partitions that were deleted or reassigned since the plan was made."""
-        topics = {one.where.topic for one in moves}
+        topics = {move.where.topic for move in moves}
         await self._cluster.refresh(topics)
         known = self._cluster.metadata.topics
         now = {
-            TopicPartition(topic, one.index): tuple(one.replicas)
+            TopicPartition(topic, partition.index): tuple(partition.replicas)
             for topic in topics & known.keys()
-            for one in known[topic].partitions
+            for partition in known[topic].partitions
         }
-        now |= {where: one.after for where, one in as_moves(await self._operations.reassignments()).items()}
-        return [one for one in moves if set(now.get(one.where, ())) in (set(one.before), set(one.after))]
+        now |= {where: move.after for where, move in as_moves(await self._operations.reassignments()).items()}
+        return [move for move in moves if set(now.get(move.where, ())) in (set(move.before), set(move.after))]
 
     async def _collect(self) -> str:
         """Finishes the moves that have ended. If none has, returns what is still copied."""
         under_way = as_moves(await self._operations.reassignments())
-        ended = [one for one in self._moving if one.where not in under_way]
+        ended = [move for move in self._moving if move.where not in under_way]
         if self._moving and not ended:
             where, _, after = self._moving[0]
             return f"{where.topic}-{where.partition} is not in sync on all of the nodes {listed(after)}"
         if ended:
-            await self._operations.elect(one.where for one in ended)
+            await self._operations.elect(move.where for move in ended)
         if self._pace.rate:
             await self._throttling.lift(_sides(ended), rates=False)
-        self._moving = [one for one in self._moving if one.where in under_way]
+        self._moving = [move for move in self._moving if move.where in under_way]
         return ""
 
 
 def _sides(moves: Iterable[Move]) -> Moves:
-    return {one.where: (one.before, one.after) for one in moves}
+    return {move.where: (move.before, move.after) for move in moves}

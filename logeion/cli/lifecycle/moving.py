@@ -85,7 +85,7 @@ async def _remove(cluster: Cluster, node: int, stop: Switch, wait_s: float) -> N
 
     async def running() -> str:
         nodes = (await operations.describe()).nodes
-        return f"node {node} still runs" if any(one.node == node and not one.fenced for one in nodes) else ""
+        return f"node {node} still runs" if any(other.node == node and not other.fenced for other in nodes) else ""
 
     async def unregister() -> str:
         await cluster.refresh(())
@@ -93,10 +93,10 @@ async def _remove(cluster: Cluster, node: int, stop: Switch, wait_s: float) -> N
             await operations.unregister(node)
         return ""
 
-    for one in (await operations.describe()).nodes:
-        if one.node == node and not one.fenced:
+    for described in (await operations.describe()).nodes:
+        if described.node == node and not described.fenced:
             note(f"stopping node {node}")
-            await stop.press(cluster, one)
+            await stop.press(cluster, described)
     await until(running, wait_s)
     await until(unregister, wait_s)
 
@@ -110,13 +110,13 @@ async def undrain(cluster: Cluster, nodes: Sequence[int]) -> None:
 
 def _show(job: Job, seen: Survey, plan: Plan) -> None:
     racks = seen.racks
-    if narrower := sum(racks_of(one.after, racks) < racks_of(one.before, racks) for one in plan.moves):
+    if narrower := sum(racks_of(move.after, racks) < racks_of(move.before, racks) for move in plan.moves):
         note(f"warning: {count(narrower, 'partition')} will be on fewer racks than now")
     if job.output == "json":
         return
     if plan.moves:
         _show_shares(seen, plan)
-    copies = sum(one.copies for one in plan.moves)
+    copies = sum(move.copies for move in plan.moves)
     say(f"{count(len(plan.moves), 'partition')} to move, {count(copies, 'replica')} to copy")
     if plan.votes:
         voters = sorted(set(seen.voters) ^ {node for node, _ in plan.votes})
@@ -124,8 +124,8 @@ def _show(job: Job, seen: Survey, plan: Plan) -> None:
 
 
 def _show_shares(seen: Survey, plan: Plan) -> None:
-    before = {**seen.layout, **{where: one.before for where, one in seen.under_way.items()}}
-    after = {**seen.layout, **{one.where: one.after for one in plan.moves}}
+    before = {**seen.layout, **{where: reassignment.before for where, reassignment in seen.under_way.items()}}
+    after = {**seen.layout, **{move.where: move.after for move in plan.moves}}
     held = [Counter(node for replicas in layout.values() for node in replicas) for layout in (before, after)]
     led = [Counter(replicas[0] for replicas in layout.values()) for layout in (before, after)]
     rows = [

@@ -40,10 +40,10 @@ def vacate(
     """Move only the replicas of the ``leaving`` nodes. ``heir`` gets all that it can hold. Raises NoRoomError."""
     board = _Board(layout, racks)
     for where, before in sorted(layout.items()):
-        for node in (one for one in before if one in leaving):
+        for node in (replica for replica in before if replica in leaving):
             replicas = board.layout[where]
-            free = [one for one in takers if one not in replicas and one not in leaving]
-            staying = [one for one in replicas if one not in leaving]
+            free = [taker for taker in takers if taker not in replicas and taker not in leaving]
+            staying = [replica for replica in replicas if replica not in leaving]
             if not free:
                 raise NoRoomError(
                     f"{where.topic}-{where.partition} has a replication factor of {len(replicas)}, "
@@ -134,7 +134,7 @@ class _Board:
 
     def moves(self) -> list[Move]:
         found = (Move(where, self._before[where], after) for where, after in sorted(self.layout.items()))
-        return [one for one in found if one.before != one.after]
+        return [move for move in found if move.before != move.after]
 
     def swap(self, where: TopicPartition, giver: int, taker: int) -> None:
         if self.layout[where][0] == giver:
@@ -158,7 +158,11 @@ class _Board:
         """Move replicas that share a rack, as long as another rack has fewer."""
         while racks_of(replicas := self.layout[where], self._racks) < len(replicas):
             free = [node for node in takers if node not in replicas]
-            movable = [(self._crowd(one, replicas), self.held.count[one], one) for one in replicas if one in givers]
+            movable = [
+                (self._crowd(replica, replicas), self.held.count[replica], replica)
+                for replica in replicas
+                if replica in givers
+            ]
             if not free or not movable:
                 return
             (crowd, _, giver), taker = max(movable), self.best(free, replicas)

@@ -104,7 +104,7 @@ async def _unhealthy(cluster: Cluster) -> str:
         return found.problems[0]
     operations = Operations(cluster)
     committed = (await operations.quorum()).high_watermark
-    behind = [one.node for one in (await operations.quorum()).voters if one.end < committed]
+    behind = [voter.node for voter in (await operations.quorum()).voters if voter.end < committed]
     return f"voter {behind[0]} lacks a part of the metadata log" if behind else ""
 
 
@@ -125,11 +125,22 @@ async def _restart(cluster: Cluster, node: NodeState, switch: Switch, wait_s: fl
             return f"node {node.node} has not restarted; its log may say why"
         # Another node could still show the ISRs from before the restart.
         own = Operations(cluster, node.node)
-        copying = {(one.topic, one.partition) for one in await own.reassignments() if node.node in one.adding}
-        held = [one for one in await own.partitions() if node.node in one.replicas]
-        if behind := sum(node.node not in one.in_sync and (one.topic, one.partition) not in copying for one in held):
+        copying = {
+            (reassignment.topic, reassignment.partition)
+            for reassignment in await own.reassignments()
+            if node.node in reassignment.adding
+        }
+        held = [partition for partition in await own.partitions() if node.node in partition.replicas]
+        if behind := sum(
+            node.node not in partition.in_sync and (partition.topic, partition.partition) not in copying
+            for partition in held
+        ):
             return f"node {node.node} is not in sync for {count(behind, 'partition')}"
-        if led := [TopicPartition(one.topic, one.partition) for one in held if one.replicas[0] == node.node]:
+        if led := [
+            TopicPartition(partition.topic, partition.partition)
+            for partition in held
+            if partition.replicas[0] == node.node
+        ]:
             await own.elect(led)
         return ""
 
@@ -139,7 +150,7 @@ async def _restart(cluster: Cluster, node: NodeState, switch: Switch, wait_s: fl
 async def _new_levels(cluster: Cluster) -> dict[str, int]:
     """The highest levels that all nodes support, where these are not finalised. Empty while the releases differ."""
     features = [await Operations(cluster, node).features() for node in sorted(cluster.metadata.brokers)]
-    if len({tuple((one.name, one.highest) for one in of_node) for of_node in features}) != 1:
+    if len({tuple((feature.name, feature.highest) for feature in of_node) for of_node in features}) != 1:
         note("warning: the nodes run different releases, so no feature is finalised")
         return {}
-    return {one.name: one.highest for one in features[0] if one.highest > one.level}
+    return {feature.name: feature.highest for feature in features[0] if feature.highest > feature.level}

@@ -38,17 +38,19 @@ class Survey(NamedTuple):
     def layout(self) -> Layout:
         """The replicas after the reassignments under way."""
         moving = self.under_way
-        return {at: moving[at].after if at in moving else one.replicas for at, one in self.partitions.items()}
+        return {
+            at: moving[at].after if at in moving else partition.replicas for at, partition in self.partitions.items()
+        }
 
     @property
     def racks(self) -> Racks:
         """The rack of each node."""
-        return {node: one.rack for node, one in self.nodes.items()}
+        return {node: state.rack for node, state in self.nodes.items()}
 
     @property
     def running(self) -> set[int]:
         """The nodes that are not fenced."""
-        return {node for node, one in self.nodes.items() if not one.fenced}
+        return {node for node, state in self.nodes.items() if not state.fenced}
 
     @property
     def takers(self) -> set[int]:
@@ -58,7 +60,7 @@ class Survey(NamedTuple):
     def check_known(self, nodes: Iterable[int]) -> None:
         """Raises CliError for a node that has no registration, no vote and no replica."""
         for node in set(nodes) - {*self.nodes, *self.voters}:
-            if not any(node in one.replicas for one in self.partitions.values()):
+            if not any(node in partition.replicas for partition in self.partitions.values()):
                 raise CliError(f"there is no node {node}", f"the nodes are {listed(self.nodes)}", NOT_FOUND)
 
     def check_running(self, node: int) -> None:
@@ -88,18 +90,18 @@ def as_moves(reassignments: Iterable[Reassignment]) -> dict[TopicPartition, Move
     """The reassignments by partition."""
     moves = (
         Move(
-            TopicPartition(one.topic, one.partition),
-            tuple(node for node in one.replicas if node not in one.adding),
-            tuple(node for node in one.replicas if node not in one.removing),
+            TopicPartition(reassignment.topic, reassignment.partition),
+            tuple(node for node in reassignment.replicas if node not in reassignment.adding),
+            tuple(node for node in reassignment.replicas if node not in reassignment.removing),
         )
-        for one in reassignments
+        for reassignment in reassignments
     )
-    return {one.where: one for one in moves}
+    return {move.where: move for move in moves}
 
 
 async def setting(cluster: Cluster, node: int, key: str) -> str:
     """A running node's setting; empty if the node's release does not have it."""
-    return "".join(one.value or "" for one in await Admin(cluster).broker_configs(node, [key]))
+    return "".join(config.value or "" for config in await Admin(cluster).broker_configs(node, [key]))
 
 
 async def known_as_cordoned(cluster: Cluster) -> dict[int, bool]:
@@ -119,19 +121,21 @@ async def survey(cluster: Cluster) -> Survey:
     # One node answers everything. Two nodes could disagree about whether a reassignment has ended.
     asked = min(cluster.metadata.brokers, key=lambda node: node != quorum.leader, default=None)
     operations = Operations(cluster, asked)
-    nodes = {one.node: one for one in (await operations.describe()).nodes}
+    nodes = {node.node: node for node in (await operations.describe()).nodes}
     topics = await _all_topics(cluster, asked)
     under_way = as_moves(await operations.reassignments())
-    partitions = {TopicPartition(one.topic, one.partition): one for one in await operations.partitions()}
+    partitions = {
+        TopicPartition(partition.topic, partition.partition): partition for partition in await operations.partitions()
+    }
     under_way |= as_moves(await operations.reassignments())
     if hidden := (topics - {where.topic for where in partitions}) & await _all_topics(cluster, asked):
         hint = "ask an administrator for `logeion acl allow USER describe --topic '*'`"
         raise CliError(f"this user may not describe {count(len(hidden), 'topic')}", hint, NOT_AUTHORISED)
-    running = [node for node, one in nodes.items() if not one.fenced]
+    running = [node for node, state in nodes.items() if not state.fenced]
     marks = await asyncio.gather(*(setting(cluster, node, CORDONED) for node in running))
     cordoned = {node for node, mark in zip(running, marks, strict=True) if mark}
-    under_way = {where: one for where, one in under_way.items() if where in partitions}
-    return Survey(nodes, cordoned, partitions, under_way, sorted(one.node for one in quorum.voters), quorum.leader)
+    under_way = {where: reassignment for where, reassignment in under_way.items() if where in partitions}
+    return Survey(nodes, cordoned, partitions, under_way, sorted(voter.node for voter in quorum.voters), quorum.leader)
 
 
 async def _all_topics(cluster: Cluster, node: int | None) -> set[str]:
@@ -145,4 +149,4 @@ async def _all_topics(cluster: Cluster, node: int | None) -> set[str]:
     answer = cast(ListConfigResourcesResponse, await cluster.call(LIST_CONFIG_RESOURCES, request, node=node))
     if answer.error_code:
         raise for_code(answer.error_code)("the cluster refuses to list all topics")
-    return {one.resource_name for one in answer.config_resources}
+    return {resource.resource_name for resource in answer.config_resources}

@@ -65,7 +65,7 @@ def bundle(file: Path | None, bootstrap: str, timeout_s: float) -> None:
 def _contents(bootstrap: str, timeout_s: float, missing: list[str]) -> Iterator[tuple[str, str | bytes]]:
     yield "packages.txt", "".join(f"{name}=={importlib.metadata.version(name)}\n" for name in PACKAGES)
     # The error about a wrong setting may quote its value.
-    found = [one._asdict() for one in findings(None, bootstrap, timeout_s) if one.check != "settings"]
+    found = [finding._asdict() for finding in findings(None, bootstrap, timeout_s) if finding.check != "settings"]
     yield "doctor.json", json.dumps(found, indent=2)
     try:
         nodes = find_nodes(bootstrap, timeout_s)

@@ -115,10 +115,15 @@ def of_addresses(
 def of_versions(versions: Mapping[str, str], features: Sequence[Feature]) -> Iterator[Finding]:
     """``versions`` has the release of this host and of each node."""
     distinct = set(versions.values())
-    found = ", ".join([f"{where} has {one}" for where, one in versions.items()] if len(distinct) > 1 else distinct)
+    found = ", ".join(
+        [f"{where} has {version}" for where, version in versions.items()] if len(distinct) > 1 else distinct
+    )
     yield _judged("cluster", "versions", found, "install the same release on all hosts", warning=len(distinct) > 1)
-    behind = [one for one in features if one.level < one.highest and one.name not in ON_DEMAND]
-    found = ", ".join(f"{one.name} is {one.level} of {one.highest}" for one in behind) or "nothing to finalise"
-    flags = " ".join(f"--set {one.name}={one.highest}" for one in behind)
+    behind = [feature for feature in features if feature.level < feature.highest and feature.name not in ON_DEMAND]
+    found = (
+        ", ".join(f"{feature.name} is {feature.level} of {feature.highest}" for feature in behind)
+        or "nothing to finalise"
+    )
+    flags = " ".join(f"--set {feature.name}={feature.highest}" for feature in behind)
     advice = f"once all nodes are upgraded: `logeion cluster features {flags}`"
     yield _judged("cluster", "features", found, advice, warning=bool(behind))

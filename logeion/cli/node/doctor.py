@@ -53,9 +53,9 @@ def doctor(file: Path | None, host_only: bool, output: str, bootstrap: str, time
     versions. The exit code is 10 if there is a problem, and 0 if there are only warnings.
     """
     found = findings(file, "" if host_only else bootstrap, timeout_s)
-    verdicts = [one.verdict for one in found]
+    verdicts = [finding.verdict for finding in found]
     if output == "json":
-        print_json([one._asdict() for one in found])
+        print_json([finding._asdict() for finding in found])
     else:
         _show(found)
         say(f"{count(verdicts.count('problem'), 'problem')}, {count(verdicts.count('warning'), 'warning')}")
@@ -76,8 +76,8 @@ def findings(file: Path | None, bootstrap: str, timeout_s: float) -> list[Findin
     found += diagnosis.of_host(HERE, here, has_data=not (bootstrap and is_default))
     if bootstrap:
         found += _of_cluster(bootstrap, timeout_s, {HERE: here.version})
-    order = list(dict.fromkeys(one.where for one in found))
-    return sorted(found, key=lambda one: order.index(one.where))
+    order = list(dict.fromkeys(finding.where for finding in found))
+    return sorted(found, key=lambda finding: order.index(finding.where))
 
 
 def _of_cluster(bootstrap: str, timeout_s: float, versions: dict[str, str]) -> Iterator[Finding]:
@@ -129,10 +129,10 @@ def _of_node(node: AdminNode, versions: dict[str, str]) -> Iterator[Finding]:
 def _show(found: list[Finding]) -> None:
     colour = False if "NO_COLOR" in os.environ else None
     with writing():
-        for where, some in groupby(found, lambda one: one.where):
+        for where, some in groupby(found, lambda finding: finding.where):
             click.secho(where, bold=True, color=colour)
-            for one in some:
-                verdict = click.style(f"{one.verdict:8}", fg=COLOURS[one.verdict])
-                click.echo(f"  {verdict} {one.check:12} {in_line(one.found)}", color=colour)
-                if one.advice:
-                    click.echo(f"{'':24}try: {in_line(one.advice)}")
+            for finding in some:
+                verdict = click.style(f"{finding.verdict:8}", fg=COLOURS[finding.verdict])
+                click.echo(f"  {verdict} {finding.check:12} {in_line(finding.found)}", color=colour)
+                if finding.advice:
+                    click.echo(f"{'':24}try: {in_line(finding.advice)}")

@@ -149,9 +149,9 @@ def accept_loss(directory: Path, yes: bool, output: str) -> None:
     except StorageError as error:
         raise CliError(str(error), "try again, or stop the broker first") from error
     if output == "json":
-        print_json({"directory": str(directory), "lost": [{"start": one.start, "end": one.end} for one in lost]})
+        print_json({"directory": str(directory), "lost": [{"start": gap.start, "end": gap.end} for gap in lost]})
     else:
-        offsets = ", ".join(f"{one.start} to {one.end - 1}" for one in lost if one.end > one.start)
+        offsets = ", ".join(f"{gap.start} to {gap.end - 1}" for gap in lost if gap.end > gap.start)
         say(f"the log in {directory} can be used again; lost offsets: {offsets or 'none'}")
 
 

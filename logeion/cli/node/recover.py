@@ -106,10 +106,10 @@ def apply(files: tuple[Path, ...], lost: tuple[int, ...], config_file: Path, dat
     with _stopped(config_file, data) as survivor:
         reports = [_report(file) for file in files]
         node, voter = survivor.config.node.id, first_voter(reports)
-        _check_generation(survivor, max(survivor.generation, *(one.generation for one in reports)))
+        _check_generation(survivor, max(survivor.generation, *(report.generation for report in reports)))
         if survivor.report() not in reports:
             raise CliError(f"the report of node {node} is missing or out of date", "run `logeion recover inspect` here")
-        if both := {one.node for one in reports}.intersection(lost):
+        if both := {report.node for report in reports}.intersection(lost):
             raise click.UsageError(f"node {min(both)} has a report, so it is not lost")
         if voter not in survivor.config.voters():
             raise CliError(f"cluster.voters lacks node {voter}, the only voter from now on", "add it on every node")
@@ -176,7 +176,7 @@ def _lead(survivor: Survivor, reports: list[Report], lost: set[int], yes: bool) 
 
     image = survivor.image()
     # Two survivors that each saw only their own report would become two clusters.
-    if forgotten := image.brokers.keys() - lost - {one.node for one in reports}:
+    if forgotten := image.brokers.keys() - lost - {report.node for report in reports}:
         raise CliError(f"node {min(forgotten)} has no report", f"add its report, or --lost {min(forgotten)}")
     findings = rewrite(image, reports)
     for kind, names in findings._asdict().items():

@@ -33,9 +33,9 @@ async def only_here(cluster: Cluster, report: Report) -> list[str]:
             "the brokers are not recovered", "run `logeion recover apply` on the survivors, and name one with -b"
         )
     states = await operations.partitions()
-    await cluster.refresh({one.topic for one in states})
+    await cluster.refresh({state.topic for state in states})
     topics = cluster.metadata.topics
-    by_id = {(UUID(topics[one.topic].topic_id), one.partition): one for one in states if one.topic in topics}
+    by_id = {(UUID(topics[state.topic].topic_id), state.partition): state for state in states if state.topic in topics}
     found = []
     for copy in report.copies:
         kept = await _kept_end(cluster, report.node, copy, by_id.get((UUID(copy.topic_id), copy.partition)))
@@ -61,7 +61,7 @@ async def _end_of_epoch(cluster: Cluster, copy: Copy, leader: int) -> tuple[int,
         replica_id=-1, topics=[OffsetForLeaderTopic(topic=copy.topic, partitions=[row])]
     )
     answer = cast(OffsetForLeaderEpochResponse, await cluster.call(OFFSET_FOR_LEADER_EPOCH, request, node=leader))
-    one = answer.topics[0].partitions[0]
-    if one.error_code:
-        raise for_code(one.error_code)(f"{copy.topic}-{copy.partition}: the leader cannot compare the two logs")
-    return one.leader_epoch, one.end_offset
+    partition = answer.topics[0].partitions[0]
+    if partition.error_code:
+        raise for_code(partition.error_code)(f"{copy.topic}-{copy.partition}: the leader cannot compare the two logs")
+    return partition.leader_epoch, partition.end_offset

@@ -158,10 +158,10 @@ async def _print_as_member(
                 raise BrokenPipeError
             lines = [
                 line(
-                    TopicPartition(one.topic, one.partition),
-                    Record(one.offset, one.timestamp_ms, one.key, one.value, one.headers),
+                    TopicPartition(record.topic, record.partition),
+                    Record(record.offset, record.timestamp_ms, record.key, record.value, record.headers),
                 )
-                for one in member.ready_batch(min(left, member.max_records))
+                for record in member.ready_batch(min(left, member.max_records))
             ]
             _write(b"".join(lines))
             member.finish()
@@ -172,14 +172,14 @@ async def _print_as_member(
 
 def _to_read(consumer: Consumer) -> int:
     """The number of offsets from the positions to the ends of the partitions."""
-    return sum(max(0, (one.stop_at or 0) - one.next_record) for one in consumer.positions)
+    return sum(max(0, (position.stop_at or 0) - position.next_record) for position in consumer.positions)
 
 
 def _check_offset(consumer: Consumer, topic: str, start: Start) -> None:
     """Raises CliError for an offset that no partition has reached."""
     positions = consumer.positions
-    if start.kind == "offset" and all(one.next_record < start.value for one in positions):
-        ends = max(one.next_record for one in positions)
+    if start.kind == "offset" and all(position.next_record < start.value for position in positions):
+        ends = max(position.next_record for position in positions)
         raise CliError(
             f"offset {start.value} is past the end of all {len(positions)} partitions of {topic!r}: "
             f"the longest ends at {ends}",

@@ -44,7 +44,7 @@ class Step(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     def order(self, name: str) -> Order:
         """The order, for a load whose topic and group have this name."""
         given = self.target if isinstance(self.target, list) else [self.target]
-        targets = [str(one).replace("{topic}", name).replace("{group}", name) for one in given]
+        targets = [str(item).replace("{topic}", name).replace("{group}", name) for item in given]
         return Order(
             verb=self.do,
             targets=targets,

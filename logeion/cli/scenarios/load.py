@@ -45,7 +45,9 @@ class Load:
 
     def flows_since(self, moment: float) -> bool:
         """Whether each partition was written and read after this moment."""
-        return all(times and times[-1] > moment for one in self.seen for times in (one.written_at, one.read_at))
+        return all(
+            times and times[-1] > moment for record in self.seen for times in (record.written_at, record.read_at)
+        )
 
     def _write(self) -> None:
         producer = self._client.producer(linger_ms=0, max_block_ms=100)
@@ -94,7 +96,7 @@ class Load:
 
     def read_again(self) -> None:
         """Read the whole topic: a record that was read during the faults may be gone by now."""
-        ends = {at: max([*one.written.values(), *one.read.values()]) for at, one in enumerate(self.seen)}
+        ends = {at: max([*record.written.values(), *record.read.values()]) for at, record in enumerate(self.seen)}
         with self._noting_errors(), self._client.consume(self._name, auto_offset_reset="earliest") as records:
             while (record := records.poll(SILENT_S if ends else POLL_S)) is not None:
                 self.seen[record.partition].kept[record.offset] = int(record.value or -1)

@@ -124,6 +124,8 @@ class _Player:
     def _in_sync(self) -> bool:
         with contextlib.suppress(LogeionError):
             partitions = self._admin.topic(self._name).partitions
-            whole = all(one.leader >= 0 and len(one.in_sync) == len(one.replicas) for one in partitions)
+            whole = all(
+                partition.leader >= 0 and len(partition.in_sync) == len(partition.replicas) for partition in partitions
+            )
             return whole and len(self._admin.cluster().brokers) >= self._brokers
         return False

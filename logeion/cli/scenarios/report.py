@@ -70,28 +70,28 @@ def make_report(
     max_gap_ms: int | None,
 ) -> Report:
     """The report of a load that was stopped at ``ended``."""
-    starts = [one.began for one in played]
-    writes = _gaps(starts, [one.written_at for one in seen], ended)
-    reads = _gaps(starts, [one.read_at for one in seen], ended)
+    starts = [step.began for step in played]
+    writes = _gaps(starts, [record.written_at for record in seen], ended)
+    reads = _gaps(starts, [record.read_at for record in seen], ended)
     steps = [
         StepReport(
-            round(one.began - starts[0], 3),
-            one.what,
+            round(step.began - starts[0], 3),
+            step.what,
             write,
             read,
-            one.recovered_s,
-            Counter(name for at, name in errors if one.began <= at < until),
+            step.recovered_s,
+            Counter(name for at, name in errors if step.began <= at < until),
         )
-        for one, until, write, read in zip(played, [*starts[1:], math.inf], writes, reads, strict=True)
+        for step, until, write, read in zip(played, [*starts[1:], math.inf], writes, reads, strict=True)
     ]
-    lost = sum(len(_missing(one.written, one.kept) | _missing(one.read, one.kept)) for one in seen)
-    doubled = sum(len(one.kept) - len(set(one.kept.values())) for one in seen)
-    swapped = sum(first > second for one in seen for first, second in pairwise(dict.fromkeys(one.kept.values())))
+    lost = sum(len(_missing(record.written, record.kept) | _missing(record.read, record.kept)) for record in seen)
+    doubled = sum(len(record.kept) - len(set(record.kept.values())) for record in seen)
+    swapped = sum(first > second for record in seen for first, second in pairwise(dict.fromkeys(record.kept.values())))
     wrong = {"lost": lost, "doubled": doubled, "out of order": swapped}
     problems = [f"{count(number, 'record')} {what}" for what, number in wrong.items() if number]
     if max_gap_ms is not None and (longest := max(*writes, *reads)) > max_gap_ms:
         problems.append(f"a gap of {longest} ms is longer than max_gap_ms = {max_gap_ms}")
-    return Report(steps, sum(len(one.written) for one in seen), lost, doubled, swapped, problems)
+    return Report(steps, sum(len(record.written) for record in seen), lost, doubled, swapped, problems)
 
 
 def _missing(offsets: Mapping[int, int], kept: Mapping[int, int]) -> set[int]:
@@ -113,18 +113,18 @@ def print_report(report: Report) -> None:
     """A row for each step, and the verdict."""
     rows = [
         (
-            f"{one.at_s:.1f} s",
-            f"{one.write_gap_ms} ms",
-            f"{one.read_gap_ms} ms",
-            sum(one.errors.values()),
-            "-" if one.recovered_s is None else time_text(one.recovered_s),
-            one.what,
+            f"{step.at_s:.1f} s",
+            f"{step.write_gap_ms} ms",
+            f"{step.read_gap_ms} ms",
+            sum(step.errors.values()),
+            "-" if step.recovered_s is None else time_text(step.recovered_s),
+            step.what,
         )
-        for one in report.steps
+        for step in report.steps
     ]
     heads = (">AT", ">WRITE GAP", ">READ GAP", ">ERRORS", ">RECOVERED", "FAULT")
     show(lambda width, height: columns(heads, [list(map(cell, row)) for row in rows]))
-    for name, number in sum((Counter(one.errors) for one in report.steps), Counter[str]()).items():
+    for name, number in sum((Counter(step.errors) for step in report.steps), Counter[str]()).items():
         say(f"clients saw {name} {count(number, 'time')}")
     say(
         f"{count(report.acknowledged, 'record')} acknowledged: {report.lost} lost, {report.doubled} doubled, "

@@ -36,15 +36,17 @@ class ShellCompleter(Completer):
         elif isinstance(command, click.Group):
             offers = {} if depth < len(words) else _subcommands(command) if depth else OFFERED
         elif typed.startswith("-"):
-            options = (one for one in command.params if isinstance(one, click.Option) and not one.hidden)
-            offers = {name: one.help or "" for one in options for name in one.opts if name.startswith("--")}
+            options = (param for param in command.params if isinstance(param, click.Option) and not param.hidden)
+            offers = {name: option.help or "" for option in options for name in option.opts if name.startswith("--")}
         elif parameter is not None and isinstance(parameter.type, click.Path | click.File):
             yield from PathCompleter().get_completions(Document(typed), complete_event)
             return
         else:
             offers = dict.fromkeys(self._values(words[0], parameter, typed), "")
         begun = typed.strip("'\"")
-        for name in [one for one in offers if one.startswith(begun)] or [one for one in offers if begun in one]:
+        for name in [offer for offer in offers if offer.startswith(begun)] or [
+            offer for offer in offers if begun in offer
+        ]:
             if name.isprintable():
                 yield Completion(shlex.quote(name) + " ", -len(typed), display=name, display_meta=offers[name])
 
@@ -58,7 +60,7 @@ class ShellCompleter(Completer):
         if kind != "node" and isinstance(parameter.type, click.types.IntParamType):
             return ()
         if kind in ("actor", "target") and typed.startswith(("node-of:", "worker-of:")):
-            return (f"{typed.partition(':')[0]}:{one}" for one in self._names("actor"))
+            return (f"{typed.partition(':')[0]}:{name}" for name in self._names("actor"))
         return self._names(kind) if kind in _KINDS else ()
 
 
@@ -72,15 +74,22 @@ def _command_in(words: list[str]) -> list[str]:
 def _subcommands(group: click.Group) -> dict[str, str]:
     context = click.Context(group)
     found = {name: group.get_command(context, name) for name in group.list_commands(context)}
-    return {name: one.get_short_help_str(70) for name, one in found.items() if one is not None and not one.hidden}
+    return {
+        name: subcommand.get_short_help_str(70)
+        for name, subcommand in found.items()
+        if subcommand is not None and not subcommand.hidden
+    }
 
 
 def _parameter(command: click.Command, words: Sequence[str]) -> click.Parameter | None:
     """The option or the argument that takes the word after these words."""
     valued = {
-        name: one for one in command.params if isinstance(one, click.Option) and not one.is_flag for name in one.opts
+        name: param
+        for param in command.params
+        if isinstance(param, click.Option) and not param.is_flag
+        for name in param.opts
     }
-    arguments = [one for one in command.params if isinstance(one, click.Argument)]
+    arguments = [param for param in command.params if isinstance(param, click.Argument)]
     option = None
     for word in words:
         if option is None and not word.startswith("-") and arguments and arguments[0].nargs != -1:

@@ -64,8 +64,8 @@ class LiveNames:
         if kind != "actor":
             return run_client(self._session.bootstrap, ASK_S, _topics if kind == "topic" else _groups)
         tree = AnyNode(self._session.bootstrap, ASK_S).get("/api/tree", Tree)
-        actors = (one for node in tree.nodes for one in node.actors)
-        return {f"{one.id}@{one.node}" if one.kind == "replica" else one.id for one in actors}
+        actors = (actor for node in tree.nodes for actor in node.actors)
+        return {f"{actor.id}@{actor.node}" if actor.kind == "replica" else actor.id for actor in actors}
 
 
 async def _topics(cluster: Cluster) -> set[str]:
@@ -74,4 +74,4 @@ async def _topics(cluster: Cluster) -> set[str]:
 
 
 async def _groups(cluster: Cluster) -> set[str]:
-    return {one.group for one in await Groups(cluster).ls()}
+    return {group.group for group in await Groups(cluster).ls()}

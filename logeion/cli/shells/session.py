@@ -48,9 +48,9 @@ def resolve(words: Sequence[str]) -> tuple[click.Command, int]:
 
 def _refuse_operators(line: str, words: Sequence[str]) -> None:
     """Raises a usage error for a pipe or a redirection. In quotes, or as an option's value, such a sign is text."""
-    options = [one for one in resolve(words)[0].params if isinstance(one, click.Option) and not one.is_flag]
+    options = [param for param in resolve(words)[0].params if isinstance(param, click.Option) and not param.is_flag]
     for before, word in pairwise(words):
-        if word in OPERATORS and word in line.split() and not any(before in one.opts for one in options):
+        if word in OPERATORS and word in line.split() and not any(before in option.opts for option in options):
             raise click.UsageError(f"this shell has no `{word}`: run `logeion {words[0]} …` in your system's shell")
 
 
@@ -136,7 +136,7 @@ class Session:
     def _with_options(self, words: list[str]) -> list[str]:
         """The shell's options come first, so that those of the line win."""
         command, depth = resolve(words)
-        known = {one.name: one for one in command.params}
+        known = {param.name: param for param in command.params}
         options = ["--timeout", str(self._timeout_s)] if "timeout_s" in known else []
         if self.output == "json" and "output" in known and "json" in getattr(known["output"].type, "choices", ()):
             options += ["--output", "json"]

@@ -155,14 +155,14 @@ class AccessCalls(ABC):
     def delete_acls(self, acl_filters: Iterable[ACLFilter]) -> list[tuple[ACLFilter, list[ACL], type[Exception]]]:
         """Deletes the selected ACLs. Returns each filter with its ACLs and its error class."""
         filters = list(acl_filters)
-        request = apis.DeleteAclsRequest([apis.DeleteAclsFilter(*_fields(one)) for one in filters])
+        request = apis.DeleteAclsRequest([apis.DeleteAclsFilter(*_fields(acl_filter)) for acl_filter in filters])
         return [
             (
-                one,
+                acl_filter,
                 [_acl(acl, acl) for acl in row.matching_acls],
                 for_code(row.error_code) if row.error_code else NoError,
             )
-            for one, row in zip(filters, self._call(DELETE_ACLS, request).filter_results, strict=True)
+            for acl_filter, row in zip(filters, self._call(DELETE_ACLS, request).filter_results, strict=True)
         ]
 
     def alter_user_scram_credentials(
@@ -170,12 +170,12 @@ class AccessCalls(ABC):
     ) -> dict[str, str | None]:
         """Changes credentials. Returns the text of each user's error, or None."""
         request = apis.AlterUserScramCredentialsRequest()
-        for one in alterations:
-            if isinstance(one, UserScramCredentialDeletion):
-                request.deletions.append(apis.ScramCredentialDeletion(one.user, one.mechanism))
+        for alteration in alterations:
+            if isinstance(alteration, UserScramCredentialDeletion):
+                request.deletions.append(apis.ScramCredentialDeletion(alteration.user, alteration.mechanism))
             else:
-                secret = one.iterations, one.salt, one.salted_password
-                request.upsertions.append(apis.ScramCredentialUpsertion(one.user, one.mechanism, *secret))
+                secret = alteration.iterations, alteration.salt, alteration.salted_password
+                request.upsertions.append(apis.ScramCredentialUpsertion(alteration.user, alteration.mechanism, *secret))
         return {row.user: _error_text(row) for row in self._call(ALTER_USERS, request).results}
 
     def describe_user_scram_credentials(self, users: Iterable[str] | None = None) -> dict[str, dict[str, Any]]:
@@ -184,7 +184,8 @@ class AccessCalls(ABC):
         found = {}
         for row in checked_result(self._call(DESCRIBE_USERS, request)).results:
             infos = [
-                {"mechanism": _mechanism(one.mechanism), "iterations": one.iterations} for one in row.credential_infos
+                {"mechanism": _mechanism(info.mechanism), "iterations": info.iterations}
+                for info in row.credential_infos
             ]
             found[row.user] = {"error": _error_text(row), "credential_infos": infos}
         return found

@@ -173,28 +173,28 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
             wanted = [
                 NewTopic(
                     name,
-                    one.get("num_partitions", -1),
-                    one.get("replication_factor", -1),
-                    one.get("assignments"),
-                    one.get("configs"),
+                    topic.get("num_partitions", -1),
+                    topic.get("replication_factor", -1),
+                    topic.get("assignments"),
+                    topic.get("configs"),
                 )
-                for name, one in new_topics.items()
+                for name, topic in new_topics.items()
             ]
         else:
-            wanted = [one if isinstance(one, NewTopic) else NewTopic(one) for one in new_topics]
+            wanted = [topic if isinstance(topic, NewTopic) else NewTopic(topic) for topic in new_topics]
         request = CreateTopicsRequest(
             topics=[
                 CreatableTopic(
-                    name=one.name,
-                    num_partitions=one.num_partitions,
-                    replication_factor=one.replication_factor,
+                    name=topic.name,
+                    num_partitions=topic.num_partitions,
+                    replication_factor=topic.replication_factor,
                     assignments=[
                         CreatableReplicaAssignment(partition_index=index, broker_ids=list(brokers))
-                        for index, brokers in one.replica_assignments.items()
+                        for index, brokers in topic.replica_assignments.items()
                     ],
-                    configs=[CreatableTopicConfig(name=key, value=value) for key, value in one.topic_configs.items()],
+                    configs=[CreatableTopicConfig(name=key, value=value) for key, value in topic.topic_configs.items()],
                 )
-                for one in wanted
+                for topic in wanted
             ],
             timeout_ms=timeout_ms or 30_000,
             validate_only=validate_only,
@@ -204,9 +204,9 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
         for topic in answer["topics"]:
             configs = topic.pop("configs", None)
             if configs:
-                topic["configs"] = {one.pop("name"): one for one in configs}
+                topic["configs"] = {config.pop("name"): config for config in configs}
         if wait_for_metadata:
-            self.wait_for_topics([one.name for one in wanted])
+            self.wait_for_topics([topic.name for topic in wanted])
         return answer
 
     def wait_for_topics(self, topic_names: Iterable[str], timeout_ms: float = 10_000) -> None:
@@ -214,7 +214,9 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
         names, until = list(topic_names), clock.now() + timeout_ms / 1000
         while True:
             found = self.describe_topics(names)
-            if all(not one["error_code"] and all(row["leader_id"] >= 0 for row in one["partitions"]) for one in found):
+            if all(
+                not topic["error_code"] and all(row["leader_id"] >= 0 for row in topic["partitions"]) for topic in found
+            ):
                 return
             if clock.now() >= until:
                 raise KafkaTimeoutError(f"topics {names} are not ready within {timeout_ms:g} ms")
@@ -235,7 +237,7 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
 
     def list_topics(self) -> list[str]:
         """The names of all topics."""
-        return [one["name"] for one in self.describe_topics()]
+        return [topic["name"] for topic in self.describe_topics()]
 
     def describe_topics(self, topics: Iterable[str] | None = None) -> list[dict[str, Any]]:
         """These topics (None: all) with their partitions. A topic that does not exist has an error code."""
@@ -250,8 +252,8 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
         """The cluster's id, its brokers, and the id of the broker that takes administrative requests."""
         answer = self._ask(METADATA, MetadataRequest(topics=[]))
         brokers = [
-            {"broker_id": one["node_id"], "host": one["host"], "port": one["port"], "rack": one["rack"]}
-            for one in answer["brokers"]
+            {"broker_id": broker["node_id"], "host": broker["host"], "port": broker["port"], "rack": broker["rack"]}
+            for broker in answer["brokers"]
         ]
         return {"cluster_id": answer["cluster_id"], "controller_id": answer["controller_id"], "brokers": brokers}
 
@@ -264,8 +266,8 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
     ) -> dict[str, Any]:
         """Adds partitions to topics. With ``raise_errors`` raises the first error that any topic has."""
         topics = []
-        for name, one in topic_partitions.items():
-            new = one if isinstance(one, NewPartitions) else NewPartitions(one)
+        for name, partition in topic_partitions.items():
+            new = partition if isinstance(partition, NewPartitions) else NewPartitions(partition)
             given = new.new_assignments
             rows = None if given is None else [CreatePartitionsAssignment(broker_ids=list(ids)) for ids in given]
             topics.append(CreatePartitionsTopic(name=name, count=new.total_count, assignments=rows))
@@ -301,10 +303,10 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
     ) -> dict[str, dict[str, dict[str, Any]]]:
         """{"topic": {name: {key: {"value": …}}}}; with ``config_filter="all"`` also the defaults."""
         found: dict[str, dict[str, dict[str, Any]]] = {}
-        for one in config_resources:
-            keys = list(one.configs) if one.configs else None
+        for given in config_resources:
+            keys = list(given.configs) if given.configs else None
             resource = DescribeConfigsResource(
-                resource_type=one.resource_type, resource_name=one.name, configuration_keys=keys
+                resource_type=given.resource_type, resource_name=given.name, configuration_keys=keys
             )
             answer = self._ask(DESCRIBE_CONFIGS, DescribeConfigsRequest(resources=[resource]))
             _raise_first(answer["results"], True)
@@ -312,7 +314,7 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
             if config_filter != "all" and keys is None:
                 # 5 is Kafka's DEFAULT_CONFIG: a value that was never set (KIP-226).
                 rows = {key: row for key, row in rows.items() if row["config_source"] != 5}
-            found.setdefault(one.resource_type.name.lower(), {})[one.name] = rows
+            found.setdefault(given.resource_type.name.lower(), {})[given.name] = rows
         return found
 
     def alter_configs(
@@ -324,8 +326,8 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
     ) -> dict[str, dict[str, str]]:
         """Sets these keys. A value of None restores the default."""
         found: dict[str, dict[str, str]] = {}
-        for one in config_resources:
-            values = one.configs if isinstance(one.configs, Mapping) else {}
+        for given in config_resources:
+            values = given.configs if isinstance(given.configs, Mapping) else {}
             changes = [
                 IncrementalAlterableConfig(
                     name=key,
@@ -335,12 +337,12 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
                 for key, value in values.items()
             ]
             resource = IncrementalAlterConfigsResource(
-                resource_type=one.resource_type, resource_name=one.name, configs=changes
+                resource_type=given.resource_type, resource_name=given.name, configs=changes
             )
             request = IncrementalAlterConfigsRequest(resources=[resource], validate_only=validate_only)
             answer = self._ask(INCREMENTAL_ALTER_CONFIGS, request)
             _raise_first(answer["responses"], True)
-            found.setdefault(one.resource_type.name.lower(), {})[one.name] = "OK"
+            found.setdefault(given.resource_type.name.lower(), {})[given.name] = "OK"
         return found
 
     # Groups
@@ -349,12 +351,12 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
         """All groups of all brokers."""
         return [
             {
-                "group_id": one.group,
-                "protocol_type": one.protocol_type,
-                "group_state": one.state,
-                "group_type": one.kind,
+                "group_id": group.group,
+                "protocol_type": group.protocol_type,
+                "group_state": group.state,
+                "group_type": group.kind,
             }
-            for one in self._run(self._groups.ls())
+            for group in self._run(self._groups.ls())
         ]
 
     def list_group_offsets(
@@ -367,7 +369,8 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
             rows = self._run(self._groups.committed(group))
             kept = rows if only is None else {tp: rows[tp] for tp in map(_as_tp, only) if tp in rows}
             found[group] = {
-                tp: OffsetAndMetadata(one.offset, one.metadata, one.leader_epoch) for tp, one in kept.items()
+                tp: OffsetAndMetadata(offset.offset, offset.metadata, offset.leader_epoch)
+                for tp, offset in kept.items()
             }
         return found
 
@@ -375,8 +378,8 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
         self, group_id: str, offsets: Mapping[TopicPartition, Any], group_coordinator_id: int | None = None
     ) -> dict[TopicPartition, None]:
         """Sets the positions of a group that has no members. Raises KafkaError; the values returned are all None."""
-        wanted = {_as_tp(tp): int(getattr(one, "offset", one)) for tp, one in offsets.items()}
-        notes = {_as_tp(tp): getattr(one, "metadata", "") or "" for tp, one in offsets.items()}
+        wanted = {_as_tp(tp): int(getattr(offset, "offset", offset)) for tp, offset in offsets.items()}
+        notes = {_as_tp(tp): getattr(offset, "metadata", "") or "" for tp, offset in offsets.items()}
         self._run(self._groups.commit(group_id, wanted, notes))
         return dict.fromkeys(wanted)
 
@@ -405,9 +408,9 @@ def _raise_first(rows: Iterable[Mapping[str, Any]], really: bool) -> None:
 def _plain(value: Any) -> Any:
     """The same value with topic ids as kafka-python writes them: None for a missing one."""
     if isinstance(value, dict):
-        return {key: _id(one) if key == "topic_id" else _plain(one) for key, one in value.items()}
+        return {key: _id(item) if key == "topic_id" else _plain(item) for key, item in value.items()}
     if isinstance(value, list):
-        return [_plain(one) for one in value]
+        return [_plain(item) for item in value]
     return value
 
 

@@ -98,7 +98,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         settings.setdefault("bootstrap_servers", "localhost:9092")
         strategy = settings.get("partition_assignment_strategy")
         if strategy is not None:
-            settings["partition_assignment_strategy"] = [getattr(one, "name", one) for one in strategy]
+            settings["partition_assignment_strategy"] = [getattr(assignor, "name", assignor) for assignor in strategy]
         with translated():
             checked(StandaloneConsumerSettings, settings)
             self._background, self._cluster = own_cluster(settings)
@@ -159,7 +159,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         self._look_at = clock.now() + PATTERN_S
         self._run(self._cluster.retrying(self._cluster.refresh, what="the list of topics"))
         found = self._cluster.metadata.topics.values()
-        return frozenset(one.name for one in found if not one.internal and self._pattern.match(one.name))
+        return frozenset(topic.name for topic in found if not topic.internal and self._pattern.match(topic.name))
 
     def _follow(self, topics: frozenset[str]) -> None:
         """Starts to read these topics, unless the consumer already reads exactly these."""
@@ -364,21 +364,21 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         self, partitions: Iterable[TopicPartition], timeout_ms: float | None = None
     ) -> dict[TopicPartition, int]:
         """The offset of each partition's first record."""
-        return {tp: one.offset for tp, one in self._found(dict.fromkeys(partitions, EARLIEST)).items()}
+        return {tp: answer.offset for tp, answer in self._found(dict.fromkeys(partitions, EARLIEST)).items()}
 
     def end_offsets(
         self, partitions: Iterable[TopicPartition], timeout_ms: float | None = None
     ) -> dict[TopicPartition, int]:
         """The offset that the next record of each partition will have."""
-        return {tp: one.offset for tp, one in self._found(dict.fromkeys(partitions, LATEST)).items()}
+        return {tp: answer.offset for tp, answer in self._found(dict.fromkeys(partitions, LATEST)).items()}
 
     def offsets_for_times(
         self, timestamps: Mapping[TopicPartition, int], timeout_ms: float | None = None
     ) -> dict[TopicPartition, OffsetAndTimestamp | None]:
         """Each partition's first record that is not older than its timestamp (ms since 1970); None if there is none."""
         return {
-            tp: OffsetAndTimestamp(one.offset, one.timestamp, one.leader_epoch) if one.offset >= 0 else None
-            for tp, one in self._found(timestamps).items()
+            tp: OffsetAndTimestamp(answer.offset, answer.timestamp, answer.leader_epoch) if answer.offset >= 0 else None
+            for tp, answer in self._found(timestamps).items()
         }
 
     def _found(self, wanted: Mapping[TopicPartition, int]) -> dict[TopicPartition, Any]:
@@ -386,8 +386,8 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
             found = {}
             for (topic, partition), timestamp in wanted.items():
                 await self._cluster.topic(topic)
-                one = await self._asker.found_offsets(topic, [partition], timestamp)
-                found[TopicPartition(topic, partition)] = one[partition]
+                answer = await self._asker.found_offsets(topic, [partition], timestamp)
+                found[TopicPartition(topic, partition)] = answer[partition]
             return found
 
         return cast("dict[TopicPartition, Any]", self._run(ask()))
@@ -407,9 +407,9 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
             wanted, epochs = core.stand()
             notes: dict[TopicPartition, str] = {}
         else:
-            wanted = {TopicPartition(*tp): int(getattr(one, "offset", one)) for tp, one in offsets.items()}
-            notes = {TopicPartition(*tp): getattr(one, "metadata", "") or "" for tp, one in offsets.items()}
-            epochs = {TopicPartition(*tp): getattr(one, "leader_epoch", -1) for tp, one in offsets.items()}
+            wanted = {TopicPartition(*tp): int(getattr(offset, "offset", offset)) for tp, offset in offsets.items()}
+            notes = {TopicPartition(*tp): getattr(offset, "metadata", "") or "" for tp, offset in offsets.items()}
+            epochs = {TopicPartition(*tp): getattr(offset, "leader_epoch", -1) for tp, offset in offsets.items()}
         if core is not None and core.member is not None:
             self._run(core.member.commit_offsets(wanted, notes, epochs=epochs))
         else:
@@ -477,7 +477,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
             info = self._run(self._cluster.topic(topic))
         except UnknownTopicOrPartitionError:
             return set()
-        return {one.index for one in info.partitions}
+        return {partition.index for partition in info.partitions}
 
     def group_metadata(self) -> ConsumerGroupMetadata:
         """The consumer's identity in its group."""

@@ -141,9 +141,9 @@ class KafkaProducer:
         pairs = list(headers or ())
         data = value if self._value is None else self._value(topic, pairs, value)
         key_data = key if self._key is None else self._key(topic, pairs, key)
-        for what, one in (("value", data), ("key", key_data)):
-            if not isinstance(one, bytes | bytearray | memoryview | None):
-                raise TypeError(f"Unsupported type for serialized {what}: {type(one)}")
+        for what, payload in (("value", data), ("key", key_data)):
+            if not isinstance(payload, bytes | bytearray | memoryview | None):
+                raise TypeError(f"Unsupported type for serialized {what}: {type(payload)}")
         with translated():
             future = self._producer.send(
                 topic, data, key_data, headers=pairs, partition=partition, timestamp_ms=timestamp_ms
@@ -172,7 +172,10 @@ class KafkaProducer:
         member = ConsumerGroupMetadata(group_metadata) if isinstance(group_metadata, str) else group_metadata
         if member.group_id is None:
             raise ValueError("a transaction commits offsets for a group: create the consumer with group_id")
-        wanted = {tp: CommittedOffset(one.offset, one.metadata or "", one.leader_epoch) for tp, one in offsets.items()}
+        wanted = {
+            tp: CommittedOffset(offset.offset, offset.metadata or "", offset.leader_epoch)
+            for tp, offset in offsets.items()
+        }
         with translated():
             self._producer.send_offsets_to_transaction(wanted, GroupIdentity(member.group_id, *member[1:4]))
 
@@ -190,7 +193,7 @@ class KafkaProducer:
         """The partitions of this topic. Raises UnknownTopicOrPartitionError."""
         with translated():
             info = self._background.run(self._cluster.topic(topic))
-        return {one.index for one in info.partitions}
+        return {partition.index for partition in info.partitions}
 
     def bootstrap_connected(self) -> bool:
         """Whether a broker was found: True until ``close``, because the constructor connects."""

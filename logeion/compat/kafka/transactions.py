@@ -106,9 +106,11 @@ class TransactionCalls:
         found = self._run(listed(self._cluster, request))
         return {
             node: [
-                TransactionListing(one.transactional_id, one.producer_id, TransactionState(one.state))
-                for one in found
-                if one.coordinator == node
+                TransactionListing(
+                    transaction.transactional_id, transaction.producer_id, TransactionState(transaction.state)
+                )
+                for transaction in found
+                if transaction.coordinator == node
             ]
             for node in (self._cluster.metadata.brokers if broker_ids is None else broker_ids)
         }
@@ -117,16 +119,16 @@ class TransactionCalls:
         """The transaction of each id. Raises TransactionalIdNotFoundError."""
         found = [self._run(TransactionAdmin(self._cluster).transaction(name)) for name in transactional_ids]
         return {
-            one.transactional_id: TransactionDescription(
-                one.coordinator,
-                TransactionState(one.state),
-                one.producer_id,
-                one.producer_epoch,
-                one.timeout_ms,
-                -1 if one.started_ms is None else one.started_ms,
-                set(one.partitions),
+            transaction.transactional_id: TransactionDescription(
+                transaction.coordinator,
+                TransactionState(transaction.state),
+                transaction.producer_id,
+                transaction.producer_epoch,
+                transaction.timeout_ms,
+                -1 if transaction.started_ms is None else transaction.started_ms,
+                set(transaction.partitions),
             )
-            for one in found
+            for transaction in found
         }
 
     def describe_producers(
@@ -138,10 +140,15 @@ class TransactionCalls:
             known = self._run(TransactionAdmin(self._cluster).producers(found))
         else:
             known = self._run(producers_at(self._cluster, broker_id, found))
-        for one in known:
-            last, start = (one.last_sequence, one.last_timestamp_ms), -1 if one.open_from is None else one.open_from
-            state = ProducerState(one.producer_id, one.producer_epoch, *last, one.coordinator_epoch, start)
-            found[one.tp].active_producers.append(state)
+        for producer in known:
+            last, start = (
+                (producer.last_sequence, producer.last_timestamp_ms),
+                -1 if producer.open_from is None else producer.open_from,
+            )
+            state = ProducerState(
+                producer.producer_id, producer.producer_epoch, *last, producer.coordinator_epoch, start
+            )
+            found[producer.tp].active_producers.append(state)
         return found
 
     def abort_transaction(self, spec: AbortTransactionSpec) -> None:
@@ -153,19 +160,21 @@ class TransactionCalls:
     ) -> list[dict[str, Any]]:
         """The transactions that coordinators have had open for five minutes more than the longest timeout."""
         lists = self.list_transactions(broker_ids, state_filters=OPEN_STATES).values()
-        found = self.describe_transactions(sorted(one.transactional_id for some in lists for one in some))
+        found = self.describe_transactions(
+            sorted(transaction.transactional_id for some in lists for transaction in some)
+        )
         now_ms = time.time_ns() // 1_000_000
         return [
             {
                 "transactional_id": name,
-                "producer_id": one.producer_id,
-                "producer_epoch": one.producer_epoch,
-                "state": one.state.value,
-                "age_ms": now_ms - one.transaction_start_time_ms,
-                "coordinator_id": one.coordinator_id,
-                "topic_partitions": sorted(one.topic_partitions),
+                "producer_id": transaction.producer_id,
+                "producer_epoch": transaction.producer_epoch,
+                "state": transaction.state.value,
+                "age_ms": now_ms - transaction.transaction_start_time_ms,
+                "coordinator_id": transaction.coordinator_id,
+                "topic_partitions": sorted(transaction.topic_partitions),
             }
-            for name, one in found.items()
-            if one.state in OPEN_STATES
-            and 0 <= one.transaction_start_time_ms <= now_ms - max_transaction_timeout_ms - SLACK_MS
+            for name, transaction in found.items()
+            if transaction.state in OPEN_STATES
+            and 0 <= transaction.transaction_start_time_ms <= now_ms - max_transaction_timeout_ms - SLACK_MS
         ]

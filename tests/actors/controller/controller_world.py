@@ -45,15 +45,15 @@ class World:
         return self.machine.image
 
     def record(self, records: list[MetadataRecord], *, granting: bool = False) -> list[MetadataRecord]:
-        for one in records:
-            if isinstance(one, PartitionChanged):
-                before = self.follower.partition(one.topic_id, one.partition)
-                check_step(before, one, granting=granting)
-                self.follower.apply(one)
+        for written in records:
+            if isinstance(written, PartitionChanged):
+                before = self.follower.partition(written.topic_id, written.partition)
+                check_step(before, written, granting=granting)
+                self.follower.apply(written)
                 for watch in self.watchers:
-                    watch(before, one)
+                    watch(before, written)
             else:
-                self.follower.apply(one)
+                self.follower.apply(written)
         self.log += records
         assert self.machine.next_offset == len(self.log)
         assert self.follower.records() == self.image.records()
@@ -189,8 +189,8 @@ class World:
     def down(self, node: int, *, lost: bool = False, leader_epoch: int | None = None, topic: str = "t") -> m.Message:
         state = self.state(0, topic)
         epoch = state.leader_epoch if leader_epoch is None else leader_epoch
-        one = m.DownReplica(topic_id=state.topic_id, partition=0, leader_epoch=epoch, lost=lost)
-        return self.ask(m.ReplicasDown(node=node, broker_epoch=self.epochs[node], replicas=[one]))
+        replica = m.DownReplica(topic_id=state.topic_id, partition=0, leader_epoch=epoch, lost=lost)
+        return self.ask(m.ReplicasDown(node=node, broker_epoch=self.epochs[node], replicas=[replica]))
 
 
 def refused(reply: m.Message) -> int:
@@ -237,4 +237,6 @@ def where(state: PartitionChanged) -> tuple[str, int]:
 
 def statuses(records: Iterable[MetadataRecord]) -> list[tuple[int, bool, bool]]:
     """(node, fenced, shutting down) of each such record."""
-    return [(one.node, one.fenced, one.shutting_down) for one in records if isinstance(one, BrokerChanged)]
+    return [
+        (record.node, record.fenced, record.shutting_down) for record in records if isinstance(record, BrokerChanged)
+    ]

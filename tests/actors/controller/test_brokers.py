@@ -64,7 +64,7 @@ def test_a_new_incarnation_is_taken_out_of_everything_before_it_is_registered() 
     world.topic("t", [1, 2, 3], [2, 1, 3])
     before, at = world.epochs[1], len(world.log)
     world.register(1)
-    assert [type(one) for one in world.log[at:]] == [PartitionChanged, PartitionChanged, BrokerRegistered]
+    assert [type(record) for record in world.log[at:]] == [PartitionChanged, PartitionChanged, BrokerRegistered]
     assert world.epochs[1] == len(world.log) - 1 > before
     assert world.shown() == (2, [2, 3], []) and world.shown(1) == (2, [2, 3], [])
     assert world.image.fenced == {1}
@@ -153,7 +153,7 @@ def test_a_silent_node_is_fenced_after_its_session_in_one_go() -> None:
     assert world.image.eligible(1)
     before = len(world.log)
     world.elapse(0.2, beating=[2, 3])
-    assert [type(one) for one in world.log[before:]] == [PartitionChanged] * 3 + [BrokerChanged]
+    assert [type(record) for record in world.log[before:]] == [PartitionChanged] * 3 + [BrokerChanged]
     assert world.image.fenced == {1}
     assert [world.state(number).leader for number in range(3)] == [2, 2, 2]
 

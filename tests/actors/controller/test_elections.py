@@ -203,8 +203,8 @@ def elect(world: World, *partitions: tuple[str, int], unclean: bool = False, eve
     wanted = [m.PartitionToElect(topic=topic, partition=number) for topic, number in partitions]
     reply = world.ask(m.ElectLeaders(partitions=None if everything else wanted, unclean=unclean))
     assert isinstance(reply, m.PartitionsDecided) and reply.committed == len(world.log)
-    assert all(bool(one.reason) == bool(one.code) for one in reply.results)
-    return [one.code for one in reply.results]
+    assert all(bool(result.reason) == bool(result.code) for result in reply.results)
+    return [result.code for result in reply.results]
 
 
 def moved_off() -> World:

@@ -23,7 +23,10 @@ def upgraded() -> World:
 
 
 def update(world: World, *changes: tuple[str, int] | tuple[str, int, int], validate_only: bool = False) -> int:
-    wanted = [m.FeatureChange(name=one[0], level=one[1], upgrade=one[2] if len(one) > 2 else 1) for one in changes]
+    wanted = [
+        m.FeatureChange(name=change[0], level=change[1], upgrade=change[2] if len(change) > 2 else 1)
+        for change in changes
+    ]
     reply = world.ask(m.UpdateFeatures(changes=wanted, validate_only=validate_only))
     return 0 if isinstance(reply, m.Recorded) else refused(reply)
 

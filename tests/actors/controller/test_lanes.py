@@ -422,15 +422,15 @@ def test_a_voter_is_answered_by_the_lane_that_it_speaks_by_not_by_one_that_it_ha
     async def test() -> None:
         async with quorum(tmp_path, monkeypatch) as world:
             await world.leader()
-            one = world.hosts[1]
-            shell = one.shell
+            host = world.hosts[1]
+            shell = host.shell
             assert shell is not None and shell.listener is not None
             heard: list[tuple[Lane, m.AnyMessage]] = []
 
             async def open_it() -> Lane:
                 return await dial(
                     asyncio.get_running_loop(),
-                    socket_path(one.spec.run_dir, "controller"),
+                    socket_path(host.spec.run_dir, "controller"),
                     on_message=lambda lane, request, message, frame: heard.append((lane, message)),
                 )
 

@@ -215,19 +215,19 @@ def test_a_name_is_taken_until_its_topic_is_deleted_and_ids_are_never_used_again
 
 def test_one_refused_topic_does_not_stop_the_others(cluster: Cluster) -> None:
     wanted = [m.TopicToCreate(name=name) for name in ("a", "a", "b c", "d")]
-    assert [one.code for one in cluster.change(m.CreateTopics(topics=wanted))] == [0, 36, 17, 0]
+    assert [result.code for result in cluster.change(m.CreateTopics(topics=wanted))] == [0, 36, 17, 0]
 
 
 def test_unknown_topics_cannot_be_deleted(cluster: Cluster) -> None:
     results = cluster.change(m.DeleteTopics(names=["nothing"], topic_ids=["f" * 32]))
-    assert [one.code for one in results] == [3, 100]
+    assert [result.code for result in results] == [3, 100]
 
 
 def test_validating_changes_nothing_but_answers_the_same(cluster: Cluster) -> None:
     before = len(cluster.log)
     wanted = [m.TopicToCreate(name="orders", partitions=2), m.TopicToCreate(name="a b")]
     results = cluster.change(m.CreateTopics(topics=wanted, validate_only=True))
-    assert [(one.code, one.partitions) for one in results] == [(0, 2), (17, -1)]
+    assert [(result.code, result.partitions) for result in results] == [(0, 2), (17, -1)]
     assert len(cluster.log) == before
 
 
@@ -345,7 +345,7 @@ def test_epochs_are_granted_in_one_batch_and_only_where_none_newer_is_on_its_way
     reply = cluster.ask(request)
     assert isinstance(reply, m.EpochsGranted) and reply.committed == before + 3
     granted = cluster.log[before:]
-    assert all(isinstance(one, PartitionChanged) and one.leader_epoch == 1 for one in granted)
+    assert all(isinstance(grant, PartitionChanged) and grant.leader_epoch == 1 for grant in granted)
     # The same request again, as after a lost answer: the epochs it asks for exist.
     cluster.ask(request)
     assert len(cluster.log) == before + 3
@@ -375,7 +375,7 @@ def test_epochs_of_partitions_that_are_gone_or_led_elsewhere_are_not_granted() -
 
 def test_producer_ids_are_given_in_blocks_that_never_overlap(cluster: Cluster) -> None:
     replies = [cluster.ask(m.AllocateProducerIds(node=1)) for _ in range(3)]
-    blocks = [(one.first, one.count) for one in replies if isinstance(one, m.ProducerIdsAllocated)]
+    blocks = [(reply.first, reply.count) for reply in replies if isinstance(reply, m.ProducerIdsAllocated)]
     assert blocks == [(0, 1000), (1000, 1000), (2000, 1000)]
 
 

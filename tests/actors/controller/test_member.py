@@ -410,15 +410,15 @@ def test_a_voter_follows_nobody_while_it_is_led() -> None:
     leader = net.lead()
     net.pass_time(module.lonely_s(Settings()) + 2.0)
     assert all(member.votes and not member.follows for member in net.members.values())
-    one = next(voter for voter in VOTERS if voter != leader)
-    net.cut = {one}
+    follower = next(voter for voter in VOTERS if voter != leader)
+    net.cut = {follower}
     net.pass_time(1.5)
-    assert not net.members[one].follows, "an election may be all it takes"
+    assert not net.members[follower].follows, "an election may be all it takes"
     net.pass_time(module.lonely_s(Settings()))
-    assert net.members[one].follows
+    assert net.members[follower].follows
     net.cut = set()
     net.pass_time(2.0)
-    assert not net.members[one].follows
+    assert not net.members[follower].follows
 
 
 def test_a_voter_finds_one_that_was_added_by_its_own_log() -> None:

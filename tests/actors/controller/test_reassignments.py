@@ -35,7 +35,7 @@ def test_all_targets_are_in_sync_before_the_others_go(world: World) -> None:
     state = world.state()
     assert (state.replicas, state.adding, state.removing) == ([4, 5, 1, 2, 3], [4, 5], [2, 3])
     assert (state.leader, state.leader_epoch, state.isr) == (1, 0, [1, 2, 3])
-    assert [one.partition for one in world.image.reassigning()] == [0]
+    assert [state.partition for state in world.image.reassigning()] == [0]
     assert world.image.under_replicated() == []
     world.propose([1, 2, 3, 4])
     assert world.state().removing == [2, 3]
@@ -193,7 +193,7 @@ def test_only_nodes_that_live_get_replicas_unless_the_factor_takes_all() -> None
         m.TopicToCreate(name="v", replication_factor=5),
     ]
     reply = world.ask(m.CreateTopics(topics=wanted))
-    assert isinstance(reply, m.TopicsChanged) and [one.code for one in reply.results] == [0, 0, 38]
+    assert isinstance(reply, m.TopicsChanged) and [result.code for result in reply.results] == [0, 0, 38]
     for number in range(6):
         assert sorted(world.state(number).replicas) == [1, 3, 4]
         state = world.state(number, "u")

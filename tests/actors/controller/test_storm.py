@@ -101,8 +101,8 @@ class Storm(RuleBasedStateMachine):
         state = self.world.state(number, topic)
         if lost:
             self.holders[where(state)].discard(node)
-        one = m.DownReplica(topic_id=state.topic_id, partition=number, leader_epoch=state.leader_epoch, lost=lost)
-        self.world.ask(m.ReplicasDown(node=node, broker_epoch=self.world.epochs[node], replicas=[one]))
+        replica = m.DownReplica(topic_id=state.topic_id, partition=number, leader_epoch=state.leader_epoch, lost=lost)
+        self.world.ask(m.ReplicasDown(node=node, broker_epoch=self.world.epochs[node], replicas=[replica]))
 
     # What leaders and clients ask for
 

@@ -46,7 +46,7 @@ def test_a_coordinator_that_is_handed_its_group_stands_where_the_last_one_stood(
     members = group.stable("a", "b")
     index = indexed(group.log)
     heir = GroupMachine("g", Settings())
-    for record in assemble(one for one, _ in unpack(pack(index.read("g")))):
+    for record in assemble(stored for stored, _ in unpack(pack(index.read("g")))):
         heir.replay(record)
     assert heir.describe() == group.machine.describe()
     assert sorted(heir.membership.members) == sorted(members)  # type: ignore[union-attr]
@@ -83,7 +83,7 @@ def test_positions_are_told_a_page_at_a_time_with_the_members_of_each_group() ->
     assert first.groups[8] == GroupPositions("other-00007", 0, {TOPIC_ID: [(0, 7)]})
     rest = finish(index.positions(first.groups[-1].group))
     assert not rest.more
-    assert [one.group for one in first.groups + rest.groups] == sorted(index.groups)
+    assert [group.group for group in first.groups + rest.groups] == sorted(index.groups)
     assert finish(index.positions("zz")).groups == []
 
 

@@ -79,7 +79,7 @@ def test_a_live_classic_group_takes_a_consumer_in_and_hands_over_what_was_given_
     assert sorted(kept + got) == ALL and len(kept) == len(got) == 2
     assert group.beats(old, again.generation) == 0
     assert group.ask(DescribeGroup(group="g")).group_type == "consumer"
-    assert [one.offset for one in group.ask(FetchOffsets(group="g", partitions=[("t", 0)])).offsets] == [3]
+    assert [offset.offset for offset in group.ask(FetchOffsets(group="g", partitions=[("t", 0)])).offsets] == [3]
 
 
 def test_a_cooperative_member_gives_up_only_what_it_must_and_says_when_it_has() -> None:

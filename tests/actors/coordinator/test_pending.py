@@ -80,7 +80,7 @@ def test_an_answer_of_the_index_does_not_settle_a_later_write() -> None:
 def test_a_position_in_doubt_is_deleted_with_its_group_or_topic() -> None:
     group = Driver()
     commit(group)
-    assert [one.value for one in group.machine.topics_gone([TOPIC_ID]).records] == [None]
+    assert [record.value for record in group.machine.topics_gone([TOPIC_ID]).records] == [None]
     commit(group)
     assert group.ask(DeleteGroup(group="g")).code == 0
-    assert [one.value for one in group.log] == [None] and not group.machine.exists
+    assert [stored.value for stored in group.log] == [None] and not group.machine.exists

@@ -44,13 +44,13 @@ def position(offset: int, partition: int = 0, group: str = "g", metadata: str = 
 
 def classic(number: int, member_id: str = "a") -> GroupRecord:
     times = {"session_timeout_ms": 1, "rebalance_timeout_ms": 2}
-    one = SavedMember(member_id=member_id, client_id="c", client_host="h", protocols=PROTOCOLS, behind=3, **times)
-    value = ClassicValue(generation=number, protocol_type="any", time_ms=9, protocol="range", members=[one])
+    member = SavedMember(member_id=member_id, client_id="c", client_host="h", protocols=PROTOCOLS, behind=3, **times)
+    value = ClassicValue(generation=number, protocol_type="any", time_ms=9, protocol="range", members=[member])
     return GroupRecord(GroupKey("g"), value)
 
 
 def consumer(number: int, members: list[str]) -> GroupRecord:
-    targets = {one: [TopicPartitions(topic_id=TOPIC_ID, partitions=[number % 2])] for one in members}
+    targets = {member: [TopicPartitions(topic_id=TOPIC_ID, partitions=[number % 2])] for member in members}
     value = ConsumerValue(group_epoch=number, assignment_epoch=number, time_ms=9, assignor="range", targets=targets)
     return GroupRecord(GroupKey("g"), value)
 
@@ -74,7 +74,7 @@ def member(number: int, member_id: str) -> GroupRecord:
 def in_kafkas_format(*records: GroupRecord) -> list[Stored]:
     store = GroupStore()
     store.migrate()
-    return [one for record in records for one in store.write(record)]
+    return [stored_record for record in records for stored_record in store.write(record)]
 
 
 class History:
@@ -98,7 +98,7 @@ class History:
         self.written += header.count
 
     def write(self, stored: list[Stored], producer: int | None = None) -> None:
-        records = [one.record(at, self.now) for at, one in enumerate(stored)]
+        records = [stored_record.record(at, self.now) for at, stored_record in enumerate(stored)]
         if producer is not None:
             of = {"producer_epoch": self.epochs[producer], "base_sequence": len(self.open.get(producer, ()))}
             self.append(build_batch(records, producer_id=producer, transactional=True, **of))
@@ -137,13 +137,17 @@ class History:
         self.live = GroupIndex(Settings())
         for at, header in iter_headers(data):
             assert not self.live.take(data[at : at + header.size], header)
-        self.store = GroupStore(one for one, _ in self.live.read("g"))
+        self.store = GroupStore(stored_record for stored_record, _ in self.live.read("g"))
         return sum(header.count for _, header in iter_headers(data))
 
     def check(self) -> None:
-        newest: dict[Key, Value | None] = {one.key: one.value for _, one in sorted(self.counted)}
-        found = assemble(one for one, pending in self.live.read("g") if not pending)
-        assert {one.key: one.value for one in found} == {key: value for key, value in newest.items() if value}
+        newest: dict[Key, Value | None] = {
+            stored_record.key: stored_record.value for _, stored_record in sorted(self.counted)
+        }
+        found = assemble(stored_record for stored_record, pending in self.live.read("g") if not pending)
+        assert {stored_record.key: stored_record.value for stored_record in found} == {
+            key: value for key, value in newest.items() if value
+        }
 
 
 @pytest.mark.parametrize("seed", range(12))
@@ -163,10 +167,10 @@ def test_a_group_stays_the_same_through_migration_transactions_and_compaction(tm
             history.chance.choice([history.plain, history.transactional])()
         else:
             history.plain()
-            assert all(is_msgpack(one.key) for one, _ in history.live.read("g"))
+            assert all(is_msgpack(stored_record.key) for stored_record, _ in history.live.read("g"))
         history.check()
     assert history.restart() < history.written * 0.7, "compaction has removed records"
-    assert not any(is_msgpack(one.key) for one, _ in history.live.read("g"))
+    assert not any(is_msgpack(stored_record.key) for stored_record, _ in history.live.read("g"))
     history.log.close()
 
 
@@ -179,7 +183,11 @@ def test_a_committed_offset_has_kafkas_bytes() -> None:
 def test_only_the_changed_parts_of_a_target_are_written_again() -> None:
     first = in_kafkas_format(consumer(2, ["a", "b"]))
     later = in_kafkas_format(consumer(2, ["a", "b"]), consumer(4, ["a"]))[len(first) :]
-    assert [(one.key[1], one.value is None) for one in later] == [(7, True), (3, False), (6, False)]
+    assert [(stored_record.key[1], stored_record.value is None) for stored_record in later] == [
+        (7, True),
+        (3, False),
+        (6, False),
+    ]
 
 
 @pytest.mark.parametrize(
@@ -211,8 +219,10 @@ SAMPLES = in_kafkas_format(position(1), consumer(1, ["a"]), member(1, "a")) + in
 
 
 @given(st.sampled_from(SAMPLES), st.integers(0, 2), st.integers(0, 40), st.binary(max_size=6))
-def test_a_damaged_record_is_refused_or_leaves_the_index_readable(one: Stored, part: int, at: int, junk: bytes) -> None:
-    parts = [one.key, one.value or b"", one.extra]
+def test_a_damaged_record_is_refused_or_leaves_the_index_readable(
+    stored_record: Stored, part: int, at: int, junk: bytes
+) -> None:
+    parts = [stored_record.key, stored_record.value or b"", stored_record.extra]
     parts[part] = parts[part][:at] + junk + parts[part][at + 3 :]
     index = GroupIndex(Settings())
     for whole in SAMPLES[:-1]:

@@ -111,10 +111,12 @@ class Gateway:
         system = Named(node.config, self.process, hello)
         self.files = system.files = CountedFiles()
         self.state = GatewayState(node=1, config=node.config, data_dir=node.folder, loop=loop, system=system)
-        self.apply(*RECORDS, TopicCreated(topic_id=TOPIC, name=NAME), *(partition(TOPIC, one) for one in node.leaders))
+        self.apply(
+            *RECORDS, TopicCreated(topic_id=TOPIC, name=NAME), *(partition(TOPIC, leader) for leader in node.leaders)
+        )
         self.dialler = Dialler(self.state, node.run_dir)
-        for one in node.leaders:
-            self.dialler.node_said(PartitionRunning(topic_id=TOPIC, partition=one, epoch=EPOCH))
+        for leader in node.leaders:
+            self.dialler.node_said(PartitionRunning(topic_id=TOPIC, partition=leader, epoch=EPOCH))
 
     def apply(self, *records: MetadataRecord) -> None:
         self.state.apply(self.state.applied, self.state.applied + len(records), list(records), False)
@@ -150,7 +152,8 @@ class Gateway:
         self, offsets: dict[int, int], *, wait_ms: int = 0, session: tuple[int, int] = (0, -1), **options: Any
     ) -> Client:
         asked = [
-            FetchPartition(partition=one, fetch_offset=at, partition_max_bytes=1 << 20) for one, at in offsets.items()
+            FetchPartition(partition=offset, fetch_offset=at, partition_max_bytes=1 << 20)
+            for offset, at in offsets.items()
         ]
         request = FetchRequest(
             max_wait_ms=wait_ms,

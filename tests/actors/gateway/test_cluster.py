@@ -43,7 +43,7 @@ def test_the_cluster_as_the_client_can_reach_it(version: int) -> None:
     request = DescribeClusterRequest(include_cluster_authorized_operations=True)
     ours = ask(World(), describe_cluster, 60, version, request)
     assert (ours.error_code, ours.cluster_id, ours.controller_id) == (0, "the-cluster", 1)
-    brokers = [(one.broker_id, one.host, one.port, one.rack) for one in ours.brokers]
+    brokers = [(broker.broker_id, broker.host, broker.port, broker.rack) for broker in ours.brokers]
     assert brokers == [(1, "127.0.0.1", 9092, "r1"), (2, "other", 9093, None)]
     assert ours.cluster_authorized_operations == 8096
 
@@ -53,8 +53,8 @@ def test_fenced_brokers_are_told_only_to_those_who_ask() -> None:
     world.image.apply(BrokerChanged(node=2, broker_epoch=2, fenced=True))
     for version, fenced, told in [(0, False, [1]), (2, False, [1]), (2, True, [1, 2])]:
         ours = ask(world, describe_cluster, 60, version, DescribeClusterRequest(include_fenced_brokers=fenced))
-        assert [one.broker_id for one in ours.brokers] == told
-        assert [one.is_fenced for one in ours.brokers] == [False, True][: len(told)]
+        assert [broker.broker_id for broker in ours.brokers] == told
+        assert [broker.is_fenced for broker in ours.brokers] == [False, True][: len(told)]
 
 
 def test_the_leader_of_the_quorum_is_the_controller(tmp_path: Path) -> None:
@@ -98,7 +98,9 @@ def test_sizes_of_the_partitions_that_answer(version: int, tmp_path: Path) -> No
     assert (result.error_code, result.log_dir) == (0, str(tmp_path))
     [topic] = result.topics
     assert topic.name == "orders"
-    rows = [(one.partition_index, one.partition_size, one.offset_lag) for one in topic.partitions]
+    rows = [
+        (partition.partition_index, partition.partition_size, partition.offset_lag) for partition in topic.partitions
+    ]
     assert rows == [(0, 100, 0), (1, 101, 3)], "led here, and followed here with a lag"
     if version >= 4:
         assert 0 < result.usable_bytes <= result.total_bytes
@@ -110,7 +112,7 @@ def test_sizes_of_the_partitions_that_are_named(tmp_path: Path) -> None:
     topics = [DescribableLogDirTopic(topic="orders", partitions=[1, 9]), DescribableLogDirTopic(topic="x")]
     ours = ask(world, describe_log_dirs, 35, 4, DescribeLogDirsRequest(topics=topics))
     [topic] = ours.results[0].topics
-    assert [one.partition_index for one in topic.partitions] == [1]
+    assert [partition.partition_index for partition in topic.partitions] == [1]
 
 
 def blocks(world: World) -> list[m.Message]:
@@ -135,7 +137,7 @@ def test_each_producer_gets_an_id_of_its_own_from_blocks(version: int) -> None:
         return await asyncio.gather(*(world.ask(init_producer_id, 22, version, request) for _ in range(3)))
 
     answers = [ours for ours, _ in asyncio.run(three())]
-    assert [(one.error_code, one.producer_id, one.producer_epoch) for one in answers] == [
+    assert [(answer.error_code, answer.producer_id, answer.producer_epoch) for answer in answers] == [
         (0, 1000, 0),
         (0, 1001, 0),
         (0, 2000, 0),
@@ -188,7 +190,9 @@ def test_a_group_is_coordinated_by_the_leader_of_its_offsets_partition(version: 
     if version < 4:
         assert (ours.error_code, ours.node_id, ours.host, ours.port) == (0, 1, "127.0.0.1", 9092)
     else:
-        assert [(one.key, one.error_code, one.node_id) for one in ours.coordinators] == [("g", 0, 1), ("h", 0, 1)]
+        assert [
+            (coordinator.key, coordinator.error_code, coordinator.node_id) for coordinator in ours.coordinators
+        ] == [("g", 0, 1), ("h", 0, 1)]
 
 
 @pytest.mark.parametrize("fenced", [False, True])
@@ -197,8 +201,10 @@ def test_a_group_of_another_nodes_partition_is_coordinated_there_unless_that_is_
     world.image.apply(partition(INTERNAL, 0, leader=2))
     world.image.apply(BrokerChanged(node=2, broker_epoch=2, fenced=fenced))
     ours = ask(world, find_coordinator, 10, 4, FindCoordinatorRequest(coordinator_keys=["g"]))
-    [one] = ours.coordinators
-    assert (one.error_code, one.node_id, one.host) == ((15, -1, "") if fenced else (0, 2, "other"))
+    [coordinator] = ours.coordinators
+    assert (coordinator.error_code, coordinator.node_id, coordinator.host) == (
+        (15, -1, "") if fenced else (0, 2, "other")
+    )
 
 
 @pytest.mark.parametrize(("key_type", "code"), [(1, 53), (7, 42)])
@@ -213,7 +219,9 @@ def trim(world: World, version: int, topic: str, *partitions: tuple[int, int]) -
     request = DeleteRecordsRequest(topics=[DeleteRecordsTopic(name=topic, partitions=asked)], timeout_ms=1000)
     [result] = ask(world, delete_records, 21, version, request).topics
     assert result.name == topic
-    return [(one.partition_index, one.low_watermark, one.error_code) for one in result.partitions]
+    return [
+        (partition.partition_index, partition.low_watermark, partition.error_code) for partition in result.partitions
+    ]
 
 
 def trimming(topic_id: str, index: int, message: m.Message) -> m.Message:
@@ -254,7 +262,10 @@ def test_where_an_epoch_ended(version: int) -> None:
     ]
     request = OffsetForLeaderEpochRequest(topics=[OffsetForLeaderTopic(topic="orders", partitions=partitions)])
     [topic] = ask(world, offset_for_leader_epoch, 23, version, request).topics
-    rows = [(one.partition, one.error_code, one.leader_epoch, one.end_offset) for one in topic.partitions]
+    rows = [
+        (partition.partition, partition.error_code, partition.leader_epoch, partition.end_offset)
+        for partition in topic.partitions
+    ]
     assert rows == [
         (0, 0, 2, 42),
         (0, 0, 2, 42),

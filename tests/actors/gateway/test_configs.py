@@ -66,11 +66,11 @@ def test_synonyms_tell_what_would_hold_without_the_topics_own_value() -> None:
     world = World(config=Config(storage=StorageSection(flush="os")))
     result = describe(world, 4, TOPIC, "orders", include_synonyms=True, include_documentation=True)
     rows = {row.name: row for row in result.configs}
-    retention = [(one.name, one.value, one.source) for one in rows["retention.ms"].synonyms]
+    retention = [(synonym.name, synonym.value, synonym.source) for synonym in rows["retention.ms"].synonyms]
     assert retention == [("retention.ms", "1000", 1), ("log.retention.ms", "604800000", 5)]
     flush = rows["logeion.flush"]
     assert (flush.value, flush.config_source) == ("os", 4)
-    assert [(one.value, one.source) for one in flush.synonyms] == [("os", 4), ("ack", 5)]
+    assert [(synonym.value, synonym.source) for synonym in flush.synonyms] == [("os", 4), ("ack", 5)]
     assert all(row.documentation for row in rows.values())
 
 
@@ -109,7 +109,7 @@ def test_what_is_set_while_brokers_run_is_shown_with_where_it_was_set() -> None:
     for name, value in (("", "100"), ("1", "50"), ("2", "70")):
         world.image.apply(ConfigChanged(resource="broker", name=name, key=key, value=value))
     [row] = describe(world, 4, BROKER, "1", key, include_synonyms=True).configs
-    assert [(one.value, one.source) for one in row.synonyms] == [("50", 2), ("100", 3), (str(2**63 - 1), 5)]
+    assert [(synonym.value, synonym.source) for synonym in row.synonyms] == [("50", 2), ("100", 3), (str(2**63 - 1), 5)]
     [row] = describe(world, 4, BROKER, "").configs
     assert (row.name, row.value, row.config_source, row.read_only) == (key, "100", 3, False)
 
@@ -172,7 +172,7 @@ def test_the_old_form_replaces_all_that_was_set(version: int) -> None:
     for validate_only in (True, False):
         request = AlterConfigsRequest(resources=[resource], validate_only=validate_only)
         ours, _ = asyncio.run(world.ask(alter_configs, 33, version, request))
-        assert [(one.error_code, one.error_message) for one in ours.responses] == [(0, None)]
+        assert [(response.error_code, response.error_message) for response in ours.responses] == [(0, None)]
         now = world.image.configs_of("topic", "orders")
         assert now == ({"retention.ms": "1000"} if validate_only else {"segment.bytes": "1048576"})
 
@@ -180,7 +180,7 @@ def test_the_old_form_replaces_all_that_was_set(version: int) -> None:
 def test_a_resource_that_is_listed_twice_is_refused() -> None:
     resource = AlterConfigsResource(resource_type=TOPIC, resource_name="orders", configs=[])
     ours, _ = asyncio.run(governed().ask(alter_configs, 33, 2, AlterConfigsRequest(resources=[resource, resource])))
-    assert [one.error_code for one in ours.responses] == [42, 42]
+    assert [response.error_code for response in ours.responses] == [42, 42]
 
 
 @pytest.mark.parametrize(

@@ -90,7 +90,7 @@ def test_who_must_be_right_is_confirmed_by_a_question_that_was_asked_after_he_ca
         controller.quorum = quorum(len(RECORDS) + 1, 20, 20)
         asked = [asyncio.ensure_future(confirm(5, began=early)) for _ in range(5)]
         await asyncio.sleep(0.05)  # nothing may happen
-        assert gateway.confirmation.confirmed and not any(one.done() for one in asked)
+        assert gateway.confirmation.confirmed and not any(task.done() for task in asked)
         gateway.apply(gateway.applied, gateway.applied + 1, [], False)
         assert all(await asyncio.gather(*asked)) and controller.asked == 3
 

@@ -111,7 +111,7 @@ def test_a_fetch_that_does_not_wait_is_answered_though_the_leader_does_not(tmp_p
         exchange = Exchange()
         fetch(gateway, exchange, fetching(500, wait_ms=0))  # type: ignore[arg-type]
         leader.answer(LaneTimeout("hung"))
-        assert [one.error_code for one in exchange.answers[0].responses[0].partitions] == [0]
+        assert [partition.error_code for partition in exchange.answers[0].responses[0].partitions] == [0]
         gateway.close()
 
     asyncio.run(run())

@@ -81,7 +81,7 @@ def served(visit: Visit, log: dict[Place, PartitionData], now_ms: int = 0) -> Fe
 
 
 def shown(response: FetchResponse) -> list[Place]:
-    return [(topic.topic, one.partition_index) for topic in response.responses for one in topic.partitions]
+    return [(topic.topic, partition.partition_index) for topic in response.responses for partition in topic.partitions]
 
 
 def log_of(*places: Place, end: int = 0) -> dict[Place, PartitionData]:
@@ -132,7 +132,7 @@ def test_a_partition_that_was_sent_goes_to_the_end_of_the_queue() -> None:
     assert [name for name, _ in visit.topics] == ["a", "b"]
     served(visit, log)
     visit = visited(sessions, request((number, 2), {}), False, 0)
-    assert [(name, one.partition) for name, wanted in visit.topics for one in wanted] == [B, A, C]
+    assert [(name, fetched.partition) for name, wanted in visit.topics for fetched in wanted] == [B, A, C]
 
 
 def test_forgotten_partitions_are_gone_and_a_session_without_any_ends() -> None:
@@ -233,7 +233,7 @@ def asleep(sessions: Sessions, *places: Place) -> tuple[int, Visit, dict[Place, 
 
 def to_read(visit: Visit, version: int = 0) -> list[Place]:
     visit.renew(version)
-    return [(name, one.partition) for name, wanted in visit.topics for one in wanted]
+    return [(name, fetched.partition) for name, wanted in visit.topics for fetched in wanted]
 
 
 def test_a_partition_sleeps_until_its_source_wakes_it_and_the_fetch_that_waits_is_told() -> None:
@@ -313,13 +313,13 @@ def test_who_reads_in_a_session_knows_what_he_would_know_without_one(
     positions: dict[Place, int] = {}
     for changes, wanted, then in steps:
         for place, change in changes.items():
-            one = log[place]
+            state = log[place]
             if change == "grow":
-                one.high_watermark += 2
+                state.high_watermark += 2
             elif change == "trim":
-                one.log_start_offset = min(one.log_start_offset + 1, one.high_watermark)
+                state.log_start_offset = min(state.log_start_offset + 1, state.high_watermark)
             else:
-                one.error_code = 6 if change == "fail" else 0
+                state.error_code = 6 if change == "fail" else 0
         if then in ("begin", "lose"):
             # "lose": the broker has forgotten it.
             if then == "lose" and session[1]:
@@ -336,22 +336,22 @@ def test_who_reads_in_a_session_knows_what_he_would_know_without_one(
         else:
             changed = {place: at for place, at in wants.items() if sent.get(place) != at}
             visit = visited(sessions, request(session, changed, tuple(sent.keys() - wants.keys())), False, 0)
-        assert {(name, one.partition) for name, some in visit.topics for one in some} == wants.keys()
+        assert {(name, fetched.partition) for name, some in visit.topics for fetched in some} == wants.keys()
         response = served(visit, log)
         sent = dict(wants)
         known = {place: told for place, told in known.items() if place in wants}
         given_to = set()
         for topic in response.responses:
-            for one in topic.partitions:
-                place = (topic.topic, one.partition_index)
-                known[place] = (one.error_code, one.high_watermark, one.log_start_offset)
-                if one.records:
+            for state in topic.partitions:
+                place = (topic.topic, state.partition_index)
+                known[place] = (state.error_code, state.high_watermark, state.log_start_offset)
+                if state.records:
                     given_to.add(place)
         for place, at in wants.items():
-            one = log[place]
-            assert known[place] == (one.error_code, one.high_watermark, one.log_start_offset)
-            assert (place in given_to) == (at < one.high_watermark)
-            positions[place] = one.high_watermark
+            state = log[place]
+            assert known[place] == (state.error_code, state.high_watermark, state.log_start_offset)
+            assert (place in given_to) == (at < state.high_watermark)
+            positions[place] = state.high_watermark
         assert response.session_id and sessions.partitions == len(wants) and len(sessions) == 1
         session = (response.session_id, session[1] + 1)
         if then == "end":

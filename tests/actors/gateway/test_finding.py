@@ -66,7 +66,7 @@ def test_the_first_client_of_all_waits_while_the_cluster_starts(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(coordinator_topic, "CREATE_AGAIN_S", 0.001)
-    before = next(at for at, one in enumerate(RECORDS) if getattr(one, "topic_id", "") == INTERNAL)
+    before = next(at for at, record in enumerate(RECORDS) if getattr(record, "topic_id", "") == INTERNAL)
     refusals: list[Exception] = [RefusedError(15, "1 of 3 voters have registered yet"), LaneClosed("it restarts")]
 
     async def scene(gateway: GatewayState) -> None:
@@ -89,7 +89,7 @@ def test_the_first_client_of_all_waits_while_the_cluster_starts(
 def test_a_node_that_is_alone_says_at_once_that_it_coordinates_and_has_the_topic_made(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    before = next(at for at, one in enumerate(RECORDS) if getattr(one, "topic_id", "") == INTERNAL)
+    before = next(at for at, record in enumerate(RECORDS) if getattr(record, "topic_id", "") == INTERNAL)
 
     async def scene(gateway: GatewayState) -> None:
         asked = asyncio.Event()

@@ -137,7 +137,7 @@ class GroupWorld(World):
         )
         request = OffsetCommitRequest(**({"group_id": "g", "topics": [topic]} | changes))
         answer = self.call(offset_commit, 8, version, request)
-        return [one.error_code for topic in answer.topics for one in topic.partitions]
+        return [partition.error_code for topic in answer.topics for partition in topic.partitions]
 
 
 @pytest.mark.parametrize("version", range(10))
@@ -146,7 +146,9 @@ def test_joining_gives_an_id_first_where_the_version_knows_that(version: int) ->
     answer = world.join(version)
     if version < 4:
         assert (answer.error_code, answer.generation_id, answer.leader) == (0, 1, answer.member_id)
-        assert [(one.member_id, bytes(one.metadata)) for one in answer.members] == [(answer.member_id, SUBSCRIPTION)]
+        assert [(member.member_id, bytes(member.metadata)) for member in answer.members] == [
+            (answer.member_id, SUBSCRIPTION)
+        ]
         return
     assert answer.error_code == errors.MemberIdRequiredError.code
     assert answer.protocol_name == (None if version >= 7 else "")
@@ -224,7 +226,7 @@ def test_leaving_is_one_member_in_old_versions_and_several_in_new_ones(version: 
     answer = world.call(leave_group, 13, version, request)
     assert answer.error_code == 0
     if version >= 3:
-        assert [(one.member_id, one.error_code) for one in answer.members] == [(member, 0), ("nobody", 25)]
+        assert [(member.member_id, member.error_code) for member in answer.members] == [(member, 0), ("nobody", 25)]
     else:
         assert world.call(leave_group, 13, version, request).error_code == 25
 
@@ -232,10 +234,12 @@ def test_leaving_is_one_member_in_old_versions_and_several_in_new_ones(version: 
 def test_members_with_very_long_ids_leave_in_several_messages() -> None:
     world = GroupWorld()
     ids = [*(str(number).ljust(30_000) for number in range(100)), world.member()]
-    request = LeaveGroupRequest(group_id="g", members=[MemberIdentity(member_id=one) for one in ids])
+    request = LeaveGroupRequest(group_id="g", members=[MemberIdentity(member_id=group_id) for group_id in ids])
     with patch.object(GroupMachine, "handle", autospec=True, side_effect=GroupMachine.handle) as handle:
         answer = world.call(leave_group, 13, 5, request)
-    assert [(one.member_id, one.error_code) for one in answer.members] == [*zip(ids, [25] * 100 + [0], strict=True)]
+    assert [(member.member_id, member.error_code) for member in answer.members] == [
+        *zip(ids, [25] * 100 + [0], strict=True)
+    ]
     assert handle.call_count == 3
 
 
@@ -252,7 +256,10 @@ def test_what_is_committed_is_fetched_in_every_version(version: int) -> None:
         for topics in [asked] if fetching < 2 else [asked, None]:
             answer = world.call(offset_fetch, 9, fetching, OffsetFetchRequest(group_id="g", topics=topics))
             (topic,) = answer.topics
-            rows = [(one.partition_index, one.committed_offset, one.metadata) for one in topic.partitions]
+            rows = [
+                (partition.partition_index, partition.committed_offset, partition.metadata)
+                for partition in topic.partitions
+            ]
             assert rows == [(0, 7, "note")] + ([(1, -1, "")] if topics else [])
 
 
@@ -273,23 +280,23 @@ def test_several_groups_are_fetched_at_once_by_name_or_by_id(version: int) -> No
     )
     named, other, all_of_it = world.call(offset_fetch, 9, version, request).groups
     rows = [
-        (topic.name or topic.topic_id, one.committed_offset, one.error_code)
+        (topic.name or topic.topic_id, partition.committed_offset, partition.error_code)
         for topic in named.topics
-        for one in topic.partitions
+        for partition in topic.partitions
     ]
     if version >= 10:
         assert rows == [(ORDERS, 7, 0), (NOWHERE, -1, errors.UnknownTopicIdError.code)]
     else:
         assert rows == [("orders", 7, 0), ("nope", -1, 0)]
     assert (other.group_id, other.topics, other.error_code) == ("other", [], 0)
-    assert [one.committed_offset for topic in all_of_it.topics for one in topic.partitions] == [7]
+    assert [partition.committed_offset for topic in all_of_it.topics for partition in topic.partitions] == [7]
 
 
 def test_a_commit_larger_than_a_record_batch_is_refused_as_a_whole() -> None:
     world = GroupWorld()
     rows = [OffsetCommitRequestPartition(partition_index=0, committed_metadata="x" * 4000) for _ in range(3000)]
     request = OffsetCommitRequest(group_id="g", topics=[OffsetCommitRequestTopic(name="orders", partitions=rows)])
-    codes = {one.error_code for one in world.call(offset_commit, 8, 9, request).topics[0].partitions}
+    codes = {partition.error_code for partition in world.call(offset_commit, 8, 9, request).topics[0].partitions}
     assert codes == {errors.InvalidCommitOffsetSizeError.code} and world.groups.machines == {}
 
 
@@ -300,9 +307,9 @@ def test_groups_are_described_and_unknown_ones_are_dead_or_not_found(version: in
     request = DescribeGroupsRequest(groups=["g", "nope", ""], include_authorized_operations=version >= 3)
     group, nope, unnamed = world.call(describe_groups, 15, version, request).groups
     assert (group.group_state, group.protocol_type, group.protocol_data) == ("Stable", "consumer", "range")
-    (one,) = group.members
-    assert (one.member_id, one.client_id, one.client_host) == (member, "a client", "/127.0.0.1")
-    assert bytes(one.member_assignment) == b"all"
+    (described,) = group.members
+    assert (described.member_id, described.client_id, described.client_host) == (member, "a client", "/127.0.0.1")
+    assert bytes(described.member_assignment) == b"all"
     assert nope.group_state == "Dead"
     assert nope.error_code == (errors.GroupIdNotFoundError.code if version >= 6 else 0)
     assert unnamed.error_code == errors.InvalidGroupIdError.code
@@ -318,7 +325,7 @@ def test_groups_are_listed_by_state_and_type(version: int) -> None:
 
     def listed(**filters: Any) -> list[str]:
         answer = world.call(list_groups, 16, version, ListGroupsRequest(**filters))
-        return [one.group_id for one in answer.groups]
+        return [group.group_id for group in answer.groups]
 
     assert listed() == ["g", "simple"]
     if version >= 4:
@@ -333,7 +340,7 @@ def test_only_groups_without_members_are_deleted(version: int) -> None:
     world.member()
     world.commit(9, group_id="simple")
     results = world.call(delete_groups, 42, version, DeleteGroupsRequest(groups_names=["g", "simple", "nope"])).results
-    assert [(one.group_id, one.error_code) for one in results] == [("g", 68), ("simple", 0), ("nope", 69)]
+    assert [(result.group_id, result.error_code) for result in results] == [("g", 68), ("simple", 0), ("nope", 69)]
 
 
 def test_single_positions_are_deleted() -> None:
@@ -344,7 +351,7 @@ def test_single_positions_are_deleted() -> None:
         name="orders", partitions=[OffsetDeleteRequestPartition(partition_index=at) for at in (0, 9)]
     )
     answer = world.call(offset_delete, 47, 0, OffsetDeleteRequest(group_id="g", topics=[topic]))
-    assert [one.error_code for one in answer.topics[0].partitions] == [0, 3]
+    assert [partition.error_code for partition in answer.topics[0].partitions] == [0, 3]
     assert list(world.groups.machines["g"].offsets.committed) == [("orders", 1)]
     assert world.call(offset_delete, 47, 0, OffsetDeleteRequest(group_id="no", topics=[topic])).error_code == 69
 
@@ -366,7 +373,9 @@ def test_a_member_of_the_new_protocol_is_assigned_by_topic_id_and_described(vers
     world = GroupWorld()
     answer = world.call(consumer_group_heartbeat, 68, version, beat())
     assert (answer.error_code, answer.member_id, answer.member_epoch) == (0, "me", 1)
-    assert [(one.topic_id, one.partitions) for one in answer.assignment.topic_partitions] == [(ORDERS, [0, 1, 2])]
+    assert [(partition.topic_id, partition.partitions) for partition in answer.assignment.topic_partitions] == [
+        (ORDERS, [0, 1, 2])
+    ]
     refused = world.call(consumer_group_heartbeat, 68, version, beat(server_assignor="unheard of"))
     assert refused.error_code == errors.UnsupportedAssignorError.code and "uniform" in refused.error_message
     nameless = world.call(consumer_group_heartbeat, 68, version, beat(member_id=""))

@@ -57,9 +57,9 @@ def deciding(asked: list[m.Message], *codes: int) -> Callable[[m.Message], m.Mes
 
 def elected(ours: Any) -> list[tuple[str, int, int, str | None]]:
     return [
-        (topic.topic, one.partition_id, one.error_code, one.error_message)
+        (topic.topic, result.partition_id, result.error_code, result.error_message)
         for topic in ours.replica_election_results
-        for one in topic.partition_result
+        for result in topic.partition_result
     ]
 
 
@@ -100,12 +100,16 @@ def test_an_unknown_type_of_election_is_refused(version: int) -> None:
 
 
 def moving(*replicas: list[int] | None) -> AlterPartitionReassignmentsRequest:
-    partitions = [ReassignablePartition(partition_index=at, replicas=one) for at, one in enumerate(replicas)]
+    partitions = [ReassignablePartition(partition_index=at, replicas=replica) for at, replica in enumerate(replicas)]
     return AlterPartitionReassignmentsRequest(topics=[ReassignableTopic(name="orders", partitions=partitions)])
 
 
 def rows(ours: Any) -> list[tuple[str, int, int]]:
-    return [(topic.name, one.partition_index, one.error_code) for topic in ours.responses for one in topic.partitions]
+    return [
+        (topic.name, partition.partition_index, partition.error_code)
+        for topic in ours.responses
+        for partition in topic.partitions
+    ]
 
 
 @pytest.mark.parametrize("version", range(2))

@@ -204,7 +204,9 @@ def pages(world: World, version: int, request: DescribeTopicPartitionsRequest) -
     found = []
     while True:
         ours, _ = asyncio.run(world.ask(describe_topic_partitions, 75, version, request))
-        found.append([(one.name, one.error_code, [p.partition_index for p in one.partitions]) for one in ours.topics])
+        found.append(
+            [(topic.name, topic.error_code, [p.partition_index for p in topic.partitions]) for topic in ours.topics]
+        )
         if ours.next_cursor is None:
             return found
         request = msgspec.structs.replace(request, cursor=ours.next_cursor)

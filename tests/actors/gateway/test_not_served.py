@@ -49,9 +49,9 @@ def test_a_sasl_client_learns_that_nobody_authenticates_here() -> None:
 def test_access_control_lists_are_disabled(version: int) -> None:
     assert ask(acls.describe_acls, 29, version, DescribeAclsRequest()).error_code == 54
     made = ask(acls.create_acls, 30, version, CreateAclsRequest(creations=[AclCreation(), AclCreation()]))
-    assert [one.error_code for one in made.results] == [54, 54]
+    assert [result.error_code for result in made.results] == [54, 54]
     gone = ask(acls.delete_acls, 31, version, DeleteAclsRequest(filters=[DeleteAclsFilter()]))
-    assert [(one.error_code, one.matching_acls) for one in gone.filter_results] == [(54, [])]
+    assert [(result.error_code, result.matching_acls) for result in gone.filter_results] == [(54, [])]
 
 
 def test_no_metrics_are_wanted_of_a_client() -> None:
@@ -78,7 +78,7 @@ def test_a_replica_is_in_the_one_directory_or_nowhere() -> None:
         ours = ask(alter_replica_log_dirs, 34, 2, AlterReplicaLogDirsRequest(dirs=[wanted]), world)
         [result] = ours.results
         assert result.topic_name == topic
-        return {one.partition_index: one.error_code for one in result.partitions}
+        return {partition.partition_index: partition.error_code for partition in result.partitions}
 
     assert placed("/data", "orders", 0, 99) == {0: 0, 99: 3}
     assert placed("/other", "orders", 0) == {0: 57}

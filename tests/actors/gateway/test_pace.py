@@ -86,13 +86,15 @@ async def test_the_controller_gets_many_topics_in_pieces_and_the_results_keep_th
 
     def decide(asked: m.DeleteTopics) -> m.TopicsChanged:
         sizes.append(len(asked.names + asked.topic_ids))
-        return m.TopicsChanged(results=[m.TopicResult(name=one) for one in asked.names + asked.topic_ids], committed=1)
+        return m.TopicsChanged(
+            results=[m.TopicResult(name=topic) for topic in asked.names + asked.topic_ids], committed=1
+        )
 
     world.controller, names = decide, [*map(str, range(1_000))]
     message = m.DeleteTopics(names=names[:600], topic_ids=names[600:])
     deadline = requests.Deadline(5)
     reply, _ = await requests.ask_in_pieces(world, message, ["names", "topic_ids"], m.TopicsChanged, deadline)
-    assert [one.name for one in reply.results] == names and max(sizes) == requests.PIECE
+    assert [result.name for result in reply.results] == names and max(sizes) == requests.PIECE
 
 
 @pytest.mark.asyncio

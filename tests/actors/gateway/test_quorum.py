@@ -81,17 +81,21 @@ def test_the_quorum_as_its_leader_sees_it(version: int) -> None:
     assert ours.error_code == 0
     metadata, orders = (topic.partitions[0] for topic in ours.topics)
     assert (metadata.error_code, metadata.leader_id, metadata.leader_epoch, metadata.high_watermark) == (0, 1, 7, 90)
-    assert [(one.replica_id, one.log_end_offset) for one in metadata.current_voters] == [(1, 91), (2, 90), (3, 5)]
-    assert [(one.replica_id, one.log_end_offset) for one in metadata.observers] == [(4, 80)]
+    assert [(voter.replica_id, voter.log_end_offset) for voter in metadata.current_voters] == [(1, 91), (2, 90), (3, 5)]
+    assert [(observer.replica_id, observer.log_end_offset) for observer in metadata.observers] == [(4, 80)]
     assert orders.error_code == 3
     if version >= 1:
-        heard = [one.last_fetch_timestamp for one in metadata.current_voters]
+        heard = [voter.last_fetch_timestamp for voter in metadata.current_voters]
         assert heard[0] >= heard[1] + 20 >= now - 2_000 and heard[2] == -1
-        assert [one.last_caught_up_timestamp > 0 for one in metadata.current_voters] == [True, True, False]
+        assert [voter.last_caught_up_timestamp > 0 for voter in metadata.current_voters] == [True, True, False]
     if version >= 2:
-        ids = [one.replica_directory_id for one in metadata.current_voters]
+        ids = [voter.replica_directory_id for voter in metadata.current_voters]
         assert ids == [DIRECTORY, DIRECTORY, "0" * 32]
-        listeners = [(node.node_id, one.name, one.host, one.port) for node in ours.nodes for one in node.listeners]
+        listeners = [
+            (node.node_id, listener.name, listener.host, listener.port)
+            for node in ours.nodes
+            for listener in node.listeners
+        ]
         assert listeners == [(1, "CONTROLLER", "10.0.0.1", 9645), (2, "CONTROLLER", "10.0.0.1", 9645)]
 
 
@@ -140,7 +144,9 @@ def test_feature_levels_are_finalised(version: int) -> None:
     request = UpdateFeaturesRequest(feature_updates=[UPDATE], validate_only=version > 0)
     ours = ask(world, update_features, 57, version, request)
     assert (ours.error_code, ours.error_message) == (0, None)
-    assert [(one.feature, one.error_code) for one in ours.results] == ([("metadata.version", 0)] if version < 2 else [])
+    assert [(result.feature, result.error_code) for result in ours.results] == (
+        [("metadata.version", 0)] if version < 2 else []
+    )
     change = m.FeatureChange(name="metadata.version", level=2, upgrade=1)
     assert asked == [m.UpdateFeatures(changes=[change], validate_only=version > 0)]
     assert world.applied_waits == [90]

@@ -67,5 +67,5 @@ async def test_delete_records_goes_past_stalled_leaders(tmp_path: Path) -> None:
     topics = [apis.DeleteRecordsTopic(name="orders", partitions=parts)]
     request = apis.DeleteRecordsRequest(topics=topics, timeout_ms=1_000)
     response = await by_turns(delete_records(gateway, Mock(), Mock(), request))
-    assert [one.low_watermark for one in response.topics[0].partitions] == [-1] * 10 + [1] * 20
+    assert [partition.low_watermark for partition in response.topics[0].partitions] == [-1] * 10 + [1] * 20
     assert asked.count(asked[0]) == TRIMS

@@ -165,12 +165,12 @@ def test_a_duplicate_with_other_bytes_is_never_served(tmp_path: Path) -> None:
 
 
 def test_batches_of_two_gateways_are_read_without_a_gap(tmp_path: Path) -> None:
-    async def body(node: Node, one: Gateway, other: Gateway) -> None:
-        await one.watch()
-        for number, gateway in enumerate((one, other, one, one, other)):
+    async def body(node: Node, first: Gateway, other: Gateway) -> None:
+        await first.watch()
+        for number, gateway in enumerate((first, other, first, first, other)):
             await gateway.produce(batch(b"%d" % number))
             for offset in range(number + 1):
-                [row] = await one.fetch({0: offset}).rows()
+                [row] = await first.fetch({0: offset}).rows()
                 assert row.records == node.written()[offset * len(batch(b"0")) :]
 
     on_node(tmp_path, body, gateways=2)

@@ -18,8 +18,8 @@ def filled(*batches: tuple[int, int, int, bytes]) -> tuple[Tail, list[Callable[[
     """A tail that got these (epoch, base, end, bytes), and the timers that are set."""
     timers: list[Callable[[], None]] = []
     tail, tails = Tail(), Tails(lambda _, due: timers.append(due))
-    for one in batches:
-        tails.add(tail, *one)
+    for batch in batches:
+        tails.add(tail, *batch)
     return tail, timers
 
 
@@ -79,4 +79,4 @@ def test_a_tail_gives_what_the_log_has_or_nothing(steps: list[tuple[int, str, in
             for offset in range(end):
                 true = b"".join(data for first, after, data in log if offset < after and first < end)
                 assert tail.read(epochs[index], offset, end, ANY_SIZE) in (b"", true)
-        assert sum(len(one.batches) for one in both) <= 2 * 4 and len(timers) <= 1
+        assert sum(len(tail.batches) for tail in both) <= 2 * 4 and len(timers) <= 1

@@ -149,7 +149,7 @@ def test_topics_are_deleted_by_name(version: int) -> None:
     world = governed()
     names = ["orders", "nope", "__consumer_offsets", "twice", "twice"]
     ours, _ = asyncio.run(world.ask(delete_topics, 20, version, DeleteTopicsRequest(topic_names=names)))
-    assert {one.name: one.error_code for one in ours.responses} == {
+    assert {response.name: response.error_code for response in ours.responses} == {
         "orders": 0,
         "nope": 3,
         "__consumer_offsets": 17,
@@ -168,7 +168,7 @@ def test_topics_are_deleted_by_name_or_id_in_version_6() -> None:
         DeleteTopicState(),
     ]
     ours, theirs = asyncio.run(world.ask(delete_topics, 20, 6, DeleteTopicsRequest(topics=states)))
-    assert [(one.name, one.topic_id, one.error_code) for one in ours.responses] == [
+    assert [(response.name, response.topic_id, response.error_code) for response in ours.responses] == [
         ("nope", "0" * 32, 3),
         ("orders", ORDERS, 0),
         (None, "e" * 32, 100),
@@ -192,7 +192,7 @@ def test_topics_grow(version: int) -> None:
         ]
     )
     ours, _ = asyncio.run(world.ask(create_partitions, 37, version, request))
-    assert {one.name: one.error_code for one in ours.results} == {
+    assert {result.name: result.error_code for result in ours.results} == {
         "orders": 0,
         "nope": 3,
         "__consumer_offsets": 17,
@@ -225,7 +225,7 @@ def test_changes_whose_answer_died_with_the_controller_are_found_done() -> None:
     dying(world)
     topics = [CreatableTopic(name=name, num_partitions=2, replication_factor=1) for name in ("new", "orders")]
     ours, _ = create(world, 7, *topics)
-    rows = [(one.name, one.error_code, one.num_partitions) for one in ours.topics]
+    rows = [(topic.name, topic.error_code, topic.num_partitions) for topic in ours.topics]
     assert rows == [("new", 0, 2), ("orders", 36, -1)]
     created = world.image.topic("new")
     assert created and ours.topics[0].topic_id == created.topic_id
@@ -235,21 +235,21 @@ def test_changes_whose_answer_died_with_the_controller_are_found_done() -> None:
     assert ours.results[0].error_code == 0 and len(created.partitions) == 5
     dying(world)
     ours, _ = asyncio.run(world.ask(delete_topics, 20, 5, DeleteTopicsRequest(topic_names=["new", "nope"])))
-    assert [(one.name, one.error_code) for one in ours.responses] == [("new", 0), ("nope", 3)]
+    assert [(response.name, response.error_code) for response in ours.responses] == [("new", 0), ("nope", 3)]
 
 
 def test_one_request_cannot_keep_the_controller_busy_for_long() -> None:
     world = World()
     names = [str(number) for number in range(world.config.limits.partitions + 1)]
     ours, _ = create(world, 7, *(CreatableTopic(name=name, num_partitions=1, replication_factor=1) for name in names))
-    assert {one.error_code for one in ours.topics} == {44} and len(ours.topics) == len(names)
+    assert {topic.error_code for topic in ours.topics} == {44} and len(ours.topics) == len(names)
     request = CreatePartitionsRequest(
         topics=[CreatePartitionsTopic(name=name, count=2, assignments=None) for name in names]
     )
     ours, _ = asyncio.run(world.ask(create_partitions, 37, 3, request))
-    assert {one.error_code for one in ours.results} == {44}
+    assert {result.error_code for result in ours.results} == {44}
     ours, _ = asyncio.run(world.ask(delete_topics, 20, 5, DeleteTopicsRequest(topic_names=names)))
-    assert {one.error_code for one in ours.responses} == {44}
+    assert {response.error_code for response in ours.responses} == {44}
     large = [CreatableTopicConfig(name="x" * 5_000_000, value="")]
     ours, _ = create(world, 7, CreatableTopic(name="a", num_partitions=1, replication_factor=1, configs=large))
     assert ours.topics[0].error_code == 44

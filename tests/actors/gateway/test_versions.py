@@ -29,8 +29,12 @@ def test_features_are_told_from_version_3_and_those_that_may_be_off_from_version
     ]:
         header, request = received(18, version, NAMED)
         ours, _ = answered(header, answer(request, version, {18}, features))
-        assert [(one.name, one.min_version, one.max_version) for one in ours.supported_features] == supported
-        finalised = [(one.name, one.min_version_level, one.max_version_level) for one in ours.finalized_features]
+        assert [
+            (feature.name, feature.min_version, feature.max_version) for feature in ours.supported_features
+        ] == supported
+        finalised = [
+            (feature.name, feature.min_version_level, feature.max_version_level) for feature in ours.finalized_features
+        ]
         assert (finalised, ours.finalized_features_epoch) == (
             ([("metadata.version", 29, 29)], 42) if version else ([], -1)
         )
@@ -39,8 +43,8 @@ def test_features_are_told_from_version_3_and_those_that_may_be_off_from_version
 def test_our_own_client_is_told_the_levels_that_are_stored() -> None:
     features = Features({"metadata.version": [1, 3]}, {"metadata.version": 2}, 42)
     told = answer(ApiVersionsRequest(client_software_name="logeion", client_software_version="1"), 4, {18}, features)
-    assert [(one.min_version, one.max_version) for one in told.supported_features] == [(1, 3)]
-    assert [one.max_version_level for one in told.finalized_features] == [2]
+    assert [(feature.min_version, feature.max_version) for feature in told.supported_features] == [(1, 3)]
+    assert [feature.max_version_level for feature in told.finalized_features] == [2]
     # one that only a later release of Logeion has comes after those that have a name
     assert answer(NAMED, 4, {18}, features).supported_features[0].max_version == 31
 

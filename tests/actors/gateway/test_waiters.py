@@ -89,7 +89,7 @@ def test_the_metadata_log_is_waited_for_up_to_an_offset(tmp_path: Path) -> None:
         waiting = {ahead: asyncio.ensure_future(gateway.wait_applied(first + ahead, 5)) for ahead in (3, 1, 2)}
         for at in range(3):
             await turn()
-            assert [ahead for ahead, one in sorted(waiting.items()) if one.done()] == list(range(1, at + 1))
+            assert [ahead for ahead, task in sorted(waiting.items()) if task.done()] == list(range(1, at + 1))
             gateway.apply(first + at, first + at + 1, [partition(OTHER, 0, epoch=9 + at)], False)
         assert all(await asyncio.gather(*waiting.values()))
         assert not await gateway.wait_applied(gateway.applied + 1, 0.01)

@@ -72,7 +72,7 @@ def test_a_peer_that_is_not_the_right_one_is_left_and_dialled_again(tmp_path: Pa
             return len(seen) == 3
 
         lane = await reach(lambda: dial(loop, path), third, longest_s=0.01)
-        assert lane is seen[2] and [one.closed for one in seen] == [True, True, False]
+        assert lane is seen[2] and [lane.closed for lane in seen] == [True, True, False]
         listener.close()
 
     asyncio.run(asyncio.wait_for(run(), 10))

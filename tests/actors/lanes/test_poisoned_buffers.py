@@ -227,10 +227,10 @@ def test_a_batch_whose_client_left_while_it_waited_in_the_lane_is_written_whole(
 
 
 def test_what_is_given_back_is_overwritten_when_that_is_asked_for() -> None:
-    one = Pool()
-    one.poisons = True
-    buffer = one.take(100_000)
+    pool = Pool()
+    pool.poisons = True
+    buffer = pool.take(100_000)
     view = buffer[:5]
     view[:] = b"bytes"
-    one.give(buffer)
+    pool.give(buffer)
     assert bytes(view) == b"\xdb" * 5

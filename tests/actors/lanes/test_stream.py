@@ -112,8 +112,8 @@ def test_frames_of_every_size_arrive_whole_and_in_order(pair: Pair, trusted: boo
         sizes = [0, 1, 3, 1 << 10, FIRST_BYTES, 65_531, 65_532, 65_533, 262_139, 262_140, 262_141, 3 << 20, 5, 1 << 20]
         sizes += [chance.randrange(200_000) for _ in range(50)]
         bodies = [chance.randbytes(size) for size in sizes]
-        for one in bodies:
-            sender.stream.write([struct.pack(">i", len(one)), memoryview(one)])
+        for body in bodies:
+            sender.stream.write([struct.pack(">i", len(body)), memoryview(body)])
         await until(lambda: len(receiver.frames) == len(bodies))
         assert receiver.frames == bodies
         assert receiver.stream.pinned == 0
@@ -129,7 +129,7 @@ def test_a_frame_torn_anywhere_is_put_together(pair: Pair, step: int) -> None:
         a, b = pair()
         receiver = End(b, trusted=False)
         bodies = [b"", b"x", b"hello" * 20, b"", b"y" * (2000 if step < 1000 else 300_000)]
-        data = b"".join(framed(one) for one in bodies)
+        data = b"".join(framed(body) for body in bodies)
         a.setblocking(False)
         loop = asyncio.get_running_loop()
         for at in range(0, len(data), step):
@@ -360,8 +360,8 @@ def test_a_retained_frame_lasts_and_goes_back_to_the_pool_once(pair: Pair, monke
 
         receiver.on_frame = keep
         bodies = [b"small", b"l" * 300_000, b"m" * 300_000, b"tiny"]
-        for one in bodies:
-            sender.stream.write([framed(one)])
+        for body in bodies:
+            sender.stream.write([framed(body)])
         await until(lambda: len(kept) == 4)
         before = pool.kept
         assert [bytes(frame.view[4:]) for frame in kept] == bodies

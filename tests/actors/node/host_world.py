@@ -316,8 +316,8 @@ class Host:
 
     def list_actors(self, number: int = 0) -> None:
         entries = [
-            m.ActorEntry(actor=one.actor, kind=one.kind, incarnation=one.incarnation, pid=1)
-            for one in self.processes.values()
+            m.ActorEntry(actor=process.actor, kind=process.kind, incarnation=process.incarnation, pid=1)
+            for process in self.processes.values()
         ]
         self.step(m.ActorsListed(actors=entries, number=number, highest=self.highest))
 

@@ -35,7 +35,7 @@ class Sender:
         return [effect for effect in self.effects[before:] if isinstance(effect, Beat)]
 
     def answer(self, *, may_stop: bool = False) -> None:
-        last = next(one for one in reversed(self.effects) if isinstance(one, Beat))
+        last = next(effect for effect in reversed(self.effects) if isinstance(effect, Beat))
         self.beats.answered(last.attempt, may_stop, self.now)
 
 
@@ -166,7 +166,7 @@ def test_a_draining_node_goes_when_it_leads_nothing_any_more(host: Host) -> None
     host.settle()
     assert host.drained == [5]
     pair = host.controller.image.topic("pair")
-    assert pair is not None and {one.leader for one in pair.partitions.values()} == {2}
+    assert pair is not None and {partition.leader for partition in pair.partitions.values()} == {2}
     assert not any(actor.startswith("replica/") for actor in host.processes), "nobody counts on them any more"
 
 
@@ -191,7 +191,7 @@ def suspect(host: Host, actor: str) -> int:
 
 
 def kills(host: Host) -> list[str]:
-    return [one.actor for one in host.to_supervisor if isinstance(one, Stop) and one.force]
+    return [message.actor for message in host.to_supervisor if isinstance(message, Stop) and message.force]
 
 
 def test_a_suspect_that_answers_lives(host: Host) -> None:
@@ -289,7 +289,7 @@ def test_a_drained_request_is_answered_once() -> None:
     assert beat.message.stopping
     sender.answer(may_stop=True)
     sender.elapse(2)
-    assert [one.request for one in sender.effects if isinstance(one, Drained)] == [3]
+    assert [effect.request for effect in sender.effects if isinstance(effect, Drained)] == [3]
 
 
 def test_the_gateway_of_this_world_is_no_actor_that_runs(host: Host) -> None:

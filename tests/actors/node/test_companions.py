@@ -53,7 +53,7 @@ def test_an_index_runs_beside_the_leader_of_the_offsets_and_a_coordinator_when_w
     host.settle()
     start = host.processes["coordinator/g"]
     assert (start.kind, start.group, start.epoch) == ("coordinator", "g", host.processes[INDEX].epoch)
-    assert [one.group for one in told(host, m.CoordinatorRunning)] == ["g"]
+    assert [message.group for message in told(host, m.CoordinatorRunning)] == ["g"]
     want(host, "g")
     assert told(host, m.CoordinatorRunning)[-1].incarnation == start.incarnation, "who asks again is told again"
     assert len(host.starts) == 3
@@ -83,7 +83,7 @@ def test_an_index_returns_if_the_leadership_is_back_before_the_old_index_has_end
     for leader in (2, 1):
         host.elect(OFFSETS_TOPIC, leader)
         host.catch_up()
-    (stop,) = [one for one in host.to_supervisor if isinstance(one, Stop) and one.actor == INDEX]
+    (stop,) = [message for message in host.to_supervisor if isinstance(message, Stop) and message.actor == INDEX]
     host.to_supervisor.remove(stop)
     host.settle()
     host.kill(INDEX)
@@ -119,7 +119,7 @@ def test_one_that_is_wanted_while_it_goes_is_started_again_when_it_is_gone() -> 
 
 def test_a_new_epoch_of_the_partition_is_a_new_start_of_all() -> None:
     host = hosting("a", "b")
-    before = {actor: one.incarnation for actor, one in host.processes.items()}
+    before = {actor: process.incarnation for actor, process in host.processes.items()}
     host.kill(f"partition/{OFFSETS_TOPIC}-0")
     host.settle()
     epoch = host.processes[f"partition/{OFFSETS_TOPIC}-0"].epoch
@@ -129,11 +129,11 @@ def test_a_new_epoch_of_the_partition_is_a_new_start_of_all() -> None:
 
 def test_a_fresh_node_adopts_who_runs() -> None:
     host = hosting("g")
-    before = {actor: one.incarnation for actor, one in host.processes.items()}
+    before = {actor: process.incarnation for actor, process in host.processes.items()}
     host.boot()
     host.connect()
     host.settle()
-    assert {actor: one.incarnation for actor, one in host.processes.items()} == before
+    assert {actor: process.incarnation for actor, process in host.processes.items()} == before
     assert {type(message) for message in host.told} >= {m.CoordinatorRunning, m.IndexRunning, m.PartitionRunning}
     host.kill("coordinator/g")
     host.settle()
@@ -246,7 +246,7 @@ class Storm(RuleBasedStateMachine):
 
     @invariant()
     def incarnations_are_never_used_twice(self) -> None:
-        used = [one.incarnation for one in self.host.forked]
+        used = [message.incarnation for message in self.host.forked]
         assert len(used) == len(set(used))
 
     def teardown(self) -> None:
@@ -261,7 +261,7 @@ class Storm(RuleBasedStateMachine):
         self.host.settle()
         assert self.host.processes.keys() >= {INDEX, *self.wanted}
         epoch = self.host.processes[f"partition/{OFFSETS_TOPIC}-0"].epoch
-        assert {one.epoch for one in self.host.processes.values()} == {epoch}
+        assert {process.epoch for process in self.host.processes.values()} == {epoch}
 
 
 TestStorm = Storm.TestCase

@@ -142,7 +142,7 @@ class Storm(RuleBasedStateMachine):
 
     @invariant()
     def no_epoch_is_used_by_two_starts(self) -> None:
-        used = [(one.topic_id, one.partition, one.epoch) for one in self.host.forked if one.epoch is not None]
+        used = [(spec.topic_id, spec.partition, spec.epoch) for spec in self.host.forked if spec.epoch is not None]
         assert len(used) == len(set(used))
 
     @invariant()
@@ -154,7 +154,7 @@ class Storm(RuleBasedStateMachine):
     def no_start_overtakes_the_removal_of_its_predecessor_s_directory(self) -> None:
         # Ids grow in this world. An order that a stuck Supervisor still holds for an older topic is no successor: the
         # process that comes of it is a stranger, and cleared away.
-        going = {(one.topic, one.partition): one.topic_id for one in self.host.removing}
+        going = {(directory.topic, directory.partition): directory.topic_id for directory in self.host.removing}
         for order in self.host.to_supervisor:
             if isinstance(order, Start):
                 assert going.get((order.topic, order.partition), order.topic_id) >= order.topic_id
@@ -184,7 +184,7 @@ class Storm(RuleBasedStateMachine):
             for partition, state in topic.partitions.items()
             if 1 in state.replicas and state.leader < 0
         }
-        found = {(one.topic_id, one.partition, one.epoch) for one in self.host.processes.values()}
+        found = {(process.topic_id, process.partition, process.epoch) for process in self.host.processes.values()}
         assert found - idle == wanted
         assert self.host.node.ready, self.host.node.unready()
         self.no_epoch_is_used_by_two_starts()

@@ -35,12 +35,14 @@ def test_what_is_wrong_is_named() -> None:
     image.apply(msgspec.structs.replace(in_sync(partition(ORDERS, 1, leader=2), 1, 2), replicas=[1, 2, 3], adding=[3]))
     row = cluster_row(image, -1)
     assert (row.healthy, row.controller, row.topics, row.partitions) == (False, None, 2, 4)
-    assert [(one.topic, one.partition, one.leader) for one in row.offline] == [("orders", 2, None)]
-    assert [(one.topic, one.partition) for one in row.under_min_isr] == [("orders", 0), ("orders", 2)]
-    names = [(one.topic, one.partition) for one in row.under_replicated]
+    assert [(partition.topic, partition.partition, partition.leader) for partition in row.offline] == [
+        ("orders", 2, None)
+    ]
+    assert [(partition.topic, partition.partition) for partition in row.under_min_isr] == [("orders", 0), ("orders", 2)]
+    names = [(partition.topic, partition.partition) for partition in row.under_replicated]
     assert names == [("__consumer_offsets", 0), ("orders", 0), ("orders", 2)]
-    assert [(one.topic, one.partition) for one in row.reassigning] == [("orders", 1)]
-    assert [(one.node, one.state, one.leads, one.replicas) for one in row.nodes] == [
+    assert [(partition.topic, partition.partition) for partition in row.reassigning] == [("orders", 1)]
+    assert [(node.node, node.state, node.leads, node.replicas) for node in row.nodes] == [
         (1, "running", 2, 4),
         (2, "running", 1, 4),
     ]
@@ -51,10 +53,10 @@ def test_a_whole_cluster_with_a_controller_is_healthy_and_a_fenced_node_is_not()
     assert cluster_row(image, 2).healthy
     assert not cluster_row(image, -1).healthy
     image.apply(BrokerChanged(node=2, broker_epoch=2, fenced=False, shutting_down=True))
-    assert [one.state for one in cluster_row(image, 2).nodes] == ["running", "stopping"]
+    assert [node.state for node in cluster_row(image, 2).nodes] == ["running", "stopping"]
     image.apply(BrokerChanged(node=2, broker_epoch=2, fenced=True))
     row = cluster_row(image, 1)
-    assert not row.healthy and [one.state for one in row.nodes] == ["running", "fenced"]
+    assert not row.healthy and [node.state for node in row.nodes] == ["running", "fenced"]
 
 
 def values(page: str) -> dict[str, float]:
@@ -108,7 +110,7 @@ def test_a_group_lags_by_the_records_that_exist() -> None:
         GroupPositions("ahead", 2, {ORDERS: [(0, 100), (1, 70)]}),
         GroupPositions("between", 0, {ORDERS: [(0, 95)]}),
     ]
-    offsets = Offsets(logs={(one.topic_id, one.partition): one for one in logs}, groups=groups)
+    offsets = Offsets(logs={(log.topic_id, log.partition): log for log in logs}, groups=groups)
     page = values(render(offset_metrics(world(), offsets)))
     topic, group = "kafka_topic_partition", "kafka_consumergroup"
     assert (page[f"{topic}_oldest_offset.orders.0"], page[f"{topic}_current_offset.orders.0"]) == (90, 100)

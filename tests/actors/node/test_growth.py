@@ -86,7 +86,7 @@ def test_replicas_that_are_down_are_told_in_requests_of_limited_size(monkeypatch
         told.wish(("t", partition), lost=False)
     sizes = []
     while (request := told.request(1, 1, lambda key: 3)) is not None:
-        sizes.append([one.partition for one in request.replicas])
+        sizes.append([replica.partition for replica in request.replicas])
         told.answered(7)
         assert len(told.settled(7)) == len(sizes[-1])
     assert sizes == [[0, 1], [2, 3], [4]]

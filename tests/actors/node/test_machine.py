@@ -24,7 +24,7 @@ def host() -> Host:
 
 
 def running(host: Host) -> list[tuple[int, int]]:
-    return [(one.partition, one.epoch) for one in host.told if isinstance(one, m.PartitionRunning)]
+    return [(message.partition, message.epoch) for message in host.told if isinstance(message, m.PartitionRunning)]
 
 
 def test_a_new_topic_starts_in_the_epoch_of_its_creation_without_asking(host: Host) -> None:
@@ -120,7 +120,7 @@ def test_a_snapshot_of_former_times_or_of_another_cluster_removes_nothing(host: 
     assert host.removed == [] and host.node.serving_epoch((topic_id, 0)) == 0
     host.delete("orders")
     host.settle()
-    assert [one.topic_id for one in host.removed] == [topic_id]
+    assert [directory.topic_id for directory in host.removed] == [topic_id]
 
 
 def test_a_snapshot_tells_what_to_start_but_none_of_its_epochs_may_be_used(host: Host) -> None:
@@ -164,7 +164,7 @@ def test_a_process_found_by_a_fresh_node_that_says_nothing_is_killed(host: Host)
     host.boot()
     host.connect(silent=True)
     host.elapse(10)
-    assert any(isinstance(one, Stop) and one.force for one in host.to_supervisor)
+    assert any(isinstance(message, Stop) and message.force for message in host.to_supervisor)
     host.settle()
     assert host.processes["partition/orders-0"].epoch == 1
 
@@ -281,7 +281,7 @@ def test_a_deleted_topic_s_process_is_killed_then_its_directory_removed(host: Ho
     assert isinstance(stop, Stop) and stop.force
     assert not host.removing
     host.supervise()
-    assert [(one.topic, one.topic_id) for one in host.removing] == [("orders", topic_id)]
+    assert [(directory.topic, directory.topic_id) for directory in host.removing] == [("orders", topic_id)]
     host.settle()
     assert not host.node.locals
 
@@ -308,7 +308,7 @@ def test_a_topic_deleted_while_the_node_was_down_is_removed_when_the_log_is_read
     host.boot()
     host.connect()
     host.settle()
-    assert [one.topic_id for one in host.removed] == [topic_id]
+    assert [directory.topic_id for directory in host.removed] == [topic_id]
     assert not host.processes
 
 
@@ -323,12 +323,12 @@ def test_a_directory_goes_whoever_of_those_that_had_its_name_has_left_it(host: H
     host.removed.clear()
     host.boot()
     host.connect()
-    assert [one.topic_id for one in host.removing] == [first]
+    assert [directory.topic_id for directory in host.removing] == [first]
     host.delete("orders")
     third = host.create("orders")
     host.catch_up()
     host.settle()
-    assert [one.topic_id for one in host.removed] == [first, second]
+    assert [directory.topic_id for directory in host.removed] == [first, second]
     assert host.processes["partition/orders-0"].topic_id == third
     assert host.node.ready and [key[0] for key in host.node.locals] == [third]
 
@@ -354,7 +354,7 @@ def test_changed_configs_reach_the_running_actor_once(host: Host) -> None:
     change = m.ConfigChange(key="retention.ms", operation="set", value="5000")
     host.ask(m.AlterConfigs(resource="topic", name="orders", changes=[change]))
     sent = host.node.step(m.Committed(offset=len(host.log) - 1, next_offset=len(host.log), records=host.log[-1:]), 0)
-    told = [one.message for one in sent if isinstance(one, Tell)]
+    told = [effect.message for effect in sent if isinstance(effect, Tell)]
     assert told == [m.Configure(configs={"retention.ms": "5000"})]
     host.kill("partition/orders-0")
     host.settle()
@@ -380,7 +380,7 @@ def test_a_default_that_brokers_are_told_reaches_the_actors_of_topics_without_th
     host.settle()
     told = [(tell.actor, tell.message) for tell in host.tells if isinstance(tell.message, m.Configure)]
     both = {"producer.id.expiration.ms": "9"}
-    assert sorted(told, key=lambda one: one[0]) == [
+    assert sorted(told, key=lambda item: item[0]) == [
         ("partition/orders-0", m.Configure(configs={"max.message.bytes": "5000", **both})),
         ("partition/own-0", m.Configure(configs={"max.message.bytes": "7000", **both})),
     ]
@@ -400,7 +400,7 @@ def test_configs_that_changed_unheard_reach_the_running_actor_by_a_snapshot_befo
     host.fence(2)
     records = host.controller.image.records()
     sent = host.node.step(m.Committed(offset=0, next_offset=len(host.log), records=records, snapshot=True), 0)
-    told = [one.message for one in sent if isinstance(one, Tell)]
+    told = [effect.message for effect in sent if isinstance(effect, Tell)]
     assert isinstance(told[0], m.Configure) and told[0].configs["min.insync.replicas"] == "2"
     assert isinstance(told[-1], m.Slice)
 

@@ -84,7 +84,7 @@ def test_a_gap_lasts_from_the_first_failure_until_the_actor_runs() -> None:
 def test_a_total_grows_over_a_missed_answer_and_a_restart() -> None:
     totals = Totals()
     answers = ({"worker/1": 5}, {}, {"worker/1": 6}, {"worker/1": 2})
-    assert [totals.add(one, whole=bool(one))["worker"] for one in answers] == [5, 5, 6, 8]
+    assert [totals.add(answer, whole=bool(answer))["worker"] for answer in answers] == [5, 5, 6, 8]
 
 
 def test_only_a_transaction_that_is_idle_for_too_long_hangs() -> None:

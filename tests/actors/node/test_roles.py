@@ -32,7 +32,7 @@ def orders(host: Host, replicas: list[int], partitions: int = 1) -> str:
 
 
 def downs(host: Host) -> list[m.DownReplica]:
-    return [one for asked in host.to_controller if isinstance(asked, m.ReplicasDown) for one in asked.replicas]
+    return [replica for asked in host.to_controller if isinstance(asked, m.ReplicasDown) for replica in asked.replicas]
 
 
 # Roles
@@ -67,7 +67,7 @@ def test_a_follower_that_is_elected_makes_way_before_the_leader_starts(host: Hos
     assert [start.actor for start in host.to_supervisor] == [LEADER]  # type: ignore[union-attr]
     host.settle()
     assert not host.to_controller, "the epoch was committed while this Node lives"
-    assert {actor: one.epoch for actor, one in host.processes.items()} == {LEADER: 1}
+    assert {actor: process.epoch for actor, process in host.processes.items()} == {LEADER: 1}
     assert host.node.ready
 
 
@@ -153,13 +153,13 @@ def test_a_fresh_node_adopts_leaders_and_followers(host: Host) -> None:
     orders(host, [1, 2])
     host.create("other", 1, [2, 1])
     host.settle()
-    before = {actor: one.incarnation for actor, one in host.processes.items()}
+    before = {actor: process.incarnation for actor, process in host.processes.items()}
     assert before.keys() == {LEADER, "replica/other-0"}
     host.tells.clear()
     host.boot()
     host.connect()
     host.settle()
-    assert {actor: one.incarnation for actor, one in host.processes.items()} == before
+    assert {actor: process.incarnation for actor, process in host.processes.items()} == before
     assert {tell.actor for tell in host.tells if isinstance(tell.message, m.Slice)} == set(before)
 
 
@@ -187,7 +187,7 @@ def test_a_replica_that_is_reassigned_away_is_ended_and_its_directory_removed(ho
     host.change("orders", replicas=[2, 3], isr=[2, 3])
     host.settle()
     assert not host.processes and not host.node.locals
-    assert [(one.topic_id, one.keep) for one in host.removed] == [(topic_id, False)]
+    assert [(directory.topic_id, directory.keep) for directory in host.removed] == [(topic_id, False)]
 
 
 def test_one_that_is_assigned_again_waits_for_the_removal_of_its_former_directory(host: Host) -> None:
@@ -217,7 +217,7 @@ def test_an_assignment_that_came_back_while_the_node_was_down_costs_no_directory
 def test_what_was_assigned_elsewhere_while_the_host_was_down_is_removed(host: Host) -> None:
     topic_id = orders(host, [2, 3])
     host.step(Stray(topic_id=topic_id, partition=0))
-    assert [(one.topic, one.keep) for one in host.removing] == [("orders", False)]
+    assert [(directory.topic, directory.keep) for directory in host.removing] == [("orders", False)]
     host.change("orders", replicas=[2, 3, 1])
     host.catch_up()
     assert not host.to_supervisor, "its name is not free yet"
@@ -231,10 +231,10 @@ def test_what_was_assigned_elsewhere_while_the_host_was_down_is_removed(host: Ho
 def test_a_snapshot_without_a_topic_removes_it_only_with_proof_of_the_deletion(host: Host, proven: bool) -> None:
     topic_id = orders(host, [2, 1])
     image = host.controller.image.restored([*host.controller.image.records(), TopicDeleted(topic_id=topic_id)])
-    records = [one for one in image.records() if proven or not isinstance(one, TopicDeleted)]
+    records = [record for record in image.records() if proven or not isinstance(record, TopicDeleted)]
     host.step(m.Committed(offset=0, next_offset=len(host.log), records=records, snapshot=True))
     host.step(m.ActorExited(actor=FOLLOWER, incarnation=host.node.processes[FOLLOWER].incarnation, status=-9))
-    assert [one.stray for one in host.removing] == [not proven]
+    assert [directory.stray for directory in host.removing] == [not proven]
 
 
 # Slices
@@ -249,8 +249,10 @@ def test_a_change_of_a_broker_is_one_pass_over_those_it_concerns(host: Host) -> 
     applied = len(host.log)
     host.catch_up()
     slices = [tell.message for tell in host.tells if isinstance(tell.message, m.Slice)]
-    assert [(one.partition, one.isr, one.peers[2].eligible) for one in slices] == [(at, [1], False) for at in range(3)]
-    assert {one.applied for one in slices} == {applied}, "one a partition, however many records"
+    assert [(told_slice.partition, told_slice.isr, told_slice.peers[2].eligible) for told_slice in slices] == [
+        (at, [1], False) for at in range(3)
+    ]
+    assert {told_slice.applied for told_slice in slices} == {applied}, "one a partition, however many records"
 
 
 def test_what_changes_nothing_for_a_partition_is_not_told(host: Host) -> None:
@@ -275,7 +277,11 @@ def test_replicas_that_catch_up_share_the_rate_of_their_broker_and_are_told_thei
     host.settle()
 
     def told() -> dict[int, int]:
-        return {one.message.partition: one.message.throttle for one in host.tells if isinstance(one.message, m.Slice)}
+        return {
+            effect.message.partition: effect.message.throttle
+            for effect in host.tells
+            if isinstance(effect.message, m.Slice)
+        }
 
     assert told() == dict.fromkeys(range(4), 250)
     host.tells.clear()
@@ -450,7 +456,7 @@ def test_a_lost_log_leaves_the_isr_and_is_begun_afresh(host: Host) -> None:
     host.answer_grant()
     state = host.controller.image.partition(topic_id, 0)
     assert state is not None and state.leader == 2 and state.isr == [2] and 1 not in state.elr
-    assert [one.keep for one in host.removing] == [True]
+    assert [directory.keep for directory in host.removing] == [True]
     assert not host.processes and not host.to_supervisor
     host.settle()
     assert list(host.processes) == [FOLLOWER]
@@ -464,7 +470,7 @@ def test_a_follower_s_lost_log_too(host: Host) -> None:
     host.settle()
     state = host.controller.image.partition(topic_id, 0)
     assert state is not None and state.isr == [2]
-    assert [one.keep for one in host.removed] == [True] and list(host.processes) == [FOLLOWER]
+    assert [directory.keep for directory in host.removed] == [True] and list(host.processes) == [FOLLOWER]
 
 
 def test_a_lost_log_is_told_until_the_controller_has_heard(host: Host) -> None:

@@ -72,7 +72,7 @@ class Bench:
         self.take()
 
     def exits(self) -> list[tuple[str, int]]:
-        found = [(one.actor, one.status) for one in self.heard if isinstance(one, m.ActorExited)]
+        found = [(message.actor, message.status) for message in self.heard if isinstance(message, m.ActorExited)]
         self.heard.clear()
         return found
 
@@ -93,7 +93,7 @@ def test_actors_are_spread_over_as_many_workers_as_the_node_may_have() -> None:
         ("worker/1.2", "partition/orders-1"),
         ("worker/1.2", "partition/orders-3"),
     ]
-    assert [one.actor for one in bench.heard] == [f"partition/orders-{number}" for number in (0, 2, 1, 3)]
+    assert [message.actor for message in bench.heard] == [f"partition/orders-{number}" for number in (0, 2, 1, 3)]
 
 
 def test_with_a_worker_all_its_actors_have_ended_and_only_then() -> None:
@@ -154,7 +154,7 @@ def test_a_new_node_hears_of_all_actors_at_once_whatever_comes_first() -> None:
             bench.workers.heard(hello(worker), said, 0.0)
         bench.take()
         (found,) = bench.heard
-        assert [one.actor for one in found.actors] == [
+        assert [actor.actor for actor in found.actors] == [
             "gateway/1",
             "worker/1.1",
             "partition/orders-0",
@@ -191,8 +191,8 @@ def test_a_group_index_is_an_actor_of_its_worker() -> None:
     bench.workers.stop(Stop(actor=index.actor, incarnation=1, force=True), bench.now)
     bench.take()
     assert bench.told[-1].worker == "worker/1.1" and not bench.to_supervisor
-    (listed,) = [one for one in bench.heard if isinstance(one, m.ActorsListed)]
-    assert [(one.actor, one.kind) for one in listed.actors] == [(index.actor, "coordinator")]
+    (listed,) = [message for message in bench.heard if isinstance(message, m.ActorsListed)]
+    assert [(actor.actor, actor.kind) for actor in listed.actors] == [(index.actor, "coordinator")]
 
 
 def test_an_empty_worker_ends_after_a_while() -> None:

@@ -47,7 +47,7 @@ def test_a_parked_fetch_is_answered_with_what_is_appended_before_the_leader_has_
     kinds = [type(effect) for effect in effects]
     assert kinds == [SendLog, SendLog, Sync]
     sent = only(effects, SendLog)
-    assert [(one.lane, one.offset) for one in sent] == [("lane2", 0), ("lane3", 0)]
+    assert [(effect.lane, effect.offset) for effect in sent] == [("lane2", 0), ("lane3", 0)]
     assert sent[0].message == LogFetched(epoch=7, log_start=0, high_watermark=0, end=10)
 
 
@@ -110,7 +110,7 @@ def test_a_leader_gives_up_if_a_follower_that_can_lead_would_cut_committed_recor
     machine.set_min_insync(2, 0.0)
     machine.slice_changed(replace(machine.slice, isr=isr, elr=elr, partition_epoch=machine.partition_epoch + 1), 0.0)
     asked = replace(fetch(2, 25, last_epoch=3), high_watermark=committed)
-    assert [type(one) for one in machine.fetched("lane2", asked, 0.0)] == [effect]
+    assert [type(effect) for effect in machine.fetched("lane2", asked, 0.0)] == [effect]
 
 
 def test_an_offset_below_the_start_is_out_of_range_even_if_it_diverges() -> None:
@@ -292,7 +292,7 @@ def test_a_follower_that_lost_what_it_had_acknowledged_gets_nothing_until_it_has
     effects = machine.fetched("again", fetch(2, 0, incarnation=2), 1.2)
     assert only(effects, SendLog) == []
     assert proposal(effects).isr == [1, 3]
-    assert [one.lane for one in only(append(machine, 1.3, mail("b")), SendLog)] == ["lane3"]
+    assert [effect.lane for effect in only(append(machine, 1.3, mail("b")), SendLog)] == ["lane3"]
     effects = machine.altered(1, altered([1, 3]), 1.4)
     (sent,) = only(effects, SendLog)
     assert (sent.lane, sent.offset) == ("again", 0)

@@ -20,7 +20,7 @@ def test_standing_fetches_need_no_timer_and_get_the_next_record() -> None:
 def test_a_follower_of_the_first_release_gets_an_empty_answer() -> None:
     machine = leader()
     follow(machine, 2, 3)
-    assert [type(one.message) for one in only(wait(machine, 31.0), Tell)] == [LogFetched] * 2
+    assert [type(effect.message) for effect in only(wait(machine, 31.0), Tell)] == [LogFetched] * 2
 
 
 def test_a_follower_has_time_for_its_first_fetch_while_no_record_waits() -> None:

@@ -34,7 +34,7 @@ async def answers_before(lane: Lane, slow: asyncio.Future[Any]) -> int:
 async def test_questions_pass_a_large_batch_but_batches_and_a_new_writer_do_not(tmp_path: Path) -> None:
     async with serving(tmp_path, cleanup_policy="compact", logeion_flush="os") as (service, lane, _ended):
         service.upkeep.compaction.pacer.turn_s = 0.0
-        large, keyless, small = (ask(lane, append(), one) for one in (LARGE, build_batch([Record()]), SMALL))
+        large, keyless, small = (ask(lane, append(), batch) for batch in (LARGE, build_batch([Record()]), SMALL))
         opened = ask(lane, m.OpenWriter(epoch=1, writer="g", incarnation=1))
         assert await answers_before(lane, large) > 20
         assert [(await large).base_offset, (await keyless).code, (await small).base_offset] == [0, 87, 2]
@@ -93,4 +93,4 @@ async def test_a_resting_log_wakes_in_its_turn_and_keeps_the_order_of_its_batche
             await lane.request(m.Watch(epoch=1, offset=-1), timeout_s=20)
             assert service.log.resting
         pacer._plan()
-        assert [(await one).base_offset for one in asked] == [0, 1, 2]
+        assert [(await request).base_offset for request in asked] == [0, 1, 2]

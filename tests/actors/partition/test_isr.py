@@ -364,7 +364,7 @@ def test_how_far_everybody_is_can_be_told() -> None:
     follow(machine, 2)
     append(machine, 1.0, mail("a"))
     described = machine.described(1.25)
-    assert [(one.node, one.end, one.lag_ms, one.connected) for one in described] == [
+    assert [(follower.node, follower.end, follower.lag_ms, follower.connected) for follower in described] == [
         (2, 0, 250, True),
         (3, -1, -1, False),
     ]

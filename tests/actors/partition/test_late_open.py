@@ -120,7 +120,7 @@ def test_the_first_message_opens_the_log_and_all_are_answered_in_order(tmp_path:
         asked = [lanes[0].request(append, [batch(b"x", b"y")], timeout_s=60) for _ in range(4)]
         first, *others = await asyncio.gather(*asked, lanes[1].request(m.Watch(epoch=3, offset=-1), timeout_s=60))
         assert isinstance(first, m.Appended)
-        assert [one.base_offset for one in (first, *others[:-1])] == [0, 2, 4, 6]  # type: ignore[union-attr]
+        assert [answer.base_offset for answer in (first, *others[:-1])] == [0, 2, 4, 6]  # type: ignore[union-attr]
         assert leader.serving is not None and leader.serving.log.epochs.latest == 3
         await leader.stop()
 
@@ -161,7 +161,7 @@ def test_a_log_that_cannot_be_opened_ends_the_leader_with_the_status_of_a_lost_d
         lane.call(m.Watch(epoch=3, offset=-1), on_reply=lambda reply: None, timeout_s=60)
         await until(lambda: leader.system.statuses)  # type: ignore[attr-defined]
         assert leader.system.statuses == [EXIT_STORAGE]  # type: ignore[attr-defined]
-        assert [(one.state, bool(one.cause), one.code) for one in told] == [("failed", True, 56)]  # type: ignore[attr-defined]
+        assert [(message.state, bool(message.cause), message.code) for message in told] == [("failed", True, 56)]  # type: ignore[attr-defined]
 
     in_world(tmp_path, body)
 

@@ -237,6 +237,6 @@ class World:
             assert [entry for entry in follower.log.epochs.entries if entry[1] < log.end_offset] == known
 
 
-def _kill(one: LeaderService | FollowerService) -> None:
+def _kill(service: LeaderService | FollowerService) -> None:
     with contextlib.suppress(StorageError):
-        one.close(clean=False)
+        service.close(clean=False)

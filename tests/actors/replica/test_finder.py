@@ -40,7 +40,7 @@ class Hosts(System):
 
     def _answer(self, lane: Lane, request: int, message: Any, frame: object) -> None:
         self.questions.append(len(message.leaders))
-        lane.reply(request, LeadersFound(pids=[self.pids.get(one.partition, 0) for one in message.leaders]))
+        lane.reply(request, LeadersFound(pids=[self.pids.get(leader.partition, 0) for leader in message.leaders]))
 
     async def dial_host(self, host: str, port: int, target: str, **how: Any) -> Lane:
         self.dialled.append(target)

@@ -449,7 +449,9 @@ def agree(leader: Copy, replica: Copy) -> int:
     while waiting:
         rounds += 1
         assert rounds < 100
-        answers = [one for one in machine.fetched("lane", waiting.pop(), 0.0) if isinstance(one, SendLog | Tell)]
+        answers = [
+            effect for effect in machine.fetched("lane", waiting.pop(), 0.0) if isinstance(effect, SendLog | Tell)
+        ]
         if not answers:
             break
         (effect,) = answers

@@ -11,4 +11,4 @@ def test_only_a_leader_that_ends_or_resigns_is_no_warning(caplog):
     caplog.set_level(logging.INFO, "logeion")
     for cause in (LaneClosed("ended"), RefusedError(6, "resigned"), LaneTimeout("silent"), RefusedError(56, "disk")):
         CompanionShell.lost(Mock(), "an append failed", cause)
-    assert [one.levelname for one in caplog.records] == ["INFO", "INFO", "WARNING", "WARNING"]
+    assert [record.levelname for record in caplog.records] == ["INFO", "INFO", "WARNING", "WARNING"]

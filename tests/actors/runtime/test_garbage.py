@@ -108,7 +108,7 @@ def test_a_large_worker_frees_an_ended_leader_and_keeps_a_running_one(tmp_path, 
 
 
 def subclasses(base):
-    return [one for child in base.__subclasses__() for one in (child, *subclasses(child))]
+    return [kind for child in base.__subclasses__() for kind in (child, *subclasses(child))]
 
 
 def test_no_struct_hides_a_way_back_to_its_actor_from_the_collector():

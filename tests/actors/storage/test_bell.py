@@ -19,11 +19,11 @@ SOME = [1, 2, SLOTS - 1]
 @pytest.fixture
 def hearers(tmp_path: Path) -> Iterator[list[Hearer]]:
     both = [Hearer(Files(), tmp_path, Random(seed)) for seed in range(2)]
-    for one in both:
-        one.open()
+    for ringer in both:
+        ringer.open()
     yield both
-    for one in both:
-        one.close()
+    for ringer in both:
+        ringer.close()
 
 
 def ring(folder: Path, slot: int, files: Files | None = None) -> None:
@@ -39,9 +39,9 @@ def test_partitions_use_all_slots_but_the_first() -> None:
 def test_each_gateway_hears_each_ring_once(tmp_path: Path, hearers: list[Hearer]) -> None:
     ringer = Ringer(Files(), tmp_path, SLOTS - 1, Random(0))
     for _ in range(3):
-        assert [one.rung(SOME) for one in hearers] == [[], []]
+        assert [hearer.rung(SOME) for hearer in hearers] == [[], []]
         ringer.ring()
-        assert [one.rung(SOME) for one in hearers] == [[SLOTS - 1]] * 2
+        assert [hearer.rung(SOME) for hearer in hearers] == [[SLOTS - 1]] * 2
     ringer.close()
 
 

@@ -35,15 +35,15 @@ def world() -> SyncWorld:
 
 def produce(world, served, value=b"v", times=1):
     for _ in range(times):
-        for one in served:
-            one.produce(value)
+        for replica in served:
+            replica.produce(value)
         world.go_on()
 
 
 def joined(world, count, *, allowed=True):
     served = [Served(world, number, segment_bytes=1 << 24) for number in range(count)]
-    for one in served:
-        one.syncer.allow_journal(allowed)
+    for replica in served:
+        replica.syncer.allow_journal(allowed)
     produce(world, served, times=JOINED)
     return served
 
@@ -52,8 +52,8 @@ def links(disk):
     return sorted(path for path in disk.names if path.endswith(".journal"))
 
 
-def reopen(disk, one, **options):
-    return Log.open(one.directory, one.log.config, files=disk, now_ms=NOW, **options)
+def reopen(disk, replica, **options):
+    return Log.open(replica.directory, replica.log.config, files=disk, now_ms=NOW, **options)
 
 
 def after_power_cut(world) -> MemoryDisk:
@@ -70,50 +70,50 @@ def flip(disk, value):
 
 def test_a_turn_of_many_logs_is_one_write_and_one_sync(world):
     served = joined(world, 20)
-    for one in served:
-        one.produce(b"new")
+    for replica in served:
+        replica.produce(b"new")
     before = world.disk.steps
     world.go_on()
     assert world.disk.trace[before:] == [f"{kind} {links(world.disk)[0]}" for kind in ("write", "sync")]
-    assert [one.ends[-1] for one in served] == [JOINED + 1] * 20
+    assert [replica.ends[-1] for replica in served] == [JOINED + 1] * 20
     disk = after_power_cut(world)
-    assert [records_of(reopen(disk, one))[JOINED] for one in served] == [b"new"] * 20
+    assert [records_of(reopen(disk, replica))[JOINED] for replica in served] == [b"new"] * 20
     assert links(disk) == []
 
 
 def test_there_is_no_journal_before_its_feature_level_and_none_after_a_downgrade(world):
     served = joined(world, 2, allowed=False)
     assert links(world.disk) == []
-    for one in served:
-        one.syncer.allow_journal(True)
+    for replica in served:
+        replica.syncer.allow_journal(True)
     produce(world, served, times=JOINED + 1)
     assert len(links(world.disk)) == 2
-    for one in served:
-        one.syncer.allow_journal(False)
+    for replica in served:
+        replica.syncer.allow_journal(False)
     world.go_on()
     assert links(world.disk) == []
-    assert [one.log.durability.stored_end for one in served] == [2 * JOINED + 1] * 2
+    assert [replica.log.durability.stored_end for replica in served] == [2 * JOINED + 1] * 2
 
 
 def test_a_large_append_is_written_once_and_the_next_small_one_waits_for_it(world):
-    (one,) = joined(world, 1)
-    produce(world, [one], b"L" * ENTRY_BYTES)
-    one.produce(b"L" * ENTRY_BYTES)
+    (replica,) = joined(world, 1)
+    produce(world, [replica], b"L" * ENTRY_BYTES)
+    replica.produce(b"L" * ENTRY_BYTES)
     world.system.loop.run()
-    one.produce(b"small")
+    replica.produce(b"small")
     world.system.loop.run()
-    assert one.ends[-1] == JOINED + 1
+    assert replica.ends[-1] == JOINED + 1
     world.go_on()
-    assert one.ends[-1] == JOINED + 3
+    assert replica.ends[-1] == JOINED + 3
     kept = world.disk.names[links(world.disk)[0]].data
     assert b"small" in kept and b"LLL" not in kept
-    assert reopen(after_power_cut(world), one).end_offset == JOINED + 3
+    assert reopen(after_power_cut(world), replica).end_offset == JOINED + 3
 
 
 def test_a_log_of_large_appends_does_not_join(world):
-    one = Served(world, 0, segment_bytes=1 << 24)
-    one.syncer.allow_journal(True)
-    produce(world, [one], b"L" * ENTRY_BYTES, times=2 * JOINED)
+    replica = Served(world, 0, segment_bytes=1 << 24)
+    replica.syncer.allow_journal(True)
+    produce(world, [replica], b"L" * ENTRY_BYTES, times=2 * JOINED)
     assert links(world.disk) == []
 
 
@@ -127,7 +127,7 @@ def test_a_full_journal_goes_once_all_its_logs_are_synced_also_idle_ones(world):
     # No actor is told of a sync that it has not asked for.
     assert (len(idle.ends), len(never.ends)) == (JOINED + 1, JOINED)
     disk = after_power_cut(world)
-    assert [reopen(disk, one).end_offset for one in (busy, idle)] == [busy.log.end_offset, JOINED + 1]
+    assert [reopen(disk, replica).end_offset for replica in (busy, idle)] == [busy.log.end_offset, JOINED + 1]
 
 
 @pytest.mark.parametrize("megabytes", [8, 40])
@@ -146,8 +146,8 @@ def test_a_failed_sync_of_the_journal_fences_the_logs_of_that_turn_and_loses_not
     produce(world, served, b"acknowledged")
     world.disk.fail("sync", ".journal", errno.EIO)
     produce(world, served[:2], b"unsure")
-    assert [len(one.errors) for one in served] == [1, 1, 0]
-    assert [one.ends[-1] for one in served] == [JOINED + 1] * 3
+    assert [len(replica.errors) for replica in served] == [1, 1, 0]
+    assert [replica.ends[-1] for replica in served] == [JOINED + 1] * 3
     assert served[2].log.durability.stored_end == JOINED + 1
     disk = world.disk.fork()
     disk.crash_process()
@@ -158,23 +158,23 @@ def test_a_failed_sync_of_the_journal_fences_the_logs_of_that_turn_and_loses_not
 
 
 def test_records_that_a_failed_sync_of_the_segment_has_lost_come_back_from_the_journal(world):
-    (one,) = joined(world, 1)
-    produce(world, [one], b"acknowledged")
+    (replica,) = joined(world, 1)
+    produce(world, [replica], b"acknowledged")
     world.disk.fail("sync", ".log", errno.EIO)
-    produce(world, [one], b"L" * ENTRY_BYTES)
-    assert one.errors
+    produce(world, [replica], b"L" * ENTRY_BYTES)
+    assert replica.errors
     world.disk.crash_host("kept", "kept")
-    assert list(records_of(reopen(world.disk, one, accept_cut=True)).values())[JOINED:] == [b"acknowledged"]
+    assert list(records_of(reopen(world.disk, replica, accept_cut=True)).values())[JOINED:] == [b"acknowledged"]
 
 
 def test_a_worker_that_died_of_a_failed_sync_has_its_entries_applied_without_a_reboot(world):
-    (one,) = joined(world, 1)
-    produce(world, [one], b"acknowledged")
-    segment = world.disk.names[f"{one.directory}/{names.stem(0)}.log"]
+    (replica,) = joined(world, 1)
+    produce(world, [replica], b"acknowledged")
+    segment = world.disk.names[f"{replica.directory}/{names.stem(0)}.log"]
     # The kernel has given up the pages, and dropped them from its cache.
     segment.pending, segment.data = [], bytearray(segment.after_crash("lost").ljust(len(segment.data), b"\0"))
     world.disk.crash_process()
-    log = reopen(world.disk, one)
+    log = reopen(world.disk, replica)
     assert records_of(log)[JOINED] == b"acknowledged" and links(world.disk)
     log.sync()
     assert links(world.disk) == [] and b"acknowledged" in segment.synced
@@ -184,7 +184,7 @@ def test_a_journal_that_cannot_be_written_fences_no_log_and_is_tried_again_later
     served = joined(world, 2)
     world.disk.fail("write", ".journal", errno.ENOSPC)
     produce(world, served, times=2 * JOINED)
-    assert [(one.ends[-1], one.errors) for one in served] == [(3 * JOINED, [])] * 2
+    assert [(replica.ends[-1], replica.errors) for replica in served] == [(3 * JOINED, [])] * 2
     assert links(world.disk) == []
     world.system.loop.pass_time(PAUSE_S)
     produce(world, served, times=JOINED)
@@ -195,7 +195,7 @@ def test_a_log_on_another_file_system_syncs_its_segment(world):
     world.disk.fail("link", "", errno.EXDEV, times=99)
     served = joined(world, 2)
     produce(world, served)
-    assert [one.log.durability.stored_end for one in served] == [JOINED, JOINED + 1]
+    assert [replica.log.durability.stored_end for replica in served] == [JOINED, JOINED + 1]
     assert "without the journal" in served[1].log.warnings[0]
 
 
@@ -217,85 +217,85 @@ def test_a_sync_of_the_journal_that_hangs_holds_up_only_the_logs_of_its_turn(wor
 
 
 def test_a_cut_while_the_journal_is_synced_does_not_count_for_new_records(world):
-    (one,) = joined(world, 1)
+    (replica,) = joined(world, 1)
     world.system.waits_for_disk = False
-    one.produce(b"removed")
+    replica.produce(b"removed")
     world.system.loop.run()
-    one.log.truncate(JOINED)
-    append(one.log, b"another")
+    replica.log.truncate(JOINED)
+    append(replica.log, b"another")
     world.go_on()
-    assert one.log.synced_end == JOINED
-    assert reopen(after_power_cut(world), one).end_offset == JOINED
+    assert replica.log.synced_end == JOINED
+    assert reopen(after_power_cut(world), replica).end_offset == JOINED
 
 
 @pytest.mark.parametrize("cut", [Log.truncate, Log.reset], ids=["truncate", "reset"])
 def test_a_link_that_a_power_cut_would_bring_back_is_gone_for_good_before_a_cut(world, cut):
-    (one,) = joined(world, 1)
-    produce(world, [one], b"removed")
-    one.log.sync()
-    one.log.links.give_up()
+    (replica,) = joined(world, 1)
+    produce(world, [replica], b"removed")
+    replica.log.sync()
+    replica.log.links.give_up()
     end = JOINED if cut is Log.truncate else 0
     before = world.disk.steps
-    cut(one.log, end)
-    assert world.disk.trace[before] == f"sync_dir {one.directory}"
-    assert reopen(after_power_cut(world), one).end_offset == end
+    cut(replica.log, end)
+    assert world.disk.trace[before] == f"sync_dir {replica.directory}"
+    assert reopen(after_power_cut(world), replica).end_offset == end
 
 
 def test_a_segment_that_retention_has_removed_does_not_come_back(world):
-    (one,) = joined(world, 1)
-    produce(world, [one], b"deleted")
-    one.log.advance_high_watermark(JOINED + 1)
-    one.log.roll()
-    one.log.delete_before(JOINED + 1)
-    one.log.store.sync_names()
+    (replica,) = joined(world, 1)
+    produce(world, [replica], b"deleted")
+    replica.log.advance_high_watermark(JOINED + 1)
+    replica.log.roll()
+    replica.log.delete_before(JOINED + 1)
+    replica.log.store.sync_names()
     disk = after_power_cut(world)
-    assert links(disk) and records_of(reopen(disk, one)) == {}
-    assert f"{one.directory}/{names.stem(0)}.log" not in disk.names
+    assert links(disk) and records_of(reopen(disk, replica)) == {}
+    assert f"{replica.directory}/{names.stem(0)}.log" not in disk.names
 
 
 def test_a_link_that_cannot_be_removed_keeps_compaction_off_its_segment(world):
-    (one,) = joined(world, 1)
-    one.log.configure(LogConfig(compact=True, delete=False, min_cleanable_dirty_ratio=0.0))
-    produce(world, [one], times=3)
-    one.log.advance_high_watermark(JOINED + 3)
-    one.log.roll()
+    (replica,) = joined(world, 1)
+    replica.log.configure(LogConfig(compact=True, delete=False, min_cleanable_dirty_ratio=0.0))
+    produce(world, [replica], times=3)
+    replica.log.advance_high_watermark(JOINED + 3)
+    replica.log.roll()
     world.disk.fail("unlink", ".journal", errno.EIO, times=99)
-    produce(world, [one])
-    one.log.links.give_up()
-    assert one.log.compact(NOW) == 0
+    produce(world, [replica])
+    replica.log.links.give_up()
+    assert replica.log.compact(NOW) == 0
     world.disk.heal()
-    one.log.links.give_up()
-    assert one.log.compact(NOW) > 0
+    replica.log.links.give_up()
+    assert replica.log.compact(NOW) > 0
 
 
 def test_a_moved_log_is_opened_while_its_old_journal_goes_on(world):
     first, second, stays = joined(world, 3)
     journals = redo.Journals()
-    for number, one in enumerate((first, second), 1):
+    for number, replica in enumerate((first, second), 1):
         produce(world, [first, second, stays][number - 1 :], bytes(30_000), times=40)
-        one.syncer.close()
-        one.log.close(clean=False)
-        world.disk.names[f"{one.directory}/{names.stem(0)}.log"].data[-40 * 30_000 :] = bytes(40 * 30_000)
-        assert len(records_of(reopen(world.disk, one, journals=journals))) == JOINED + 40 * number
+        replica.syncer.close()
+        replica.log.close(clean=False)
+        world.disk.names[f"{replica.directory}/{names.stem(0)}.log"].data[-40 * 30_000 :] = bytes(40 * 30_000)
+        assert len(records_of(reopen(world.disk, replica, journals=journals))) == JOINED + 40 * number
 
 
 def test_an_idle_log_gives_up_its_link_before_it_rests(world):
-    (one,) = joined(world, 1)
-    produce(world, [one])
-    assert [one.log.rest(), one.log.rest()] == [False, False] and one.log.links.spent
-    one.syncer.background()
+    (replica,) = joined(world, 1)
+    produce(world, [replica])
+    assert [replica.log.rest(), replica.log.rest()] == [False, False] and replica.log.links.spent
+    replica.syncer.background()
     world.go_on()
-    assert [one.log.rest(), one.log.rest()] == [False, True]
+    assert [replica.log.rest(), replica.log.rest()] == [False, True]
     assert links(world.disk) == [] and not world.disk.descriptors
 
 
 def test_a_topic_that_changes_to_flush_os_has_its_entries_synced_once(world):
-    (one,) = joined(world, 1)
-    produce(world, [one])
-    one.log.configure(LogConfig(flush="os"))
-    one.syncer.background()
+    (replica,) = joined(world, 1)
+    produce(world, [replica])
+    replica.log.configure(LogConfig(flush="os"))
+    replica.syncer.background()
     world.go_on()
-    assert links(world.disk) == [] and one.log.durability.stored_end == JOINED + 1
+    assert links(world.disk) == [] and replica.log.durability.stored_end == JOINED + 1
 
 
 def damaged(world):
@@ -318,24 +318,24 @@ def test_a_damaged_entry_is_damage_of_its_replica_and_of_no_other(world):
 
 @pytest.mark.parametrize("replicated", [False, True])
 def test_a_damaged_entry_is_found_if_the_segment_has_its_size_but_not_its_bytes(world, replicated):
-    (one,) = joined(world, 1)
+    (replica,) = joined(world, 1)
     for value in (b"damaged", b"behind"):
-        produce(world, [one], value)
+        produce(world, [replica], value)
     world.disk.crash_host("zeroed", "kept")
     flip(world.disk, b"damaged")
     for _ in range(2):
         with pytest.raises(DamageError, match=f"offset {JOINED}"):
-            reopen(world.disk, one, replicated=replicated)
+            reopen(world.disk, replica, replicated=replicated)
 
 
 def test_entries_do_not_hide_that_a_segment_was_cut_short_without_a_reboot(world):
-    (one,) = joined(world, 1)
-    produce(world, [one], bytes(5_000), times=3)
+    (replica,) = joined(world, 1)
+    produce(world, [replica], bytes(5_000), times=3)
     world.disk.crash_process()
-    world.disk.names[f"{one.directory}/{names.stem(0)}.log"].cut(100)
+    world.disk.names[f"{replica.directory}/{names.stem(0)}.log"].cut(100)
     for _ in range(2):
         with pytest.raises(DamageError, match="lacks the bytes from 100"):
-            reopen(world.disk, one, replicated=True)
+            reopen(world.disk, replica, replicated=True)
 
 
 def test_a_repair_sees_the_entries_and_knows_how_far_the_log_went(world):
@@ -376,49 +376,49 @@ def test_a_block_of_the_journal_that_cannot_be_read_is_a_damaged_entry(world, mo
 
 
 def test_a_cut_while_a_sync_of_the_segment_fails_keeps_what_the_journal_has(world):
-    (one,) = joined(world, 1)
-    produce(world, [one], b"acknowledged")
+    (replica,) = joined(world, 1)
+    produce(world, [replica], b"acknowledged")
     world.disk.fail("sync", ".log", errno.EIO)
-    one.produce(b"L" * ENTRY_BYTES)
+    replica.produce(b"L" * ENTRY_BYTES)
     world.system.loop.run()
     world.system.pool.work()
     # The loop has not heard of the failure yet, and never will.
-    one.log.truncate(JOINED + 1)
-    assert records_of(reopen(after_power_cut(world), one))[JOINED] == b"acknowledged"
+    replica.log.truncate(JOINED + 1)
+    assert records_of(reopen(after_power_cut(world), replica))[JOINED] == b"acknowledged"
 
 
 def test_accept_cut_keeps_what_the_journal_has_if_the_first_sync_after_a_move_fails(world):
-    (one,) = joined(world, 1)
-    produce(world, [one], times=5)
+    (replica,) = joined(world, 1)
+    produce(world, [replica], times=5)
     world.disk.crash_process()
     world.disk.fail("sync", ".log", errno.EIO)
     with pytest.raises(StorageError):
-        reopen(world.disk, one).sync()
+        reopen(world.disk, replica).sync()
     world.disk.crash_host("kept", "kept")
-    assert reopen(world.disk, one, accept_cut=True).end_offset == JOINED + 5
+    assert reopen(world.disk, replica, accept_cut=True).end_offset == JOINED + 5
 
 
 def test_accept_cut_keeps_the_journal_aside_if_a_damaged_entry_costs_the_records_behind_it(world):
-    (one,) = joined(world, 1)
+    (replica,) = joined(world, 1)
     for value in (b"damaged", b"behind"):
-        produce(world, [one], value)
+        produce(world, [replica], value)
     world.disk.fail("sync", ".journal", errno.EIO)
-    produce(world, [one])
+    produce(world, [replica])
     world.disk.crash_host("lost", "kept")
     flip(world.disk, b"damaged")
-    assert reopen(world.disk, one, accept_cut=True).end_offset == JOINED
+    assert reopen(world.disk, replica, accept_cut=True).end_offset == JOINED
     (kept,) = links(world.disk)
-    assert kept.startswith(one.directory + names.CUT) and b"behind" in world.disk.names[kept].data
+    assert kept.startswith(replica.directory + names.CUT) and b"behind" in world.disk.names[kept].data
 
 
 def test_accept_cut_keeps_all_that_the_device_has_if_a_power_cut_has_torn_the_marker(world):
-    (one,) = joined(world, 1)
-    produce(world, [one])
-    produce(world, [one], b"L" * ENTRY_BYTES, times=2)
+    (replica,) = joined(world, 1)
+    produce(world, [replica])
+    produce(world, [replica], b"L" * ENTRY_BYTES, times=2)
     world.disk.fail("sync", ".log", errno.EIO)
-    produce(world, [one], b"L" * ENTRY_BYTES)
+    produce(world, [replica], b"L" * ENTRY_BYTES)
     world.disk.crash_host("lost", "kept")
-    assert reopen(world.disk, one, accept_cut=True).end_offset == JOINED + 3
+    assert reopen(world.disk, replica, accept_cut=True).end_offset == JOINED + 3
 
 
 def test_a_turn_takes_no_more_than_the_journal_has_room_for(world):
@@ -427,15 +427,15 @@ def test_a_turn_takes_no_more_than_the_journal_has_room_for(world):
     inode = world.disk.names[links(world.disk)[0]]
     produce(world, served, bytes(60_000))
     assert len(inode.data) == 3 * journal.STEP_BYTES
-    assert [one.ends[-1] for one in served] == [JOINED + 1] * 40
+    assert [replica.ends[-1] for replica in served] == [JOINED + 1] * 40
 
 
 def test_a_log_that_is_seldom_written_does_not_join(world):
-    one = Served(world, 0)
-    one.syncer.allow_journal(True)
+    replica = Served(world, 0)
+    replica.syncer.allow_journal(True)
     for _ in range(2 * JOINED):
         world.system.loop.pass_time(JOIN_PAUSE_S + 1)
-        produce(world, [one])
+        produce(world, [replica])
         assert links(world.disk) == []
 
 
@@ -444,11 +444,11 @@ def test_a_release_without_the_journal_takes_a_link_for_a_foreign_segment_and_re
 
 
 def test_a_damaged_entry_does_no_harm_if_the_segment_has_its_bytes(world):
-    (one,) = joined(world, 1)
-    produce(world, [one], b"damaged", times=3)
+    (replica,) = joined(world, 1)
+    produce(world, [replica], b"damaged", times=3)
     world.disk.crash_host("kept", "kept")
     flip(world.disk, b"damaged")
-    assert reopen(world.disk, one, replicated=True).end_offset == JOINED + 3
+    assert reopen(world.disk, replica, replicated=True).end_offset == JOINED + 3
 
 
 def test_dump_and_verify_show_the_log_with_its_entries_and_change_nothing(world):

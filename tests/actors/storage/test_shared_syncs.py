@@ -32,27 +32,27 @@ def world() -> SyncWorld:
 
 def quiet(served: list[Served], world: SyncWorld) -> int:
     """All logs are old and synced; returns the disk's next step."""
-    for one in served:
-        one.produce()
+    for replica in served:
+        replica.produce()
     world.go_on()
-    for one in served:
-        one.ends.clear()
+    for replica in served:
+        replica.ends.clear()
     return world.disk.steps
 
 
 def test_all_logs_that_wait_are_synced_by_one_call(world: SyncWorld) -> None:
     served = world.serve(5)
     since = quiet(served, world)
-    for one in served[:4]:
-        one.produce()
+    for replica in served[:4]:
+        replica.produce()
     world.go_on()
     assert world.synced(since) == ["sync_all /data/orders-0"]
-    assert [one.ends for one in served] == [[2], [2], [2], [2], []]
+    assert [replica.ends for replica in served] == [[2], [2], [2], [2], []]
 
 
 def test_new_logs_are_durable_by_the_same_call(world: SyncWorld) -> None:
-    for one in world.serve(3):
-        one.produce(b"first")
+    for replica in world.serve(3):
+        replica.produce(b"first")
     world.go_on()
     assert world.synced(0) == ["sync_all /data/orders-0"]
     world.disk.crash_host("lost", "lost")
@@ -90,14 +90,14 @@ def test_each_file_is_synced_where_one_call_would_not_do(
         served[2].syncer.device = 7
     if why == "dirty pages":
         monkeypatch.setattr(world.disk, "dirty_bytes", lambda: GIGABYTE)
-    for one in served:
-        one.log.sync()
+    for replica in served:
+        replica.log.sync()
     since = world.disk.steps
-    for one in served:
-        one.produce()
+    for replica in served:
+        replica.produce()
     world.go_on()
     assert world.synced(since) == [f"sync /data/orders-{number}/{0:020d}.log" for number in range(3)]
-    assert [one.ends for one in served] == [[1], [1], [1]]
+    assert [replica.ends for replica in served] == [[1], [1], [1]]
 
 
 def test_a_few_dirty_megabytes_are_written_along_but_not_again_and_again(
@@ -107,12 +107,12 @@ def test_a_few_dirty_megabytes_are_written_along_but_not_again_and_again(
     since = quiet(served, world)
     monkeypatch.setattr(world.disk, "dirty_bytes", lambda: 16 << 20)
     for _ in range(2):
-        for one in served:
-            one.produce()
+        for replica in served:
+            replica.produce()
         world.go_on()
     world.system.loop.now += 1
-    for one in served:
-        one.produce()
+    for replica in served:
+        replica.produce()
     world.go_on()
     assert [what.split()[0] for what in world.synced(since)] == ["sync_all", "sync", "sync", "sync_all"]
 
@@ -125,11 +125,11 @@ def test_only_the_log_whose_bytes_were_not_written_is_lost(
     served = world.serve(3)
     quiet(served, world)
     world.disk.fail("sync", f"orders-1/{0:020d}.log", errno.EIO)
-    for one in served:
-        one.produce()
+    for replica in served:
+        replica.produce()
     world.go_on()
-    assert [one.ends for one in served] == [[2], [], [2]]
-    assert [len(one.errors) for one in served] == [0, 1, 0]
+    assert [replica.ends for replica in served] == [[2], [], [2]]
+    assert [len(replica.errors) for replica in served] == [0, 1, 0]
     assert served[1].log.failed is not None
     assert world.disk.exists("/data/orders-1/storage-failed")
 
@@ -139,10 +139,10 @@ def test_an_error_of_somebody_elses_file_is_no_error_of_a_log(world: SyncWorld) 
     quiet(served, world)
     world.disk.replace_file("/data/other", b"of another program", durable=True)
     world.disk.fail("sync", "/data/other", errno.EIO)
-    for one in served:
-        one.produce()
+    for replica in served:
+        replica.produce()
     world.go_on()
-    assert [one.ends for one in served] == [[2], [2]]
+    assert [replica.ends for replica in served] == [[2], [2]]
 
 
 def test_a_lone_small_batch_is_synced_in_the_loop_only_if_no_other_actor_has_work(world: SyncWorld) -> None:
@@ -181,14 +181,14 @@ def test_a_producer_does_not_wait_behind_syncs_that_nobody_waits_for(world: Sync
 
 
 def test_a_segment_that_is_closed_during_a_sync_is_synced_without_a_further_append(world: SyncWorld) -> None:
-    one = Served(world, 0, flush="os")
+    replica = Served(world, 0, flush="os")
     for _ in range(2):
-        append(one.log, b"v")
-        one.log.roll()
-        one.syncer.background()
+        append(replica.log, b"v")
+        replica.log.roll()
+        replica.syncer.background()
         world.system.loop.run()
     world.go_on()
-    assert one.log.synced_end == 2 and not one.log.unsynced
+    assert replica.log.synced_end == 2 and not replica.log.unsynced
 
 
 def test_who_drains_hears_when_the_sync_has_returned_and_its_failure_is_noted(world: SyncWorld) -> None:
@@ -290,15 +290,15 @@ def test_a_sync_that_hangs_holds_up_no_other_log(tmp_path: Path, monkeypatch: py
 
 def test_a_sync_is_overdue_while_it_hangs() -> None:
     world = SyncWorld()
-    [one] = world.serve(1)
+    [replica] = world.serve(1)
     world.system.loop.now = 100.0
-    one.produce()
+    replica.produce()
     world.system.loop.run()
-    assert one.syncer.runs and not one.syncer.overdue
+    assert replica.syncer.runs and not replica.syncer.overdue
     world.system.loop.now += 11
-    assert one.syncer.overdue
+    assert replica.syncer.overdue
     world.go_on()
-    assert not one.syncer.overdue
+    assert not replica.syncer.overdue
 
 
 def _syncer(log: Log, system: System, syncs: SharedSyncs, done: Callable[[], None]) -> LogSyncer:
@@ -317,18 +317,18 @@ def _life(disk: MemoryDisk, durable: dict[str, int]) -> None:
         world = SyncWorld(disk)
         served = world.serve(3)
         for turn in range(4):
-            for number, one in enumerate(served):
+            for number, replica in enumerate(served):
                 if turn != number:
-                    one.produce(b"%d-%d" % (start, turn) * 60)
+                    replica.produce(b"%d-%d" % (start, turn) * 60)
             world.system.loop.run()
             served[0].produce(b"late")
             world.go_on()
-            for one in served:
-                if one.ends:
-                    durable[one.directory] = one.ends[-1]
-        for one in served:
-            one.syncer.close()
-            one.log.close(clean=False)
+            for replica in served:
+                if replica.ends:
+                    durable[replica.directory] = replica.ends[-1]
+        for replica in served:
+            replica.syncer.close()
+            replica.log.close(clean=False)
         disk.crash_process()
 
 
@@ -365,8 +365,8 @@ def test_no_crash_point_of_shared_syncs_loses_what_a_log_was_told(together: bool
 def produce_together(world, served, value=b"v"):
     """All append in one turn of the loop; after that no actor has work. The threads do not go on yet."""
     world.busy = True
-    for one in served:
-        one.produce(value)
+    for replica in served:
+        replica.produce(value)
     world.busy = False
     world.system.loop.run()
 
@@ -375,9 +375,9 @@ def test_an_idle_loop_syncs_a_few_small_appends_itself(world):
     served = world.serve(3)
     quiet(served, world)
     produce_together(world, served, b"second")
-    assert [one.ends for one in served] == [[2]] * 3 and not world.system.pool.given
+    assert [replica.ends for replica in served] == [[2]] * 3 and not world.system.pool.given
     world.disk.crash_host("lost", "lost")
-    assert [records_of(open_log(world.disk, Path(one.directory)))[1] for one in served] == [b"second"] * 3
+    assert [records_of(open_log(world.disk, Path(replica.directory)))[1] for replica in served] == [b"second"] * 3
 
 
 @pytest.mark.parametrize(("logs", "size"), [(shared_syncs.LOOP_LOGS + 1, 1), (2, 200)])
@@ -386,9 +386,9 @@ def test_an_idle_loop_leaves_many_or_large_appends_to_threads(world, logs, size,
     served = world.serve(logs)
     quiet(served, world)
     produce_together(world, served, bytes(size))
-    assert not any(one.ends for one in served)
+    assert not any(replica.ends for replica in served)
     world.go_on()
-    assert [one.ends for one in served] == [[2]] * logs
+    assert [replica.ends for replica in served] == [[2]] * logs
 
 
 def test_a_slow_disk_holds_up_the_loop_once_and_then_only_threads(world, monkeypatch):
@@ -397,9 +397,9 @@ def test_a_slow_disk_holds_up_the_loop_once_and_then_only_threads(world, monkeyp
     loop = world.system.loop
     monkeypatch.setattr(world.disk, "fdatasync", lambda fd: setattr(loop, "now", loop.now + 0.1))
     produce_together(world, served)
-    assert [one.ends for one in served] == [[2], [], []]
+    assert [replica.ends for replica in served] == [[2], [], []]
     world.go_on()
-    assert [one.ends for one in served] == [[2]] * 3 and not world.syncs.may_sync_in_loop()
+    assert [replica.ends for replica in served] == [[2]] * 3 and not world.syncs.may_sync_in_loop()
     loop.now += 0.1 * SHUN
     assert world.syncs.may_sync_in_loop()
 
@@ -416,4 +416,4 @@ def test_a_sync_that_fails_in_the_loop_ends_its_own_log_alone(world, monkeypatch
 
     monkeypatch.setattr(world.disk, "fdatasync", fdatasync)
     produce_together(world, served)
-    assert [(one.ends, len(one.errors)) for one in served] == [([2], 0), ([], 1), ([2], 0)]
+    assert [(replica.ends, len(replica.errors)) for replica in served] == [([2], 0), ([], 1), ([2], 0)]

@@ -76,8 +76,8 @@ class World:
         assert decode_all(self.log) == machine.transactions
         effects = list(machine.effects)
         machine.effects.clear()
-        self.marks += [one for one in effects if isinstance(one, Mark)]
-        return [brief(one.message) for one in effects if isinstance(one, Answer)]
+        self.marks += [effect for effect in effects if isinstance(effect, Mark)]
+        return [brief(effect.message) for effect in effects if isinstance(effect, Answer)]
 
     def ask(self, *requests: states.Request) -> list[Any]:
         for request in requests:
@@ -110,7 +110,7 @@ def test_no_answer_and_no_marker_leaves_before_its_record_is_committed() -> None
         world.machine.handle(None, request, 0)
     assert not world.machine.effects
     world.machine.committed(world.machine.made - 1)
-    assert [type(one) for one in world.machine.effects] == [Answer, Answer]
+    assert [type(effect) for effect in world.machine.effects] == [Answer, Answer]
     assert world.commit() == [[], [], (ID, 0)]
     assert [mark.transaction.partitions for mark in world.marks] == [{A, B}]
 
@@ -230,7 +230,7 @@ def test_a_long_list_comes_in_pages() -> None:
     world.ask(*(init(name=name) for name in names))
     world.machine.describe(None, m.ListTransactions())
     world.machine.describe(None, m.ListTransactions(after=names[-1]))
-    pages = [([one.transactional_id for one in page.entries], page.more) for page in world.commit()]
+    pages = [([entry.transactional_id for entry in page.entries], page.more) for page in world.commit()]
     assert pages == [(names, True), (["x"], False)]
 
 

@@ -19,14 +19,14 @@ def test_a_worker_that_stays_busy_names_the_shares_of_the_leaders_that_may_move(
     monkeypatch.setattr(load_meter, "time", SimpleNamespace(process_time=lambda: clock.cpu))
     loop = SimpleNamespace(time=lambda: clock.now, call_later=lambda *timer: timers.append(timer))
     residents = [Resident("partition", "a"), Resident("replica", "b"), Resident("partition", OFFSETS_TOPIC)]
-    load_meter.LoadMeter(loop, {one.spec.actor: one for one in residents}, told.append, finish)
+    load_meter.LoadMeter(loop, {resident.spec.actor: resident for resident in residents}, told.append, finish)
 
     def period(load, *worked):
         delay, measure, *arguments = timers.pop()
         clock.now += delay
         clock.cpu += delay * load
-        for one, seconds in zip(residents, worked, strict=True):
-            one.loop.worked_s += seconds
+        for resident, seconds in zip(residents, worked, strict=True):
+            resident.loop.worked_s += seconds
         measure(*arguments)
 
     period(1.0, 1, 0, 0)

@@ -126,7 +126,9 @@ async def test_a_planned_stop_makes_no_start_a_failure(tmp_path, monkeypatch, ca
 
     monkeypatch.setitem(SHELLS, "partition", Overtaken)
     worker, said = worker_in(tmp_path), asyncio.Queue()
-    worker.node_lane = SimpleNamespace(tell=lambda one: isinstance(one, ActorExited) and said.put_nowait(one.status))
+    worker.node_lane = SimpleNamespace(
+        tell=lambda message: isinstance(message, ActorExited) and said.put_nowait(message.status)
+    )
     start(worker, 1)
     assert await said.get() == EXIT_LOST
     await worker.stop()

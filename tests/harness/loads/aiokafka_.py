@@ -310,11 +310,13 @@ async def main() -> int:
     readers += [Member() for _ in range(OPTIONS.members - 1)]
     # One alone has nobody to leave its partitions to.
     readers += [Member(OPTIONS.churn_s if OPTIONS.members > 1 else 0.0)] * bool(OPTIONS.members)
-    sending = [asyncio.create_task(one.run()) for one in senders]
+    sending = [asyncio.create_task(sender.run()) for sender in senders]
     sending += [asyncio.create_task(Refused(0).run())] if OPTIONS.refused_per_second else []
-    reading = [asyncio.create_task(one.run()) for one in readers]
+    reading = [asyncio.create_task(reader.run()) for reader in readers]
     everybody = asyncio.gather(*sending, *reading)
-    while not (all(one.acked for one in senders) and all(one.positions for one in readers[: OPTIONS.followers])):
+    while not (
+        all(sender.acked for sender in senders) and all(reader.positions for reader in readers[: OPTIONS.followers])
+    ):
         if TOLD.stop.is_set() or everybody.done():
             break
         await asyncio.sleep(0.02)

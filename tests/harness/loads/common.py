@@ -102,7 +102,7 @@ SENDING = struct.Struct(">Qid")
 def begun(path: Path) -> Iterator[Sending]:
     """The sends that the process of this history began, in order."""
     data = path.with_suffix(".begun").read_bytes()
-    yield from (Sending(*one) for one in SENDING.iter_unpack(data[: len(data) // SENDING.size * SENDING.size]))
+    yield from (Sending(*row) for row in SENDING.iter_unpack(data[: len(data) // SENDING.size * SENDING.size]))
 
 
 class History:

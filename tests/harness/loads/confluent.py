@@ -244,8 +244,8 @@ class Member(Reader):
         super().write(f, kind, began, value, group=OPTIONS.group, member=str(self.proc), **more)
 
     def _assigned(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
-        self.moved |= {one.partition for one in partitions}
-        self._owned = {one.partition for one in partitions}
+        self.moved |= {partition.partition for partition in partitions}
+        self._owned = {partition.partition for partition in partitions}
         self._uncommitted.clear()
         keys = [key(number) for number in sorted(self._owned)]
         self.write("own", "ok", time.monotonic(), keys, gen=generation(consumer))
@@ -255,9 +255,9 @@ class Member(Reader):
         self._lost(consumer, partitions)
 
     def _lost(self, _: Consumer, partitions: list[TopicPartition]) -> None:
-        self.moved |= {one.partition for one in partitions}
-        self._owned -= {one.partition for one in partitions}
-        self.write("disown", "ok", time.monotonic(), [key(one.partition) for one in partitions])
+        self.moved |= {partition.partition for partition in partitions}
+        self._owned -= {partition.partition for partition in partitions}
+        self.write("disown", "ok", time.monotonic(), [key(partition.partition) for partition in partitions])
 
     def _commit(self, consumer: Consumer) -> None:
         wanted = {number: self.positions[number] for number in self._uncommitted & self._owned}
@@ -337,7 +337,7 @@ class Arriver(threading.Thread):
                 continue
             began = time.monotonic()
             places = {(number + 1) % OPTIONS.partitions: 0, number: ACKED[number]}
-            consumer.assign([TopicPartition(OPTIONS.topic, one, at) for one, at in places.items()])
+            consumer.assign([TopicPartition(OPTIONS.topic, place, at) for place, at in places.items()])
             end = self._arrive(consumer, number, began)
             if end >= 0:
                 HISTORY.write("reached", "ok", proc, began, {key(number): end})
@@ -375,7 +375,9 @@ def main() -> int:
     askers += [Refused(0)] if OPTIONS.refused_per_second else []
     for thread in (*senders, *readers, *askers):
         thread.start()
-    while not (all(one.acked for one in senders) and all(one.positions for one in readers[: OPTIONS.followers])):
+    while not (
+        all(sender.acked for sender in senders) and all(reader.positions for reader in readers[: OPTIONS.followers])
+    ):
         if TOLD.stop.wait(0.02):
             break
     say("running")

@@ -138,5 +138,5 @@ def until_told(condition: Callable[[], Any], seconds: float, members: list[Membe
     try:
         return until(condition, seconds, "see below")
     except AssertionError as error:
-        told = "\n".join(f"{one.process.args!r} owns {sorted(one.owned)}\n{one.story()}" for one in members)
+        told = "\n".join(f"{member.process.args!r} owns {sorted(member.owned)}\n{member.story()}" for member in members)
         raise AssertionError(f"{error}\n{told}") from None

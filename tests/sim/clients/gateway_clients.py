@@ -125,8 +125,12 @@ class GatewayClient(Client):
 
     def _told(self, port: Port, answer: Any, knew: int) -> None:
         truth = self.truth
-        topic = next((one for one in answer.topics if one.topic_id == self.key[0]), None)
-        found = [one for one in topic.partitions if one.partition_index == self.key[1]] if topic is not None else []
+        topic = next((topic for topic in answer.topics if topic.topic_id == self.key[0]), None)
+        found = (
+            [partition for partition in topic.partitions if partition.partition_index == self.key[1]]
+            if topic is not None
+            else []
+        )
         if truth is None or not found:
             self.again()
             return
@@ -165,7 +169,7 @@ class GatewayClient(Client):
             self.again()
             return
         self.epoch = hint.leader_epoch
-        if answer.node_endpoints and not any(one.node_id == hint.leader_id for one in answer.node_endpoints):
+        if answer.node_endpoints and not any(endpoint.node_id == hint.leader_id for endpoint in answer.node_endpoints):
             raise Violated(f"{port.other.name} hints at {hint}, and says where others are: {answer.node_endpoints}")
         self.parted()
         self._connect(hint.leader_id, self.connected)
@@ -248,10 +252,10 @@ class Inspector(GatewayClient):
         truth = self.truth
         assert truth is not None and truth.newest is not None
         told = [
-            (one.leader_id, one.leader_epoch)
+            (partition.leader_id, partition.leader_epoch)
             for topic in answer.topics
-            for one in topic.partitions
-            if (topic.topic_id, one.partition_index) == self.key
+            for partition in topic.partitions
+            if (topic.topic_id, partition.partition_index) == self.key
         ]
         right = told == [(truth.newest.leader, truth.newest.leader_epoch)]
         if not right and truth.newest is self._doubted:

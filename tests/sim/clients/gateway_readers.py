@@ -77,11 +77,11 @@ class GatewayConsumer(GatewayClient):
             fetch_offset=self.position,
             partition_max_bytes=self.max_bytes,
         )
-        wanted = [mine, *(FetchPartition(partition=one, partition_max_bytes=1) for one in self._beside())]
+        wanted = [mine, *(FetchPartition(partition=fetched, partition_max_bytes=1) for fetched in self._beside())]
         number, epoch = self.session
         if epoch > 0:
-            wanted = [one for one in wanted if self._named.get(one.partition) != one]
-        self._named |= {one.partition: one for one in wanted}
+            wanted = [fetched for fetched in wanted if self._named.get(fetched.partition) != fetched]
+        self._named |= {fetched.partition: fetched for fetched in wanted}
         topic = FetchTopic(topic=self.topic, partitions=wanted)
         if self.version >= IDS_SINCE:
             topic.topic_id = self.key[0]
@@ -100,7 +100,7 @@ class GatewayConsumer(GatewayClient):
         """What else it asks for at once: the other partitions, or one that is not there."""
         if not self.greedy:
             return []
-        return [one for _, one in self.world.judge.truths if one != self.key[1]] or [NOWHERE]
+        return [partition for _, partition in self.world.judge.truths if partition != self.key[1]] or [NOWHERE]
 
     def parted(self) -> None:
         # Some take the session to whom they speak next, who knows nothing of it.
@@ -127,7 +127,12 @@ class GatewayConsumer(GatewayClient):
             self.session = (answer.session_id, self.session[1] + 1)
         elif self.in_sessions:
             self._begin_session()
-        results = [one for topic in answer.responses for one in topic.partitions if one.partition_index == self.key[1]]
+        results = [
+            partition
+            for topic in answer.responses
+            for partition in topic.partitions
+            if partition.partition_index == self.key[1]
+        ]
         # What an answer within a session leaves out is as it was told last.
         result = results[0] if results else self._heard
         judge.count(f"fetch {result.error_code}")

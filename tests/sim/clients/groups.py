@@ -187,8 +187,8 @@ class Site:
 
     def begin(self) -> None:
         """The first commit of all, then the first members."""
-        one = m.OffsetToCommit(topic=self.topic, partition=FIRST, offset=0, metadata=f"-1|||{next(self.ids)}")
-        request = m.CommitOffsets(group=self.group, generation=-1, member_id="", offsets=[one])
+        commit = m.OffsetToCommit(topic=self.topic, partition=FIRST, offset=0, metadata=f"-1|||{next(self.ids)}")
+        request = m.CommitOffsets(group=self.group, generation=-1, member_id="", offsets=[commit])
 
         def answered(answer: m.Message | None) -> None:
             if isinstance(answer, m.OffsetsCommitted) and answer.code == 0:

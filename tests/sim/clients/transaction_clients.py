@@ -160,9 +160,9 @@ class Producer(Caller):
 
     @property
     def _is_zombie(self) -> bool:
-        others = (one for one in self.world.callers if isinstance(one, Producer))
+        others = (caller for caller in self.world.callers if isinstance(caller, Producer))
         return any(
-            one.transactional_id == self.transactional_id and one.first_epoch > self.first_epoch for one in others
+            other.transactional_id == self.transactional_id and other.first_epoch > self.first_epoch for other in others
         )
 
     async def _live(self, transactions: int) -> None:
@@ -301,10 +301,12 @@ class Reader(Caller):
                 position = await self._fetch(truth, position, 10_000, kept)
             self.judge.read_all(truth, kept)
         for truth in self.world.partitions(OFFSETS_TOPIC):
-            for name in sorted({one.transactional_id for one in self.judge.transactions}):
+            for name in sorted({transaction.transactional_id for transaction in self.judge.transactions}):
                 topics = [apis.OffsetFetchRequestTopic(name=TOPIC, partition_indexes=[0])]
                 body = apis.OffsetFetchRequest(group_id=name, topics=topics, require_stable=True)
-                answer = await self.ask(truth, OFFSET_FETCH, 7, [body], lambda one: one.error_code or _offset_code(one))
+                answer = await self.ask(
+                    truth, OFFSET_FETCH, 7, [body], lambda answer: answer.error_code or _offset_code(answer)
+                )
                 self.judge.position(name, answer.topics[0].partitions[0].committed_offset)
 
     async def _fetch(self, truth: Truth, position: int, size: int, kept: list[bytes]) -> int:
@@ -312,7 +314,7 @@ class Reader(Caller):
         body = apis.FetchRequest(
             max_wait_ms=100, min_bytes=1, isolation_level=1, topics=[apis.FetchTopic(topic=TOPIC, partitions=[asked])]
         )
-        answer = await self.ask(truth, FETCH, 11, [body], lambda one: one.responses[0].partitions[0].error_code)
+        answer = await self.ask(truth, FETCH, 11, [body], lambda answer: answer.responses[0].partitions[0].error_code)
         result = answer.responses[0].partitions[0]
         self.judge.stable(truth, result.last_stable_offset)
         batches, listed, dropping = parse(bytes(result.records or b"")), deque(result.aborted_transactions), set()

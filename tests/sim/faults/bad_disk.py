@@ -122,7 +122,9 @@ class BadDisk:
         self.world.judge.spoil(self.victim.number)
 
     def _newest_segments(self) -> list[Inode]:
-        logs = [self.victim.disk.names.get(f"{DATA}/{one.directory}", {}) for one in self.world.judge.truths.values()]
+        logs = [
+            self.victim.disk.names.get(f"{DATA}/{truth.directory}", {}) for truth in self.world.judge.truths.values()
+        ]
         newest = [log[name] for log in logs for name in sorted(name for name in log if name.endswith(".log"))[-1:]]
         return [file for file in newest if file.data]
 
@@ -162,6 +164,6 @@ class BadDisk:
         """The whole disk. But the voter's log stays where its loss could fork the metadata: see test_forks.py."""
         world = self.world
         others = [number for number in world.voters if number != self.victim.number]
-        states = {(world.quorum.state(one).get("term"), world.quorum._view(one).end) for one in others}
+        states = {(world.quorum.state(other).get("term"), world.quorum._view(other).end) for other in others}
         agreed = len(states) == 1 and not any(world.hosts[number].up for number in others)
         restore(self.victim.disk, self.chance.choice(self.saved), keep=() if agreed else (DIRECTORY,))

@@ -131,9 +131,9 @@ class Losses:
     def _wish(self, truth: Truth) -> None:
         self.world.note(f"an admin wants {truth.directory} to be led, uncleanly if need be")
         topic, _, partition = truth.directory.rpartition("-")
-        one = [m.PartitionToElect(topic=topic, partition=int(partition))]
+        wanted = [m.PartitionToElect(topic=topic, partition=int(partition))]
         every = self.engine.random.random() < 0.5
-        self.faults.ask_controller(m.ElectLeaders(partitions=None if every else one, unclean=True))
+        self.faults.ask_controller(m.ElectLeaders(partitions=None if every else wanted, unclean=True))
 
     def switch(self) -> None:
         """On or off, whatever it is."""

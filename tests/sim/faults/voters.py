@@ -71,8 +71,12 @@ class VoterFaults:
 
     def leader(self) -> ControllerProcess | None:
         """The newest leader of the quorum, or the one that still thinks it is."""
-        found = [(one.member.raft, one) for one in self.world.controllers()]
-        leading = [(raft.term, one.host, one) for raft, one in found if raft and isinstance(raft.role, Leader)]
+        found = [(controller.member.raft, controller) for controller in self.world.controllers()]
+        leading = [
+            (raft.term, controller.host, controller)
+            for raft, controller in found
+            if raft and isinstance(raft.role, Leader)
+        ]
         return max(leading)[2] if leading else None
 
     def a_voter(self) -> Host:

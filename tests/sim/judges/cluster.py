@@ -127,7 +127,7 @@ class Judge:
                 raise Violated(f"I3: broker {record.node} from epoch {known.broker_epoch} to {record.broker_epoch}")
             host = self.world.hosts[record.node]
             if record.directory_id == host.directory_id and record.boot_id == f"boot-{host.disk.boot}":
-                for where in [one for one in self.lost if one[0] == record.node and one not in self.log_failed]:
+                for where in [item for item in self.lost if item[0] == record.node and item not in self.log_failed]:
                     self.lost_is_known(*where)
         elif isinstance(record, PartitionChanged):
             before = self.image.partition(record.topic_id, record.partition)

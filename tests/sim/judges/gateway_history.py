@@ -58,7 +58,7 @@ class Heard:
         """Raises ``Violated`` for the first fault."""
         findings = judge_ops(self.ops, CONFIG).findings
         if findings.strict:
-            found = next(one for one in findings.kept if one.anomaly in findings.strict)
+            found = next(finding for finding in findings.kept if finding.anomaly in findings.strict)
             ops = [self.ops[number] for number in found.ops]
             around = "; ".join(f"{op.f} by {op.proc} from {op.t_inv:.4f} to {op.t_ret:.4f}" for op in ops)
             raise Violated(f"the checker finds {found.anomaly} in {found.key}: {found.note} ({around})")

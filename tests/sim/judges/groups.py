@@ -89,7 +89,7 @@ class GroupJudge:
         self._sessions.setdefault((key, message.epoch, message.writer), []).append((message.incarnation, end))
 
     def _check_writer(self, truth: Truth, batch: Batch) -> None:
-        senders = [one for one in self._senders.get(batch.body, ()) if one[0] == batch.epoch]
+        senders = [sender for sender in self._senders.get(batch.body, ()) if sender[0] == batch.epoch]
         for _, writer, incarnation in senders:
             sessions = self._sessions.get((truth.key, batch.epoch, writer), [])
             before = [opened for opened, end in sessions if end <= batch.base]
@@ -134,8 +134,8 @@ class GroupJudge:
                 if isinstance(value, MemberValue):
                     group.members[member] = value.member_epoch
                     before = group.held.get(member, {})
-                    holds = {(one.topic_id, n) for one in value.owned + value.revoking for n in one.partitions}
-                    group.held[member] = {one: before.get(one, value.member_epoch) for one in holds}
+                    holds = {(topic.topic_id, n) for topic in value.owned + value.revoking for n in topic.partitions}
+                    group.held[member] = {hold: before.get(hold, value.member_epoch) for hold in holds}
                 else:
                     group.members.pop(member, None)
                     group.held.pop(member, None)
@@ -174,11 +174,11 @@ class GroupJudge:
         """A client was told that its commit is done."""
         self.acks += 1
         group = self.group(request.group)
-        for one in request.offsets:
-            place = (one.topic, one.partition)
-            number = group.commits.get(place, {}).get(one.metadata)
+        for offset in request.offsets:
+            place = (offset.topic, offset.partition)
+            number = group.commits.get(place, {}).get(offset.metadata)
             if number is None:
-                raise Violated(f"{request.group}: the acknowledged commit {one} is not in the log")
+                raise Violated(f"{request.group}: the acknowledged commit {offset} is not in the log")
             group.acked[place] = max(group.acked.get(place, 0), number)
 
     def floor(self, name: str) -> Mapping[Place, int]:
@@ -189,14 +189,14 @@ class GroupJudge:
         """Somebody asked at the time of ``floor`` what is committed, and is told this."""
         self.fetches += 1
         group = self.group(name)
-        for one in answer.offsets:
-            place = (one.topic, one.partition)
-            number = group.commits.get(place, {}).get(one.metadata) if one.offset >= 0 else 0
+        for offset in answer.offsets:
+            place = (offset.topic, offset.partition)
+            number = group.commits.get(place, {}).get(offset.metadata) if offset.offset >= 0 else 0
             if number is None:
-                raise Violated(f"{name}: fetched {one}, which nobody has committed")
+                raise Violated(f"{name}: fetched {offset}, which nobody has committed")
             if number < floor.get(place, 0):
                 newer = list(group.commits[place])[floor[place] - 1]
-                raise Violated(f"{name}: fetched {one}, and {newer} was acknowledged before")
+                raise Violated(f"{name}: fetched {offset}, and {newer} was acknowledged before")
 
     def led(self, name: str, generation: int, members: frozenset[str]) -> None:
         """A leader is told who its generation is."""

@@ -260,7 +260,7 @@ class UncleanJudge(Judge):
             raise Violated(
                 f"{truth.describe()}: {host} held {awaited.held} when it was elected uncleanly, and begins with {cut}"
             )
-        if log_start > max(one.trimmed for one in lines.truths):
+        if log_start > max(truth.trimmed for truth in lines.truths):
             raise Violated(f"I2: {truth.describe()} begins at {log_start} on {host}, and nobody has deleted so much")
         line = Line(truth, awaited.epoch)
         if log_start <= truth.end:
@@ -273,7 +273,7 @@ class UncleanJudge(Judge):
                 line.batches[batch.base] = batch
                 line.end = batch.next
         # What people had deleted in any line a log may lack.
-        line.trimmed = max(min(max(one.trimmed for one in lines.truths), line.end), log_start)
+        line.trimmed = max(min(max(truth.trimmed for truth in lines.truths), line.end), log_start)
         line.unsynced = host if vouched.durable and vouched.end < line.end else -1
         lost = [batch for base, batch in truth.batches.items() if base >= cut]
         lines.lost |= {batch.producer for batch in lost if batch.producer >= 0}
@@ -327,7 +327,7 @@ class UncleanJudge(Judge):
             self._compared[view] = truth
             view.compared = 0
         # What people had deleted in any line a log may lack, as soon as this line comes as far.
-        deleted = max(one.trimmed for one in self._lines(truth.key).truths)
+        deleted = max(truth.trimmed for truth in self._lines(truth.key).truths)
         truth.trimmed = max(truth.trimmed, min(deleted, truth.end))
         super()._compare(view, truth, end, what, host)
 

@@ -177,7 +177,11 @@ class TransactionJudge:
 
     def position(self, transactional_id: str, offset: int) -> None:
         """The id's group has this stable offset, while the id has no other producer at work."""
-        own = [one for one in self.transactions if one.transactional_id == transactional_id and one.has_offset]
+        own = [
+            transaction
+            for transaction in self.transactions
+            if transaction.transactional_id == transactional_id and transaction.has_offset
+        ]
         if offset >= 0:
             self.transactions[offset - 1].ends(True, "its group")
         for transaction in own:

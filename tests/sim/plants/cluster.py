@@ -540,7 +540,9 @@ def never_woken(patch: pytest.MonkeyPatch) -> None:
     honest = Source.stir
 
     def stir(self: Source) -> None:
-        sessions = {one: self.sleepers.pop(one) for one in list(self.sleepers) if isinstance(one, Session)}
+        sessions = {
+            sleeper: self.sleepers.pop(sleeper) for sleeper in list(self.sleepers) if isinstance(sleeper, Session)
+        }
         honest(self)
         self.sleepers.update(sessions)
 

@@ -40,7 +40,12 @@ def marker_first(patch: pytest.MonkeyPatch) -> None:
 
 def answer_first(patch: pytest.MonkeyPatch) -> None:
     """A commit is answered before its record is durable."""
-    _not_waiting(patch, lambda effect, one: isinstance(effect, Answer) and one and one.state == states.PREPARE_COMMIT)
+    _not_waiting(
+        patch,
+        lambda effect, transaction: (
+            isinstance(effect, Answer) and transaction and transaction.state == states.PREPARE_COMMIT
+        ),
+    )
 
 
 def prepared_aborted(patch: pytest.MonkeyPatch) -> None:

@@ -90,11 +90,11 @@ class GroupGateway(GatewayProcess):
         if task is not None:
             task.cancel()
 
-    def _named(self, one: m.OffsetToCommit) -> m.OffsetToCommit:
+    def _named(self, commit: m.OffsetToCommit) -> m.OffsetToCommit:
         """As it is handed on: a position goes with its topic."""
         assert self.gateway is not None
-        topic = self.gateway.image.topic(one.topic)
-        return one if topic is None else msgspec.structs.replace(one, topic_id=topic.topic_id)
+        topic = self.gateway.image.topic(commit.topic)
+        return commit if topic is None else msgspec.structs.replace(commit, topic_id=topic.topic_id)
 
     async def _reply(self, message: m.AnyMessage) -> m.Message:
         assert self.gateway is not None
@@ -102,5 +102,5 @@ class GroupGateway(GatewayProcess):
         if isinstance(message, m.FetchOffsets):
             return await groups.positions(message, Deadline(TIMEOUT_S))
         if isinstance(message, m.CommitOffsets):
-            message = msgspec.structs.replace(message, offsets=[self._named(one) for one in message.offsets])
+            message = msgspec.structs.replace(message, offsets=[self._named(offset) for offset in message.offsets])
         return await groups.ask(message.group, message, ANSWERS[type(message)], ANSWER_S)  # type: ignore[union-attr]

@@ -270,9 +270,9 @@ class Network:
             if (port.stuck and there in healed) or (not port.peer.open and (there in healed or back in healed)):
                 self.engine.after(self.engine.random.uniform(0.01, 0.3), port.flush)
 
-    def connects(self, one: int, other: int) -> bool:
+    def connects(self, first: int, other: int) -> bool:
         """Whether both directions between these hosts are up."""
-        return (one, other) not in self.blocked and (other, one) not in self.blocked
+        return (first, other) not in self.blocked and (other, first) not in self.blocked
 
     def delay(self) -> float:
         """From one host to another."""

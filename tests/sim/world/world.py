@@ -316,8 +316,10 @@ class World:
 
     def a_gateway(self, number: int) -> GatewayProcess | None:
         """Whoever gets a connection to the Kafka port of this host."""
-        listening = [one for one in self.hosts[number].processes.values() if isinstance(one, GatewayProcess)]
-        listening = [one for one in listening if one.serves]
+        listening = [
+            process for process in self.hosts[number].processes.values() if isinstance(process, GatewayProcess)
+        ]
+        listening = [gateway for gateway in listening if gateway.serves]
         return self.engine.random.choice(listening) if listening else None
 
     def who_leads(self, key: Key, client: int) -> tuple[Host, int] | None:
@@ -394,7 +396,7 @@ class World:
         if not self._inspectors:
             asked = [(key, gateway) for key in self.judge.truths for gateway in self.gateways()]
             first = len(self.clients) + 1
-            self._inspectors = [Inspector(self, number, *one) for number, one in enumerate(asked, first)]
+            self._inspectors = [Inspector(self, number, *request) for number, request in enumerate(asked, first)]
         return all(inspector.done for inspector in self._inspectors)
 
     def add_consumer(self, key: Key) -> Consumer:
