@@ -18,7 +18,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from bench.harness import report
-from tests.cluster.test_failover import IN_SYNC, SLICES, struck
+from tests.cluster.test_failover import IN_SYNC, SLICES, under_faults
 from tests.cluster.test_kills import kill, whole
 from tests.harness.broker import gone, running_broker, until
 from tests.harness.cluster import FIXED, running_cluster
@@ -82,7 +82,7 @@ def cluster(folder: Path) -> Figures:
         yield "p99 of acks=1 and of fetches meanwhile", max(waits.acks_1_p99_ms, waits.fetch_p99_ms) / 1000, 0.5
         for name, faults in SLICES.items():
             (folder / name).mkdir()
-            gaps = struck(running, folder / name, name).gaps
+            gaps = under_faults(running, folder / name, name).gaps
             for fault in faults:
                 yield f"a producer's pause at {fault}", max(gaps[fault]) / 1000, PAUSES.get(fault, 5)
         began = time.monotonic()

@@ -23,7 +23,7 @@ from bench.harness.rawclient import RawClient, batch
 from bench.loads.load import quantile
 from bench.loads.numbered import Numbered
 from logeion.log.names import RECOVERY_POINT
-from logeion.testing.inject import disturb
+from logeion.testing.inject import inject_actor_fault
 from tests.harness.broker import until
 from tests.harness.cluster import Cluster, running_cluster
 
@@ -77,7 +77,7 @@ def work(cluster: Cluster, client: RawClient, megabytes: int) -> Iterator[str]:
     yield "is read from the disk"
     # Without a recovery point the next start checks every batch, as after a power cut.
     (cluster.folder_of(1, "cold-0") / RECOVERY_POINT).unlink()
-    if refusal := disturb(cluster.folder_of(1), "partition/cold-0", "kill", WITHIN_S):
+    if refusal := inject_actor_fault(cluster.folder_of(1), "partition/cold-0", "kill", WITHIN_S):
         raise RuntimeError(refusal)
     client.settle("cold", 1)
     yield "crashes, and its whole log is checked"

@@ -18,7 +18,7 @@ from pathlib import Path
 from bench.harness import report
 from bench.loads.load import quantile
 from bench.loads.numbered import Numbered
-from logeion.testing.inject import disturb
+from logeion.testing.inject import inject_actor_fault
 from tests.harness.broker import until
 from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.histories import create_topic
@@ -29,7 +29,7 @@ RATE = 600
 FAULTS = {"actor": (4, 2, 0.15), "move": (4, 2, 0.15), "worker": (100, 1, 0.3)}
 
 
-def strike(cluster: Cluster, fault: str, number: int, leaders: int) -> float:
+def inject(cluster: Cluster, fault: str, number: int, leaders: int) -> float:
     """Causes the fault once all leaders run. Returns its time."""
 
     def running() -> list[dict[str, str]]:
@@ -37,12 +37,12 @@ def strike(cluster: Cluster, fault: str, number: int, leaders: int) -> float:
         return rows if len(rows) == leaders else []
 
     victim = until(running, 30, "all leaders")[number % leaders]
-    struck = time.monotonic()
+    injected = time.monotonic()
     if fault == "worker":
         cluster.signal(victim["pid"], signal.SIGKILL)
-    elif refusal := disturb(cluster.folder_of(1), victim["id"], "move" if fault == "move" else "kill", 10):
+    elif refusal := inject_actor_fault(cluster.folder_of(1), victim["id"], "move" if fault == "move" else "kill", 10):
         raise RuntimeError(refusal)
-    return struck
+    return injected
 
 
 def main() -> None:
@@ -60,7 +60,7 @@ def main() -> None:
             until(lambda: len(load.waits) > 2 * RATE, 30, "a warm producer")
             moments = []
             for number in range(options.count):
-                moments.append(strike(cluster, options.fault, number, leaders))
+                moments.append(inject(cluster, options.fault, number, leaders))
                 time.sleep(rest_s)
                 # The second time for the records that have gathered during the pause.
                 load.catch_up()

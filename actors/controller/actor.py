@@ -28,7 +28,7 @@ from ..metadata.image import MetadataImage
 from ..runtime.shell import ActorBase, Shell
 from ..storage import identity
 from . import machine, voters
-from .cluster_id import Belonging, Seen
+from .cluster_id import ClusterIdCheck, Seen
 from .configs import GroupLimits
 from .entries import Commit, pack_records, pack_snapshot
 from .events import Acts, Ask, Asks, Compacted, Event, HostSeen, Learned, NotRelayed, Question, Relay, Relayed
@@ -86,7 +86,7 @@ class ControllerShell(Shell):
         if config.cluster.voters:
             self._history = HistoryFile(self.system, Path(spec.data_dir), config.cluster.generation)
         seen = Seen() if self._history is None else self._history.load()
-        self._belonging = Belonging("" if stored is None else stored.cluster_id, seen)
+        self._belonging = ClusterIdCheck("" if stored is None else stored.cluster_id, seen)
         # When each node with forked metadata is reported again.
         self._forks: dict[int, float] = {}
         self.storage: VoterStorage | None = None

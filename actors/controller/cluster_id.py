@@ -33,7 +33,7 @@ class Seen(msgspec.Struct, frozen=True):
     entry: tuple[int, int] = (0, 0)
 
 
-class Belonging:
+class ClusterIdCheck:
     """``stored`` is the cluster id in the data directory, or empty."""
 
     def __init__(self, stored: str, seen: Seen) -> None:

@@ -32,7 +32,7 @@ from ..settings.config import parse_address
 from ..storage.cold import ColdReads
 from .access.quotas import Buckets
 from .access.rights import Access
-from .admin.metadata_cache import Answers
+from .admin.metadata_cache import MetadataCache
 from .core.confirmation import Confirmation
 from .core.load import Load
 from .core.requests import most_named
@@ -122,7 +122,7 @@ class GatewayState:
             Access(config.acls, self.image.security, loop.time) if config.acls.enabled else None
         )
         self.buckets: Buckets = Buckets()
-        self.answers: Answers = Answers()
+        self.answers: MetadataCache = MetadataCache()
         self.suspicion: Suspicion = Suspicion(loop)
         self.groups: Groups = Groups(self, data_dir / "run")
         self.transactions: Transactions = Transactions(self, data_dir / "run")

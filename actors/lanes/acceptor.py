@@ -18,7 +18,7 @@ from .new_connection import NewConnection
 log: logging.Logger = logging.getLogger(__name__)
 
 
-class Door:
+class Acceptor:
     """``<name>.sock`` and ``<name>.in``. Stale sockets there are replaced."""
 
     def __init__(

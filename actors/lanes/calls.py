@@ -15,7 +15,7 @@ from logeion.wire.buffers import Buffer
 from ..messages import AnyMessage, Message, Refused
 from .errors import LaneBusy, LaneClosed, LaneError, LaneTimeout, RefusedError
 from .frames import HEADER_MAX, LANE_SHIFT, OWN_REQUEST_MAX, pack, too_large
-from .multiplexer import Carrier
+from .multiplexer import Multiplexer
 
 REQUESTS_MAX = 1024
 BYTES_MAX = 32 * 1024 * 1024
@@ -50,20 +50,20 @@ class Calls:
     __slots__ = (
         "_at",
         "_calls",
-        "_carrier",
         "_flight",
         "_lane",
         "_look_at",
+        "_multiplexer",
         "_number",
         "_queue",
         "_requests",
         "_timer",
     )
 
-    def __init__(self, lane: Asker, carrier: Carrier, at: int) -> None:
+    def __init__(self, lane: Asker, multiplexer: Multiplexer, at: int) -> None:
         """``at`` is the lane's number on its connection."""
         self._lane = lane
-        self._carrier = carrier
+        self._multiplexer = multiplexer
         self._at = at
         self._calls: dict[int, _Call] = {}
         # Only a lane that was full once has a queue.
@@ -91,7 +91,7 @@ class Calls:
         call = _Call(on_reply, sum(map(len, payload)), now + timeout_s)
         if call.deadline < self._look_at:
             self._arm(min(call.deadline, now + FIRST_LOOK_S))
-        if not queue and self._fits(call.size) and self._carrier.bundle(self._at, number, message, payload):
+        if not queue and self._fits(call.size) and self._multiplexer.bundle(self._at, number, message, payload):
             calls[number] = call
             self._count(call)
             if on_sent is not None:
@@ -152,7 +152,7 @@ class Calls:
 
     def _send(self, call: _Call, buffers: list[Buffer], on_sent: OnSent | None) -> None:
         self._count(call)
-        self._carrier.send(self._at, buffers, call.size, on_sent)
+        self._multiplexer.send(self._at, buffers, call.size, on_sent)
 
     def _pop(self, number: int) -> _Call | None:
         call = self._calls.pop(number, None)

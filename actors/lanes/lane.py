@@ -1,8 +1,8 @@
 """Lanes: how actors talk to each other, with requests, answers and a limit on the requests in flight.
 
 A lane that closes fails its requests at once: that is the fastest failure detector there is. The bytes travel on the
-lane's connection (``carrier``), which it may share with lanes of other actors. Unix peers must have our user id; peers
-on other hosts have proved themselves before (``cluster_port``).
+lane's connection (``multiplexer``), which it may share with lanes of other actors. Unix peers must have our user id;
+peers on other hosts have proved themselves before (``cluster_port``).
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ from logeion.host import same_user, short_name
 from logeion.wire.buffers import Buffer
 
 from ..messages import AnyMessage, Hello, Message
-from .acceptor import Door
+from .acceptor import Acceptor
 from .calls import Calls, OnReply, OnSent
 from .errors import LaneBusy, LaneClosed, LaneError, LaneTimeout, RefusedError
 from .frames import ANSWER, HEADER_MAX, LANE_SHIFT, PREFIX, measure, pack, too_large, unpack
-from .multiplexer import Carrier
+from .multiplexer import Multiplexer
 from .stream import Frame
 from .taps import taps
 
@@ -102,9 +102,9 @@ class Lane:
 
     __slots__ = (
         "_calls",
-        "_carrier",
         "_enter",
         "_home",
+        "_multiplexer",
         "_number",
         "loop",
         "on_closed",
@@ -114,7 +114,12 @@ class Lane:
     )
 
     def __init__(
-        self, loop: asyncio.AbstractEventLoop, carrier: Carrier, number: int, peer: Hello, home: MutableSet[Any] | None
+        self,
+        loop: asyncio.AbstractEventLoop,
+        multiplexer: Multiplexer,
+        number: int,
+        peer: Hello,
+        home: MutableSet[Any] | None,
     ) -> None:
         """The lane stays in the set ``home`` until the lane closes."""
         self.loop: asyncio.AbstractEventLoop = loop
@@ -124,27 +129,27 @@ class Lane:
         # Set where requests are parked at the peer, and those behind them must not wait; 0 is REQUESTS_MAX.
         self.requests_max: int = 0
         self._enter: Callable[..., None] | None = getattr(loop, "enter", None)
-        self._carrier: Carrier | None = carrier
+        self._multiplexer: Multiplexer | None = multiplexer
         self._number = number
         self._calls: Calls | None = None
         self._home = home
         if home is not None:
             home.add(self)
-        carrier.carry(number, self)
+        multiplexer.carry(number, self)
 
     @property
     def closed(self) -> bool:
-        return self._carrier is None
+        return self._multiplexer is None
 
     @property
-    def carrier(self) -> Carrier | None:
+    def multiplexer(self) -> Multiplexer | None:
         """The connection of the lane, while the lane is open."""
-        return self._carrier
+        return self._multiplexer
 
     @property
     def congested(self) -> bool:
         """Whether the lane has so many unsent bytes that the peer cannot be reading."""
-        return self._carrier is not None and self._carrier.congested(self._number)
+        return self._multiplexer is not None and self._multiplexer.congested(self._number)
 
     @property
     def owner(self) -> Hello:
@@ -171,14 +176,14 @@ class Lane:
 
         ``on_sent`` is called when the payload's buffers are not needed any more.
         """
-        carrier = self._carrier
-        if carrier is None:
+        multiplexer = self._multiplexer
+        if multiplexer is None:
             if on_sent is not None:
                 on_sent()
             self.loop.call_soon(on_reply, LaneClosed("the lane is closed"))
             return
         if self._calls is None:
-            self._calls = Calls(self, carrier, self._number)
+            self._calls = Calls(self, multiplexer, self._number)
         if on_sent is not None and self._enter is not None:
             on_sent = partial(self._enter, on_sent)
         number = self._calls.ask(message, payload, on_reply, timeout_s, on_sent)
@@ -221,14 +226,14 @@ class Lane:
             on_sent()
 
     def _send(self, number: int, message: Message, payload: Sequence[Buffer], on_sent: OnSent | None) -> None:
-        if self._carrier is not None and not self._carrier.bundle(self._number, number, message, payload):
+        if self._multiplexer is not None and not self._multiplexer.bundle(self._number, number, message, payload):
             if on_sent is not None and self._enter is not None:
                 # The connection may call ``on_sent`` while another actor's code runs.
                 on_sent = partial(self._enter, on_sent)
             buffers, size = pack(self._number << LANE_SHIFT | number, message, payload)
             if size > HEADER_MAX and number & ANSWER and (refusal := too_large(buffers)):
                 buffers, size = pack(self._number << LANE_SHIFT | number, refusal, ())
-            self._carrier.send(self._number, buffers, size, on_sent)
+            self._multiplexer.send(self._number, buffers, size, on_sent)
         elif on_sent is not None:
             on_sent()
 
@@ -237,10 +242,10 @@ class Lane:
 
         Earlier messages still arrive, if the connection lasts.
         """
-        carrier = self._carrier
-        if carrier is not None:
-            self._carrier = None
-            carrier.leave(self._number, reason)
+        multiplexer = self._multiplexer
+        if multiplexer is not None:
+            self._multiplexer = None
+            multiplexer.leave(self._number, reason)
             self._over(reason)
 
     def retire(self, reason: str, looks: int = LAST_LOOKS) -> None:
@@ -273,8 +278,8 @@ class Lane:
 
     def ended(self, reason: str) -> None:
         """The peer has closed the lane, or the connection has ended."""
-        if self._carrier is not None:
-            self._carrier = None
+        if self._multiplexer is not None:
+            self._multiplexer = None
             self._over(reason)
 
     def _over(self, reason: str) -> None:
@@ -309,24 +314,24 @@ class LaneListener:
         self.path = path
         self.lanes: set[Lane] = set()
         self._on_lane = on_lane
-        self._carriers: set[Carrier] = set()
-        self._door = Door(loop, path, self._accept)
+        self._multiplexers: set[Multiplexer] = set()
+        self._acceptor = Acceptor(loop, path, self._accept)
 
     def _accept(self, sock: socket.socket, target: str) -> None:
-        carrier = Carrier(self.loop, sock, receive=self.receive, on_closed=self._carriers.discard)
-        self._carriers.add(carrier)
-        carrier.say(0, introduction())
+        multiplexer = Multiplexer(self.loop, sock, receive=self.receive, on_closed=self._multiplexers.discard)
+        self._multiplexers.add(multiplexer)
+        multiplexer.say(0, introduction())
 
-    def receive(self, carrier: Carrier, number: int, hello: Hello) -> bool:
+    def receive(self, multiplexer: Multiplexer, number: int, hello: Hello) -> bool:
         """Make this side's end of a lane that the peer opens."""
-        run_as(self.loop, self._on_lane, Lane(self.loop, carrier, number, hello, self.lanes))
+        run_as(self.loop, self._on_lane, Lane(self.loop, multiplexer, number, hello, self.lanes))
         return True
 
     def close(self) -> None:
         """Stop listening and end every lane."""
-        self._door.close()
-        for carrier in list(self._carriers):
-            carrier.close()
+        self._acceptor.close()
+        for multiplexer in list(self._multiplexers):
+            multiplexer.close()
 
 
 def connect(path: Path) -> socket.socket:
@@ -371,7 +376,7 @@ async def lane_over(
 ) -> Lane:
     """A lane over a connection, once the peer has introduced itself; raises ``LaneClosed`` like ``dial``."""
     opening = Opening(loop, on_message, on_closed)
-    return await opening.over(Carrier(loop, sock, dialled=opening), hello or introduction())
+    return await opening.over(Multiplexer(loop, sock, dialled=opening), hello or introduction())
 
 
 class Opening:
@@ -389,16 +394,16 @@ class Opening:
         self._on_message, self._on_closed = on_message, on_closed
         self._home = home
         self._opened: asyncio.Future[Lane] = loop.create_future()
-        self._place: tuple[Carrier, int] | None = None
+        self._place: tuple[Multiplexer, int] | None = None
 
-    async def over(self, carrier: Carrier, hello: Hello) -> Lane:
+    async def over(self, multiplexer: Multiplexer, hello: Hello) -> Lane:
         """The lane with which this connection begins."""
-        carrier.say(0, hello)
-        return await self.at(carrier, 0)
+        multiplexer.say(0, hello)
+        return await self.at(multiplexer, 0)
 
-    async def at(self, carrier: Carrier, number: int) -> Lane:
+    async def at(self, multiplexer: Multiplexer, number: int) -> Lane:
         """The lane of this number, once the listener has introduced itself."""
-        self._place = carrier, number
+        self._place = multiplexer, number
         if self._home is not None:
             self._home.add(self)
         try:
@@ -410,9 +415,9 @@ class Opening:
             if self._home is not None:
                 self._home.discard(self)
 
-    def greeted(self, carrier: Carrier, number: int, hello: Hello) -> None:
+    def greeted(self, multiplexer: Multiplexer, number: int, hello: Hello) -> None:
         """The listener has answered."""
-        lane = Lane(self._loop, carrier, number, hello, self._home)
+        lane = Lane(self._loop, multiplexer, number, hello, self._home)
         if self._on_message is not None:
             lane.on_message = self._on_message
         lane.on_closed = self._on_closed
@@ -434,5 +439,5 @@ class Opening:
             return
         self._opened.cancel()
         if self._place is not None:
-            carrier, number = self._place
-            carrier.leave(number, reason)
+            multiplexer, number = self._place
+            multiplexer.leave(number, reason)

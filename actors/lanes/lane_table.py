@@ -19,14 +19,14 @@ from typing import Any
 from msgspec.structs import replace
 
 from ..messages import Hello
-from .acceptor import Door
+from .acceptor import Acceptor
 from .cluster_tls import ClusterTls
 from .errors import LaneClosed, LaneError
 from .lane import Lane, LaneListener, OnClosed, OnLane, OnMessage, Opening, connect, introduction
-from .multiplexer import Carrier, Dialled
+from .multiplexer import Dialled, Multiplexer
 
 
-class Exchange:
+class LaneTable:
     """Listens and dials for all actors of a process. An actor is known by its loop, which may be the process's."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, path: Path, tls: ClusterTls | None = None) -> None:
@@ -36,12 +36,12 @@ class Exchange:
         self._listeners: dict[str, SharedListener] = {}
         # What each actor has: listeners, lanes that it has dialled, and attempts to dial.
         self._belongings: dict[asyncio.AbstractEventLoop, set[Any]] = {}
-        self._carriers: set[Carrier] = set()
+        self._multiplexers: set[Multiplexer] = set()
         # The connection to each process, by the path of its socket, and the dials that wait until a connection is known
         # to be shared.
-        self._shared: dict[str, Carrier] = {}
-        self._waiting: dict[Carrier, list[asyncio.Future[None]]] = {}
-        self._door = Door(loop, path, self._accept, self._listeners.__contains__, tls)
+        self._shared: dict[str, Multiplexer] = {}
+        self._waiting: dict[Multiplexer, list[asyncio.Future[None]]] = {}
+        self._acceptor = Acceptor(loop, path, self._accept, self._listeners.__contains__, tls)
         # A link to the process's socket. The links of its actors are further names of this one.
         self._pattern = str(path.with_suffix(".link"))
 
@@ -75,18 +75,18 @@ class Exchange:
         loop = loop or self.loop
         hello = replace(hello or introduction(), to=path.stem, process=self.path.name)
         process = str(path) if str(path) in self._shared else _process_of(path)
-        carrier = self._shared.get(process)
-        if carrier is not None and carrier.shared is None:
+        multiplexer = self._shared.get(process)
+        if multiplexer is not None and multiplexer.shared is None:
             begun = loop.create_future()
-            self._waiting.setdefault(carrier, []).append(begun)
+            self._waiting.setdefault(multiplexer, []).append(begun)
             await begun
-            if carrier.shared is None:
+            if multiplexer.shared is None:
                 raise LaneClosed(f"the connection to {process} has ended")
         opening = Opening(loop, on_message, on_closed, self._of(loop))
-        if carrier is not None and carrier.shared and not carrier.full:
-            return await opening.at(carrier, carrier.open(hello, opening))
+        if multiplexer is not None and multiplexer.shared and not multiplexer.full:
+            return await opening.at(multiplexer, multiplexer.open(hello, opening))
         own = self._carry(connect(Path(process)), dialled=opening)
-        if carrier is None or carrier.shared:
+        if multiplexer is None or multiplexer.shared:
             self._shared[process] = own
         return await opening.over(own, hello)
 
@@ -109,23 +109,23 @@ class Exchange:
         opening = Opening(loop, on_message, on_closed, self._of(loop))
         address = sock.getpeername()
         greeting = Greeting(loop)
-        carrier = self._carry(sock, dialled=greeting)
-        theirs = await greeting.heard(carrier)
-        if carrier.closed:
+        multiplexer = self._carry(sock, dialled=greeting)
+        theirs = await greeting.heard(multiplexer)
+        if multiplexer.closed:
             raise LaneClosed(f"the connection to {theirs.actor} has ended")
         hello = replace(hello, to=theirs.to, process=self.path.name)
-        if carrier.shared:
+        if multiplexer.shared:
             # The key has the pid: the old connection may still look open after the process has started again.
-            known = self._shared.setdefault(f"{address}/{theirs.process}/{theirs.pid}", carrier)
-            if known is not carrier and not known.full:
-                carrier.close("there is a connection already")
+            known = self._shared.setdefault(f"{address}/{theirs.process}/{theirs.pid}", multiplexer)
+            if known is not multiplexer and not known.full:
+                multiplexer.close("there is a connection already")
                 return await opening.at(known, known.open(hello, opening))
-        opening.greeted(carrier, 0, theirs)
-        return await opening.over(carrier, hello)
+        opening.greeted(multiplexer, 0, theirs)
+        return await opening.over(multiplexer, hello)
 
     async def on(
         self,
-        carrier: Carrier,
+        multiplexer: Multiplexer,
         name: str,
         *,
         loop: asyncio.AbstractEventLoop,
@@ -133,11 +133,11 @@ class Exchange:
         on_closed: OnClosed,
     ) -> Lane:
         """A lane to the actor of this name, in the process to which this connection leads. Raises as ``dial`` does."""
-        if carrier.closed or carrier.full or not carrier.shared:
+        if multiplexer.closed or multiplexer.full or not multiplexer.shared:
             raise LaneClosed(f"the connection to {name} takes no further lane")
         opening = Opening(loop, on_message, on_closed, self._of(loop))
         hello = replace(introduction(), to=name, process=self.path.name)
-        return await opening.at(carrier, carrier.open(hello, opening))
+        return await opening.at(multiplexer, multiplexer.open(hello, opening))
 
     def lanes(self) -> list[Lane]:
         """The open lanes of all actors of the process."""
@@ -156,12 +156,12 @@ class Exchange:
 
     def close(self) -> None:
         """End every lane of the process, and remove its sockets."""
-        self._door.close()
+        self._acceptor.close()
         Path(self._pattern).unlink(missing_ok=True)
         for loop in list(self._belongings):
             self.end(loop, "the process ends")
-        for carrier in list(self._carriers):
-            carrier.close("the process ends")
+        for multiplexer in list(self._multiplexers):
+            multiplexer.close("the process ends")
 
     def link(self, path: str) -> None:
         """Let this path lead to the process's socket, in place of what an earlier actor has left there."""
@@ -194,8 +194,8 @@ class Exchange:
         *,
         target: str = "",
         dialled: Dialled | None = None,
-    ) -> Carrier:
-        carrier = Carrier(
+    ) -> Multiplexer:
+        multiplexer = Multiplexer(
             self.loop,
             sock,
             dialled=dialled,
@@ -204,39 +204,39 @@ class Exchange:
             on_begun=self._begun,
             on_closed=self._closed,
         )
-        self._carriers.add(carrier)
-        return carrier
+        self._multiplexers.add(multiplexer)
+        return multiplexer
 
     def _accept(self, sock: socket.socket, target: str) -> None:
-        carrier = self._carry(sock, target=target)
+        multiplexer = self._carry(sock, target=target)
         if target:
             # Another host has asked for this actor, and its Hello need not be awaited.
-            carrier.say(0, self._listeners[target].hello)
+            multiplexer.say(0, self._listeners[target].hello)
 
-    def _receive(self, target: str, carrier: Carrier, number: int, hello: Hello) -> bool:
+    def _receive(self, target: str, multiplexer: Multiplexer, number: int, hello: Hello) -> bool:
         """Accept a new lane. ``target`` is the actor that Node has named for the first lane of the connection."""
         named = not number and target
         listener = self._listeners.get(named or hello.to or self.path.stem)
         if listener is None:
             return False
         if not named:
-            carrier.say(number, listener.hello)
-        if not number and not target and carrier.shared:
-            self._shared.setdefault(f"{self.path.parent}/{hello.process}", carrier)
-        return listener.receive(carrier, number, hello)
+            multiplexer.say(number, listener.hello)
+        if not number and not target and multiplexer.shared:
+            self._shared.setdefault(f"{self.path.parent}/{hello.process}", multiplexer)
+        return listener.receive(multiplexer, number, hello)
 
-    def _begun(self, carrier: Carrier) -> None:
+    def _begun(self, multiplexer: Multiplexer) -> None:
         """Wake the dials that wait for this connection: the peer has said whether it can share, or has gone."""
-        if not carrier.shared or carrier.closed:
-            for process in [process for process, known in self._shared.items() if known is carrier]:
+        if not multiplexer.shared or multiplexer.closed:
+            for process in [process for process, known in self._shared.items() if known is multiplexer]:
                 del self._shared[process]
-        for waiting in self._waiting.pop(carrier, ()):
+        for waiting in self._waiting.pop(multiplexer, ()):
             if not waiting.done():
                 waiting.set_result(None)
 
-    def _closed(self, carrier: Carrier) -> None:
-        self._carriers.discard(carrier)
-        self._begun(carrier)
+    def _closed(self, multiplexer: Multiplexer) -> None:
+        self._multiplexers.discard(multiplexer)
+        self._begun(multiplexer)
 
     def leave(self, listener: SharedListener) -> bool:
         """Forget a closed listener. False if another listener has taken its name."""
@@ -253,15 +253,15 @@ class Greeting:
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._hello: asyncio.Future[Hello] = loop.create_future()
 
-    async def heard(self, carrier: Carrier) -> Hello:
+    async def heard(self, multiplexer: Multiplexer) -> Hello:
         """The actor's introduction; raises ``LaneError``."""
         try:
             return await self._hello
         except asyncio.CancelledError:
-            carrier.close("given up")
+            multiplexer.close("given up")
             raise
 
-    def greeted(self, carrier: Carrier, number: int, hello: Hello) -> None:
+    def greeted(self, multiplexer: Multiplexer, number: int, hello: Hello) -> None:
         """The actor has introduced itself."""
         if not self._hello.done():
             self._hello.set_result(hello)
@@ -276,23 +276,23 @@ class SharedListener(LaneListener):
     """Where lanes to one actor arrive. Its path is a link to the socket of the actor's process."""
 
     def __init__(
-        self, exchange: Exchange, loop: asyncio.AbstractEventLoop, path: Path, on_lane: OnLane, hello: Hello
+        self, lane_table: LaneTable, loop: asyncio.AbstractEventLoop, path: Path, on_lane: OnLane, hello: Hello
     ) -> None:
         self.loop = loop
         self.path = path
         self.lanes: set[Lane] = set()
         self.hello = hello
         self._on_lane = on_lane
-        self._exchange = exchange
-        if path.name != exchange.path.name:
-            exchange.link(str(path))
+        self._lane_table = lane_table
+        if path.name != lane_table.path.name:
+            lane_table.link(str(path))
 
     def close(self, reason: str = "closed here") -> None:
         """Listen no more, and end every lane."""
-        if self._exchange.leave(self) and self.path.name != self._exchange.path.name:
+        if self._lane_table.leave(self) and self.path.name != self._lane_table.path.name:
             # An actor of the same name may have started in another process.
             with contextlib.suppress(OSError):
-                if os.readlink(self.path) == self._exchange.path.name:
+                if os.readlink(self.path) == self._lane_table.path.name:
                     self.path.unlink()
         for lane in list(self.lanes):
             lane.close(reason)

@@ -22,7 +22,7 @@ from ..messages import AnyMessage, Bundle, Hello, LaneEnded, Message, Refused
 from .bundles import BETWEEN_HOSTS, PARTS_MAX, PAYLOAD_MAX, WITHIN_HOST, NextBundle, is_whole
 from .errors import LaneClosed, LaneError
 from .frames import ANSWER, LANE_MAX, LANE_SHIFT, REQUEST_MAX, measure, pack, unpack
-from .send_order import Turns, Waiting
+from .send_order import SendOrder, Waiting
 from .stream import SOCKET_BUFFER, Frame
 from .tls_stream import stream_over
 
@@ -52,18 +52,18 @@ class Carried(Protocol):
 class Dialled(Protocol):
     """A lane that is not open yet. One of the two methods is called, once."""
 
-    def greeted(self, carrier: Carrier, number: int, hello: Hello) -> None:
+    def greeted(self, multiplexer: Multiplexer, number: int, hello: Hello) -> None:
         """The listener has answered: ``carry`` is to be called."""
 
     def failed(self, error: OSError | LaneError) -> None:
         """The lane could not be opened."""
 
 
-Receive = Callable[["Carrier", int, Hello], bool]
-"""(carrier, number of the lane that the peer opens, its Hello): calls ``carry``; False if there is no such listener."""
+Receive = Callable[["Multiplexer", int, Hello], bool]
+"""(multiplexer, number of the lane that the peer opens, its Hello): calls ``carry``; False without such a listener."""
 
 
-class Carrier:
+class Multiplexer:
     """One end of the connection. Its lanes belong to actors; the connection belongs to the process."""
 
     def __init__(
@@ -72,10 +72,10 @@ class Carrier:
         sock: socket.socket,
         *,
         dialled: Dialled | None = None,
-        receive: Receive = lambda carrier, number, hello: False,
+        receive: Receive = lambda multiplexer, number, hello: False,
         process: str = "",
-        on_begun: Callable[[Carrier], None] = lambda carrier: None,
-        on_closed: Callable[[Carrier], None] = lambda carrier: None,
+        on_begun: Callable[[Multiplexer], None] = lambda multiplexer: None,
+        on_closed: Callable[[Multiplexer], None] = lambda multiplexer: None,
     ) -> None:
         """``dialled`` is lane 0 on the side that has dialled, None on the other. ``process`` is said in each ``Hello``
         of this side. ``on_begun`` is called when ``shared`` is known."""
@@ -86,7 +86,7 @@ class Carrier:
         self._receive = receive
         self._on_begun, self._on_closed = on_begun, on_closed
         self._lanes: dict[int, Carried] = {}
-        self._turns = Turns()
+        self._turns = SendOrder()
         # The bundle that leaves after this turn of the loop, and the messages that it takes.
         self._bundle = NextBundle()
         self._bundled = WITHIN_HOST if sock.family == socket.AF_UNIX else BETWEEN_HOSTS
@@ -341,7 +341,7 @@ class Carrier:
     def _closed(self, reason: str) -> None:
         if self._timer is not None:
             self._timer.cancel()
-        turns, self._turns = self._turns, Turns()
+        turns, self._turns = self._turns, SendOrder()
         awaited, self._awaited = self._awaited, {}
         lanes, self._lanes = self._lanes, {}
         for frame in turns.all():

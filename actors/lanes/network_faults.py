@@ -42,7 +42,7 @@ def delay_s(faults: Sequence[Fault], me: Hello, peer: Hello) -> float:
     for fault in faults:
         if remote and _cuts(fault, me, peer):
             return math.inf
-        if fault.verb == "delay" and _struck(fault, me, whole_nodes=remote):
+        if fault.verb == "delay" and _is_target(fault, me, whole_nodes=remote):
             found += fault.delay_ms / 1000
     return found
 
@@ -53,15 +53,15 @@ def _cuts(fault: Fault, me: Hello, peer: Hello) -> bool:
         if me.node not in ring or peer.node not in ring:
             return False
         return 1 < abs(ring.index(me.node) - ring.index(peer.node)) < max(len(ring) - 1, 3)
-    across = _struck(fault, me) != _struck(fault, peer)
-    return across and (fault.verb == "partition" or (fault.verb == "one-way" and _struck(fault, me)))
+    across = _is_target(fault, me) != _is_target(fault, peer)
+    return across and (fault.verb == "partition" or (fault.verb == "one-way" and _is_target(fault, me)))
 
 
 def stall_s(faults: Sequence[Fault], me: Hello, peer: Hello, now_ms: float) -> float:
     """How long the message that arrives now waits for a flapping network, and for its lost packets."""
     found = 0.0
     for fault in faults:
-        if is_spared(me, peer) or _struck(fault, me) == _struck(fault, peer):
+        if is_spared(me, peer) or _is_target(fault, me) == _is_target(fault, peer):
             continue
         if fault.verb == "flap":
             found += max(0.0, fault.delay_ms - (now_ms - fault.at_ms) % (2 * fault.delay_ms)) / 1000
@@ -71,7 +71,7 @@ def stall_s(faults: Sequence[Fault], me: Hello, peer: Hello, now_ms: float) -> f
     return found
 
 
-def _struck(fault: Fault, actor: Hello, *, whole_nodes: bool = True) -> bool:
+def _is_target(fault: Fault, actor: Hello, *, whole_nodes: bool = True) -> bool:
     return any(
         target.actor == actor.actor
         or (whole_nodes and not target.actor)
@@ -81,7 +81,7 @@ def _struck(fault: Fault, actor: Hello, *, whole_nodes: bool = True) -> bool:
     )
 
 
-class Hindrances:
+class NetworkFaults:
     """The messages that one process holds back. ``loop`` is that of the process."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
@@ -98,7 +98,7 @@ class Hindrances:
             self._release(lane)
 
     def holds(self, lane: Lane, number: int, message: AnyMessage, frame: Frame) -> bool:
-        """Keep this message if it is hindered, and say whether it is."""
+        """Keep this message if it is delayed, and say whether it is."""
         stall = stall_s(self.faults, lane.owner, lane.peer, time.time() * 1000) if lane.peer is not None else 0.0
         if lane not in self.held and not stall and not self._delay_s(lane):
             return False

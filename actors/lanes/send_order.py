@@ -22,7 +22,7 @@ class Waiting(NamedTuple):
     on_sent: Callable[[], None] | None
 
 
-class Turns:
+class SendOrder:
     """The frames that wait, by the number of their lane. True while there are any."""
 
     def __init__(self) -> None:

@@ -11,7 +11,7 @@ from logeion.wire.buffers import Buffer
 
 from ..messages import STEERING, AnyMessage, AnySteeringMessage, Message
 from .frames import REQUEST_MAX
-from .network_faults import Hindrances
+from .network_faults import NetworkFaults
 from .stream import Frame
 from .traces import Trace
 
@@ -24,12 +24,12 @@ TRACES_MAX = 16
 
 
 class Taps:
-    """The traces and the hindrances of one process. ``loop`` is always that of the process."""
+    """The traces and the network faults of one process. ``loop`` is always that of the process."""
 
     def __init__(self) -> None:
         self.on: bool = False
         self.traces: dict[str, Trace] = {}
-        self.hindrances: Hindrances | None = None
+        self.network_faults: NetworkFaults | None = None
         self._leases: dict[str, asyncio.TimerHandle] = {}
 
     def read_trace(self, loop: asyncio.AbstractEventLoop, actor: str, after_us: int) -> list[Line]:
@@ -45,18 +45,18 @@ class Taps:
     def _end_trace(self, actor: str) -> None:
         self._leases.pop(actor).cancel()
         del self.traces[actor]
-        self.on = bool(self.traces or self.hindrances)
+        self.on = bool(self.traces or self.network_faults)
 
-    def hinder(self, loop: asyncio.AbstractEventLoop, faults: Sequence[Fault]) -> None:
+    def set_faults(self, loop: asyncio.AbstractEventLoop, faults: Sequence[Fault]) -> None:
         """Obey these delays and network partitions, and no others."""
-        hindrances = self.hindrances or Hindrances(loop)
-        hindrances.change(faults)
-        self.hindrances = hindrances if faults else None
-        self.on = bool(self.traces or self.hindrances)
+        network_faults = self.network_faults or NetworkFaults(loop)
+        network_faults.change(faults)
+        self.network_faults = network_faults if faults else None
+        self.on = bool(self.traces or self.network_faults)
 
     def heard(self, lane: Lane, number: int, message: AnyMessage, frame: Frame, released: bool) -> bool:
         """Whether the actor may have this message now."""
-        if not released and self.hindrances is not None and self.hindrances.holds(lane, number, message, frame):
+        if not released and self.network_faults is not None and self.network_faults.holds(lane, number, message, frame):
             return False
         self.note("in", lane, number, message, (frame.view,))
         return True

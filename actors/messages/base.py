@@ -6,4 +6,4 @@ import msgspec
 
 
 class Message(msgspec.Struct, frozen=True, kw_only=True, tag=True, omit_defaults=True, gc=False):
-    """The base class of all messages; the tag is the class's name."""
+    """The base class of all messages; the tag is the class's name, or its first name if it was renamed."""

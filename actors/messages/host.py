@@ -73,7 +73,7 @@ class Suspect(Message, frozen=True, kw_only=True):
 How = Literal["kill", "pause", "resume", "move", "restart", "crash", "disconnect"]
 
 
-class Disturb(Message, frozen=True, kw_only=True):
+class InjectActorFault(Message, frozen=True, kw_only=True, tag="Disturb"):
     """A test to Node, and Node to a process: do this to one actor and to no other.
 
     ``kill`` ends the actor as SIGKILL ends a process, ``pause`` stops it as SIGSTOP does, ``resume`` lets it go on.
@@ -122,7 +122,7 @@ AnyHostMessage = (
     | LogLevels
     | Suspect
     | DiskFull
-    | Disturb
+    | InjectActorFault
     | AwaitReady
     | Ready
 )

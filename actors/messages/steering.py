@@ -32,7 +32,7 @@ class ActorsDescribed(Message, frozen=True, kw_only=True):
     tree: NodeTree
 
 
-class Inflict(Message, frozen=True, kw_only=True):
+class InjectFault(Message, frozen=True, kw_only=True, tag="Inflict"):
     """Node to every Node: note this fault, and do your part of it. The answer is Done. ``key`` ends an outage."""
 
     fault: Fault
@@ -45,7 +45,7 @@ class StopNode(Message, frozen=True, kw_only=True):
     order: NodeOrder
 
 
-class Hinder(Message, frozen=True, kw_only=True):
+class SetFaults(Message, frozen=True, kw_only=True, tag="Hinder"):
     """Node to its processes: the faults of network, disk, clock and processor that are in force from now on."""
 
     faults: list[Fault]
@@ -96,9 +96,9 @@ AnySteeringMessage = (
     Steer
     | DescribeActors
     | ActorsDescribed
-    | Inflict
+    | InjectFault
     | StopNode
-    | Hinder
+    | SetFaults
     | Inspect
     | Inspected
     | ReadLines

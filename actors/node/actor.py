@@ -74,7 +74,7 @@ from .pinger import Pinger
 from .port import NodePort
 from .repair.service import Repairs
 from .specs import start_actor, start_worker
-from .voter_lanes import Detours
+from .voter_lanes import VoterLanes
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -138,10 +138,10 @@ class NodeShell(Shell):
         self.monitor: Monitor = Monitor(self, self.machine, self._lanes)
         self.repairs: Repairs = Repairs(self, self.monitor, self._step)
         self._hosts: HostPort | None = None
-        self._detours: Detours | None = None
+        self._detours: VoterLanes | None = None
         if voters:
             self._hosts = self.open_cluster_port()
-            self._detours = Detours(self.system, lambda: {**voters, **self.machine.image.voters})
+            self._detours = VoterLanes(self.system, lambda: {**voters, **self.machine.image.voters})
         self._controller_lane = ControllerLane(
             self.system,
             spec.run_dir,
@@ -370,7 +370,7 @@ class NodeShell(Shell):
         lane, what = self._lane_to(order.worker, order.incarnation), order.what
         if lane is None:
             return  # the lane has just closed: the worker lists its actors on the next lane
-        if isinstance(what, m.Disturb):
+        if isinstance(what, m.InjectActorFault):
             lane.tell(what)
             return
         if isinstance(what, Stop):
@@ -479,7 +479,7 @@ class NodeShell(Shell):
                 self._step(DrainAsked(request=number, timeout_s=message.timeout_ms / 1000))
             case m.Ping():
                 lane.reply(request, m.Pong())
-            case m.Disturb() | m.Steer():
+            case m.InjectActorFault() | m.Steer():
                 self.steering.on_message(lane, request, message, frame)
             case m.ErrorLogged():
                 self.steering.inspector.errors.logged(message)

@@ -17,7 +17,7 @@ IDLE_S = 30.0
 REQUEST_S = 2.0
 
 
-class Detours:
+class VoterLanes:
     """``addresses`` maps the nodes of the metadata quorum to their cluster ports, as they are known now."""
 
     def __init__(self, system: System, addresses: Callable[[], Mapping[int, tuple[str, int]]]) -> None:

@@ -13,7 +13,7 @@ import logging
 
 from ..lanes.kept_lane import raise_errors
 from ..lanes.lane import Lane, LaneError, LaneTimeout, OnClosed, OnMessage
-from ..lanes.multiplexer import Carrier
+from ..lanes.multiplexer import Multiplexer
 from ..messages import LEADERS, FindLeaders, LeadersFound, WantedLeader, leader_socket
 from ..runtime.system import System
 
@@ -46,10 +46,12 @@ class Finder:
         there = self._hosts.get((host, port))
         if there is None:
             there = self._hosts[host, port] = _Host(self._system, host, port)
-        carrier, name = await there.find(leader, follower.loop), name_of(leader)
-        if carrier is None or follower.exchange is None:
+        multiplexer, name = await there.find(leader, follower.loop), name_of(leader)
+        if multiplexer is None or follower.lane_table is None:
             return await follower.dial_host(host, port, name, on_message=on_message, on_closed=on_closed)
-        return await follower.exchange.on(carrier, name, loop=follower.loop, on_message=on_message, on_closed=on_closed)
+        return await follower.lane_table.on(
+            multiplexer, name, loop=follower.loop, on_message=on_message, on_closed=on_closed
+        )
 
 
 class _Host:
@@ -60,18 +62,18 @@ class _Host:
         self._loop = system.loop
         self._address = (host, port)
         # The leader that each follower waits for, and until when.
-        self._waiting: dict[asyncio.Future[Carrier | None], tuple[WantedLeader, float]] = {}
+        self._waiting: dict[asyncio.Future[Multiplexer | None], tuple[WantedLeader, float]] = {}
         self._dialled_at = 0.0
         self._news = asyncio.Event()
         self._node: Lane | None = None
         self._searching: asyncio.Task[None] | None = None
         # The connections to the host's workers, and those that are being made, by the worker's pid.
-        self._carriers: dict[int, Carrier] = {}
+        self._multiplexers: dict[int, Multiplexer] = {}
         self._connecting: dict[int, asyncio.Task[None]] = {}
 
-    async def find(self, leader: WantedLeader, loop: asyncio.AbstractEventLoop) -> Carrier | None:
+    async def find(self, leader: WantedLeader, loop: asyncio.AbstractEventLoop) -> Multiplexer | None:
         """The connection to the leader's worker; None if the host's Node cannot tell. Raises ``LaneTimeout``."""
-        found: asyncio.Future[Carrier | None] = loop.create_future()
+        found: asyncio.Future[Multiplexer | None] = loop.create_future()
         self._dialled_at = loop.time()
         self._waiting[found] = (leader, self._dialled_at + WAIT_S)
         self._news.set()
@@ -92,9 +94,9 @@ class _Host:
             for index, (found, (leader, until)) in enumerate(asked.items()):
                 if found not in self._waiting or found.done():
                     continue
-                carrier = self._carrier(pids[index], leader) if pids and pids[index] else None
-                if pids is None or carrier is not None:
-                    found.set_result(carrier)
+                multiplexer = self._multiplexer(pids[index], leader) if pids and pids[index] else None
+                if pids is None or multiplexer is not None:
+                    found.set_result(multiplexer)
                 elif now >= until:
                     found.set_exception(LaneTimeout(f"{name_of(leader)} was not reached within {WAIT_S:.0f} s"))
                 else:
@@ -123,11 +125,11 @@ class _Host:
             return unreached
         return answer.pids if isinstance(answer, LeadersFound) and len(answer.pids) == len(leaders) else None
 
-    def _carrier(self, pid: int, leader: WantedLeader) -> Carrier | None:
+    def _multiplexer(self, pid: int, leader: WantedLeader) -> Multiplexer | None:
         """The connection to this worker. If there is none, one is made by a dial of this leader."""
-        carrier = self._carriers.get(pid)
-        if carrier is not None and not carrier.closed and not carrier.full:
-            return carrier
+        multiplexer = self._multiplexers.get(pid)
+        if multiplexer is not None and not multiplexer.closed and not multiplexer.full:
+            return multiplexer
         if pid not in self._connecting:
             self._connecting[pid] = self._loop.create_task(self._connect(pid, leader))
             self._connecting[pid].add_done_callback(raise_errors)
@@ -141,9 +143,11 @@ class _Host:
             return
         finally:
             del self._connecting[pid]
-        self._carriers = {known: carrier for known, carrier in self._carriers.items() if not carrier.closed}
-        if lane.peer is not None and lane.carrier is not None:
+        self._multiplexers = {
+            known: multiplexer for known, multiplexer in self._multiplexers.items() if not multiplexer.closed
+        }
+        if lane.peer is not None and lane.multiplexer is not None:
             # The leader may have started again in another worker meanwhile.
-            self._carriers[lane.peer.pid] = lane.carrier
+            self._multiplexers[lane.peer.pid] = lane.multiplexer
         lane.close("only its connection was needed")
         self._news.set()

@@ -13,13 +13,13 @@ from .. import messages as m
 from ..lanes.lane import Lane
 from ..lanes.network_faults import is_spared
 from ..lanes.taps import taps
-from .host_faults import Ailments
+from .host_faults import HostFaults
 from .recent_log import RecentLog
 
 if TYPE_CHECKING:
     from .shell import Shell
 
-Asked = m.Inspect | m.ReadLines | m.Hinder | m.Disturb
+Asked = m.Inspect | m.ReadLines | m.SetFaults | m.InjectActorFault
 DISCONNECTED = "a fault has closed the connection"
 
 
@@ -28,13 +28,13 @@ def crash() -> NoReturn:
     raise RuntimeError("crashed on purpose")
 
 
-class Attendant:
+class DebugRequests:
     """``shell`` is the actor that is the process."""
 
     def __init__(self, shell: Shell) -> None:
         self._shell = shell
         self._log = RecentLog(shell.spec.actor, shell.on_error_logged)
-        self._ailments: Ailments | None = None
+        self._host_faults: HostFaults | None = None
         logging.getLogger().addHandler(self._log)
 
     def answer(self, message: Asked) -> m.AnyMessage:
@@ -47,26 +47,26 @@ class Attendant:
                 return m.LinesRead(lines=taps.read_trace(loop, message.actor, message.after_us))
             case m.ReadLines():
                 return m.LinesRead(lines=self._log.of(message.actor, message.after_us))
-            case m.Hinder():
-                self._hinder(message.faults)
-            case m.Disturb(how="disconnect"):
+            case m.SetFaults():
+                self._set_faults(message.faults)
+            case m.InjectActorFault(how="disconnect"):
                 self._disconnect(message.actor)
-            case m.Disturb():
-                if not self._shell.disturb(message):
+            case m.InjectActorFault():
+                if not self._shell.inject_actor_fault(message):
                     return m.Refused(code=InvalidRequestError.code, reason=f"{message.actor} is not here")
         return m.Done()
 
-    def _hinder(self, faults: list[Fault]) -> None:
+    def _set_faults(self, faults: list[Fault]) -> None:
         loop, spec = self._shell.loop, self._shell.spec
-        taps.hinder(loop, [fault for fault in faults if fault.verb not in HOST_VERBS])
+        taps.set_faults(loop, [fault for fault in faults if fault.verb not in HOST_VERBS])
         mine = [fault for fault in faults if fault.verb in HOST_VERBS and Target(spec.node) in fault.targets]
-        if mine or self._ailments is not None:
-            self._ailments = self._ailments or Ailments(loop, spec.kind)
-            self._ailments.change(mine)
+        if mine or self._host_faults is not None:
+            self._host_faults = self._host_faults or HostFaults(loop, spec.kind)
+            self._host_faults.change(mine)
 
     def _lanes(self) -> list[tuple[Lane, m.Hello]]:
-        exchange = self._shell.system.exchange
-        return [(lane, lane.peer) for lane in exchange.lanes() if lane.peer is not None] if exchange else []
+        lane_table = self._shell.system.lane_table
+        return [(lane, lane.peer) for lane in lane_table.lanes() if lane.peer is not None] if lane_table else []
 
     def _owed(self) -> dict[str, int]:
         """The askers count, so the figure is right also for an actor that hangs."""

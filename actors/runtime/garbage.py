@@ -75,7 +75,7 @@ def _parts(root: object, shared: Container[int]) -> dict[int, object]:
     return found
 
 
-class Collector:
+class GarbageCollector:
     """Collects all garbage of a process that has grown. Returns free memory, so that a peak does not stay.
 
     ``serving`` is the shell of a process that clients wait for, and None for any other process.

@@ -37,7 +37,7 @@ _SOUND = {name: getattr(LargeFiles, name) for names, _ in DISK.values() for name
 SLICE_S, REST_MAX_S = 0.005, 0.2
 
 
-def _struck(name: str, faults: Sequence[Fault]) -> Callable[..., Any]:
+def _faulty(name: str, faults: Sequence[Fault]) -> Callable[..., Any]:
     def operation(files: LargeFiles, *arguments: Any) -> Any:
         for fault in faults:
             code = DISK[fault.verb][1]
@@ -59,7 +59,7 @@ def _skew_ms(faults: Sequence[Fault]) -> int:
     return round(sum(fault.jump_ms + (now_ms - fault.at_ms) * fault.percent / 100 for fault in faults))
 
 
-class Ailments:
+class HostFaults:
     """``loop`` and ``kind`` are those of the process."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, kind: str) -> None:
@@ -71,8 +71,8 @@ class Ailments:
         """Suffer these faults of this node, and no others."""
         faults = [fault for fault in faults if self._kind in ONLY.get(fault.verb, (self._kind,))]
         for name, sound in _SOUND.items():
-            striking = [fault for fault in faults if fault.verb in DISK and name in DISK[fault.verb][0]]
-            setattr(LargeFiles, name, _struck(name, striking) if striking else sound)
+            matching = [fault for fault in faults if fault.verb in DISK and name in DISK[fault.verb][0]]
+            setattr(LargeFiles, name, _faulty(name, matching) if matching else sound)
         clocks = [fault for fault in faults if fault.verb in ("clock-jump", "clock-drift")]
         System.skew_ms = partial(_skew_ms, clocks) if clocks else int
         no_files = any(fault.verb == "no-files" for fault in faults)

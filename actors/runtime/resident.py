@@ -13,7 +13,7 @@ from collections.abc import Callable
 from concurrent.futures import Executor, ThreadPoolExecutor
 from typing import NoReturn
 
-from ..lanes.lane_table import Exchange
+from ..lanes.lane_table import LaneTable
 from ..messages import Message
 from ..messages.exit_codes import EXIT_CRASH
 from ..settings.config import Config
@@ -35,8 +35,8 @@ HUNG_S = 30.0
 class ResidentSystem(System):
     """A resident's share of the process: files, threads and lanes, which can all be taken away."""
 
-    def __init__(self, loop: ActorLoop, config: Config, pool: ThreadPoolExecutor, exchange: Exchange | None) -> None:
-        super().__init__(loop, config, exchange)
+    def __init__(self, loop: ActorLoop, config: Config, pool: ThreadPoolExecutor, lane_table: LaneTable | None) -> None:
+        super().__init__(loop, config, lane_table)
         self.files: OwnFiles = OwnFiles()
         self.files.data_dir = config.node.data_dir
         self._process = loop.process
@@ -56,8 +56,8 @@ class ResidentSystem(System):
 
         ``abandon`` is the resident's ``Shell.abandon``.
         """
-        if self.exchange is not None:
-            self.exchange.end(self.loop)
+        if self.lane_table is not None:
+            self.lane_table.end(self.loop)
         running = 1
 
         def returned() -> None:
@@ -87,7 +87,7 @@ class Resident:
         *,
         process: asyncio.AbstractEventLoop,
         pool: ThreadPoolExecutor,
-        exchange: Exchange | None = None,
+        lane_table: LaneTable | None = None,
         pacer: Pacer | None = None,
         on_end: Callable[[Resident, int], None],
         on_hung: Callable[[Resident], None],
@@ -100,7 +100,7 @@ class Resident:
         self.loop: ActorLoop = ActorLoop(  # type: ignore[abstract]  # no actor uses the missing methods
             process, spec.hello(), on_exit=self._end, on_error=self._failed
         )
-        self.system: ResidentSystem = ResidentSystem(self.loop, Config.decode(spec.config), pool, exchange)
+        self.system: ResidentSystem = ResidentSystem(self.loop, Config.decode(spec.config), pool, lane_table)
         if pacer is not None:
             self.system.pacer = pacer
         self.loop.call_soon(self._begin)

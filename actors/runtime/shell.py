@@ -33,18 +33,18 @@ from logeion.wire.errors import ConfigError, StorageError
 from ..lanes.cluster_tls import ClusterTls
 from ..lanes.kept_lane import KeptLane
 from ..lanes.lane import Lane, introduce, socket_path
-from ..lanes.lane_table import Exchange
+from ..lanes.lane_table import LaneTable
 from ..lanes.stream import Frame
 from ..messages import (
     AnyMessage,
-    Disturb,
     ErrorLogged,
     Hello,
-    Hinder,
+    InjectActorFault,
     LogLevels,
     Message,
     Ping,
     Pong,
+    SetFaults,
     Slice,
     StateChanged,
     Work,
@@ -52,8 +52,8 @@ from ..messages import (
 from ..messages.exit_codes import EXIT_CONFIG, EXIT_CRASH
 from ..settings import log_levels
 from ..settings.config import Config
-from .debug_requests import Asked, Attendant, crash
-from .garbage import Collector
+from .debug_requests import Asked, DebugRequests, crash
+from .garbage import GarbageCollector
 from .supervisor_lane import SupervisorEnd
 from .system import System
 from .thespian_traps import own_logging, printable, restore_fault_signals
@@ -158,7 +158,7 @@ class Shell:
     serves_clients = False
     """Whether records wait while this actor's process pauses."""
 
-    attendant: Attendant | None = None
+    debug_requests: DebugRequests | None = None
     """Only an actor that is a process has one."""
 
     def __init__(
@@ -244,13 +244,13 @@ class Shell:
             self.system.files.replace_file(str(self.spec.run_dir / FAILURE), text.encode(), durable=False)
         self.system.exit(EXIT_CONFIG if final else EXIT_CRASH)
 
-    # For the attendant of a process
+    # For the debug requests of a process
 
     def work(self) -> dict[str, Work]:
         """The figures of the actors of this process."""
         return {self.spec.actor: Work(time.thread_time())}
 
-    def disturb(self, message: Disturb) -> bool:
+    def inject_actor_fault(self, message: InjectActorFault) -> bool:
         """Do this to an actor of this process; False if it is not here. Node kills and pauses a process by signals."""
         if (message.actor, message.how) != (self.spec.actor, "crash"):
             return False
@@ -281,17 +281,17 @@ class Shell:
 
     def _parted(self, lane: Lane, reason: str) -> None:
         self.node_lane = None
-        if self.attendant is not None:
+        if self.debug_requests is not None:
             # The next Node does not know these faults, and would never end them.
-            self.attendant.answer(Hinder(faults=[]))
+            self.debug_requests.answer(SetFaults(faults=[]))
 
     def _on_node_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
         if isinstance(message, Ping):
             lane.reply(request, Pong())
         elif isinstance(message, LogLevels):
             log_levels.put(self.config.log.level, message.levels)
-        elif self.attendant is not None and isinstance(message, Asked):
-            lane.reply(request, self.attendant.answer(message))
+        elif self.debug_requests is not None and isinstance(message, Asked):
+            lane.reply(request, self.debug_requests.answer(message))
         else:
             self.on_node(request, message)
 
@@ -359,12 +359,12 @@ class ActorBase(Actor):
             self._await_role()
             supervisor = SupervisorEnd(loop, self._spec.run_dir, self._hear)
             config = Config.decode(self._spec.config)
-            exchange = Exchange(loop, socket_path(self._spec.run_dir, self._spec.process), ClusterTls.of(config))
-            system = System(loop, config, exchange)
+            lane_table = LaneTable(loop, socket_path(self._spec.run_dir, self._spec.process), ClusterTls.of(config))
+            system = System(loop, config, lane_table)
             self._shell = self.shell(self._spec, loop, supervisor.tell, system)
-            self._shell.attendant = Attendant(self._shell)
+            self._shell.debug_requests = DebugRequests(self._shell)
             self._main = loop.create_task(self._shell.live())
-            Collector(loop, self._shell if self._shell.serves_clients else None)
+            GarbageCollector(loop, self._shell if self._shell.serves_clients else None)
             loop.run_forever()
         except BaseException as error:
             log.critical("actor ends actor=%s error=%s", self._spec.actor, error, exc_info=error)

@@ -20,7 +20,7 @@ from ..lanes import cluster_port
 from ..lanes.cluster_tls import ClusterTls
 from ..lanes.handshake import key_of
 from ..lanes.lane import Lane, LaneListener, OnClosed, OnLane, OnMessage, dial, lane_over
-from ..lanes.lane_table import Exchange
+from ..lanes.lane_table import LaneTable
 from ..lanes.stream import FrameStream
 from ..lanes.tls_stream import stream_over
 from ..settings.config import Config
@@ -44,11 +44,11 @@ class System:
     """By how much a fault on purpose has moved the time of day of this process: 0, as a rule."""
 
     def __init__(
-        self, loop: asyncio.AbstractEventLoop, config: Config | None = None, exchange: Exchange | None = None
+        self, loop: asyncio.AbstractEventLoop, config: Config | None = None, lane_table: LaneTable | None = None
     ) -> None:
-        """``exchange`` has the lanes of the process; without it each lane has a socket of its own."""
+        """``lane_table`` has the lanes of the process; without it each lane has a socket of its own."""
         self.loop = loop
-        self.exchange = exchange
+        self.lane_table = lane_table
         self._config = config or Config()
         self._secret: bytes | None = None
         files = LargeFiles()
@@ -77,15 +77,15 @@ class System:
 
     def listen(self, path: Path, on_lane: OnLane) -> LaneListener:
         """Accept lanes at this path."""
-        if self.exchange is None:
+        if self.lane_table is None:
             return LaneListener(self.loop, path, on_lane)
-        return self.exchange.listen(path, on_lane, loop=self.loop)
+        return self.lane_table.listen(path, on_lane, loop=self.loop)
 
     async def dial(self, path: Path, *, on_message: OnMessage | None = None, on_closed: OnClosed | None = None) -> Lane:
         """A lane to the actor of this host that listens at this path. Raises as ``lane.dial`` does."""
-        if self.exchange is None:
+        if self.lane_table is None:
             return await dial(self.loop, path, on_message=on_message, on_closed=on_closed)
-        return await self.exchange.dial(path, loop=self.loop, on_message=on_message, on_closed=on_closed)
+        return await self.lane_table.dial(path, loop=self.loop, on_message=on_message, on_closed=on_closed)
 
     async def dial_host(
         self,
@@ -98,9 +98,9 @@ class System:
     ) -> Lane:
         """A lane to an actor of another host. Raises as ``cluster_port.dial_host`` does, and ``ConfigError``."""
         sock = await cluster_port.connect_host(self.loop, host, port, target, secret=self.secret(), tls=self.tls())
-        if self.exchange is None:
+        if self.lane_table is None:
             return await lane_over(self.loop, sock, on_message=on_message, on_closed=on_closed)
-        return await self.exchange.over(sock, loop=self.loop, on_message=on_message, on_closed=on_closed)
+        return await self.lane_table.over(sock, loop=self.loop, on_message=on_message, on_closed=on_closed)
 
     async def has_ended(self, host: str, port: int, target: str) -> bool:
         """Whether a process of another host has ended. Raises as ``cluster_port.has_ended`` does, and

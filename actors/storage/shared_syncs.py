@@ -18,7 +18,7 @@ from logeion.wire.errors import StorageError
 
 from ..runtime.system import System
 from .journal_syncs import JournalSyncs
-from .sync_order import Turn, Turns
+from .sync_order import SyncOrder, Turn
 from .sync_pace import LATE_S, LOOP_S, LOOP_WAITS, SyncPace
 
 # How many turns may be under way. One is enough unless a sync hangs.
@@ -95,9 +95,9 @@ class SharedSyncs:
         # For the logs that this process opens.
         self.journals: Journals = Journals()
         self._threads: Executor | None = None
-        self._urgent: Turns[Job] = Turns(TURNS, LATE_S)
+        self._urgent: SyncOrder[Job] = SyncOrder(TURNS, LATE_S)
         # Syncs for which no producer waits may have gigabytes to write: they hold up each other, but no urgent sync.
-        self._unhurried: Turns[Job] = Turns(1, LATE_S)
+        self._unhurried: SyncOrder[Job] = SyncOrder(1, LATE_S)
         self._futures: dict[Turn[Job], list[Future[None]]] = {}
         # The jobs that threads have finished and the loop has not collected yet.
         self._done: deque[Job] = deque()
@@ -182,7 +182,7 @@ class SharedSyncs:
         self._alarm_set = False
         self._begin()
 
-    def _start(self, turns: Turns[Job], turn: Turn[Job]) -> None:
+    def _start(self, turns: SyncOrder[Job], turn: Turn[Job]) -> None:
         jobs: list[Job] = []
         while (job := turn.take()) is not None:
             if job.prepare():
@@ -226,7 +226,7 @@ class SharedSyncs:
         self._cleaned_at = now
         return True
 
-    def _ended(self, turns: Turns[Job], turn: Turn[Job]) -> None:
+    def _ended(self, turns: SyncOrder[Job], turn: Turn[Job]) -> None:
         """One of the turn's threads has ended, or several have."""
         futures = self._futures.get(turn, [])
         ended = bool(futures) and all(future.done() for future in futures)

@@ -27,7 +27,7 @@ class Turn(Generic[T]):
             return None
 
 
-class Turns(Generic[T]):
+class SyncOrder(Generic[T]):
     """The turns ``under_way``, oldest first, at most one for each of the ``threads``. A turn that lasts ``late_s`` is
     too long."""
 

@@ -31,7 +31,7 @@ class Look(NamedTuple):
     ticks: int
 
 
-class Vigil:
+class HangDetector:
     """The watch over one process. At ``due`` the process is to be asked for a sign of life, or checked by ``looked`` if
     it owes one."""
 

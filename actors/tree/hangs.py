@@ -21,7 +21,7 @@ from ..lanes.lane import ANSWER, measure, pack, socket_path, unpack
 from ..lanes.stream import FrameError
 from ..messages import Hello, Ping, Pong
 from ..runtime.supervisor_lane import LIFE
-from .hang_detector import Look, Vigil
+from .hang_detector import HangDetector, Look
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -138,15 +138,15 @@ class Hangs:
         self, run_dir: Path, supervisor: int, hung_s: float, poll: select.poll, now: float, *, node: bool = True
     ) -> None:
         self._supervisor = supervisor
-        self._watched: list[tuple[str, Line, Vigil]] = []
+        self._watched: list[tuple[str, Line, HangDetector]] = []
         if hung_s:
-            self._watched.append(("supervisor", Line(socket_path(run_dir, LIFE), poll), Vigil(hung_s, now)))
+            self._watched.append(("supervisor", Line(socket_path(run_dir, LIFE), poll), HangDetector(hung_s, now)))
         if hung_s and node:
-            self._watched.append(("node", NodeLine(socket_path(run_dir, "node"), poll), Vigil(hung_s, now)))
+            self._watched.append(("node", NodeLine(socket_path(run_dir, "node"), poll), HangDetector(hung_s, now)))
 
     def wait_ms(self, now: float) -> int:
         """The milliseconds until ``turn`` has something to do."""
-        due = min((vigil.due for _, _, vigil in self._watched), default=now + NEVER_S)
+        due = min((hang_detector.due for _, _, hang_detector in self._watched), default=now + NEVER_S)
         return max(0, int(1000 * (due - now)) + 1)
 
     def close(self) -> None:
@@ -161,23 +161,23 @@ class Hangs:
         A Node that hangs is killed here, and the Supervisor starts another one. If the Supervisor hangs, the whole tree
         must be started anew.
         """
-        for name, line, vigil in self._watched:
+        for name, line, hang_detector in self._watched:
             if line.descriptor in readable:
                 answered = line.answered()
                 if answered or answered is None:
-                    vigil.answered(now)
-            if vigil.due > now:
+                    hang_detector.answered(now)
+            if hang_detector.due > now:
                 continue
-            if not vigil.owed:
-                vigil.asked(now) if line.ask() else vigil.answered(now)
+            if not hang_detector.owed:
+                hang_detector.asked(now) if line.ask() else hang_detector.answered(now)
                 continue
             pid = line.pid if name == "node" else self._supervisor
-            cause = vigil.looked(now, look(pid))
+            cause = hang_detector.looked(now, look(pid))
             if not cause:
                 continue
             if name == "supervisor" or not pid:
                 return f"the {name} hangs, {cause}"
-            vigil.answered(now)
+            hang_detector.answered(now)
             line.close()
             self._kill(pid, cause)
         return ""

@@ -23,7 +23,7 @@ from ..messages import (
     ActorsListed,
     AnyMessage,
     DescribeLogs,
-    Disturb,
+    InjectActorFault,
     Message,
     StartActor,
     StopActor,
@@ -151,10 +151,10 @@ class WorkerShell(Shell):
     def work(self) -> dict[str, Work]:
         return super().work() | {actor: resident.loop.work() for actor, resident in self.residents.items()}
 
-    def disturb(self, message: Disturb) -> bool:
+    def inject_actor_fault(self, message: InjectActorFault) -> bool:
         resident = self.residents.get(message.actor)
         if resident is None:
-            return super().disturb(message)
+            return super().inject_actor_fault(message)
         match message.how:
             case "kill":
                 resident.crash()
@@ -202,7 +202,7 @@ class WorkerShell(Shell):
             self._make,
             process=self.loop,
             pool=self._pool,
-            exchange=self.system.exchange,
+            lane_table=self.system.lane_table,
             pacer=self.system.pacer,
             on_end=self.ended,
             on_hung=self._hangs,

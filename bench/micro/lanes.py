@@ -19,7 +19,7 @@ from pathlib import Path
 from bench.micro.stream import cpu, far_cpu, hello
 from logeion.actors.lanes.lane import Lane, LaneError, introduce, socket_path
 from logeion.actors.lanes.lane import dial as plain_dial
-from logeion.actors.lanes.lane_table import Exchange
+from logeion.actors.lanes.lane_table import LaneTable
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.messages import AnyMessage, Append, Appended, Done, Ping, Pong
 
@@ -48,8 +48,8 @@ def serve(directory: Path) -> None:
     def on_lane(lane: Lane) -> None:
         lane.on_message = on_message
 
-    exchange = Exchange(loop, socket_path(directory, "far"))
-    exchange.listen(socket_path(directory, "partition"), on_lane, hello=hello("partition/orders-0"))
+    lane_table = LaneTable(loop, socket_path(directory, "far"))
+    lane_table.listen(socket_path(directory, "partition"), on_lane, hello=hello("partition/orders-0"))
     loop.run_forever()
 
 
@@ -71,11 +71,11 @@ async def round_trips(lane: Lane, seconds: float, what: str) -> None:
     print(f"{what:<40} p50 {statistics.median(times) * 1e6:6.0f} us  p99 {p99 * 1e6:6.0f} us  ({len(times)})")
 
 
-async def measure(exchange: Exchange, path: Path, options: argparse.Namespace) -> None:
+async def measure(lane_table: LaneTable, path: Path, options: argparse.Namespace) -> None:
     async def dial() -> Lane:
         if options.apart:
-            return await plain_dial(exchange.loop, path)
-        return await exchange.dial(path, hello=hello("gateway/1"))
+            return await plain_dial(lane_table.loop, path)
+        return await lane_table.dial(path, hello=hello("gateway/1"))
 
     while True:
         try:
@@ -128,8 +128,8 @@ def main() -> None:
         sys.setswitchinterval(0.0005)
 
         async def run() -> None:
-            exchange = Exchange(asyncio.get_running_loop(), socket_path(directory, "near"))
-            await measure(exchange, socket_path(directory, "partition"), options)
+            lane_table = LaneTable(asyncio.get_running_loop(), socket_path(directory, "near"))
+            await measure(lane_table, socket_path(directory, "partition"), options)
 
         asyncio.run(run())
         os.kill(pid, 9)

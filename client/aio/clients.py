@@ -25,7 +25,7 @@ class Closable(Protocol):
     async def close(self) -> None: ...
 
 
-class Left:
+class OpenClients:
     """The open producers and consumers of a client that have no ``async with``: the client closes them at its end."""
 
     def __init__(self) -> None:
@@ -58,7 +58,7 @@ class Producer(CoreProducer):
     """
 
     _own_cluster: Cluster | None
-    _left: Left | None
+    _left: OpenClients | None
 
     def __init__(
         self, *, config: Mapping[str, Any] | None = None, **settings: Unpack[StandaloneProducerSettings]
@@ -70,7 +70,7 @@ class Producer(CoreProducer):
         self._own_cluster, self._left = cluster, None
 
     @classmethod
-    def of(cls, cluster: Cluster, left: Left, settings: Mapping[str, Any]) -> Producer:
+    def of(cls, cluster: Cluster, left: OpenClients, settings: Mapping[str, Any]) -> Producer:
         """A producer on a shared connection, from settings that are already ``checked``. Raises ConfigError."""
         self = cls.__new__(cls)
         CoreProducer.__init__(self, cluster, **settings)
@@ -180,7 +180,7 @@ class Consumer(Subscriber[K, V]):
     """
 
     _own_cluster: Cluster | None
-    _left: Left | None
+    _left: OpenClients | None
 
     @overload
     def __init__(
@@ -226,7 +226,7 @@ class Consumer(Subscriber[K, V]):
     def of(
         cls,
         cluster: Cluster,
-        left: Left,
+        left: OpenClients,
         topics: Sequence[Any],
         told: tuple[Callback | None, Callback | None, Callback | None],
         settings: Mapping[str, Any],

@@ -21,7 +21,7 @@ from ..settings import (
 from ..topics import Topic
 from .admin import Admin
 from .clients import Consumer as GroupConsumer
-from .clients import Left, Producer
+from .clients import OpenClients, Producer
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -36,7 +36,7 @@ class Client:
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
         self.admin: Admin = Admin.of(cluster)
-        self._left = Left()
+        self._left = OpenClients()
 
     async def __aenter__(self) -> Client:
         try:

@@ -24,7 +24,7 @@ class _Failure(NamedTuple):
     error: ConnectError
 
 
-class Pace:
+class Backoff:
     """When to connect to each address. Times are in seconds of the caller's clock."""
 
     def __init__(self, chance: Callable[[], float] = random.random) -> None:

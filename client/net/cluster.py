@@ -17,7 +17,7 @@ from ..forks import closed_here, not_picklable, of_the_parent, watch
 from ..security import PLAINTEXT, Security
 from ..settings import ClientSettings, cluster_settings
 from .addresses import Address, parse_bootstrap
-from .backoff import Pace
+from .backoff import Backoff
 from .connection import Connection
 from .metadata import Metadata, TopicInfo
 from .retries import advise, backoff_s
@@ -61,7 +61,7 @@ class Cluster:
         self.metadata: Metadata = Metadata()
         self._connections: dict[Key, Connection] = {}
         self._opening: dict[Key, asyncio.Task[Connection]] = {}
-        self._pace = Pace()
+        self._pace = Backoff()
         self._trying: dict[Address, asyncio.Task[Connection]] = {}
         self._refreshing: dict[frozenset[str] | None, asyncio.Task[None]] = {}
         self._closed = False
@@ -317,7 +317,7 @@ class Cluster:
     async def _open(self, address: Address, learned_from: str) -> Connection:
         """Connects to an address, with one attempt. Raises ConnectError.
 
-        If the last attempt failed, only one caller tries again, when ``Pace`` allows it; the other callers share its
+        If the last attempt failed, only one caller tries again, when ``Backoff`` allows it; the other callers share its
         error. If that time is more than TOLD_S away, the call fails after TOLD_S, so that the caller can ask whether
         another broker has taken over.
         """

@@ -43,7 +43,7 @@ CHAOS_VERBS: tuple[Verb, ...] = tuple(arg for arg in get_args(Verb) if arg not i
 HOST_VERBS: tuple[Verb, ...] = get_args(HostVerb)
 NETWORK_VERBS: tuple[Verb, ...] = get_args(NetworkVerb)
 # The faults under which the processes of a node go on running.
-HINDERING: tuple[Verb, ...] = ("delay", "partition", *NETWORK_VERBS, *HOST_VERBS)
+LASTING: tuple[Verb, ...] = ("delay", "partition", *NETWORK_VERBS, *HOST_VERBS)
 # The faults after which a replica needs the others to get its records back.
 DESTROYING: tuple[Verb, ...] = ("disk-read-only", "write-error", "sync-error", "flip")
 

@@ -19,9 +19,9 @@ from logeion.client.errors import ClientError
 from logeion.client.net.addresses import parse_bootstrap
 from logeion.client.net.connection import Connection
 from logeion.client.net.metadata import Metadata, PartitionInfo
-from logeion.console.steering import HINDERING, HostVerb, NetworkVerb, Order
+from logeion.console.steering import LASTING, HostVerb, NetworkVerb, Order
 from logeion.host import descendants, living
-from logeion.testing.inject import SHARED, How, disturb, steer
+from logeion.testing.inject import SHARED, How, inject_actor_fault, steer
 from logeion.wire.apis import MetadataRequest, MetadataResponse
 from logeion.wire.errors import KafkaError
 
@@ -68,7 +68,7 @@ class Cluster(Running):
         self._killed: set[int] = set()
         self._paused: dict[int, int] = {}  # pid -> node
         self._held: list[Actor] = []
-        self._touched = self._hindered = False
+        self._touched = self._faults_last = False
 
     def start(self) -> None:
         """Starts the cluster. Returns when every node serves clients. Raises BrokerError."""
@@ -160,7 +160,7 @@ class Cluster(Running):
         """
         self._touched = True
         if isinstance(target, Actor):
-            if self._disturb(target, "kill"):
+            if self._inject(target, "kill"):
                 return
             signals.send([target.pid], signal.SIGKILL)
             _until(lambda: not living([target.pid]), WITHIN_S, lambda: f"the end of {target}")
@@ -180,7 +180,7 @@ class Cluster(Running):
         """
         self._touched = True
         if isinstance(target, Actor):
-            if self._disturb(target, "pause"):
+            if self._inject(target, "pause"):
                 self._held.append(target)
             else:
                 signals.send([target.pid], signal.SIGSTOP)
@@ -282,7 +282,7 @@ class Cluster(Running):
         if not self._touched:
             return
         self._continue(None)
-        if self._hindered and self._running():
+        if self._faults_last and self._running():
             self._steer(Order(verb="heal"))
         if self._killed:
             self.restart(*sorted(self._killed))
@@ -334,13 +334,13 @@ class Cluster(Running):
             raise AssertionError(f"cannot {order.verb}: no node runs")
         if refusal := steer(self._data(self._running()[0]), order, HEALTHY_S):
             raise AssertionError(refusal)
-        self._hindered = order.verb in HINDERING or (self._hindered and order.verb != "heal")
+        self._faults_last = order.verb in LASTING or (self._faults_last and order.verb != "heal")
 
-    def _disturb(self, target: Actor, how: How) -> bool:
+    def _inject(self, target: Actor, how: How) -> bool:
         """Have its node do this to one actor. Returns False for an actor that is a process, and gets a signal."""
         if target.id.partition("/")[0] not in SHARED:
             return False
-        refusal = disturb(self._data(target.node), target.id, how, WITHIN_S)
+        refusal = inject_actor_fault(self._data(target.node), target.id, how, WITHIN_S)
         if refusal and how != "resume":  # the node may be gone by then, and the actor with it
             raise AssertionError(f"{target}: {refusal}")
         return True
@@ -353,7 +353,7 @@ class Cluster(Running):
     def _continue(self, target: int | Actor | None) -> None:
         for actor in [hold for hold in self._held if target is None or target in (hold, hold.node)]:
             self._held.remove(actor)
-            self._disturb(actor, "resume")
+            self._inject(actor, "resume")
         for pid, node in list(self._paused.items()):
             if target is None or (target.pid == pid if isinstance(target, Actor) else target == node):
                 del self._paused[pid]

@@ -8,8 +8,8 @@ from pathlib import Path
 import msgspec
 
 from logeion.actors.lanes.blocking_lane import BlockingLane
-from logeion.actors.messages import Disturb, Message, Refused, Steer
 from logeion.actors.messages import How as How
+from logeion.actors.messages import InjectActorFault, Message, Refused, Steer
 from logeion.client import clock
 from logeion.console.steering import Order
 
@@ -17,13 +17,13 @@ from logeion.console.steering import Order
 SHARED = ("partition", "replica", "coordinator", "index", "transactions")
 
 
-def disturb(data: Path, actor: str, how: How, timeout_s: float) -> str:
+def inject_actor_fault(data: Path, actor: str, how: How, timeout_s: float) -> str:
     """Do this to the actor of the node with this data directory. Returns an empty text, or why it was not done."""
-    return _ask(data, Disturb(actor=actor, how=how), timeout_s)
+    return _ask(data, InjectActorFault(actor=actor, how=how), timeout_s)
 
 
 def steer(data: Path, order: Order, timeout_s: float) -> str:
-    """Have the node with this data directory carry out the order, anywhere in its cluster. Returns as ``disturb``."""
+    """Have the node with this data directory carry out the order anywhere in its cluster. Returns why not, or ""."""
     try:
         msgspec.convert(msgspec.to_builtins(order), Order)
     except msgspec.ValidationError as error:

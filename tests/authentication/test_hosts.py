@@ -25,7 +25,7 @@ from logeion.actors.settings.config import ClusterSection, Config
 from logeion.certificates import files_of
 from logeion.cli.generate.generate import generate
 from logeion.wire.apis import MetadataRequest
-from tests.actors.lanes.exchange_world import Actor, hello, until
+from tests.actors.lanes.lane_table_world import Actor, hello, until
 from tests.authentication.secured import Secrets, SecuredClient
 from tests.harness.ports import free_ports
 from tests.harness.served import served

@@ -18,7 +18,7 @@ from logeion.actors.lanes.tls_stream import stream_over
 from logeion.actors.settings.config import ClusterSection, Config
 from logeion.certificates import files_of
 from logeion.wire.buffers import Buffer, FileRange
-from tests.actors.lanes.exchange_world import until
+from tests.actors.lanes.lane_table_world import until
 from tests.authentication.secured import Secrets
 
 

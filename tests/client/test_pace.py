@@ -14,7 +14,7 @@ import logeion
 from logeion.client.errors import ConnectError
 from logeion.client.net import cluster as clusters
 from logeion.client.net.addresses import Address
-from logeion.client.net.backoff import FORGOTTEN_S, OVER_S, Pace, Troubles
+from logeion.client.net.backoff import FORGOTTEN_S, OVER_S, Backoff, Troubles
 from logeion.client.net.cluster import Cluster
 from tests.harness import waiting_clock
 from tests.harness.broker import running_broker, until
@@ -27,7 +27,7 @@ REFUSED = ConnectError("a:1", "bootstrap", "Connection refused", "start it")
 
 
 def test_the_wait_doubles_from_50_ms_to_a_second_and_begins_anew_once_it_is_reached() -> None:
-    pace, now, waits = Pace(lambda: 0.0), 0.0, []
+    pace, now, waits = Backoff(lambda: 0.0), 0.0, []
     assert pace.wait_s(BROKER, now) == 0.0
     for _ in range(8):
         pace.failed(BROKER, now, REFUSED)
@@ -43,7 +43,7 @@ def test_the_wait_doubles_from_50_ms_to_a_second_and_begins_anew_once_it_is_reac
 def test_clients_that_lost_a_broker_together_do_not_come_back_together() -> None:
     waits = set()
     for _ in range(20):
-        pace = Pace()
+        pace = Backoff()
         now = 0.0
         for _ in range(8):
             now += pace.wait_s(BROKER, now)
@@ -53,7 +53,7 @@ def test_clients_that_lost_a_broker_together_do_not_come_back_together() -> None
 
 
 def test_attempts_side_by_side_count_as_one() -> None:
-    pace = Pace(lambda: 0.0)
+    pace = Backoff(lambda: 0.0)
     for _ in range(5):
         pace.failed(BROKER, 0.01, REFUSED)
     assert pace.wait_s(BROKER, 0.01) == pytest.approx(0.05) and pace.trouble(BROKER) is REFUSED
@@ -73,7 +73,7 @@ def test_a_trouble_is_asked_about_until_a_quarter_after_its_end_and_rarely_if_it
 
 
 def test_addresses_that_nobody_tries_any_more_are_forgotten() -> None:
-    pace = Pace()
+    pace = Backoff()
     for port in range(100):
         pace.failed(Address("a", port), port * FORGOTTEN_S / 10, REFUSED)
     assert len(pace._failures) <= 10

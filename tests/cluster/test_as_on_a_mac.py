@@ -77,7 +77,7 @@ def test_three_nodes_keep_every_record_whatever_is_killed(tmp_path: Path) -> Non
         try:
             run.start(per_second=300)
             for fault, count in {"leader_kill": 2, "controller_kill": 1, "node_kill": 1}.items():
-                chaos.inflict([fault], count=count)
+                chaos.inject([fault], count=count)
             run.finish()
         finally:
             run.end()

@@ -67,7 +67,7 @@ SLICES = {
 }
 
 
-def struck(cluster: Cluster, folder: Path, of: str) -> Outcome:
+def under_faults(cluster: Cluster, folder: Path, of: str) -> Outcome:
     """One slice of faults under load. Fails unless the checker finds the history valid."""
     topic = f"faults-of-{of}"
     create_topic(cluster.bootstrap, topic, 2, 3, IN_SYNC)
@@ -77,7 +77,7 @@ def struck(cluster: Cluster, folder: Path, of: str) -> Outcome:
     try:
         run.start(per_second=500)
         for name, count in SLICES[of].items():
-            chaos.inflict([name], count=count)
+            chaos.inject([name], count=count)
         run.finish()
     finally:
         run.end()
@@ -88,7 +88,7 @@ def struck(cluster: Cluster, folder: Path, of: str) -> Outcome:
 
 @pytest.mark.parametrize("of", SLICES)
 def test_what_was_acknowledged_survives_faults(cluster: Cluster, tmp_path: Path, of: str) -> None:
-    outcome = struck(cluster, tmp_path, of)
+    outcome = under_faults(cluster, tmp_path, of)
     assert outcome.acked > 200 and outcome.batches > 100, outcome
     assert outcome.counts == SLICES[of]
 

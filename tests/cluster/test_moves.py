@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from bench.harness.rawclient import RawClient, batch
-from logeion.testing.inject import disturb
+from logeion.testing.inject import inject_actor_fault
 from tests.deploy.commands import run
 from tests.harness.broker import until
 from tests.harness.cluster import PATIENT, running_cluster
@@ -49,7 +49,7 @@ def move(node, actor):
     # A slow disk calls a move off, and the leader says so. Only then may the move be ordered again.
     while True:
         said = called_off()
-        assert not disturb(node.folder_of(1), actor, "move", 30)
+        assert not inject_actor_fault(node.folder_of(1), actor, "move", 30)
         until(lambda said=said: running(not_in=before) or called_off() > said, 30, f"{actor} moves or says why not")
         if row := running(not_in=before):
             return row
@@ -93,7 +93,7 @@ def test_a_leader_stays_and_serves_on_while_a_batch_waits_for_a_follower(tmp_pat
             client.produce("slow", 0, batch(1, b"waits"))
             segment = cluster.folder_of(leader.node, "slow-0") / f"{0:020d}.log"
             until(lambda: b"waits" in segment.read_bytes(), 30, "the batch in the leader's log")
-            assert not disturb(cluster.folder_of(leader.node), "partition/slow-0", "move", 10)
+            assert not inject_actor_fault(cluster.folder_of(leader.node), "partition/slow-0", "move", 10)
             until(lambda: "is called off" in cluster.log.read_text(), 30, "the leader stays")
             run("actor", "resume", follower, "-b", cluster.bootstrap)
             client.must_be_acked("slow")

@@ -19,7 +19,7 @@ from logeion.actors.node.http import connections
 from logeion.actors.node.http import routes as http_routes
 from logeion.actors.node.http.server import AdminPort
 from logeion.actors.settings.config import Config, HttpSection
-from tests.actors.lanes.exchange_world import until
+from tests.actors.lanes.lane_table_world import until
 from tests.authentication.secured import Secrets
 
 Send = Callable[[bytes], Awaitable[asyncio.StreamReader]]

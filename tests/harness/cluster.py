@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from logeion.actors.runtime import signals
-from logeion.testing.inject import SHARED, disturb
+from logeion.testing.inject import SHARED, inject_actor_fault
 from logeion.wire.apis import MetadataRequest
 from logeion.wire.codec import decode_response, encode_request
 from logeion.wire.fields import Struct
@@ -370,7 +370,7 @@ class Cluster:
         """kill -9 of these, at once; those that share a process crash alone."""
         for actor in actors:
             if actor.shared:
-                disturb(self.folder_of(actor.node), actor.shared, "kill", ANSWER_S)
+                inject_actor_fault(self.folder_of(actor.node), actor.shared, "kill", ANSWER_S)
                 continue
             signals.send([actor.pid], signal.SIGKILL)
 
@@ -392,7 +392,7 @@ class Cluster:
         self._pause({actor.pid: actor.started for actor in actors if not actor.shared})
         for actor in actors:
             if actor.shared:
-                disturb(self.folder_of(actor.node), actor.shared, "pause", ANSWER_S)
+                inject_actor_fault(self.folder_of(actor.node), actor.shared, "pause", ANSWER_S)
                 self._held.append(actor)
 
     def pause_node(self, node: int) -> None:
@@ -412,7 +412,7 @@ class Cluster:
                 signals.send([pid], signal.SIGCONT)
         self._stopped.clear()
         for actor in self._held:
-            disturb(self.folder_of(actor.node), actor.shared, "resume", ANSWER_S)
+            inject_actor_fault(self.folder_of(actor.node), actor.shared, "resume", ANSWER_S)
         self._held.clear()
 
 

@@ -14,7 +14,7 @@ from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from logeion.console.steering import Order, Verb
-from logeion.testing.inject import disturb, steer
+from logeion.testing.inject import inject_actor_fault, steer
 from tests.harness.actors import Actor
 from tests.harness.broker import until
 from tests.harness.cluster import Cluster
@@ -24,7 +24,7 @@ STOP_MIN_S, STOP_MAX_S = 0.05, 10.0
 FOUND_S = 20.0
 
 
-class Struck(NamedTuple):
+class Injected(NamedTuple):
     """What was done: ``keys`` are the partitions whose pauses it explains (None: any), ``majority`` whether a majority
     lived on, ``control_s`` how long the control path was away where that was measured."""
 
@@ -49,67 +49,67 @@ class Faults:
 
     # Of one process
 
-    def leader_kill(self) -> Struck:
+    def leader_kill(self) -> Injected:
         return self._kill(self.cluster.leader(key := self.chance.choice(self.keys)), [key])
 
-    def leader_move(self) -> Struck:
+    def leader_move(self) -> Injected:
         """A leader moves to another worker, as a busy one does."""
         key = self.chance.choice(self.keys)
         leader, began = self.cluster.leader(key), time.monotonic()
-        refusal = disturb(self.cluster.folder_of(leader.node), f"partition/{key}", "move", FOUND_S)
-        return Struck(began, [key], note=refusal or str(leader))
+        refusal = inject_actor_fault(self.cluster.folder_of(leader.node), f"partition/{key}", "move", FOUND_S)
+        return Injected(began, [key], note=refusal or str(leader))
 
-    def worker_kill(self) -> Struck:
+    def worker_kill(self) -> Injected:
         """kill -9 of a process that many actors share."""
         victim = self._any("worker")
         return self._kill(victim, self._led_by(victim.node))
 
-    def worker_stop(self) -> Struck:
+    def worker_stop(self) -> Injected:
         victim = self._any("worker")
         return self._stop(victim, self._led_by(victim.node))
 
-    def replica_kill(self) -> Struck:
+    def replica_kill(self) -> Injected:
         key = self.chance.choice(self.keys)
         return self._kill(self._any("replica", name=key), [key])
 
-    def coordinator_kill(self) -> Struck:
+    def coordinator_kill(self) -> Injected:
         return self._kill(self._any("coordinator"), [])
 
-    def gateway_kill(self) -> Struck:
+    def gateway_kill(self) -> Injected:
         victim = self._any("gateway")
         return self._kill(victim, self._led_by(victim.node))
 
-    def node_actor_kill(self) -> Struck:
+    def node_actor_kill(self) -> Injected:
         victim = self._any("node")
         return self._kill(victim, self._led_by(victim.node))
 
-    def supervisor_kill(self) -> Struck:
+    def supervisor_kill(self) -> Injected:
         victim = self._any("supervisor")
         return self._kill(victim, self._led_by(victim.node))
 
-    def admin_kill(self) -> Struck:
+    def admin_kill(self) -> Injected:
         return self._kill(self._any("admin"), [])
 
-    def controller_kill(self) -> Struck:
+    def controller_kill(self) -> Injected:
         """The leading controller; then a topic is created, which needs the next one."""
-        struck = self._kill(self.cluster.actor("controller", node=self._controller()), None)
-        return struck._replace(control_s=self._control_back(struck.began))
+        injected = self._kill(self.cluster.actor("controller", node=self._controller()), None)
+        return injected._replace(control_s=self._control_back(injected.began))
 
-    def leader_stop(self) -> Struck:
+    def leader_stop(self) -> Injected:
         return self._stop(self.cluster.leader(key := self.chance.choice(self.keys)), [key])
 
-    def replica_stop(self) -> Struck:
+    def replica_stop(self) -> Injected:
         key = self.chance.choice(self.keys)
         return self._stop(self._any("replica", name=key), [key])
 
-    def controller_stop(self) -> Struck:
+    def controller_stop(self) -> Injected:
         return self._stop(self.cluster.actor("controller", node=self._controller()), None)
 
-    def gateway_stop(self) -> Struck:
+    def gateway_stop(self) -> Injected:
         victim = self._any("gateway")
         return self._stop(victim, self._led_by(victim.node))
 
-    def actor_term(self) -> Struck:
+    def actor_term(self) -> Injected:
         """SIGTERM of one actor: it ends as it would when its node stops, and its supervisor starts it again."""
         kind = self.chance.choice(("partition", "replica", "coordinator", "gateway", "controller"))
         victim = self._any(kind)
@@ -118,69 +118,69 @@ class Faults:
 
     # Of clients
 
-    def client_crash(self) -> Struck:
+    def client_crash(self) -> Injected:
         """kill -9 of all clients of one load, idempotent producers and members among them."""
         began = time.monotonic()
         assert self._crash is not None, "nobody to kill"
-        return Struck(began, [], note=self._crash(self.chance.randrange(2)))
+        return Injected(began, [], note=self._crash(self.chance.randrange(2)))
 
     # Of a whole node
 
-    def node_kill(self) -> Struck:
+    def node_kill(self) -> Injected:
         node = self.chance.choice(self.cluster.nodes)
         keys, began = self._led_by(node), time.monotonic()
         self.cluster.kill_node(node)
-        return Struck(began, keys, note=f"node {node}")
+        return Injected(began, keys, note=f"node {node}")
 
-    def node_stop(self) -> Struck:
+    def node_stop(self) -> Injected:
         node = self.chance.choice(self.cluster.nodes)
         keys, began = self._led_by(node), time.monotonic()
         self.cluster.pause_node(node)
-        return self._resumed(Struck(began, keys, note=f"node {node}"))
+        return self._resumed(Injected(began, keys, note=f"node {node}"))
 
-    def node_restart(self) -> Struck:
+    def node_restart(self) -> Injected:
         """A controlled shutdown, and the start after it."""
         node = self.chance.choice(self.cluster.nodes)
         keys, began, before = self._led_by(node), time.monotonic(), self.cluster.command(node)
         self.cluster.signal(before, signal.SIGTERM)
         until(lambda: self.cluster.command(node) != before, FOUND_S, f"node {node} again\n{self.cluster.tail()}")
-        return Struck(began, keys, note=f"node {node}")
+        return Injected(began, keys, note=f"node {node}")
 
-    def node_partition(self) -> Struck:
+    def node_partition(self) -> Injected:
         """A node is cut off from the others, while clients still reach it."""
         return self._of_network("partition")
 
-    def node_delay(self) -> Struck:
+    def node_delay(self) -> Injected:
         return self._of_network("delay")
 
-    def node_disconnect(self) -> Struck:
+    def node_disconnect(self) -> Injected:
         return self._order(Order(verb="disconnect", targets=[str(self.chance.choice(self.cluster.nodes))]))
 
-    def all_kill(self) -> Struck:
+    def all_kill(self) -> Injected:
         began = time.monotonic()
         self.cluster.kill_node(*self.cluster.nodes)
-        return Struck(began, None, majority=False)
+        return Injected(began, None, majority=False)
 
-    def nothing(self) -> Struck:
+    def nothing(self) -> Injected:
         """To see what pauses there are without a fault."""
         began = time.monotonic()
         time.sleep(0.2)
-        return Struck(began, None)
+        return Injected(began, None)
 
     # How
 
-    def _order(self, order: Order) -> Struck:
+    def _order(self, order: Order) -> Injected:
         """As ``logeion chaos`` does it."""
         began = time.monotonic()
         refusal = steer(self.cluster.folder_of(self.chance.choice(self.cluster.nodes)), order, FOUND_S)
         assert not refusal, refusal
-        return Struck(began, None, note=f"node {' '.join(order.targets)}")
+        return Injected(began, None, note=f"node {' '.join(order.targets)}")
 
-    def _of_network(self, verb: Verb) -> Struck:
+    def _of_network(self, verb: Verb) -> Injected:
         node = self.chance.choice(self.cluster.nodes)
-        struck = self._resumed(self._order(Order(verb=verb, targets=[str(node)], seconds=2 * STOP_MAX_S)))
+        injected = self._resumed(self._order(Order(verb=verb, targets=[str(node)], seconds=2 * STOP_MAX_S)))
         self._order(Order(verb="heal"))
-        return struck
+        return injected
 
     def _any(self, kind: str, name: str = "") -> Actor:
         def some() -> list[Actor]:
@@ -203,29 +203,29 @@ class Faults:
         found: int = until(leading, FOUND_S, f"a leading controller\n{self.cluster.tail()}")
         return found
 
-    def _kill(self, victim: Actor, keys: list[str] | None) -> Struck:
+    def _kill(self, victim: Actor, keys: list[str] | None) -> Injected:
         return self._end(victim, keys, signal.SIGKILL, FOUND_S)
 
-    def _end(self, victim: Actor, keys: list[str] | None, number: int, seconds: float) -> Struck:
+    def _end(self, victim: Actor, keys: list[str] | None, number: int, seconds: float) -> Injected:
         began = time.monotonic()
         if victim.shared:
             # Its neighbours live on. Their common end is ``worker_kill``.
             self.cluster.kill(victim)
-            return Struck(began, keys, note=str(victim))
+            return Injected(began, keys, note=str(victim))
         self.cluster.signal(victim.pid, number)
         until(lambda: not victim.alive(), seconds, f"{victim} is dead")
-        return Struck(began, keys, note=str(victim))
+        return Injected(began, keys, note=str(victim))
 
-    def _stop(self, victim: Actor, keys: list[str] | None) -> Struck:
+    def _stop(self, victim: Actor, keys: list[str] | None) -> Injected:
         began = time.monotonic()
         self.cluster.pause(victim)
-        return self._resumed(Struck(began, keys, note=str(victim)))
+        return self._resumed(Injected(began, keys, note=str(victim)))
 
-    def _resumed(self, struck: Struck) -> Struck:
+    def _resumed(self, injected: Injected) -> Injected:
         seconds = math.exp(self.chance.uniform(math.log(STOP_MIN_S), math.log(STOP_MAX_S)))
-        time.sleep(max(0.0, struck.began + seconds - time.monotonic()))
+        time.sleep(max(0.0, injected.began + seconds - time.monotonic()))
         self.cluster.resume_all()
-        return struck._replace(note=f"{struck.note} {seconds:.2f} s".strip())
+        return injected._replace(note=f"{injected.note} {seconds:.2f} s".strip())
 
     def _control_back(self, began: float) -> float:
         """Seconds from ``began`` until a topic has been created, which is then deleted."""
@@ -246,7 +246,7 @@ class Faults:
         return took
 
 
-FAULTS: dict[str, Callable[[Faults], Struck]] = {
+FAULTS: dict[str, Callable[[Faults], Injected]] = {
     name: getattr(Faults, name)
     for name in (
         *(

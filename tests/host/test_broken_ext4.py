@@ -46,14 +46,14 @@ class Ext4(Files):
 
     def sync_all(self, path: str) -> None:
         self.whole_syncs += 1
-        self._strike()
+        self._inject()
         super().sync_all(path)
 
     def fdatasync(self, fd: int) -> None:
-        self._strike()
+        self._inject()
         super().fdatasync(fd)
 
-    def _strike(self) -> None:
+    def _inject(self) -> None:
         fault, self.fault = self.fault, ""
         if fault:
             getattr(self, fault)()

@@ -62,13 +62,13 @@ class Round(Chaos):
         self.interrupted = False
 
     def play(self, names: Iterator[str], seconds: float, per_second: float) -> None:
-        """Inflict these faults for at most so long, and judge. The result is ``outcome``."""
+        """Inject these faults for at most so long, and judge. The result is ``outcome``."""
         try:
             create_topic(self.cluster.bootstrap, self.run.topic, PARTITIONS, 3, TOPIC)
             self.run.start(per_second=per_second, members=1, followers=0, ends=1.0)
             self.run.start_transactions(self.outcome.seed, ANY_CLOCK)
             self.cluster.wait_healthy(HEAL_S)
-            self._strike(names, seconds)
+            self._inject(names, seconds)
             self.run.finish()
             verdict = report(self.judge()[1], self.run.paths, self.outcome.seconds)
             (self.run.folder / "verdict.json").write_bytes(msgspec.json.encode(verdict))
@@ -90,7 +90,7 @@ class Round(Chaos):
         self.faults.broken["transactions: no verdict"] += judgement.valid is None
         self.faults.effects.update({f"transactions, {name}": count for name, count in load.counts.items()})
 
-    def _strike(self, names: Iterator[str], seconds: float) -> None:
+    def _inject(self, names: Iterator[str], seconds: float) -> None:
         began = time.monotonic()
         for name in names:
             self.cluster.note(name)

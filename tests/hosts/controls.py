@@ -97,11 +97,11 @@ class Controls:
         self._rack.power_on(*victims)
         await_probes()
         for host, log in logs.items():
-            struck, data = host in victims, log.read_bytes()
-            assert log.with_suffix(".other").stat().st_size == (5_000 if struck else 55_000)
+            affected, data = host in victims, log.read_bytes()
+            assert log.with_suffix(".other").stat().st_size == (5_000 if affected else 55_000)
             assert data.startswith(b"x" * 5_001)
-            assert (data != b"x" * 55_000) == struck, "the last write is torn"
-            assert (ask("identity", host=host)[0] != boots[host]) == struck
+            assert (data != b"x" * 55_000) == affected, "the last write is torn"
+            assert (ask("identity", host=host)[0] != boots[host]) == affected
 
     def _silent(self) -> None:
         with pytest.raises(TimeoutError):

@@ -14,7 +14,7 @@ from itertools import pairwise
 from pathlib import Path
 
 from tests.harness.broker import until
-from tests.harness.faults import Faults, Struck
+from tests.harness.faults import Faults, Injected
 from tests.hosts import copies, sandbox
 from tests.hosts.clock import NOTICED_S
 from tests.hosts.cluster import HostCluster
@@ -82,18 +82,18 @@ class HostFaults(Faults):
 
     # Two at once
 
-    def two_at_once(self) -> Struck:
+    def two_at_once(self) -> Injected:
         first = self.chance.choice(FIRST)
         # The end of the second fault must not end the first.
         same = "split_halves" if first.startswith(("split", "packet")) else first
         second = self.chance.choice([name for name in SECOND if name != same or name in HOST_IS_LOST])
         self._pair, self._second = (first, second), False
         try:
-            struck = getattr(self, first)()
+            injected = getattr(self, first)()
             assert self._second, f"{first} has ended before a second fault"
         finally:
             self._pair, self._second = None, False
-        return struck._replace(majority=False, note=f"{first} {struck.note}, and {second}")
+        return injected._replace(majority=False, note=f"{first} {injected.note}, and {second}")
 
     def _lasts(self) -> None:
         """Let a fault last. The second fault of a pair comes before, during or after the failover."""
@@ -106,33 +106,33 @@ class HostFaults(Faults):
         getattr(self, self._pair[1])()
         self._wait(0.0, LASTS_S[1])
 
-    def process_kill(self) -> Struck:
+    def process_kill(self) -> Injected:
         """kill -9 of any process of a host. The cluster is not asked for the process, so it need not answer."""
-        host, struck = self._victim()
+        host, injected = self._victim()
         self.cluster.signal(self.chance.choice(until(host.pids, MENDED_S, "a process")), signal.SIGKILL)
-        return struck
+        return injected
 
     # A power cut of all hosts, after which the copies of one host are bad
 
-    def power_all_cut_short(self) -> Struck:
+    def power_all_cut_short(self) -> Injected:
         return self._bad_copy(self._victim()[0], lambda data: copies.cut_short(data, self.chance))
 
-    def power_all_flipped(self) -> Struck:
+    def power_all_flipped(self) -> Injected:
         return self._bad_copy(self._victim()[0], lambda data: copies.flip_last_batch(data, self.chance))
 
-    def power_all_emptied(self) -> Struck:
+    def power_all_emptied(self) -> Injected:
         return self._bad_copy(self._victim()[0], lambda data: copies.empty(data, self.chance))
 
-    def power_all_rolled_back(self) -> Struck:
-        host, struck = self._victim()
+    def power_all_rolled_back(self) -> Injected:
+        host, injected = self._victim()
         snapshot = host.snapshot(self.cluster.folder_of(host.number))
         self._taken_over("a snapshot")
         self._wait(*LASTS_S)
         # Both other voters get the newest metadata. Otherwise the stated exception for rolled-back voters could apply.
         self.cluster.wait_healthy(MENDED_S)
-        return self._bad_copy(host, lambda data: copies.roll_back(data, snapshot))._replace(began=struck.began)
+        return self._bad_copy(host, lambda data: copies.roll_back(data, snapshot))._replace(began=injected.began)
 
-    def _bad_copy(self, victim: Host, harm: Callable[[Path], int]) -> Struck:
+    def _bad_copy(self, victim: Host, harm: Callable[[Path], int]) -> Injected:
         """The hosts return in any order. Each comes at once or late."""
         order, began = self.chance.sample(self.cluster.nodes, self.cluster.count), time.monotonic()
         self._power_off(*order)
@@ -147,22 +147,22 @@ class HostFaults(Faults):
                 self._wait(*LATE_S)
             self.cluster.note(f"host {number} returns; the copies of host {victim.number} are bad")
             self.rack.hosts[number].boot()
-        return Struck(began, majority=False, note=f"host {victim.number}, back in the order {order}")
+        return Injected(began, majority=False, note=f"host {victim.number}, back in the order {order}")
 
     # Power
 
-    def power_one(self) -> Struck:
-        host, struck = self._victim()
+    def power_one(self) -> Injected:
+        host, injected = self._victim()
         self._power_off(host.number)
         self._taken_over("power_one")
         self._power_on(host.number)
-        return struck
+        return injected
 
-    def power_all(self) -> Struck:
+    def power_all(self) -> Injected:
         order, began = self._shuffled(), time.monotonic()
         self._power_off(*order)
         self._power_on(*order)
-        return Struck(began, majority=False)
+        return Injected(began, majority=False)
 
     def _power_off(self, *numbers: int) -> None:
         # The drives falter first. Otherwise few cuts would meet a write that is not synced yet.
@@ -176,35 +176,35 @@ class HostFaults(Faults):
 
     # Network
 
-    def unplug(self) -> Struck:
-        host, struck = self._victim()
+    def unplug(self) -> Injected:
+        host, injected = self._victim()
         self.network.unplug(host.number)
         self._taken_over("unplug")
         self.network.plug(host.number)
-        return struck
+        return injected
 
-    def split_halves(self) -> Struck:
+    def split_halves(self) -> Injected:
         return self._split(halves)
 
-    def split_bridge(self) -> Struck:
+    def split_bridge(self) -> Injected:
         return self._split(bridge)
 
-    def split_ring(self) -> Struck:
+    def split_ring(self) -> Injected:
         return self._split(ring)
 
-    def split_one_way(self) -> Struck:
+    def split_one_way(self) -> Injected:
         return self._split(self.chance.choice((mute, deaf)))
 
-    def split_flapping(self) -> Struck:
+    def split_flapping(self) -> Injected:
         order, began = self._shuffled(), time.monotonic()
         for _ in range(3):
             self._wait(0.02, 0.2)
             self.network.cut(halves(order))
             self._wait(0.1, 1.2)
             self.network.heal()
-        return Struck(began, note=str(order))
+        return Injected(began, note=str(order))
 
-    def _split(self, shape: Callable[[Sequence[int]], set[Link]]) -> Struck:
+    def _split(self, shape: Callable[[Sequence[int]], set[Link]]) -> Injected:
         order, began = self._shuffled(), time.monotonic()
         self.network.cut(shape(order))
         self._lasts()
@@ -213,58 +213,58 @@ class HostFaults(Faults):
             self._taken_over(shape.__name__)
         self.effects["splits that changed an ISR"] += self._pair is None and not self.cluster.healthy()
         self.network.heal()
-        return Struck(began, note=f"{shape.__name__} {order}")
+        return Injected(began, note=f"{shape.__name__} {order}")
 
-    def packet_delay(self) -> Struck:
+    def packet_delay(self) -> Injected:
         return self._worsen(delay_s=self.chance.uniform(0.02, 0.4))
 
-    def packet_loss(self) -> Struck:
+    def packet_loss(self) -> Injected:
         return self._worsen(loss=self.chance.uniform(0.05, 0.4))
 
-    def _worsen(self, **how: float) -> Struck:
-        host, struck = self._victim()
+    def _worsen(self, **how: float) -> Injected:
+        host, injected = self._victim()
         self.network.worsen(between([host.number], self.cluster.nodes), **how)
         self._lasts()
         self.network.heal()
-        return struck
+        return injected
 
     # Disk
 
-    def disk_full(self) -> Struck:
-        host, struck = self._victim()
+    def disk_full(self) -> Injected:
+        host, injected = self._victim()
         host.disk.fill()
         self._lasts()
         host.disk.make_room()
-        return struck
+        return injected
 
-    def disk_slow(self) -> Struck:
-        host, struck = self._victim()
+    def disk_slow(self) -> Injected:
+        host, injected = self._victim()
         host.disk.slow(self.chance.uniform(0.05, 1.0))
         self._lasts()
         host.disk.slow(0.0)
-        return struck
+        return injected
 
-    def disk_read_only(self) -> Struck:
+    def disk_read_only(self) -> Injected:
         return self._break_disk("disk_read_only", lambda host: host.disk.make_read_only())
 
-    def disk_write_error(self) -> Struck:
+    def disk_write_error(self) -> Injected:
         return self._break_disk("disk_write_error", lambda host: host.disk.fail("write"))
 
-    def disk_sync_error(self) -> Struck:
+    def disk_sync_error(self) -> Injected:
         return self._break_disk("disk_sync_error", lambda host: host.disk.fail("sync"))
 
-    def _break_disk(self, name: str, how: Callable[[Host], None]) -> Struck:
+    def _break_disk(self, name: str, how: Callable[[Host], None]) -> Injected:
         """ext4 does not recover from these faults while it is mounted, so the host is reset in the end."""
-        host, struck = self._victim()
+        host, injected = self._victim()
         how(host)
         self._taken_over(name)
         self.rack.power_off(host.number)
         self._power_on(host.number)
-        return struck
+        return injected
 
-    def damage(self) -> Struck:
+    def damage(self) -> Injected:
         """Closed segments of one running host get a flipped bit or are cut short. The cluster must mend them."""
-        host, struck = self._victim()
+        host, injected = self._victim()
         closed = until(lambda: list(self._closed_segments(host)), MENDED_S, "a closed segment")
         chosen = self.chance.sample(closed, min(len(closed), DAMAGED_AT_ONCE))
         good = {path: path.read_bytes() for path in chosen}
@@ -276,7 +276,7 @@ class HostFaults(Faults):
                 self.effects[name] += 1
         for path, data in good.items():
             until(lambda path=path, data=data: _has(path, data), MENDED_S, f"{path} is mended")
-        return struck
+        return injected
 
     def _closed_segments(self, host: Host) -> Iterator[Path]:
         """Those that consumers have passed. A leader sends old bytes unchecked, and librdkafka can abort on them."""
@@ -287,33 +287,33 @@ class HostFaults(Faults):
 
     # Clock, processor and open files
 
-    def clock_jump(self) -> Struck:
-        host, struck = self._victim()
+    def clock_jump(self) -> Injected:
+        host, injected = self._victim()
         host.clock.set(self.chance.choice((-1, 1)) * math.exp(self.chance.uniform(*map(math.log, JUMP_S))))
         self._wait(NOTICED_S, NOTICED_S)
-        return struck._replace(note=f"{struck.note} to {host.clock.offset_s:+.0f} s")
+        return injected._replace(note=f"{injected.note} to {host.clock.offset_s:+.0f} s")
 
-    def clock_drift(self) -> Struck:
-        host, struck = self._victim()
+    def clock_drift(self) -> Injected:
+        host, injected = self._victim()
         host.clock.drift(self.chance.uniform(-0.5, 0.5), 3)
-        return struck
+        return injected
 
-    def slow_processor(self) -> Struck:
-        host, struck = self._victim()
+    def slow_processor(self) -> Injected:
+        host, injected = self._victim()
         witness = next(node for node in self.cluster.nodes if node != host.number)
         replaced = False
         with host.slowed(SLOWER):
-            while time.monotonic() < struck.began + SLOW_S:
+            while time.monotonic() < injected.began + SLOW_S:
                 time.sleep(0.05)
                 replaced |= host.number not in self.cluster.view(witness).brokers
         self.broken["slow host replaced"] += replaced
-        return struck
+        return injected
 
-    def no_files(self) -> Struck:
-        host, struck = self._victim()
+    def no_files(self) -> Injected:
+        host, injected = self._victim()
         with host.out_of_files():
             self._lasts()
-        return struck
+        return injected
 
     # How
 
@@ -327,9 +327,9 @@ class HostFaults(Faults):
         self._order_of_first = sorted(order, key=lambda node: partition is None or node != partition.leader)
         return self._order_of_first
 
-    def _victim(self) -> tuple[Host, Struck]:
+    def _victim(self) -> tuple[Host, Injected]:
         number = self._shuffled()[0]
-        return self.rack.hosts[number], Struck(time.monotonic(), note=f"host {number}")
+        return self.rack.hosts[number], Injected(time.monotonic(), note=f"host {number}")
 
     def _wait(self, least_s: float, most_s: float) -> None:
         end = time.monotonic() + self.chance.uniform(least_s, most_s)

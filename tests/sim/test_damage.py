@@ -213,8 +213,8 @@ def test_a_replica_whose_directory_is_gone_is_copied_anew() -> None:
 @pytest.mark.parametrize("seed", range(SEEDS))
 def test_any_damage_on_two_replicas_is_mended_also_if_the_repair_is_interrupted(seed: int) -> None:
     stage, chance = Rotting(seed), random.Random(seed)
-    struck = chance.sample(stage.nodes, 2)
-    for node in struck:
+    affected = chance.sample(stage.nodes, 2)
+    for node in affected:
         for _ in range(chance.randint(1, 4)):
             names = [name for name, file in stage.files(node).items() if file.data and name[0] == "0"]
             name = chance.choice([*names, *stage.segments(node), "leader-epoch-checkpoint"])
@@ -222,9 +222,9 @@ def test_any_damage_on_two_replicas_is_mended_also_if_the_repair_is_interrupted(
         stage.shorten(node, chance.randrange(3), chance.choice((0, chance.randrange(2000))))
         if chance.random() < 0.3:
             del stage.files(node)[chance.choice(stage.segments(node)[1:-1])]
-    stage.wait(lambda: "damaged" in stage.files(struck[0]))
+    stage.wait(lambda: "damaged" in stage.files(affected[0]))
     if seed % 3:
         steps = iter(range(chance.randrange(60), -1, -1))
         stage.wait(lambda: not next(steps, 0))
-        stage.down(struck[0], power=seed % 3 == 1).start()
+        stage.down(affected[0], power=seed % 3 == 1).start()
     stage.restored()

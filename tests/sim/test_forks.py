@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from logeion.actors.controller import history
-from logeion.actors.controller.cluster_id import Belonging, Seen
+from logeion.actors.controller.cluster_id import ClusterIdCheck, Seen
 from logeion.actors.messages import Subscribe
 from logeion.actors.metadata.image import MetadataImage
 from tests.sim.faults.bad_disk import restore, snapshot
@@ -128,8 +128,8 @@ def test_a_history_is_bounded_and_contradicts_none_of_its_own_earlier_states():
 
 
 def test_a_node_of_another_cluster_is_no_fork():
-    belonging = Belonging("ours", Seen(history.History(20, ((10, 1),))))
-    stamp = Belonging("", Seen(history.History(20, ((10, 2),)))).stamp
+    belonging = ClusterIdCheck("ours", Seen(history.History(20, ((10, 1),))))
+    stamp = ClusterIdCheck("", Seen(history.History(20, ((10, 2),)))).stamp
     assert belonging.is_forked(Subscribe(from_offset=0, cluster="ours", history=stamp))
     assert not belonging.is_forked(Subscribe(from_offset=0, cluster="theirs", history=stamp))
 

@@ -59,7 +59,7 @@ def drawn(seed: int) -> Settings:
     )
 
 
-class _Struck(ShellProcess):
+class _Faulty(ShellProcess):
     world: TransactionWorld
 
     def hears(self, lane: SimLane, request: int, message: Any, payload: bytes) -> None:
@@ -73,15 +73,15 @@ class _Struck(ShellProcess):
             self.world.faults.step(self, lane.port, message, says=True)
 
 
-class _Coordinator(_Struck):
+class _Coordinator(_Faulty):
     shell_class = TransactionShell
 
 
-class _Group(_Struck, CoordinatorProcess):
+class _Group(_Faulty, CoordinatorProcess):
     pass
 
 
-class _Leader(_Struck, PartitionProcess):
+class _Leader(_Faulty, PartitionProcess):
     def hears(self, lane: SimLane, request: int, message: Any, payload: bytes) -> None:
         if isinstance(message, m.WriteMarker):
             self.world.note(f"{self.name} gets {message}")

@@ -73,7 +73,7 @@ class Outcome(msgspec.Struct, kw_only=True):
 
 
 class Chaos:
-    """A run: the cluster is up and its topic is under load when ``inflict`` is called."""
+    """A run: the cluster is up and its topic is under load when ``inject`` is called."""
 
     def __init__(self, cluster: Cluster, run: Run, seed: int) -> None:
         self.cluster = cluster
@@ -87,7 +87,7 @@ class Chaos:
         # What each fault of the history may have held up, in their order.
         self.keys: list[tuple[str, list[str] | None]] = []
 
-    def inflict(self, names: Sequence[str], *, count: int = 0, minutes: float = 0.0) -> None:
+    def inject(self, names: Sequence[str], *, count: int = 0, minutes: float = 0.0) -> None:
         """So many faults, or so many minutes of them."""
         began = self._began = time.monotonic()
         weights = [WEIGHTS.get(name, 1) for name in names]
@@ -106,16 +106,16 @@ class Chaos:
     def one(self, name: str, *, heal: bool = True) -> None:
         """One fault, and quiet after it."""
         self._doing = name
-        struck = getattr(self.faults, name)()
-        self._doing = f"{name} ({struck.note})"
+        injected = getattr(self.faults, name)()
+        self._doing = f"{name} ({injected.note})"
         if heal:
             self.cluster.wait_healthy(HEAL_S)
-            self.outcome.heals.setdefault(name, []).append(_ms(time.monotonic() - struck.began))
-        self.run.fault(struck.began, name, keys=struck.keys, majority=struck.majority, note=struck.note)
-        self.keys.append((name, struck.keys))
+            self.outcome.heals.setdefault(name, []).append(_ms(time.monotonic() - injected.began))
+        self.run.fault(injected.began, name, keys=injected.keys, majority=injected.majority, note=injected.note)
+        self.keys.append((name, injected.keys))
         self.outcome.counts[name] = self.outcome.counts.get(name, 0) + 1
-        if struck.control_s is not None:
-            self.outcome.controls.setdefault(name, []).append(_ms(struck.control_s))
+        if injected.control_s is not None:
+            self.outcome.controls.setdefault(name, []).append(_ms(injected.control_s))
         if heal:
             self.rest()
             if len(self.keys) % LEADERS_EVERY == 0:
@@ -299,7 +299,7 @@ def main() -> int:
                 chaos = Chaos(cluster, run, seed)
                 try:
                     run.start(per_second=wanted.per_second, members=wanted.members)
-                    chaos.inflict(names, count=wanted.count, minutes=minutes)
+                    chaos.inject(names, count=wanted.count, minutes=minutes)
                     run.finish()
                 finally:
                     run.end()

@@ -22,7 +22,7 @@ from typing import Any
 import msgspec
 
 import logeion.aio
-from logeion.testing.inject import disturb
+from logeion.testing.inject import inject_actor_fault
 from tests.checker.history import Op
 from tests.checker.judge import judge_files
 from tests.harness.cluster import ASK_S, Cluster, running_cluster
@@ -60,7 +60,7 @@ def kill(cluster: Cluster, victim: str, chance: random.Random) -> bool:
         return False
     actor = chance.choice(found)
     if actor.shared:
-        return not disturb(cluster.folder_of(node), actor.shared, "kill", ASK_S)
+        return not inject_actor_fault(cluster.folder_of(node), actor.shared, "kill", ASK_S)
     if victim == "node":
         cluster.kill_node(node)
     else:
@@ -80,7 +80,7 @@ async def all_commit(load: Load) -> None:
     await wait_for(lambda: all(load.commits[group] > before[group] for group in load.groups), "a commit of each group")
 
 
-async def strike(cluster: Cluster, load: Load, victim: str, chance: random.Random) -> None:
+async def inject(cluster: Cluster, load: Load, victim: str, chance: random.Random) -> None:
     await wait_for(lambda: kill(cluster, victim, chance), f"a running {victim}", 0.2)
     load.note(Op("fault", t_inv=time.monotonic(), value=f"kill of a {victim}"))
     wanted = load.commits.total() + chance.choice((0, 4, 8, 12))
@@ -94,7 +94,7 @@ async def under_load(cluster: Cluster, victims: Sequence[str], seed: int, record
         running = tasks.create_task(load.run(NODES))
         await all_commit(load)
         for victim in victims:
-            await strike(cluster, load, victim, chance)
+            await inject(cluster, load, victim, chance)
         await wait_for(cluster.healthy, "a healthy cluster", 0.2)
         await all_commit(load)
         load.stopping = True

@@ -10,7 +10,7 @@ import pytest
 import logeion
 from logeion.actors.lanes.network_faults import delay_s, stall_s
 from logeion.actors.messages import Hello
-from logeion.actors.runtime.host_faults import Ailments
+from logeion.actors.runtime.host_faults import HostFaults
 from logeion.console.steering import Fault, Target
 from tests.steering.conftest import eventually
 
@@ -156,11 +156,11 @@ def test_a_slow_processor_rests_four_times_as_long_as_it_works(monkeypatch):
     rests = []
     monkeypatch.setattr(time, "sleep", rests.append)
     loop = asyncio.new_event_loop()
-    ailments = Ailments(loop, "worker")
-    ailments.change([fault("slow-cpu", 1, factor=5)])
+    host_faults = HostFaults(loop, "worker")
+    host_faults.change([fault("slow-cpu", 1, factor=5)])
     end = time.thread_time() + 0.1
     while time.thread_time() < end:
         loop.run_until_complete(asyncio.sleep(0))
-    ailments.change([])
+    host_faults.change([])
     loop.close()
     assert 0.3 < sum(rests) < 0.5

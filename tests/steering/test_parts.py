@@ -56,8 +56,8 @@ def hello(actor, node, **more):
     return m.Hello(actor=actor, kind=actor.partition("/")[0], node=node, pid=100, **more)
 
 
-def fault(verb, *struck):
-    return Fault(id="", verb=verb, targets=list(struck), text="", at_ms=0, delay_ms=500)
+def fault(verb, *affected):
+    return Fault(id="", verb=verb, targets=list(affected), text="", at_ms=0, delay_ms=500)
 
 
 def row(actor, **more):
@@ -83,7 +83,7 @@ class HeldLane:
 
     def __init__(self, verb):
         self.got, self.loop = [], Loop()
-        self.hindrances = network_faults.Hindrances(self.loop)
+        self.hindrances = network_faults.NetworkFaults(self.loop)
         self.hindrances.change([fault(verb, Target(1))])
 
     def arrive(self, data):
@@ -121,7 +121,7 @@ def test_a_partition_loses_messages_only_with_their_lane(monkeypatch, seconds, h
 
 
 @pytest.mark.parametrize(
-    ("struck", "peer", "expected"),
+    ("affected", "peer", "expected"),
     [
         (fault("partition", Target(2)), hello("replica/t-0", 2), math.inf),
         (fault("partition", Target(2)), hello("replica/t-0", 3), 0),
@@ -134,8 +134,8 @@ def test_a_partition_loses_messages_only_with_their_lane(monkeypatch, seconds, h
         (fault("delay", Target(1, LEADER.actor)), hello("node/1", 1), 0),
     ],
 )
-def test_a_fault_hinders_only_the_lanes_of_its_targets(struck, peer, expected):
-    assert network_faults.delay_s([struck], LEADER, peer) == expected
+def test_a_fault_hinders_only_the_lanes_of_its_targets(affected, peer, expected):
+    assert network_faults.delay_s([affected], LEADER, peer) == expected
 
 
 def test_only_up_allows_faults_by_default():

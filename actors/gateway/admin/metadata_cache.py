@@ -20,7 +20,7 @@ _CORRELATION_ID = struct.Struct(">i")
 _CORRELATION_AT = 4  # behind the frame's length
 
 
-class Answers:
+class MetadataCache:
     """Response frames by request. All belong to one ``state`` of the cluster; a new state empties the cache."""
 
     def __init__(self) -> None:

@@ -183,7 +183,7 @@ class Applicant:
             await self.connection.write(len(answer).to_bytes(4) + answer)
 
 
-class Entrance:
+class Authentication:
     """All applicants of a Gateway. Each ends in one call of ``on_admitted`` or of ``on_refused``.
 
     Raises ``ConfigError``.

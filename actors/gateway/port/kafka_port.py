@@ -15,7 +15,7 @@ from .wrong_protocol import Said
 
 if TYPE_CHECKING:
     from ..state import GatewayState
-    from .authentication import Applicant, Entrance
+    from .authentication import Applicant, Authentication
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -38,11 +38,11 @@ class Port:
         self._addresses: Counter[str] = Counter()
         self.connections: set[Connection] = set()
         self._said = Said(gateway.loop.time)
-        self._entrance: Entrance | None = None
+        self._entrance: Authentication | None = None
         if gateway.config.listeners.secured:
             from . import authentication
 
-            self._entrance = authentication.Entrance(gateway, self._admitted, self._left)
+            self._entrance = authentication.Authentication(gateway, self._admitted, self._left)
         for sock in sockets:
             self._listen(sock)
         self._idle_s = self._limits.idle_ms / 1000

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, cast
 from msgspec.structs import replace
 
 from logeion.console.routes import HttpError
-from logeion.console.steering import HINDERING, HOST_VERBS, Fault, Target
+from logeion.console.steering import HOST_VERBS, LASTING, Fault, Target
 
 from ... import messages as m
 from ...lanes.lane import LaneError
@@ -29,7 +29,7 @@ log: logging.Logger = logging.getLogger(__name__)
 
 SIGNALS = {"kill": signal.SIGKILL, "restart": signal.SIGTERM, "pause": signal.SIGSTOP, "resume": signal.SIGCONT}
 ACTIVE_MAX, HISTORY_MAX = 100, 100
-DISTURB_S = 10.0
+ACTOR_FAULT_S = 10.0
 # A node that is not fenced this long after its outage began may have been started by hand.
 FENCED_WITHIN_S = 3.0
 # A fault that strikes Node itself waits this long, so that Node can answer first.
@@ -51,9 +51,9 @@ class Injector:
         self.history: deque[Fault] = deque(maxlen=HISTORY_MAX)
         self._timers: dict[str, asyncio.TimerHandle] = {}
         self._keys: dict[str, bytes] = {}
-        self._hindrances: list[Fault] = []
+        self._lasting: list[Fault] = []
         self._paused = shell.spec.run_dir / PAUSED
-        if shell.attendant is not None:
+        if shell.debug_requests is not None:
             with contextlib.suppress(OSError, ValueError):
                 signals.send(map(int, self._paused.read_text().split()), signal.SIGCONT)
                 self._paused.unlink()
@@ -80,9 +80,7 @@ class Injector:
 
     def outage(self, node: int) -> Fault | None:
         """The fault for which this whole node is dead or paused."""
-        whole = (
-            fault for fault in self.active.values() if fault.verb not in HINDERING and Target(node) in fault.targets
-        )
+        whole = (fault for fault in self.active.values() if fault.verb not in LASTING and Target(node) in fault.targets)
         if node in self._shell.machine.image.fenced:
             return next(whole, None)
         recently = self._shell.loop.time() - FENCED_WITHIN_S
@@ -98,14 +96,14 @@ class Injector:
 
     def greeted(self, process: str) -> None:
         """A process has connected."""
-        if self._hindrances:
-            self._inspector.tell(process, m.Hinder(faults=self._hindrances))
+        if self._lasting:
+            self._inspector.tell(process, m.SetFaults(faults=self._lasting))
 
     def exited(self, actor: str) -> None:
         """An actor has ended, and so has its pause."""
         self._forget_pauses(Target(self._node, actor))
 
-    async def inflict(self, fault: Fault, key: bytes) -> None:
+    async def inject(self, fault: Fault, key: bytes) -> None:
         """Do this host's part. Raises ``HttpError``."""
         self.check(chaos=fault.chaos, lasts=bool(fault.seconds))
         if self._here(fault):
@@ -113,7 +111,7 @@ class Injector:
         if fault.verb == "heal":
             await self._end_outages()
             self.heal()
-        for target in fault.targets if fault.verb not in (*HINDERING, "disconnect") else ():
+        for target in fault.targets if fault.verb not in (*LASTING, "disconnect") else ():
             self._forget_pauses(target)
         if fault.seconds:
             self.active[fault.id], self._keys[fault.id] = fault, key
@@ -121,28 +119,30 @@ class Injector:
         if self._here(fault):
             log.warning("on purpose: %s", fault.text)
         try:
-            for target in self._here(fault) if fault.verb not in HINDERING else ():
-                await (self._strike_actor(fault, target.actor) if target.actor else self._strike_node(fault, key))
+            for target in self._here(fault) if fault.verb not in LASTING else ():
+                await (
+                    self._inject_into_actor(fault, target.actor) if target.actor else self._inject_into_node(fault, key)
+                )
         except (LaneError, OSError) as error:
             self._end(fault.id)
             raise HttpError(503, f"cannot {fault.text}: {error}", "try again once the target runs") from error
         self.history.append(fault)
-        self._hinder()
+        self._set_faults()
         if fault.verb in HOST_VERBS and self._here(fault):
             # The caller's next request must meet the fault.
-            await self._inspector.ask_all(m.Hinder(faults=self._hindrances))
+            await self._inspector.ask_all(m.SetFaults(faults=self._lasting))
 
-    async def disturb(self, message: m.Disturb) -> None:
+    async def inject_actor_fault(self, message: m.InjectActorFault) -> None:
         """Pass the message on to the actor's process. Raises ``LaneError``."""
         worker = self._shell.workers.place_of(message.actor)
-        await self._inspector.ask(message.actor if worker is None else worker.actor, message, DISTURB_S)
+        await self._inspector.ask(message.actor if worker is None else worker.actor, message, ACTOR_FAULT_S)
 
     def _here(self, fault: Fault) -> list[Target]:
         return [target for target in fault.targets if target.node == self._node]
 
-    async def _strike_node(self, fault: Fault, key: bytes) -> None:
+    async def _inject_into_node(self, fault: Fault, key: bytes) -> None:
         if fault.verb == "disconnect":
-            await self._inspector.ask_all(m.Disturb(actor="", how="disconnect"))
+            await self._inspector.ask_all(m.InjectActorFault(actor="", how="disconnect"))
             return
         try:
             command = node_faults.reach_command(self._shell.spec.run_dir)
@@ -153,7 +153,7 @@ class Injector:
         # This Node runs again only after the outage, however soon that ends.
         self._drop(fault, Target(self._node))
 
-    async def _strike_actor(self, fault: Fault, actor: str) -> None:
+    async def _inject_into_actor(self, fault: Fault, actor: str) -> None:
         shell, verb, pid = self._shell, fault.verb, self._inspector.pid(actor)
         worker = shell.workers.place_of(actor)
         if worker is None and not pid:
@@ -165,7 +165,7 @@ class Injector:
         elif verb == "crash" and actor == shell.spec.actor:
             shell.loop.call_later(ANSWER_FIRST_S, crash)
         elif worker is not None or verb not in SIGNALS:
-            await self.disturb(m.Disturb(actor=actor, how=cast(m.How, verb)))
+            await self.inject_actor_fault(m.InjectActorFault(actor=actor, how=cast(m.How, verb)))
         elif actor in (shell.spec.actor, f"supervisor/{self._node}"):
             shell.loop.call_later(ANSWER_FIRST_S, signals.send, [pid], SIGNALS[verb])
         else:
@@ -191,7 +191,7 @@ class Injector:
             (broker.cluster_host, broker.cluster_port, self._keys[fault.id])
             for fault in self.active.values()
             for node, broker in self._shell.machine.image.brokers.items()
-            if fault.verb not in HINDERING and Target(node) in fault.targets
+            if fault.verb not in LASTING and Target(node) in fault.targets
         ]
         for place in away:
             await asyncio.to_thread(node_faults.end, *place)
@@ -218,7 +218,7 @@ class Injector:
             del self._keys[name]
             for target in fault.targets if fault.verb == "pause" else ():
                 self._resume(target)
-            self._hinder()
+            self._set_faults()
             if fault.verb in HOST_VERBS and self._here(fault):
                 self._shell.machine.directories.try_again(self._shell.loop.time())
 
@@ -227,15 +227,15 @@ class Injector:
             return
         inspector, worker = self._inspector, self._shell.workers.place_of(target.actor)
         if worker is not None:
-            inspector.tell(worker.actor, m.Disturb(actor=target.actor, how="resume"))
+            inspector.tell(worker.actor, m.InjectActorFault(actor=target.actor, how="resume"))
             return
         others = {inspector.pid(process) for process in inspector.processes() if process != target.actor}
         signals.send(inspector.stopped & {inspector.pid(target.actor)}, signal.SIGCONT)
         self._note_stopped(inspector.stopped & others)
 
-    def _hinder(self) -> None:
-        faults = [fault for fault in self.active.values() if fault.verb in HINDERING]
-        if faults != self._hindrances:
-            self._hindrances = faults
+    def _set_faults(self) -> None:
+        faults = [fault for fault in self.active.values() if fault.verb in LASTING]
+        if faults != self._lasting:
+            self._lasting = faults
             for process in self._inspector.processes():
-                self._inspector.tell(process, m.Hinder(faults=faults))
+                self._inspector.tell(process, m.SetFaults(faults=faults))

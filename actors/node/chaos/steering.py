@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from logeion.console.routes import HttpError
 from logeion.console.steering import (
-    HINDERING,
+    LASTING,
     ActorDetail,
     Chaos,
     Fault,
@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from ..actor import NodeShell
 
 # How long another Node may take: for a question, for a question while it is fenced, and for a fault.
-ASK_S, FENCED_S, INFLICT_S = 2.0, 0.8, 5.0
+ASK_S, FENCED_S, INJECT_S = 2.0, 0.8, 5.0
 # How many actors with a similar id are looked at, for a hint.
 SIMILAR = 20
 
@@ -134,20 +134,20 @@ class NodeSteering:
         self.injector.spare_last_copy(fault)
         if order.dry_run:
             return fault
-        struck = {report.node for report in found}
-        if away := [node for node in struck if self.injector.outage(node) is not None]:
+        affected = {report.node for report in found}
+        if away := [node for node in affected if self.injector.outage(node) is not None]:
             raise HttpError(503, f"node {away[0]} is out on purpose already", "`logeion chaos heal` brings it back")
-        await self._spread(fault, struck)
+        await self._spread(fault, affected)
         return fault
 
-    async def _spread(self, fault: Fault, struck: set[int]) -> None:
-        """The struck nodes come first, for they may refuse. This node is last if the fault may end this Node."""
-        message = m.Inflict(fault=fault, key=self._shell.system.chance.randbytes(16))
+    async def _spread(self, fault: Fault, affected: set[int]) -> None:
+        """The affected nodes come first, for they may refuse. This node is last if the fault may end this Node."""
+        message = m.InjectFault(fault=fault, key=self._shell.system.chance.randbytes(16))
         ends_me = any(
             target.node == self._node and target.actor.partition("/")[0] in ("", "node", "supervisor")
             for target in fault.targets
         )
-        last = {self._node} if ends_me and fault.verb not in HINDERING else set()
+        last = {self._node} if ends_me and fault.verb not in LASTING else set()
 
         async def inform(node: int) -> None:
             outage = self.injector.outage(node)
@@ -155,14 +155,14 @@ class NodeSteering:
                 with contextlib.suppress(HttpError):
                     await self._ask(node, message)
 
-        await asyncio.gather(*(self._ask(node, message, INFLICT_S) for node in struck - last))
-        await asyncio.gather(*(inform(node) for node in self._nodes() if node not in struck))
+        await asyncio.gather(*(self._ask(node, message, INJECT_S) for node in affected - last))
+        await asyncio.gather(*(inform(node) for node in self._nodes() if node not in affected))
         if last:
-            await self.injector.inflict(fault, message.key)
+            await self.injector.inject(fault, message.key)
 
     async def stop_node(self, order: NodeOrder) -> None:
         await self._find(str(order.node))
-        await self._ask(order.node, m.StopNode(order=order), INFLICT_S)
+        await self._ask(order.node, m.StopNode(order=order), INJECT_S)
 
     def _stop_here(self, order: NodeOrder) -> None:
         try:
@@ -227,14 +227,14 @@ class NodeSteering:
                 return m.ActorsDescribed(tree=await self.inspector.tree(message))
             case m.ReadLines():
                 return m.LinesRead(lines=await self.inspector.lines(message))
-            case m.Inflict():
-                await self.injector.inflict(message.fault, message.key)
+            case m.InjectFault():
+                await self.injector.inject(message.fault, message.key)
             case m.StopNode():
                 self._stop_here(message.order)
             case m.Steer():
                 await self.act(message.order, chaos=True)
-            case m.Disturb():
-                await self.injector.disturb(message)
+            case m.InjectActorFault():
+                await self.injector.inject_actor_fault(message)
             case _:
                 raise HttpError(400, f"node does not answer {type(message).__name__}")
         return m.Done()

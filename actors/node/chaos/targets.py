@@ -15,8 +15,8 @@ from collections.abc import Iterable, Sequence
 from logeion.console.routes import HttpError
 from logeion.console.steering import (
     DESTROYING,
-    HINDERING,
     HOST_VERBS,
+    LASTING,
     NETWORK_VERBS,
     ActorDetail,
     Fault,
@@ -130,7 +130,7 @@ def fault_of(order: Order, targets: list[Target], nodes: int, *, chaos: bool, na
             message = f"{target.actor} carries out these orders, and cannot {verb} itself"
             raise HttpError(400, message, f"kill {target.actor}, or take the whole node: the target {target.node}")
     _check_fault_of_hosts(order, targets, nodes)
-    seconds = order.seconds if verb in ("pause", *HINDERING) or (verb == "kill" and whole) else 0.0
+    seconds = order.seconds if verb in ("pause", *LASTING) or (verb == "kill" and whole) else 0.0
     field, words = AMOUNTS.get(verb, ("", ""))
     amounts = {field: getattr(order, field)} if field else {}
     text = f"{PHRASES.get(verb, verb)} {', '.join(map(str, targets)) or 'all faults'}{words.format(*amounts.values())}"
@@ -164,11 +164,11 @@ def last_copy(image: MetadataImage, fault: Fault, active: Iterable[Fault]) -> st
     """A partition that this fault, with those in force, would leave without a sound replica in sync; or nothing."""
     if fault.verb not in DESTROYING:
         return ""
-    struck = {
+    affected = {
         target.node for each_fault in (fault, *active) if each_fault.verb in DESTROYING for target in each_fault.targets
     }
     for target in fault.targets:
         for state in [partition_of(image, target.actor)] if target.actor else image.partitions_of(target.node):
-            if state is not None and not any(image.eligible(node) for node in state.isr if node not in struck):
+            if state is not None and not any(image.eligible(node) for node in state.isr if node not in affected):
                 return f"{image.topics[state.topic_id].name}-{state.partition}"
     return ""

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 
 from ...lanes.bind import bind
 from ...settings.config import show_address
-from .tls import HttpsDoor
+from .tls import HttpsAcceptor
 
 if TYPE_CHECKING:
     import uvicorn
@@ -36,7 +36,7 @@ class AdminPort:
 
     def __init__(self, addresses: list[str], port: int, tls: ssl.SSLContext | None = None) -> None:
         self._tls = tls
-        self._door: HttpsDoor | None = None
+        self._door: HttpsAcceptor | None = None
         self._sockets: list[socket.socket] = bind(addresses, port, setting="http.port")
         self._server: uvicorn.Server | None = None
 
@@ -94,7 +94,7 @@ class AdminPort:
         await server.startup(sockets=self._sockets if self._tls is None else [])
         if self._tls is not None:
             state = server.server_state
-            self._door = HttpsDoor(self._sockets, self._tls, lambda: HttpConnection(config, state, {}))
+            self._door = HttpsAcceptor(self._sockets, self._tls, lambda: HttpConnection(config, state, {}))
 
     def close(self) -> None:
         """End all connections and give the sockets back."""

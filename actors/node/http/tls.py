@@ -16,7 +16,7 @@ PAUSE_S, BACKLOG = 0.01, 128
 HANDSHAKES_MAX, HANDSHAKE_S = 64, 10.0
 
 
-class HttpsDoor:
+class HttpsAcceptor:
     """Gives each connection a ``protocol``."""
 
     def __init__(

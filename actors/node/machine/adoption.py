@@ -12,7 +12,7 @@ from typing import Protocol
 from ... import messages as m
 from .deadlines import Deadlines
 from .events import AnyEffect, Greeted, Reported, Stop
-from .local import FOLLOWER, LEADER, Process
+from .local import FOLLOWER, LEADER, RunningActor
 
 MANAGED = frozenset((LEADER, FOLLOWER))
 # How long an actor may take to end before it is killed, and before it is killed again.
@@ -31,7 +31,7 @@ CROWD = 32
 
 
 class Owner(Protocol):
-    """What ``Processes`` needs of its owner."""
+    """What ``ActorTable`` needs of its owner."""
 
     @property
     def listing(self) -> int:
@@ -43,32 +43,32 @@ class Owner(Protocol):
     def ask_list(self) -> None:
         """Ask the Supervisor for its list, under the next number (``listing``)."""
 
-    def on_greeted(self, process: Process, now: float) -> None:
+    def on_greeted(self, process: RunningActor, now: float) -> None:
         """The actor has connected, and is not on its way out."""
 
-    def on_reported(self, process: Process, change: m.StateChanged, now: float) -> None:
+    def on_reported(self, process: RunningActor, change: m.StateChanged, now: float) -> None:
         """The actor reports its state."""
 
-    def on_exited(self, process: Process, event: m.ActorExited, now: float) -> None:
-        """The actor is gone, and not in ``Processes.all`` any more."""
+    def on_exited(self, process: RunningActor, event: m.ActorExited, now: float) -> None:
+        """The actor is gone, and not in ``ActorTable.all`` any more."""
 
-    def on_late(self, process: Process, now: float) -> None:
+    def on_late(self, process: RunningActor, now: float) -> None:
         """The actor has taken too long to start or to end."""
 
 
-class Processes:
+class ActorTable:
     """The actors of one owner, by their ids: Partitions and Replicas, or companions, or workers."""
 
     def __init__(self, owner: Owner) -> None:
         self.owner = owner
-        self.all: dict[str, Process] = {}
+        self.all: dict[str, RunningActor] = {}
         self.listed: bool = False
         # The ids of the actors that are starting, and of those that are ending.
         self._starting: set[str] = set()
         self._stopping: set[str] = set()
         # When an actor last ended by order, and when the Supervisor was last asked about an overdue actor.
         self._ended_at = self._asked_at = float("-inf")
-        self._deadlines: Deadlines[Process] = Deadlines(lambda process: process.deadline)
+        self._deadlines: Deadlines[RunningActor] = Deadlines(lambda process: process.deadline)
         # The actors' messages that came before the Supervisor's first list.
         self._early: dict[tuple[str, type], Greeted | Reported] = {}
 
@@ -82,7 +82,7 @@ class Processes:
         """Whether many actors are ending."""
         return len(self._stopping) >= CROWD
 
-    def _note(self, process: Process) -> None:
+    def _note(self, process: RunningActor) -> None:
         """Note that this actor's state or deadline may have changed."""
         if process.state in ("asked", "starting"):
             self._starting.add(process.actor)
@@ -92,19 +92,19 @@ class Processes:
             self._stopping.add(process.actor)
         self._deadlines.note(process)
 
-    def at(self, directory: str) -> list[Process]:
+    def at(self, directory: str) -> list[RunningActor]:
         """The actors that hold this directory, or are about to."""
         found = (self.all.get(f"{LEADER}/{directory}"), self.all.get(f"{FOLLOWER}/{directory}"))
         return [process for process in found if process is not None]
 
-    def asked(self, process: Process, now: float) -> None:
+    def asked(self, process: RunningActor, now: float) -> None:
         """Note that the start of this actor was asked for."""
         process.deadline = now + FORK_S
         process.since = self.owner.listing
         self.all[process.actor] = process
         self._note(process)
 
-    def stop(self, process: Process, now: float, *, force: bool) -> None:
+    def stop(self, process: RunningActor, now: float, *, force: bool) -> None:
         """End this actor. An actor that does not end in time is killed, again and again."""
         process.state = "stopping"
         process.deadline = now + (STOP_GRACE_S if not force else KILL_AGAIN_S if process.killed else KILLED_S)
@@ -112,7 +112,7 @@ class Processes:
         self._note(process)
         self.owner.emit(Stop(actor=process.actor, incarnation=process.incarnation, force=force))
 
-    def ends(self, process: Process, now: float) -> None:
+    def ends(self, process: RunningActor, now: float) -> None:
         """The actor says that it ends by itself."""
         process.state, process.deadline, process.killed = "stopping", now + KILL_AGAIN_S, False
         self._note(process)
@@ -149,8 +149,8 @@ class Processes:
             else:
                 self.reported(event, now)
 
-    def _stranger(self, actor: str, incarnation: int, pid: int, restarts: int, now: float) -> Process:
-        process = self.all[actor] = Process(
+    def _stranger(self, actor: str, incarnation: int, pid: int, restarts: int, now: float) -> RunningActor:
+        process = self.all[actor] = RunningActor(
             actor=actor,
             incarnation=incarnation,
             state="starting",
@@ -162,7 +162,7 @@ class Processes:
         self._note(process)
         return process
 
-    def _forked(self, process: Process, pid: int, restarts: int, now: float) -> None:
+    def _forked(self, process: RunningActor, pid: int, restarts: int, now: float) -> None:
         process.pid, process.restarts = pid, restarts
         if process.state == "asked":
             process.state, process.deadline = "starting", now + START_S

@@ -19,9 +19,9 @@ from ...metadata.features import writes_kafka_format
 from ...metadata.image import Key, MetadataImage
 from ...rules.offsets_topic import OFFSETS_TOPIC
 from ...rules.transactions_topic import TRANSACTIONS_TOPIC
-from .adoption import Processes
+from .adoption import ActorTable
 from .events import AnyEffect, Start, ToGateways
-from .local import Backoff, Process
+from .local import Backoff, RunningActor
 
 KIND = "coordinator"
 INDEX, COORDINATOR, TRANSACTIONS = "index/", "coordinator/", "transactions/"
@@ -76,7 +76,7 @@ class Companions:
         self.machine = machine
         self.coordinators_max = coordinators_max
         self.all: dict[str, Companion] = {}
-        self.processes: Processes = Processes(self)
+        self.processes: ActorTable = ActorTable(self)
         self._queue: dict[str, None] = {}
 
     @property
@@ -192,7 +192,7 @@ class Companions:
         epoch = self.machine.serving_epoch(companion.key)
         assert epoch is not None
         incarnation = self.machine.new_incarnation()
-        process = Process(
+        process = RunningActor(
             actor=companion.actor,
             incarnation=incarnation,
             state="asked",
@@ -225,7 +225,7 @@ class Companions:
 
     # The companions that run
 
-    def _of(self, process: Process) -> Companion:
+    def _of(self, process: RunningActor) -> Companion:
         """The companion of this actor. An actor that an earlier Node has started names its partition by ``Hello``."""
         actor = process.actor
         group = actor.removeprefix(COORDINATOR) if actor.startswith(COORDINATOR) else None
@@ -236,7 +236,7 @@ class Companions:
         for companion in list(self.all.values()):
             self._try(companion)
 
-    def on_exited(self, process: Process, event: m.ActorExited, now: float) -> None:
+    def on_exited(self, process: RunningActor, event: m.ActorExited, now: float) -> None:
         """A companion is gone."""
         companion = self._of(process)
         if process.state != "stopping":
@@ -248,13 +248,13 @@ class Companions:
         else:
             self._drop(companion)
 
-    def on_greeted(self, process: Process, now: float) -> None:
+    def on_greeted(self, process: RunningActor, now: float) -> None:
         """A companion has connected (again)."""
         if process.topic_id is not None and process.partition is not None:
             self._of(process).key = (process.topic_id, process.partition)
             self.follow((process.topic_id, process.partition), now)
 
-    def on_reported(self, process: Process, change: m.StateChanged, now: float) -> None:
+    def on_reported(self, process: RunningActor, change: m.StateChanged, now: float) -> None:
         """A companion reports its state."""
         companion = self._of(process)
         if change.state == "failed":
@@ -270,7 +270,7 @@ class Companions:
             companion.note_running()
             self._tell(companion, process, None)
 
-    def on_late(self, process: Process, now: float) -> None:
+    def on_late(self, process: RunningActor, now: float) -> None:
         """Kill a companion that starts too slowly, unless it has connected.
 
         A connected companion is reading a long log, and pings would find a hang.
@@ -284,7 +284,7 @@ class Companions:
             if process.state == "running":
                 self._tell(self._of(process), process, gateway)
 
-    def _tell(self, companion: Companion, process: Process, gateway: str | None) -> None:
+    def _tell(self, companion: Companion, process: RunningActor, gateway: str | None) -> None:
         """Tell this gateway, or all gateways, that the companion runs."""
         if process.topic_id is None or process.partition is None or process.epoch is None:
             return

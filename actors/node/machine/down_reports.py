@@ -12,7 +12,7 @@ from .grants import TOGETHER_MAX
 DOWN, DAMAGED, LOST = range(3)
 
 
-class Downs:
+class DownReports:
     """The reports. ``wish`` is idempotent; ``waits`` says whether a start must wait for the controller's decision."""
 
     def __init__(self) -> None:

@@ -20,7 +20,7 @@ AGAIN_S = 0.05
 DETOUR_S = 5.0
 
 
-class Beats:
+class Heartbeats:
     """The heartbeats of one node; none is sent before ``start``.
 
     ``voters`` are the other nodes whose Controllers may be asked, until the metadata log names others.

@@ -28,7 +28,7 @@ FREE_EXITS = 4
 FORGOTTEN_PER_S = 4.0
 
 
-class Process(msgspec.Struct, kw_only=True):
+class RunningActor(msgspec.Struct, kw_only=True):
     """One start of an actor on this host, by this Node or an earlier Node.
 
     ``state``: ``asked`` (StartActor is out), ``starting`` (the actor exists), ``running``, ``stopping``. ``topic_id``
@@ -119,7 +119,7 @@ class Backoff(msgspec.Struct, kw_only=True):
         if self.retries is not None:
             self.retries.note(self)
 
-    def note_exit(self, process: Process, now: float) -> None:
+    def note_exit(self, process: RunningActor, now: float) -> None:
         """The actor has ended by itself: set the time of its next start.
 
         ``process.restarts`` already includes this exit.

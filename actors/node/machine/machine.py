@@ -20,7 +20,7 @@ from logeion.wire.errors import CorruptMessageError, KafkaStorageError, NotContr
 from ... import messages as m
 from ...messages.exit_codes import EXIT_DAMAGED, EXIT_MOVED, EXIT_STORAGE
 from ...metadata.image import Key, MetadataImage, PartitionChanged
-from .adoption import MANAGED, Processes
+from .adoption import MANAGED, ActorTable
 from .companions import KIND as COMPANION
 from .companions import Companions, is_companion
 from .deadlines import Deadlines
@@ -54,8 +54,8 @@ from .events import (
 from .figures import Figures
 from .following import Following
 from .gateways import Gateways
-from .heartbeats import Beats
-from .local import FOLLOWER, LEADER, Local, Process
+from .heartbeats import Heartbeats
+from .local import FOLLOWER, LEADER, Local, RunningActor
 from .pings import Pings
 from .quarantine import Quarantine
 from .readiness import Readiness
@@ -100,7 +100,7 @@ class NodeMachine:
         # The fixed actors that run, by their incarnations.
         self._running: dict[str, int] = {}
         self._effects: list[AnyEffect] = []
-        self.actors: Processes = Processes(self)
+        self.actors: ActorTable = ActorTable(self)
         self.directories: Directories = Directories(self)
         self.quarantine: Quarantine = Quarantine(self)
         self.updates: Updates = Updates(self)
@@ -109,7 +109,7 @@ class NodeMachine:
         self.to_gateways: Gateways = Gateways(self)
         self._following = Following(self)
         self._readiness = Readiness(self)
-        self.beats: Beats = Beats(node, heartbeat_s, voters, self.emit)
+        self.beats: Heartbeats = Heartbeats(node, heartbeat_s, voters, self.emit)
         self.pings: Pings = Pings(self._routine, self._answering, self.emit)
 
     def step(self, event: AnyEvent, now: float) -> list[AnyEffect]:
@@ -197,7 +197,7 @@ class NodeMachine:
     # For the machine's parts
 
     @property
-    def processes(self) -> dict[str, Process]:
+    def processes(self) -> dict[str, RunningActor]:
         """The Partitions and Replicas of this host."""
         return self.actors.all
 
@@ -287,7 +287,7 @@ class NodeMachine:
         process = self.processes.get(local.actor)
         return process is not None and process.state == "running" and self.right(process, local)
 
-    def right(self, process: Process, local: Local) -> bool:
+    def right(self, process: RunningActor, local: Local) -> bool:
         """Whether the metadata log wants this actor for the partition."""
         state = self.image.partition(*local.key)
         if state is None or local.damage or process.topic_id != local.topic_id or process.kind != local.role:
@@ -390,11 +390,11 @@ class NodeMachine:
                     del self._running[event.actor]
                 self._having(event.actor).exited(event, now)
 
-    def _having(self, actor: str) -> Processes:
+    def _having(self, actor: str) -> ActorTable:
         """The table that has the actor of this id."""
         return self.companions.processes if is_companion(actor) else self.actors
 
-    def on_exited(self, process: Process, event: m.ActorExited, now: float) -> None:
+    def on_exited(self, process: RunningActor, event: m.ActorExited, now: float) -> None:
         """A Partition or Replica has ended, by order or by itself."""
         self.directories.remove_unknown(process)
         for key in self.directories.of_name(process.directory):
@@ -408,7 +408,7 @@ class NodeMachine:
                     self.emit(ToGateways(message=local.stopped(process.epoch)))
             self.reconcile(key, now)
 
-    def _failed(self, local: Local, process: Process, event: m.ActorExited, now: float) -> None:
+    def _failed(self, local: Local, process: RunningActor, event: m.ActorExited, now: float) -> None:
         """The actor has ended by itself: decide on its back-off, its log, and a report to the controller."""
         process.restarts = max(process.restarts, event.restarts)
         local.note_exit(process, now)
@@ -426,7 +426,7 @@ class NodeMachine:
         state = self.image.partition(*local.key)
         local.lost = code == KafkaStorageError.code and state is not None and len(state.replicas) > 1
 
-    def on_late(self, process: Process, now: float) -> None:
+    def on_late(self, process: RunningActor, now: float) -> None:
         """Report a leader that recovers for long, or a follower that does not make way: another replica may lead."""
         local = self._local_of(process)
         if local is not None and local.role == LEADER:
@@ -460,7 +460,7 @@ class NodeMachine:
         self.to_gateways.gone(event.actor)
         self._having(event.actor).parted(event.actor, event.incarnation, now)
 
-    def on_greeted(self, process: Process, now: float) -> None:
+    def on_greeted(self, process: RunningActor, now: float) -> None:
         """A Partition or Replica has connected, and is not on its way out."""
         local = self._local_of(process)
         if local is not None:
@@ -471,12 +471,12 @@ class NodeMachine:
         else:
             self._stop_orphan(process, now)
 
-    def _local_of(self, process: Process) -> Local | None:
+    def _local_of(self, process: RunningActor) -> Local | None:
         if process.topic_id is None or process.partition is None:
             return None
         return self.locals.get((process.topic_id, process.partition))
 
-    def _stop_orphan(self, process: Process, now: float) -> None:
+    def _stop_orphan(self, process: RunningActor, now: float) -> None:
         """Kill an actor whose partition no longer exists, or no longer belongs on this node."""
         if self.caught_up and process.connected and process.state != "stopping" and self._local_of(process) is None:
             self.actors.stop(process, now, force=True)
@@ -491,7 +491,7 @@ class NodeMachine:
             if event.change.state == "stopping":
                 self.to_gateways.leaves(event.actor)
 
-    def on_reported(self, process: Process, change: m.StateChanged, now: float) -> None:
+    def on_reported(self, process: RunningActor, change: m.StateChanged, now: float) -> None:
         """A Partition or Replica reports its state."""
         local = self._local_of(process)
         if local is None:

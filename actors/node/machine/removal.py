@@ -11,7 +11,7 @@ from typing import Protocol
 from ...metadata.image import Key, MetadataImage
 from .deadlines import Deadlines
 from .events import AnyEffect, RemoveDirectory
-from .local import OFFLINE_RETRY_S, Local, Process
+from .local import OFFLINE_RETRY_S, Local, RunningActor
 
 # A refused request is repeated after this time.
 REFUSED_AGAIN_S = 1.0
@@ -98,7 +98,7 @@ class Directories:
             )
         )
 
-    def remove_unknown(self, process: Process) -> None:
+    def remove_unknown(self, process: RunningActor) -> None:
         """Remove a deleted topic's directory, which an earlier Node's late actor may have made again.
 
         Until the directory is gone, its name is not free, even for a new topic that had already taken the name.

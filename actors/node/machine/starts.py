@@ -11,11 +11,11 @@ from typing import Protocol
 
 from ...messages import LogReport
 from ...metadata.image import Key, MetadataImage
-from .adoption import Processes
-from .down_reports import Downs
+from .adoption import ActorTable
+from .down_reports import DownReports
 from .events import AnyEffect, Ask, DownFailed, GrantFailed, Start
 from .grants import Grants
-from .local import FOLLOWER, LEADER, Local, Process
+from .local import FOLLOWER, LEADER, Local, RunningActor
 from .removal import REFUSED_AGAIN_S, Directories
 from .updates import Updates
 
@@ -31,7 +31,7 @@ class StartsMachine(Protocol):
     image: MetadataImage
     broker_epoch: int | None
     locals: dict[Key, Local]
-    actors: Processes
+    actors: ActorTable
     directories: Directories
     updates: Updates
 
@@ -60,7 +60,7 @@ class Starts:
         self.machine = machine
         self.starts_max = starts_max
         self._grants = Grants()
-        self._downs = Downs()
+        self._downs = DownReports()
         # The partitions for which clients wait.
         self._hurried: set[Key] = set()
         # The leaders of these partitions come first, then other leaders, then followers.
@@ -212,7 +212,7 @@ class Starts:
             return False
         local.unused_epoch = -1
         self._hurried.discard(key)
-        process = Process(
+        process = RunningActor(
             actor=local.actor,
             incarnation=machine.new_incarnation(),
             state="asked",

@@ -11,9 +11,9 @@ from typing import Protocol
 
 from ... import messages as m
 from ...metadata.image import Key, MetadataImage, MetadataRecord
-from .adoption import Processes
+from .adoption import ActorTable
 from .events import AnyEffect, Tell
-from .local import Local, Process
+from .local import Local, RunningActor
 from .slices import Dirty, Peers, make_slice, same
 from .throttles import NOBODY, Shares, shares
 
@@ -27,9 +27,9 @@ class UpdatesMachine(Protocol):
     broker_epoch: int | None
     caught_up: bool
     locals: dict[Key, Local]
-    actors: Processes
+    actors: ActorTable
 
-    def right(self, process: Process, local: Local) -> bool:
+    def right(self, process: RunningActor, local: Local) -> bool:
         """Whether the metadata log wants this actor for the partition."""
 
     def emit(self, effect: AnyEffect) -> None:
@@ -107,7 +107,7 @@ class Updates:
             return None
         return make_slice(machine.image, self._peers, machine.broker_epoch, machine.applied, state, self._among())
 
-    def _told(self, local: Local | None) -> Process | None:
+    def _told(self, local: Local | None) -> RunningActor | None:
         """The right actor of this partition, if that actor can get messages now."""
         if not self.machine.caught_up:
             return None

@@ -13,12 +13,12 @@ import msgspec
 
 from ... import messages as m
 from ...messages.exit_codes import EXIT_MOVED
-from .adoption import MANAGED, Processes
+from .adoption import MANAGED, ActorTable
 from .balance import Balance
 from .companions import KIND as COMPANION
 from .companions import TRANSACTIONS, is_companion
 from .events import AnyEffect, Greeted, List, Parted, Reported, Start, Stop
-from .local import Process
+from .local import RunningActor
 
 KIND = "worker"
 # After this time without an actor a worker ends.
@@ -52,7 +52,7 @@ class ToWorker(msgspec.Struct, frozen=True):
 
     worker: str
     incarnation: int
-    what: Start | Stop | m.Disturb
+    what: Start | Stop | m.InjectActorFault
 
 
 class ToMachine(msgspec.Struct, frozen=True):
@@ -90,7 +90,7 @@ class Workers:
     ) -> None:
         self.most = most
         self.all: dict[str, Worker] = {}
-        self.processes: Processes = Processes(self)
+        self.processes: ActorTable = ActorTable(self)
         self.listing: int = 0
         self._node = node
         self._new_incarnation = new_incarnation
@@ -160,7 +160,7 @@ class Workers:
             number += 1
         worker = Worker(actor=actor, incarnation=self._new_incarnation(), fresh=True)
         self.all[actor] = worker
-        self.processes.asked(Process(actor=actor, incarnation=worker.incarnation, state="asked"), now)
+        self.processes.asked(RunningActor(actor=actor, incarnation=worker.incarnation, state="asked"), now)
         self._orders.append(StartWorker(actor, worker.incarnation))
         return worker
 
@@ -271,22 +271,22 @@ class Workers:
         message = m.StopActor(actor=effect.actor, incarnation=effect.incarnation, force=effect.force)
         self._orders.append(ToSupervisor(message))
 
-    def on_exited(self, process: Process, event: m.ActorExited, now: float) -> None:
+    def on_exited(self, process: RunningActor, event: m.ActorExited, now: float) -> None:
         """A worker's process is gone, and so are its actors."""
         self._empty_out(process.actor, event.status)
 
-    def on_greeted(self, process: Process, now: float) -> None:
+    def on_greeted(self, process: RunningActor, now: float) -> None:
         """A worker has connected, and will list its actors next."""
 
-    def on_reported(self, process: Process, change: m.StateChanged, now: float) -> None:
+    def on_reported(self, process: RunningActor, change: m.StateChanged, now: float) -> None:
         """A worker reports its state. A worker that is ending gets no more actors."""
         if change.state == "stopping" and process.state != "stopping":
             self.processes.ends(process, now)
             # The worker may have many logs to close. The process that has asked for the end watches the worker.
             process.deadline = None
 
-    def on_late(self, process: Process, now: float) -> None:
-        """A worker has taken too long to start or to end: its process is ended by ``Processes``."""
+    def on_late(self, process: RunningActor, now: float) -> None:
+        """A worker has taken too long to start or to end: its process is ended by ``ActorTable``."""
 
     # What the workers say
 
@@ -360,7 +360,9 @@ class Workers:
         # A leader that has moved needs a new epoch from the Controller.
         leader = self._balance.reported(worker.actor, report, others if self._may_move(now) else (), now)
         if leader is not None:
-            self._orders.append(ToWorker(worker.actor, worker.incarnation, m.Disturb(actor=leader, how="move")))
+            self._orders.append(
+                ToWorker(worker.actor, worker.incarnation, m.InjectActorFault(actor=leader, how="move"))
+            )
 
     def _leave(self, worker: Worker, exited: m.ActorExited) -> None:
         """This actor is not in the worker any more."""

@@ -87,8 +87,8 @@ class Inspector:
 
     async def ask(self, process: str, message: Asked, timeout_s: float = ANSWER_S) -> m.AnyMessage:
         """The answer of a process, or of Node's own. Raises ``LaneError``."""
-        if process == self._shell.spec.actor and self._shell.attendant is not None:
-            return self._shell.attendant.answer(message)
+        if process == self._shell.spec.actor and self._shell.debug_requests is not None:
+            return self._shell.debug_requests.answer(message)
         if process not in self._lanes or self.pid(process) in self.stopped:
             raise LaneClosed(f"{process} does not run now")
         return await self._lanes[process].request(message, timeout_s=timeout_s)
@@ -107,8 +107,8 @@ class Inspector:
         """Send a message, which a paused process gets later."""
         if process in self._lanes:
             self._lanes[process].tell(message)
-        elif process == self._shell.spec.actor and self._shell.attendant is not None:
-            self._shell.attendant.answer(message)
+        elif process == self._shell.spec.actor and self._shell.debug_requests is not None:
+            self._shell.debug_requests.answer(message)
 
     async def lines(self, message: m.ReadLines) -> list[Line]:
         """All processes are asked: the actor may have run, or may start next, in any worker."""

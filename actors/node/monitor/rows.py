@@ -8,7 +8,7 @@ from logeion.console.view import ActorRow
 
 from ...messages import ActorEntry
 from ..machine.companions import Companion
-from ..machine.local import FOLLOWER, LEADER, Local, Process
+from ..machine.local import FOLLOWER, LEADER, Local, RunningActor
 from ..machine.machine import NodeMachine
 
 # The state that is shown for an actor whose start was only asked for.
@@ -96,7 +96,7 @@ def _companion(machine: NodeMachine, companion: Companion) -> ActorRow:
     )
 
 
-def _leaving(machine: NodeMachine, process: Process) -> ActorRow:
+def _leaving(machine: NodeMachine, process: RunningActor) -> ActorRow:
     """An actor whose partition is deleted or led elsewhere by now."""
     topic, _, partition = process.actor.partition("/")[2].rpartition("-")
     return ActorRow(

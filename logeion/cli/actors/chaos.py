@@ -51,7 +51,7 @@ _for_option = click.option(
 )
 
 
-def _strike(verb: Verb, targets: tuple[str, ...], seconds: float = 10.0, by_s: float = 0.2, **options: Any) -> None:
+def _inject(verb: Verb, targets: tuple[str, ...], seconds: float = 10.0, by_s: float = 0.2, **options: Any) -> None:
     amounts = {name: options.pop(name) for name in ("jump_ms", "factor", "percent") if name in options}
     act(
         PATH,
@@ -68,7 +68,7 @@ def kill(**options: Any) -> None:
 
     Actors and workers start again at once. A node stays down for the time of --for.
     """
-    _strike("kill", **options)
+    _inject("kill", **options)
 
 
 @chaos.command()
@@ -79,7 +79,7 @@ def pause(**options: Any) -> None:
 
     A node replaces a hung actor or worker as soon as it notices.
     """
-    _strike("pause", **options)
+    _inject("pause", **options)
 
 
 @chaos.command()
@@ -89,7 +89,7 @@ def crash(**options: Any) -> None:
 
     A whole node dies, and starts again at once.
     """
-    _strike("crash", **options)
+    _inject("crash", **options)
 
 
 @chaos.command()
@@ -99,7 +99,7 @@ def disconnect(**options: Any) -> None:
 
     A node or a gateway also loses its clients' connections.
     """
-    _strike("disconnect", **options)
+    _inject("disconnect", **options)
 
 
 @chaos.command()
@@ -111,7 +111,7 @@ def delay(**options: Any) -> None:
 
     For a whole node these are the messages of other nodes.
     """
-    _strike("delay", **options)
+    _inject("delay", **options)
 
 
 @chaos.command()
@@ -122,7 +122,7 @@ def partition(**options: Any) -> None:
 
     The targets still reach each other, and clients reach all nodes.
     """
-    _strike("partition", **options)
+    _inject("partition", **options)
 
 
 def _of_nodes(verb: Verb, text: str, *options: Callable[[Any], Any]) -> None:
@@ -131,7 +131,7 @@ def _of_nodes(verb: Verb, text: str, *options: Callable[[Any], Any]) -> None:
     @_for_option
     @_fault_options
     def command(**given: Any) -> None:
-        _strike(verb, **given)
+        _inject(verb, **given)
 
     for option in options:
         command = option(command)
@@ -190,7 +190,7 @@ _of_nodes(
 @_fault_options
 def clock_jump(jump_s: float, back: bool, **options: Any) -> None:
     """Let the clocks of these nodes jump."""
-    _strike("clock-jump", jump_ms=round(jump_s * (-1000 if back else 1000)), **options)
+    _inject("clock-jump", jump_ms=round(jump_s * (-1000 if back else 1000)), **options)
 
 
 @chaos.command()
@@ -200,7 +200,7 @@ def flip(**options: Any) -> None:
 
     The scrubber then reads that segment, and the replica is mended. The last sound copy is refused.
     """
-    _strike("flip", **options)
+    _inject("flip", **options)
 
 
 @chaos.command()
@@ -208,7 +208,7 @@ def flip(**options: Any) -> None:
 @connection_options
 def heal(**options: Any) -> None:
     """End all faults, and bring back killed and paused nodes."""
-    _strike("heal", (), yes=True, **options)
+    _inject("heal", (), yes=True, **options)
 
 
 @chaos.command()

@@ -21,7 +21,7 @@ from .file import Scenario, Step
 from .load import Load
 from .report import Played, Report, make_report
 
-Strike = Callable[[Order], Fault]
+Inject = Callable[[Order], Fault]
 
 RECOVER_S = 60.0
 # The load runs this long before the first fault, and must stay well for this long after a fault.
@@ -31,7 +31,7 @@ LOOK_S = 0.05
 REQUEST_TIMEOUT_MS = 5_000
 
 
-def play(scenario: Scenario, bootstrap: str, strike: Strike) -> Report:
+def play(scenario: Scenario, bootstrap: str, inject: Inject) -> Report:
     """Raises CliError if the scenario cannot begin."""
     name, settings = f"chaos-{secrets.token_hex(2)}", scenario.load
     config = {"request_timeout_ms": REQUEST_TIMEOUT_MS, **profiles.current().settings(), "bootstrap_servers": bootstrap}
@@ -39,7 +39,7 @@ def play(scenario: Scenario, bootstrap: str, strike: Strike) -> Report:
         with logeion.connect(config=config) as client:
             client.admin.create_topic(name, partitions=settings.partitions, replication_factor=settings.replicas or -1)
             try:
-                return _Player(client, name, scenario, strike).run()
+                return _Player(client, name, scenario, inject).run()
             finally:
                 _tidy(client, name)
     except LogeionError as error:
@@ -56,11 +56,11 @@ def _tidy(client: Client, name: str) -> None:
 
 
 class _Player:
-    def __init__(self, client: Client, name: str, scenario: Scenario, strike: Strike) -> None:
+    def __init__(self, client: Client, name: str, scenario: Scenario, inject: Inject) -> None:
         self._admin = client.admin
         self._name = name
         self._scenario = scenario
-        self._strike = strike
+        self._inject = inject
         self._load = Load(client, name, scenario.load)
         self._brokers = len(client.admin.cluster().brokers)
         self._played: list[Played] = []
@@ -73,7 +73,7 @@ class _Player:
             self._played.append(Played(self._recovered(), "none"))
             # A wrong name in the last step is reported before the first fault.
             for step in self._scenario.step:
-                self._strike(replace(step.order(self._name), dry_run=True))
+                self._inject(replace(step.order(self._name), dry_run=True))
             try:
                 self._all_steps()
             except CliError as error:
@@ -90,7 +90,7 @@ class _Player:
                 self._step(step)
         finally:
             if time.monotonic() < self._faults_end:
-                self._strike(Order(verb="heal"))
+                self._inject(Order(verb="heal"))
         if self._played[-1].recovered_s is None:
             self._recovered()
 
@@ -98,7 +98,7 @@ class _Player:
         began, others_end = time.monotonic(), self._faults_end
         # Ctrl-C may come between the fault and its answer.
         self._faults_end = max(others_end, began + step.seconds)
-        fault = self._strike(step.order(self._name))
+        fault = self._inject(step.order(self._name))
         self._faults_end = 0.0 if step.do == "heal" else max(others_end, time.monotonic() + fault.seconds)
         note(f"step {len(self._played)}: {fault.text}")
         self._played.append(Played(began, fault.text))

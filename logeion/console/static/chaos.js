@@ -22,11 +22,11 @@ export function chaosPage() {
     const { nodes } = await get("tree", { limit: 100 }).catch(() => ({ nodes: [] }));
     show(suggestions, nodes.map((node) => node.actors.map(({ id }) => h("option", { value: `${id}@${node.node}` }))));
   }
-  function strike(verb, name) {
+  function inject(verb, name) {
     if (!name) return target.focus();
     return confirmOrder("chaos", { verb: verb.toLowerCase(), targets: [name], seconds: Number(seconds.value) });
   }
-  const buttons = (verbs, name) => h("div.row", verbs.map((verb) => button(verb, () => strike(verb, name()))));
+  const buttons = (verbs, name) => h("div.row", verbs.map((verb) => button(verb, () => inject(verb, name()))));
 
   async function draw() {
     const [chaos, cluster] = await Promise.all([get("chaos"), loadOverview()]);

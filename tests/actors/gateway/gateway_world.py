@@ -10,7 +10,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from logeion.actors import messages as m
-from logeion.actors.gateway.admin.metadata_cache import Answers
+from logeion.actors.gateway.admin.metadata_cache import MetadataCache
 from logeion.actors.gateway.groups.routing import Groups
 from logeion.actors.gateway.transactions.producer_ids import ProducerIds
 from logeion.actors.gateway.transactions.routing import Transactions
@@ -102,7 +102,7 @@ class World:
         self.image.apply_all(RECORDS)
         self.system = SimpleNamespace(now_ms=lambda: time.time_ns() // 1_000_000)
         self.producer_ids = ProducerIds()
-        self.answers = Answers()
+        self.answers = MetadataCache()
         self.confirmation = Certain()
         self.suspicion = None
         self.transactions = Transactions(self, data_dir)  # type: ignore[arg-type]

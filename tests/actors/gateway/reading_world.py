@@ -38,7 +38,7 @@ from logeion.wire.buffers import FileRange
 from logeion.wire.records import Record, build_batch
 from tests.actors.gateway.gateway_world import RECORDS, partition
 from tests.actors.gateway.test_fetch import Exchange
-from tests.actors.lanes.exchange_world import until
+from tests.actors.lanes.lane_table_world import until
 from tests.harness import waiting_clock
 
 TOPIC, NAME, EPOCH = "c" * 32, "tail", 3

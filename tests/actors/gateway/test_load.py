@@ -49,7 +49,7 @@ def test_connections_stop_reading_while_too_much_of_all_of_them_waits_for_a_lead
         node.gateway.load = Load(2_000_000)
         await until(lambda: node.leader._listener.lanes and (ORDERS, 0) in node.gateway.links)
         for lane in node.leader._listener.lanes:
-            lane._carrier._stream.pause_reading()
+            lane._multiplexer._stream.pause_reading()
         clients = [await node.client() for _ in range(30)]
         sending = [
             asyncio.ensure_future(
@@ -65,7 +65,7 @@ def test_connections_stop_reading_while_too_much_of_all_of_them_waits_for_a_lead
         # One frame a connection may have been on its way in.
         assert highest < 2_000_000 + 30 * 400_000 < sum(map(len, (request(p, n) for p in range(30) for n in range(5))))
         for lane in node.leader._listener.lanes:
-            lane._carrier._stream.resume_reading()
+            lane._multiplexer._stream.resume_reading()
         await asyncio.gather(*sending)
         await until(lambda: node.leader.log.end_offset == IN_FLIGHT * len(clients))
         assert contents(node.leader.log) == {producer: list(range(IN_FLIGHT)) for producer in range(len(clients))}

@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.gateway.admin.metadata_cache import ENTRIES, Answers
+from logeion.actors.gateway.admin.metadata_cache import ENTRIES, MetadataCache
 from logeion.actors.gateway.admin.topics_metadata import describe_topic_partitions, metadata
 from logeion.actors.metadata.image import BrokerChanged, TopicCreated
 from logeion.actors.settings.config import Config, TopicsSection
@@ -182,7 +182,7 @@ def test_an_answer_is_kept_until_something_changes() -> None:
 
 
 def test_kept_answers_bear_the_correlation_id_of_their_request() -> None:
-    store = Answers()
+    store = MetadataCache()
     header = RequestHeader(api_key=3, api_version=9, correlation_id=1, client_id=None, body_at=0)
     [kept] = encode_response(header, MetadataResponse(cluster_id="c"))
     store.keep("now", "all?", [kept])
@@ -193,7 +193,7 @@ def test_kept_answers_bear_the_correlation_id_of_their_request() -> None:
 
 
 def test_no_more_answers_are_kept_than_fit() -> None:
-    store = Answers()
+    store = MetadataCache()
     header = RequestHeader(api_key=3, api_version=9, correlation_id=1, client_id=None, body_at=0)
     for at in range(ENTRIES + 1):
         store.keep("now", at, encode_response(header, MetadataResponse()))

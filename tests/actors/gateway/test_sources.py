@@ -23,7 +23,7 @@ from logeion.wire.errors import (
 )
 from tests.actors.gateway.gateway_world import partition
 from tests.actors.gateway.reading_world import EPOCH, HOUR_MS, NAME, TOPIC, Gateway, Node, batch, on_node
-from tests.actors.lanes.exchange_world import until
+from tests.actors.lanes.lane_table_world import until
 
 # One read of the bell is all that a fetch may ask of the system.
 THE_BELL = ["pread"]

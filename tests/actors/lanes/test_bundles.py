@@ -11,7 +11,7 @@ import pytest
 from logeion.actors.lanes.bundles import BETWEEN_HOSTS, WITHIN_HOST
 from logeion.actors.lanes.lane import Lane, LaneError, unpack
 from logeion.actors.messages import Append, Appended, Bundle, LogFetched, Message, encode
-from tests.actors.lanes.exchange_world import World, run, until
+from tests.actors.lanes.lane_table_world import World, run, until
 
 ANSWER = LogFetched(epoch=1, log_start=0, high_watermark=0, end=1)
 
@@ -29,8 +29,8 @@ async def gathering(world: World, count: int) -> tuple[list[Lane], list[list[int
 def test_many_lanes_share_one_message(tmp_path: Path) -> None:
     async def body(world: World) -> None:
         lanes, heard = await gathering(world, 100)
-        assert lanes[0].carrier is not None
-        stream = lanes[0].carrier._stream
+        assert lanes[0].multiplexer is not None
+        stream = lanes[0].multiplexer._stream
         with mock.patch.object(stream, "write", wraps=stream.write) as write:
             for lane in (lanes[0], *lanes):
                 lane.tell(ANSWER)
@@ -52,7 +52,7 @@ def test_the_appends_of_a_turn_take_one_write_and_their_answers_another(tmp_path
                 request, Appended(base_offset=int(bytes(frame.view)), log_start=0)
             )
         answers: dict[int, Message | LaneError] = {}
-        out, back = lanes[0].carrier._stream, actor.lanes[0].carrier._stream  # type: ignore[union-attr]
+        out, back = lanes[0].multiplexer._stream, actor.lanes[0].multiplexer._stream  # type: ignore[union-attr]
         with (
             mock.patch.object(out, "write", wraps=out.write) as asked,
             mock.patch.object(back, "write", wraps=back.write) as answered,
@@ -73,8 +73,8 @@ def test_a_bundle_for_another_host_is_what_older_releases_know_as_a_shared_fetch
 
     async def body(world: World) -> None:
         lanes, heard = await gathering(world, 2)
-        assert lanes[0].carrier is not None
-        stream = lanes[0].carrier._stream
+        assert lanes[0].multiplexer is not None
+        stream = lanes[0].multiplexer._stream
         with mock.patch.object(stream, "write", wraps=stream.write) as write:
             for lane in lanes:
                 lane.tell(ANSWER, [b"four"])

@@ -145,7 +145,7 @@ def test_who_knows_the_secret_has_a_lane_to_the_actor(tmp_path: Path, address: s
         payload: list[Buffer] = [b"abc", memoryview(bytes(9_000_000))]
         assert await lane.request(StateChanged(state=""), payload, timeout_s=5) == StateChanged(state="9000003")
         (far,) = host.lanes
-        for sock in (lane._carrier._stream.sock, far._carrier._stream.sock):
+        for sock in (lane._multiplexer._stream.sock, far._multiplexer._stream.sock):
             assert sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)
             assert sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT) == 2000
             assert sock.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
@@ -222,10 +222,10 @@ def test_an_actor_that_takes_its_time_gets_all_of_them(tmp_path: Path) -> None:
     """The kernel holds ten datagrams; the others wait at the port."""
 
     async def body(host: Host) -> None:
-        host.loop.remove_reader(host.actor._door._inbox._sock.fileno())
+        host.loop.remove_reader(host.actor._acceptor._inbox._sock.fileno())
         dialling = [asyncio.ensure_future(host.dial()) for _ in range(30)]
         await until(lambda: len(host.port._passing) >= 15)
-        host.loop.add_reader(host.actor._door._inbox._sock.fileno(), host.actor._door._inbox._receive)
+        host.loop.add_reader(host.actor._acceptor._inbox._sock.fileno(), host.actor._acceptor._inbox._receive)
         for lane in await asyncio.gather(*dialling):
             assert await lane.request(Ping(), timeout_s=5) == Pong()
             lane.close()

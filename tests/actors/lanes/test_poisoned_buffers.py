@@ -206,7 +206,7 @@ def test_a_batch_whose_client_left_while_it_waited_in_the_lane_is_written_whole(
         node = Node(tmp_path)
         await until(lambda: node.leader._listener.lanes and (ORDERS, 0) in node.gateway.links)
         for lane in node.leader._listener.lanes:
-            lane._carrier._stream.pause_reading()
+            lane._multiplexer._stream.pause_reading()
         # More than the lane's socket takes, so that some of it waits in the gateway.
         producers = range(12)
         for producer in producers:
@@ -215,10 +215,10 @@ def test_a_batch_whose_client_left_while_it_waited_in_the_lane_is_written_whole(
                 await node.loop.sock_sendall(sock, request(producer, number))
             sock.close()
         await until(lambda: node.connections == 0)
-        assert node.gateway.links[ORDERS, 0].lane._carrier._stream.waiting  # type: ignore[union-attr]
+        assert node.gateway.links[ORDERS, 0].lane._multiplexer._stream.waiting  # type: ignore[union-attr]
         assert node.leader.log.end_offset == 0
         for lane in node.leader._listener.lanes:
-            lane._carrier._stream.resume_reading()
+            lane._multiplexer._stream.resume_reading()
         await until(lambda: node.leader.log.end_offset == IN_FLIGHT * len(producers))
         assert contents(node.leader.log) == {producer: list(range(IN_FLIGHT)) for producer in producers}
         node.close()

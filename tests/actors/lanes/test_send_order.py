@@ -1,17 +1,17 @@
-"""Turns: each lane's frames in order, and none of the lanes waits for all frames of another."""
+"""SendOrder: each lane's frames in order, and none of the lanes waits for all frames of another."""
 
 from __future__ import annotations
 
 import random
 
-from logeion.actors.lanes.send_order import Turns, Waiting
+from logeion.actors.lanes.send_order import SendOrder, Waiting
 
 
 def frame(name: str, size: int = 1) -> Waiting:
     return Waiting([name.encode()], size, None)
 
 
-def taken(turns: Turns) -> list[str]:
+def taken(turns: SendOrder) -> list[str]:
     names: list[str] = []
     while turns:
         (name,) = turns.take().buffers
@@ -20,7 +20,7 @@ def taken(turns: Turns) -> list[str]:
 
 
 def test_a_lane_with_one_frame_does_not_wait_for_all_of_a_busy_one() -> None:
-    turns = Turns()
+    turns = SendOrder()
     for number in range(3):
         turns.put(1, frame(f"busy{number}"))
         turns.put(2, frame(f"other{number}"))
@@ -31,7 +31,7 @@ def test_a_lane_with_one_frame_does_not_wait_for_all_of_a_busy_one() -> None:
 
 
 def test_no_lane_is_kept_from_sending_by_lanes_that_are_always_new() -> None:
-    turns = Turns()
+    turns = SendOrder()
     turns.put(0, frame("first"))
     turns.put(0, frame("second"))
     turns.take()
@@ -42,7 +42,7 @@ def test_no_lane_is_kept_from_sending_by_lanes_that_are_always_new() -> None:
 
 def test_every_frame_leaves_once_and_in_its_lanes_order() -> None:
     chance = random.Random(7)
-    turns = Turns()
+    turns = SendOrder()
     put: dict[int, list[str]] = {}
     got: dict[int, list[str]] = {}
     for number in range(5000):
@@ -60,7 +60,7 @@ def test_every_frame_leaves_once_and_in_its_lanes_order() -> None:
 
 
 def test_what_is_dropped_leaves_no_turn_behind() -> None:
-    turns = Turns()
+    turns = SendOrder()
     for lane in (1, 2, 3):
         turns.put(lane, frame(f"{lane}a", 10))
         turns.put(lane, frame(f"{lane}b", 5))

@@ -7,7 +7,7 @@ import pytest
 from logeion.actors import messages as m
 from logeion.actors.metadata.features import SUPPORTED
 from logeion.actors.node.machine.events import AnyEffect, Beat, DrainAsked, Drained, Elapsed, SendPing, Stop, Suspected
-from logeion.actors.node.machine.heartbeats import AGAIN_S, DETOUR_S, PATIENCE_S, Beats
+from logeion.actors.node.machine.heartbeats import AGAIN_S, DETOUR_S, PATIENCE_S, Heartbeats
 from logeion.actors.node.machine.pings import LATE_S, ROUTINE_S, SUSPECT_S
 
 from .host_world import GATEWAY, Host
@@ -20,7 +20,7 @@ class Sender:
 
     def __init__(self, *voters: int) -> None:
         self.effects: list[AnyEffect] = []
-        self.beats = Beats(1, 0.1, voters, self.effects.append)
+        self.beats = Heartbeats(1, 0.1, voters, self.effects.append)
         self.now = 0.0
         self.beats.start(self.now)
 

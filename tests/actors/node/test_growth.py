@@ -81,7 +81,7 @@ def test_the_epochs_of_many_leaders_are_one_request(monkeypatch: pytest.MonkeyPa
 
 def test_replicas_that_are_down_are_told_in_requests_of_limited_size(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(down_reports, "TOGETHER_MAX", 2)
-    told = down_reports.Downs()
+    told = down_reports.DownReports()
     for partition in range(5):
         told.wish(("t", partition), lost=False)
     sizes = []

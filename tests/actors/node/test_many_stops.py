@@ -5,15 +5,15 @@ from __future__ import annotations
 from unittest import mock
 
 from logeion.actors import messages as m
-from logeion.actors.node.machine.adoption import KILLED_S, QUEUED_MAX, Processes
-from logeion.actors.node.machine.local import Process
+from logeion.actors.node.machine.adoption import KILLED_S, QUEUED_MAX, ActorTable
+from logeion.actors.node.machine.local import RunningActor
 
 
-def killed(count: int) -> tuple[Processes, mock.Mock]:
+def killed(count: int) -> tuple[ActorTable, mock.Mock]:
     owner = mock.Mock(listing=0)
-    processes = Processes(owner)
+    processes = ActorTable(owner)
     for number in range(count):
-        process = Process(actor=f"replica/t-{number}", incarnation=1, state="running", pid=7)
+        process = RunningActor(actor=f"replica/t-{number}", incarnation=1, state="running", pid=7)
         processes.asked(process, 0.0)
         processes.stop(process, 0.0, force=True)
     return processes, owner

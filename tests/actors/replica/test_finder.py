@@ -17,14 +17,14 @@ from logeion.actors.lanes.lane import Lane, LaneTimeout, socket_path
 from logeion.actors.messages import LEADERS, LeadersFound, Ping, Pong, WantedLeader
 from logeion.actors.replica import finder
 from logeion.actors.runtime.system import System
-from tests.actors.lanes.exchange_world import SECRET, World, run, until
+from tests.actors.lanes.lane_table_world import SECRET, World, run, until
 
 
 class Hosts(System):
     """A worker with followers, and the port of their leaders' host. ``dialled`` are the dials by that port."""
 
     def __init__(self, world: World) -> None:
-        super().__init__(world.near.loop, exchange=world.near)
+        super().__init__(world.near.loop, lane_table=world.near)
         self._secret = SECRET
         self.world = world
         self.port = HostPort(self.loop, bind(["127.0.0.1"], 0), world.run_dir, SECRET)
@@ -95,9 +95,9 @@ def test_a_connection_that_has_ended_is_made_again(tmp_path: Path) -> None:
     async def body(world: World) -> None:
         with two_hosts(world) as hosts:
             hosts.lead(0)
-            carrier = (await hosts.follow(0)).carrier
-            assert carrier is not None
-            carrier.close()
+            multiplexer = (await hosts.follow(0)).multiplexer
+            assert multiplexer is not None
+            multiplexer.close()
             assert await (await hosts.follow(0)).request(Ping(), timeout_s=5) == Pong()
 
     run(tmp_path, body)

@@ -13,7 +13,7 @@ from logeion.actors.lanes.lane import dial, introduce, socket_path
 from logeion.actors.messages import Hello, leader_socket
 from logeion.actors.partition.actor import PartitionShell
 from logeion.actors.runtime import garbage
-from logeion.actors.runtime.garbage import BLOCKS_MIN, Collector, note_ended
+from logeion.actors.runtime.garbage import BLOCKS_MIN, GarbageCollector, note_ended
 from logeion.actors.tree.supervisor import actor_class
 from tests.actors.partition.test_leader import TOPIC, append, batch
 from tests.actors.runtime.test_resident import House
@@ -36,7 +36,7 @@ def started(serving=None):
     """A collector's loop, whose clock stands, and its look."""
     loop = Mock(time=Mock(return_value=0.0))
     gc.collect()
-    Collector(loop, serving)
+    GarbageCollector(loop, serving)
     return loop, loop.call_later.call_args.args[1]
 
 
@@ -101,7 +101,7 @@ def test_a_large_worker_frees_an_ended_leader_and_keeps_a_running_one(tmp_path, 
         assert (await lanes[1].request(append(), [batch(b"second")], timeout_s=20)).base_offset == 1
         leaders[0].crash()
         await house.until(lambda: len(house.ended) == 2)
-        house.exchange.close()
+        house.lane_table.close()
         house.pool.shutdown()
 
     asyncio.run(run())

@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 
 from logeion.actors.lanes.lane import dial, introduce, socket_path
-from logeion.actors.lanes.lane_table import Exchange
+from logeion.actors.lanes.lane_table import LaneTable
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.messages import Hello
 from logeion.actors.messages.exit_codes import EXIT_CRASH, EXIT_STORAGE
@@ -50,7 +50,7 @@ class House:
         self.folder = folder
         self.loop = asyncio.get_running_loop()
         self.pool = ThreadPoolExecutor(4)
-        self.exchange = Exchange(self.loop, socket_path(folder / "run", "house"))
+        self.lane_table = LaneTable(self.loop, socket_path(folder / "run", "house"))
         self.ended: list[tuple[str, int]] = []
         self.hung: list[str] = []
         self.changed = asyncio.Event()
@@ -72,7 +72,7 @@ class House:
             shell,
             process=asyncio.get_running_loop(),
             pool=self.pool,
-            exchange=self.exchange,
+            lane_table=self.lane_table,
             on_end=self._ended,
             on_hung=lambda resident: self.hung.append(resident.spec.actor),
         )
@@ -93,7 +93,7 @@ async def house(tmp_path: Path) -> AsyncIterator[House]:
     found = House(tmp_path)
     yield found
     found.pool.shutdown()
-    found.exchange.close()
+    found.lane_table.close()
 
 
 @pytest.mark.anyio

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from logeion.actors.storage.sync_order import Turn, Turns
+from logeion.actors.storage.sync_order import SyncOrder, Turn
 
 
 def rest(turn: Turn[str] | None) -> list[str]:
@@ -11,7 +11,7 @@ def rest(turn: Turn[str] | None) -> list[str]:
 
 
 def test_all_that_wait_are_taken_together_and_who_comes_meanwhile_waits_for_the_next_turn() -> None:
-    turns: Turns[str] = Turns(4, 0.25)
+    turns: SyncOrder[str] = SyncOrder(4, 0.25)
     assert turns.idle and turns.next(0.0) is None
     turns.waiting += ["a", "b"]
     first = turns.next(0.0)
@@ -25,7 +25,7 @@ def test_all_that_wait_are_taken_together_and_who_comes_meanwhile_waits_for_the_
 
 
 def test_another_thread_takes_over_what_a_late_turn_has_not_begun() -> None:
-    turns: Turns[str] = Turns(4, 0.25)
+    turns: SyncOrder[str] = SyncOrder(4, 0.25)
     turns.waiting += ["hangs", "b", "c"]
     late = turns.next(1.0)
     assert late is not None and late.take() == "hangs"
@@ -36,7 +36,7 @@ def test_another_thread_takes_over_what_a_late_turn_has_not_begun() -> None:
 
 
 def test_no_more_turns_than_threads() -> None:
-    turns: Turns[str] = Turns(2, 0.25)
+    turns: SyncOrder[str] = SyncOrder(2, 0.25)
     for number in range(2):
         turns.waiting.append("hangs")
         turn = turns.next(float(number))

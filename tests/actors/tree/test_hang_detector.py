@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from logeion.actors.tree.hang_detector import DISK_MAX_S, LOOK_S, PATIENCE, PING_S, Farewell, Look, Vigil
+from logeion.actors.tree.hang_detector import DISK_MAX_S, LOOK_S, PATIENCE, PING_S, Farewell, HangDetector, Look
 
 HUNG_S = 2.0
 
 
 def watched(look: Callable[[float], Look], seconds: float = 60.0) -> tuple[float, str] | None:
     """A process that was asked at 0 and never answers: when it is killed, and why."""
-    vigil = Vigil(HUNG_S, 0.0)
-    vigil.asked(0.0)
-    while vigil.due < seconds:
-        now = vigil.due
-        cause = vigil.looked(now, look(now))
+    hang_detector = HangDetector(HUNG_S, 0.0)
+    hang_detector.asked(0.0)
+    while hang_detector.due < seconds:
+        now = hang_detector.due
+        cause = hang_detector.looked(now, look(now))
         if cause:
             return now, cause
     return None
@@ -54,23 +54,23 @@ def test_a_little_cpu_now_and_then_is_a_sign_that_it_comes_to_its_turn() -> None
 
 
 def test_who_answers_is_asked_again_after_a_while() -> None:
-    vigil = Vigil(HUNG_S, 7.0)
-    assert vigil.due == 7.0 and not vigil.owed
-    vigil.asked(7.0)
-    assert vigil.owed
-    vigil.answered(7.1)
-    assert not vigil.owed
-    assert vigil.due == 7.1 + PING_S
+    hang_detector = HangDetector(HUNG_S, 7.0)
+    assert hang_detector.due == 7.0 and not hang_detector.owed
+    hang_detector.asked(7.0)
+    assert hang_detector.owed
+    hang_detector.answered(7.1)
+    assert not hang_detector.owed
+    assert hang_detector.due == 7.1 + PING_S
 
 
 def test_time_in_which_we_did_not_run_ourselves_does_not_count() -> None:
-    vigil = Vigil(HUNG_S, 0.0)
-    vigil.asked(0.0)
-    assert not vigil.looked(600.0, Look("TT", 1))
-    assert not vigil.looked(vigil.due, Look("TT", 1))
-    while vigil.due < 600.0 + HUNG_S:
-        assert not vigil.looked(vigil.due, Look("TT", 1))
-    assert vigil.looked(vigil.due, Look("TT", 1))
+    hang_detector = HangDetector(HUNG_S, 0.0)
+    hang_detector.asked(0.0)
+    assert not hang_detector.looked(600.0, Look("TT", 1))
+    assert not hang_detector.looked(hang_detector.due, Look("TT", 1))
+    while hang_detector.due < 600.0 + HUNG_S:
+        assert not hang_detector.looked(hang_detector.due, Look("TT", 1))
+    assert hang_detector.looked(hang_detector.due, Look("TT", 1))
 
 
 def left(look: Callable[[float], Look]) -> tuple[float, str]:

@@ -46,9 +46,9 @@ class Ambushes:
         if truth.key in self._armed and number not in self.world.voters and self.engine.time < self.until:
             self._armed.discard(truth.key)
             self._awaited.add(truth.key)
-            self.engine.after(0.0, self._strike, number)
+            self.engine.after(0.0, self._inject, number)
 
-    def _strike(self, number: int) -> None:
+    def _inject(self, number: int) -> None:
         host = self.world.hosts[number]
         self.world.note(f"host {number}: its tree is killed with a watermark that nobody knows")
         host.stop_tree()

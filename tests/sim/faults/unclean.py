@@ -177,13 +177,13 @@ class Losses:
         chance = self.engine.random
         # Before it is there, or when it has had a little time to fetch.
         self.engine.after(chance.uniform(0.0, 0.4), away.start)
-        self.engine.after(chance.uniform(0.0, 0.6), self._strike_all, key)
+        self.engine.after(chance.uniform(0.0, 0.6), self._fail_all, key)
 
     def strike(self) -> None:
         """All who may lead go, be there others or not."""
         truth = self.faults.a_truth()
         if truth is not None:
-            self._strike_all(truth.key)
+            self._fail_all(truth.key)
 
     def _members(self, key: tuple[str, int]) -> list[Host]:
         truth = self.world.judge.truths.get(key)
@@ -192,7 +192,7 @@ class Losses:
             return []
         return [self.world.hosts[node] for node in (*newest.isr, *newest.elr)]
 
-    def _strike_all(self, key: tuple[str, int]) -> None:
+    def _fail_all(self, key: tuple[str, int]) -> None:
         chance = self.engine.random
         loses = chance.choice((0.0, 0.5, 1.0))
         # Cut off from the others they lead on for a while.
@@ -204,11 +204,11 @@ class Losses:
                 others = [number for number in self.world.hosts if number != host.number]
                 self.world.network.block([pair for o in others for pair in ((host.number, o), (o, host.number))])
             else:
-                self.engine.after(chance.choice((0.0, 0.1)) * chance.random(), self._strike, host, loses)
+                self.engine.after(chance.choice((0.0, 0.1)) * chance.random(), self._inject, host, loses)
         if cut and members:
             self.engine.after(chance.uniform(0.8, 2.5), self.faults.heal_links)
 
-    def _strike(self, host: Host, loses: float) -> None:
+    def _inject(self, host: Host, loses: float) -> None:
         chance = self.engine.random
         power = chance.random() < 0.4 and host.up
         host.stop_tree(power=power)

@@ -19,7 +19,7 @@ from logeion.actors.controller.raft.machine import Raft
 from logeion.actors.controller.raft.state import Settings as RaftSettings
 from logeion.actors.controller.subscribers import Subscribers
 from logeion.actors.coordinator.classic import ClassicGroup
-from logeion.actors.gateway.admin.metadata_cache import Answers
+from logeion.actors.gateway.admin.metadata_cache import MetadataCache
 from logeion.actors.gateway.core.confirmation import Confirmation
 from logeion.actors.gateway.dialler import Dialler
 from logeion.actors.gateway.records.fetch_sessions import Session
@@ -556,12 +556,12 @@ def end_unconfirmed(patch: pytest.MonkeyPatch) -> None:
 
 def stale_answers(patch: pytest.MonkeyPatch) -> None:
     """An answer to Metadata is kept though the image has changed."""
-    honest = Answers.find
+    honest = MetadataCache.find
 
-    def find(self: Answers, state: Any, asked: Any, correlation_id: int) -> Any:
+    def find(self: MetadataCache, state: Any, asked: Any, correlation_id: int) -> Any:
         return honest(self, self._state, asked, correlation_id)
 
-    patch.setattr(Answers, "find", find)
+    patch.setattr(MetadataCache, "find", find)
 
 
 # Groups

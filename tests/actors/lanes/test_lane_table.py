@@ -1,4 +1,4 @@
-"""The exchange: all lanes between two processes on one connection, each with an end of its own."""
+"""The lane table: all lanes between two processes on one connection, each with an end of its own."""
 
 from __future__ import annotations
 
@@ -21,10 +21,10 @@ from logeion.actors.lanes.lane import (
     dial,
     socket_path,
 )
-from logeion.actors.lanes.lane_table import Exchange
+from logeion.actors.lanes.lane_table import LaneTable
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.messages import AnyMessage, Ping, Pong, StateChanged
-from tests.actors.lanes.exchange_world import Actor, World, hello, run, until
+from tests.actors.lanes.lane_table_world import Actor, World, hello, run, until
 
 
 def test_all_lanes_between_two_processes_are_on_one_connection(tmp_path: Path) -> None:
@@ -38,7 +38,7 @@ def test_all_lanes_between_two_processes_are_on_one_connection(tmp_path: Path) -
             assert await lane.request(Ping(), timeout_s=5) == Pong()
         theirs = await world.far.dial(back.path, hello=hello("partition/0"))
         assert await theirs.request(Ping(), timeout_s=5) == Pong()
-        assert (len(world.near._carriers), len(world.far._carriers)) == (1, 1)
+        assert (len(world.near._multiplexers), len(world.far._multiplexers)) == (1, 1)
 
     run(tmp_path, body)
 
@@ -69,7 +69,7 @@ def test_a_connection_that_dies_closes_all_its_lanes(tmp_path: Path) -> None:
             lane = await world.dial(actor.name, on_closed=lambda _, reason: closed.append(reason))
             lane.call(StateChanged(state="silent"), on_reply=replies.append, timeout_s=60)
         await until(lambda: sum(len(actor.unanswered) for actor in actors) == 50)
-        next(iter(world.far._carriers)).close("killed")
+        next(iter(world.far._multiplexers)).close("killed")
         await until(lambda: len(closed) == 50)
         assert len(replies) == 50
         assert all(isinstance(reply, LaneClosed) for reply in replies)
@@ -117,7 +117,7 @@ def test_who_shares_no_connection_reaches_the_right_actor(tmp_path: Path) -> Non
 
         await asyncio.to_thread(command)
         assert answers == [Pong()]
-        await until(lambda: not world.far._carriers)
+        await until(lambda: not world.far._multiplexers)
 
     run(tmp_path, body)
 
@@ -139,7 +139,7 @@ def test_a_listener_that_shares_no_connection_has_one_for_each_lane(tmp_path: Pa
 
 def test_an_actor_is_replaced_under_its_name_while_others_dial(tmp_path: Path) -> None:
     async def body(world: World) -> None:
-        third = Exchange(world.near.loop, socket_path(tmp_path, "third"))
+        third = LaneTable(world.near.loop, socket_path(tmp_path, "third"))
         path = socket_path(tmp_path, "partition")
         stop = False
         reached: set[str] = set()
@@ -162,8 +162,8 @@ def test_an_actor_is_replaced_under_its_name_while_others_dial(tmp_path: Path) -
         clients = [asyncio.ensure_future(client()) for _ in range(5)]
         old: LaneListener | None = None
         for number in range(40):
-            exchange = (world.far, third)[number % 3 % 2]
-            new = exchange.listen(path, on_lane, hello=hello(f"partition/{number}"))
+            lane_table = (world.far, third)[number % 3 % 2]
+            new = lane_table.listen(path, on_lane, hello=hello(f"partition/{number}"))
             if old is not None:
                 old.close()
             old = new
@@ -286,7 +286,7 @@ def test_a_listener_that_does_not_answer_is_given_up(tmp_path: Path, monkeypatch
     async def body(world: World) -> None:
         world.actor("partition")
         first = await world.dial("partition")
-        (connection,) = world.far._carriers
+        (connection,) = world.far._multiplexers
         connection._stream.pause_reading()
         attempts = [asyncio.ensure_future(world.dial("partition")) for _ in range(3)]
         for attempt in attempts:

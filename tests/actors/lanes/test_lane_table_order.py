@@ -18,7 +18,7 @@ from logeion.actors.lanes.lane import (
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.messages import AnyMessage, Done, Ping, Pong, StateChanged
 from logeion.wire.buffers import FileRange
-from tests.actors.lanes.exchange_world import World, hello, run, until
+from tests.actors.lanes.lane_table_world import World, hello, run, until
 
 
 def test_what_was_said_before_a_lane_closed_comes_before_its_end(tmp_path: Path) -> None:

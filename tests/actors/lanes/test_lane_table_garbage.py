@@ -11,7 +11,7 @@ import pytest
 
 from logeion.actors.lanes import frames
 from logeion.actors.messages import LaneEnded, Ping, Pong, Refused
-from tests.actors.lanes.exchange_world import RAW, World, run, said
+from tests.actors.lanes.lane_table_world import RAW, World, run, said
 
 
 @pytest.mark.parametrize(
@@ -58,7 +58,7 @@ def test_garbage_closes_that_connection_only(tmp_path: Path, data: bytes) -> Non
                 pass
         assert await good.request(Ping(), timeout_s=5) == Pong()
         assert len(actor.listener.lanes) == 1
-        assert len(world.far._carriers) == 1
+        assert len(world.far._multiplexers) == 1
 
     run(tmp_path, body)
 

@@ -1,4 +1,4 @@
-"""Two processes in one, each with its exchange, and actors that answer."""
+"""Two processes in one, each with its lane table, and actors that answer."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from logeion.actors.lanes.lane import (
     introduce,
     socket_path,
 )
-from logeion.actors.lanes.lane_table import Exchange
+from logeion.actors.lanes.lane_table import LaneTable
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.messages import AnyMessage, Done, Hello, Ping, Pong, StateChanged
 from tests.harness import waiting_clock
@@ -35,13 +35,13 @@ async def until(condition: Callable[[], object]) -> None:
 class Actor:
     """Answers Ping with Pong, echoes the size of a payload, answers Done and closes, and never answers the rest."""
 
-    def __init__(self, name: str, exchange: Exchange, run_dir: Path, **how: Any) -> None:
+    def __init__(self, name: str, lane_table: LaneTable, run_dir: Path, **how: Any) -> None:
         self.name = name
         self.path = socket_path(run_dir, name)
         self.lanes: list[Lane] = []
         self.unanswered: list[tuple[Lane, int]] = []
         self.closed: list[str] = []
-        self.listener = exchange.listen(self.path, self._on_lane, hello=hello(name), **how)
+        self.listener = lane_table.listen(self.path, self._on_lane, hello=hello(name), **how)
 
     def _on_lane(self, lane: Lane) -> None:
         self.lanes.append(lane)
@@ -66,8 +66,8 @@ class World:
     def __init__(self, run_dir: Path) -> None:
         loop = asyncio.get_running_loop()
         self.run_dir = run_dir
-        self.near = Exchange(loop, socket_path(run_dir, "near"))
-        self.far = Exchange(loop, socket_path(run_dir, "far"))
+        self.near = LaneTable(loop, socket_path(run_dir, "near"))
+        self.far = LaneTable(loop, socket_path(run_dir, "far"))
 
     def actor(self, name: str, **how: Any) -> Actor:
         return Actor(name, self.far, self.run_dir, **how)
@@ -77,7 +77,7 @@ class World:
 
     @property
     def connections(self) -> int:
-        return len(self.near._carriers)
+        return len(self.near._multiplexers)
 
 
 SECRET = b"0123456789abcdef"

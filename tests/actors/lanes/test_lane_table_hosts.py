@@ -1,4 +1,4 @@
-"""The exchange and other hosts: Node names the actor that a connection is for."""
+"""The lane table and other hosts: Node names the actor that a connection is for."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from logeion.actors.lanes.lane import (
     socket_path,
 )
 from logeion.actors.messages import Hello, Ping, Pong
-from tests.actors.lanes.exchange_world import SECRET, World, hello, run, said, until
+from tests.actors.lanes.lane_table_world import SECRET, World, hello, run, said, until
 
 
 def test_connections_of_other_hosts_reach_the_actor_that_node_names(tmp_path: Path) -> None:
@@ -70,7 +70,7 @@ def test_two_processes_of_different_hosts_have_one_connection(tmp_path: Path) ->
         # All at once, and one after another.
         dialled = await asyncio.gather(*(far(actor.name) for actor in actors))
         dialled += [await far(actor.name) for actor in actors]
-        await until(lambda: (world.connections, len(world.far._carriers)) == (1, 1))
+        await until(lambda: (world.connections, len(world.far._multiplexers)) == (1, 1))
         for actor, lane in zip(actors * 2, dialled, strict=True):
             assert lane.peer is not None and lane.peer.actor == actor.name
             assert await lane.request(Ping(), timeout_s=5) == Pong()
