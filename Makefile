@@ -136,7 +136,7 @@ plots: install ## draw bench/results into docs/images
 	$(PY) -m bench.plots
 
 .PHONY: bench
-bench: tools ## every figure of docs/performance.md (two hours, needs Go; `python -m bench.ordinary --help` for parts)
+bench: tools ## every figure of docs/internals/performance.md (two hours, needs Go; `python -m bench.ordinary --help` for parts)
 	$(PY) -m bench.ordinary --earlier $(EARLIER)
 	$(PY) -m bench.ordinary_counts
 	$(PY) -m bench.saturated

@@ -1,8 +1,8 @@
 """Compares Logeion with Apache Kafka and Tansu on this machine, in one run.
 
-`python -m bench.compare` measures the first table of docs/performance.md. It runs five rounds, each with all systems in
-turn, and reports medians. Each round has a new broker in a new folder, which is warmed by both loads first. So is the
-volume. A broker's CPU time is that of its whole process tree. For a short run:
+`python -m bench.compare` measures the first table of docs/internals/performance.md. It runs five rounds, each with all
+systems in turn, and reports medians. Each round has a new broker in a new folder, which is warmed by both loads first.
+So is the volume. A broker's CPU time is that of its whole process tree. For a short run:
 `--rounds 1 --mb 50 --warm-mb 0 --acks 200 --warm-acks 0 --idle-seconds 5`.
 """
 

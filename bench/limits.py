@@ -1,4 +1,4 @@
-"""Checks the limits on time that docs/acceptance.md promises. The tests check the same events without a clock.
+"""Checks the limits on time that acceptance.md promises. The tests check the same events without a clock.
 
 `python -m bench.limits` needs an idle machine, and ends with 1 if a limit is passed. Single parts run by name:
 `python -m bench.limits node commands`.

@@ -488,7 +488,7 @@ class ControllerShell(Shell):
             self._forks[node] = self.loop.time() + FORK_AGAIN_S
             log.error(
                 "node %d has committed other metadata than this node, and is ignored: a voter's disk was rolled back. "
-                "See docs/reliability.md, 'After a loss'", node,
+                "See docs/internals/reliability.md, 'After a loss'", node,
             )  # fmt: skip
             # A follower may be the odd one itself: a leader's fork shows only with that leader's first commit.
             if self.member.leader == self.spec.node:

@@ -1,4 +1,4 @@
-"""Which replica may lead after its node has started again (docs/replication.md, C8). Pure.
+"""Which replica may lead after its node has started again (docs/internals/replication.md, C8). Pure.
 
 Every member of the ELR once had all committed records. But while a node was down, its disk may have been damaged or
 rolled back, and nothing on that disk can prove the contrary. Of two members at most one is bad, so the member whose log

@@ -1,4 +1,4 @@
-"""Tells whether two nodes have committed different metadata at one offset (docs/replication.md, Q8). Pure.
+"""Tells whether two nodes have committed different metadata at one offset (docs/internals/replication.md, Q8). Pure.
 
 That is a *fork*. It takes a voter whose disk was rolled back. Such a voter also votes again in old terms, so terms do
 not show a fork. Therefore each leader of the quorum begins its *part* of the log with a random id.

@@ -46,7 +46,7 @@ def of_fork(image: MetadataImage, node: int) -> list[MetadataRecord]:
     """The loss of the metadata that only this node has."""
     text = (
         "has committed metadata that the quorum has lost, and perhaps records too: a voter's disk was rolled back. "
-        "The node stays out and removes nothing; see docs/reliability.md, 'After a loss'"
+        "The node stays out and removes nothing; see docs/internals/reliability.md, 'After a loss'"
     )
     return _note(image, f"node {node}", text)
 

@@ -297,7 +297,7 @@ class ControllerMachine:
         return Decision(records, NodeRegistered(broker_epoch=record.broker_epoch, committed=self.next_offset))
 
     def _gather(self, node: int) -> list[MetadataRecord]:
-        """Let the nodes of a starting cluster leave the ISRs together (docs/replication.md, C2).
+        """Let the nodes of a starting cluster leave the ISRs together (docs/internals/replication.md, C2).
 
         One by one, the first node would leave a sufficient ISR and so miss the ELR. Partitions would then wait for the
         last node. Raises ``BrokerNotAvailableError`` while two other nodes may or may not run.

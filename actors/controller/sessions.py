@@ -38,7 +38,7 @@ class Sessions:
     def begin(self, nodes: Iterable[int], now: float, silent: int | None = None) -> None:
         """Begin to lead: every node gets a whole session, but the node of the ``silent`` old leader only half of one.
 
-        For that half its gateways may still rely on an answer of the old leader (docs/replication.md, G6).
+        For that half its gateways may still rely on an answer of the old leader (docs/internals/replication.md, G6).
         """
         self._heard = {node: now - self.session_s / 2 if node == silent else now for node in nodes}
         self._gone.clear()

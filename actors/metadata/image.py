@@ -123,9 +123,9 @@ class PartitionChanged(MetadataEntry, frozen=True, kw_only=True):
     uncleanly, and is alone in the ISR until it reports that it serves. ``adding`` and ``removing`` are the replicas of
     a reassignment under way (KIP-455).
 
-    The last three fields serve the comparison of logs (docs/replication.md, C8 and L16). ``restarted`` are the members
-    of the ELR whose nodes have started again. ``ends`` is what the replicas have reported since the last leader went.
-    No member of ISR or ELR has a record of a leader epoch between the two of ``epoch_gap``.
+    The last three fields serve the comparison of logs (docs/internals/replication.md, C8 and L16). ``restarted`` are
+    the members of the ELR whose nodes have started again. ``ends`` is what the replicas have reported since the last
+    leader went. No member of ISR or ELR has a record of a leader epoch between the two of ``epoch_gap``.
     """
 
     topic_id: str

@@ -1,7 +1,8 @@
 """The in-sync replicas as their leader knows them: the committed ISR and the proposed ISR (KIP-497). Pure.
 
 The leader does not know whether a pending proposal is committed already. So the watermark counts the members of both
-sets (the *maximal* ISR), and no other proposal is made. A proposal ends in one of four ways (docs/replication.md, L12):
+sets (the *maximal* ISR), and no other proposal is made. A proposal ends in one of four ways
+(docs/internals/replication.md, L12):
 
 - committed: the ISR is adopted from the answer or from a newer slice, whichever comes first;
 - refused because a member may not be in the ISR now: the proposal is forgotten;

@@ -4,7 +4,7 @@ The mailbox is the batch: the shell hands over all that waits, carries out the e
 came of them (``written``, ``synced``, ``altered``), each of which may yield more effects. Offsets are ends: ``end`` 10
 means that records 0 to 9 are there. ``now`` is in seconds of a monotonic clock.
 
-The rules, which docs/replication.md explains (L1 to L14):
+The rules, which docs/internals/replication.md explains (L1 to L14):
 
 * appends only in the epoch granted to this start; anything else is NOT_LEADER_OR_FOLLOWER;
 * the watermark is the lowest *durable* end in the maximal ISR, never falls, and stands still while the committed ISR is
@@ -231,7 +231,7 @@ class Machine(Replication):
         return effects
 
     def _expire(self, effects: list[Effect], now: float) -> None:
-        """Fail the appends whose client has given up waiting; their records stay (docs/replication.md, L6)."""
+        """Fail the appends whose client has given up waiting; their records stay (replication.md, L6)."""
         for waiters in (self._committing, self._persisting):
             late = [waiter for waiter in waiters if waiter.deadline <= now]
             if late:

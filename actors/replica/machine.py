@@ -3,7 +3,7 @@
 One fetch is outstanding, and says how far this log is. The leader answers with the following batches or with the point
 where the two logs diverge, or parks the fetch until there is news. The batches are appended as they came, and the next
 fetch leaves at once. The sync runs meanwhile; ``Persisted`` reports its end. The rules (F1 to F8 of
-docs/replication.md):
+docs/internals/replication.md):
 
 - Messages of another dial or another leader epoch are ignored (KAFKA-7786, KAFKA-13207).
 - On divergence the log is cut to where both logs agree as far as is known, which may take several rounds (KIP-279).

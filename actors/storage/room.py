@@ -1,4 +1,4 @@
-"""Who may still write as a disk fills up (docs/operating.md, "A full disk").
+"""Who may still write as a disk fills up (docs/operate/operating.md, "A full disk").
 
 Producers stop first, then followers, then compaction, and last the records of groups and transactions. What remains
 is for starts, deletions and the metadata log.

@@ -181,7 +181,7 @@ class LogShell(Shell, Generic[S]):
         return found
 
     def _refuse_gone(self, slice: Slice, config: LogConfig) -> None:
-        """A log that is gone must not begin as a new one (docs/replication.md, D8)."""
+        """A log that is gone must not begin as a new one (docs/internals/replication.md, D8)."""
         files, key = self.system.files, (slice.topic_id, slice.partition)
         if not held.is_gone(Store(files, self._directory), key):
             return

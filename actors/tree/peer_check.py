@@ -86,7 +86,7 @@ def _refusal(
     if history.of(image, end).contradicts(seen):
         return StartError(
             f"voter {voter} has committed other metadata than this node: a voter's disk was rolled back",
-            "see docs/reliability.md, 'After a loss'",
+            "see docs/internals/reliability.md, 'After a loss'",
         )
     try:
         check_registration(image, image.node or 0, OFFERED)

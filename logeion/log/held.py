@@ -1,6 +1,6 @@
 """The note that a replica has had records: the empty file ``<topic id>-<partition>.held`` in the data directory.
 
-Without the note, a log whose directory was deleted would look like a new log (docs/replication.md, D8).
+Without the note, a log whose directory was deleted would look like a new log (docs/internals/replication.md, D8).
 All functions block, and raise ``StorageError``.
 """
 

@@ -58,7 +58,7 @@ class Patch:
         return self.offset > before
 
     def _belongs(self, header: BatchHeader, committed: int) -> bool:
-        """An offset has one content in each leader epoch (docs/replication.md, L1). A peer may have another epoch's."""
+        """An offset has one content in each leader epoch (replication.md, L1). A peer may have another epoch's."""
         survey, offset = self._survey, header.base_offset
         named = survey.epoch_at(offset)
         if header.leader_epoch == named:

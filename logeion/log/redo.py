@@ -5,7 +5,7 @@ is removed, durably, before its segment changes in any other way than by an appe
 is left out.
 
 A damaged entry is left out, too. If the log has later entries, ``synced-end`` is raised to their end. So the checks for
-damage find the hole, unless the segment has those bytes anyway (docs/replication.md, D1 and D7).
+damage find the hole, unless the segment has those bytes anyway (docs/internals/replication.md, D1 and D7).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A follower's append: batches as the leader sent them (docs/replication.md, F2)."""
+"""A follower's append: batches as the leader sent them (docs/internals/replication.md, F2)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The walk of docs/security.md as it stands there. Three loopback addresses stand for the hosts."""
+"""The walk of docs/operate/security.md as it stands there. Three loopback addresses stand for the hosts."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.harness.tools import ROOT
 @pytest.mark.timeout(300)
 def test_the_walk_secures_three_hosts(tmp_path: Path) -> None:
     network = f"127.{10 + os.getpid() // 256 % 200}.{os.getpid() % 256}."
-    page = (ROOT / "docs/security.md").read_text().replace("10.0.0.", network)
+    page = (ROOT / "docs/operate/security.md").read_text().replace("10.0.0.", network)
     certificates, folders, serve, connect, use, program = re.findall(r"^```(?:sh|python)\n(.*?)^```", page, re.S | re.M)
     environment = os.environ | {"PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"}
 

@@ -1,4 +1,4 @@
-"""The examples of docs/cli.md, typed at a terminal as they stand there."""
+"""The examples of docs/use/cli.md, typed at a terminal as they stand there."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pathlib import Path
 from tests.cli.terminals import Session
 from tests.harness.broker import running_broker
 
-PAGE = Path(__file__).parents[2] / "docs" / "cli.md"
+PAGE = Path(__file__).parents[2] / "docs/use/cli.md"
 ANSI = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
 
 
@@ -67,4 +67,4 @@ def test_every_command_is_on_the_page() -> None:
         command = cli.get_command(context, name)
         names = [f"{name} {inner}" for inner in command.commands] if isinstance(command, click.Group) else [name]
         for word in names:
-            assert f"`{word}" in text or f"logeion {word}" in text, f"docs/cli.md says nothing of {word}"
+            assert f"`{word}" in text or f"logeion {word}" in text, f"docs/use/cli.md says nothing of {word}"

@@ -1,4 +1,4 @@
-"""The examples of docs/client.md, docs/migrating.md and docs/transactions.md, as they stand there."""
+"""The examples of docs/use/client.md, docs/use/migrating.md and docs/use/transactions.md, as they stand there."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 
 from tests.client.brokers import some_broker
 
-DOCS = Path(__file__).parents[2] / "docs"
+DOCS = Path(__file__).parents[2] / "docs/use"
 
 
 @pytest.mark.not_on_tansu("groups wait for half of the default session, and ListOffsets by time finds another record")

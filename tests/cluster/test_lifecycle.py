@@ -1,4 +1,4 @@
-"""The life of a cluster with TLS, passwords and ACLs, by the commands of docs/lifecycle.md."""
+"""The life of a cluster with TLS, passwords and ACLs, by the commands of docs/operate/lifecycle.md."""
 
 from __future__ import annotations
 

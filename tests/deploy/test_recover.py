@@ -1,4 +1,4 @@
-"""The way back after most voters are lost, as docs/backup.md describes it."""
+"""The way back after most voters are lost, as docs/operate/backup.md describes it."""
 
 from __future__ import annotations
 

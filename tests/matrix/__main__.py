@@ -1,4 +1,4 @@
-"""Tests the built wheel on other Pythons, with its lowest dependencies, and on Debian's kernel (docs/platforms.md)."""
+"""Tests the built wheel on other Pythons, with its lowest dependencies, and on Debian's kernel (platforms.md)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Damage in compacted records (docs/replication.md, D4). In the end each replica must have each key's last value."""
+"""Damage in compacted records (replication.md, D4). In the end each replica must have each key's last value."""
 
 from __future__ import annotations
 

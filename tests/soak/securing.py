@@ -1,4 +1,4 @@
-"""Secures a running cluster of three nodes, by the steps of docs/security.md: `python -m tests.soak.securing`.
+"""Secures a running cluster of three nodes, by the steps of docs/operate/security.md: `python -m tests.soak.securing`.
 
 librdkafka's producers and consumers work all the time, first at the open listener and then at the secure one. No record
 may fail, be lost or be stored twice, and no consumer may see an error. Closed connections are no errors.

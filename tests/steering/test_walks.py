@@ -1,4 +1,4 @@
-"""The three walks of docs/operating.md: the test causes the trouble, and types the commands as they stand there."""
+"""The three walks of operating.md: the test causes the trouble, and types the commands as they stand there."""
 
 import re
 
@@ -11,7 +11,7 @@ from tests.steering.conftest import eventually
 
 def walk(run, title):
     """Each command must print the lines that the page shows. There … stands for any text."""
-    section = (ROOT / "docs/operating.md").read_text(encoding="utf-8").partition(f"### {title}\n")[2]
+    section = (ROOT / "docs/operate/operating.md").read_text(encoding="utf-8").partition(f"### {title}\n")[2]
     steps = re.search(r"```console\n(.*?)```", section, re.DOTALL)[1].split("$ logeion ")[1:]
     assert 1 <= len(steps) <= 3
     for step in steps:

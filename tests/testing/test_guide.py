@@ -1,4 +1,4 @@
-"""The programs of docs/testing.md are run as they stand there."""
+"""The programs of docs/use/testing.md are run as they stand there."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ pytest_plugins = ["pytester"]
 
 
 def test_the_guides_programs_pass(pytester: pytest.Pytester) -> None:
-    guide = (ROOT / "docs" / "testing.md").read_text(encoding="utf-8")
+    guide = (ROOT / "docs/use/testing.md").read_text(encoding="utf-8")
     programs = re.findall(r"^```python\n(.*?)^```", guide, re.MULTILINE | re.DOTALL)
     (settings,) = re.findall(r"^ *```ini\n(.*?)^ *```", guide, re.MULTILINE | re.DOTALL)
     assert len(programs) == 8
@@ -24,7 +24,7 @@ def test_the_guides_programs_pass(pytester: pytest.Pytester) -> None:
 
 
 def test_the_guides_tables_name_what_there_is() -> None:
-    guide = (ROOT / "docs" / "testing.md").read_text(encoding="utf-8")
+    guide = (ROOT / "docs/use/testing.md").read_text(encoding="utf-8")
     rows = re.findall(r"^\| (`\..*?) \|", guide, re.MULTILINE)
     names = [name for row in rows for name in re.findall(r"`\.(\w+)", row)]
     assert len(names) > 10

@@ -1,10 +1,10 @@
 """Produced batches of one partition that wait for a leader, and which may be sent twice. Pure: no I/O, no clock.
 
-A gateway rides out a failover (docs/replication.md, G1 to G3): while no leader of the partition can be reached, its
-batches are held, each for at most ``hold_ms``, and sent in the order in which they came once a leader serves again. A
-batch that may have reached a log is sent again only if it carries a producer id, because only then does the log
-recognise a second copy. The others fail, and the client decides whether to send them again. A batch with acks=0 is
-never sent twice.
+A gateway rides out a failover (docs/internals/replication.md, G1 to G3): while no leader of the partition can be
+reached, its batches are held, each for at most ``hold_ms``, and sent in the order in which they came once a leader
+serves again. A batch that may have reached a log is sent again only if it carries a producer id, because only then does
+the log recognise a second copy. The others fail, and the client decides whether to send them again. A batch with acks=0
+is never sent twice.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""When a leader with a full disk hands over (docs/replication.md, L15). Pure."""
+"""When a leader with a full disk hands over (docs/internals/replication.md, L15). Pure."""
 
 from __future__ import annotations
 

@@ -15,7 +15,7 @@ HOPELESS_STARTS = 3
 
 
 class Quarantine:
-    """docs/replication.md, D2 to D5."""
+    """docs/internals/replication.md, D2 to D5."""
 
     def __init__(self, machine: NodeMachine) -> None:
         self._machine = machine

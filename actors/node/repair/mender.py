@@ -1,4 +1,4 @@
-"""One attempt to mend a damaged log with the batches of the other replicas (docs/replication.md, D3 to D5)."""
+"""One attempt to mend a damaged log with the batches of the other replicas (replication.md, D3 to D5)."""
 
 from __future__ import annotations
 

@@ -75,7 +75,9 @@ def certs(out: Path, nodes: tuple[str, ...], clients: tuple[str, ...], days: int
     if len(nodes) > 1:
         _print_section("cluster", out, wanted[1])
     if nodes:
-        click.echo("\n# With these settings, clients log in by certificates. docs/security.md uses passwords instead.")
+        click.echo(
+            "\n# With these settings, clients log in by certificates. docs/operate/security.md uses passwords instead."
+        )
 
 
 def _of_node(number: int, text: str) -> list[Wanted]:

@@ -1,1 +1,1 @@
-"""The life of a cluster: nodes join, leave, restart and upgrade. See docs/lifecycle.md."""
+"""The life of a cluster: nodes join, leave, restart and upgrade. See docs/operate/lifecycle.md."""

@@ -1,6 +1,6 @@
 """kafka-python's names on top of this client: ``from logeion.compat.kafka import KafkaProducer, KafkaConsumer``.
 
-docs/migrating.md lists the differences. The same test file runs with ``import kafka`` and with this package.
+docs/use/migrating.md lists the differences. The same test file runs with ``import kafka`` and with this package.
 """
 
 from __future__ import annotations

@@ -122,7 +122,7 @@ class NewPartitions:
 
 
 class KafkaAdminClient(AccessCalls, TransactionCalls):
-    """The most used calls of kafka-python's admin client. docs/migrating.md lists the missing ones."""
+    """The most used calls of kafka-python's admin client. docs/use/migrating.md lists the missing ones."""
 
     def __init__(self, **configs: Any) -> None:
         settings = taken("KafkaAdminClient", set(), configs)

@@ -106,7 +106,7 @@ def test_the_incarnation_that_was_replaced_is_not_heard_any_more() -> None:
 def test_only_who_still_has_all_it_had_stays_eligible(
     flush: str, how: dict[str, str], eligible: bool, lapsed_first: bool
 ) -> None:
-    """Kafka asks for a clean shutdown. If all acked bytes are synced, a host may crash (docs/replication.md, C6)."""
+    """Kafka asks for a clean shutdown. If all acked bytes are synced, a host may crash (replication.md, C6)."""
     world = World()
     world.topic("t", [1, 2], min_insync_replicas=2, logeion_flush=flush)
     if lapsed_first:

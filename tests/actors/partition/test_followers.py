@@ -1,4 +1,4 @@
-"""What a leader decides about its followers: fetches, watermark and starts (docs/replication.md, L4 to L9)."""
+"""What a leader decides about its followers: fetches, watermark and starts (replication.md, L4 to L9)."""
 
 from __future__ import annotations
 

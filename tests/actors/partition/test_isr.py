@@ -1,4 +1,4 @@
-"""What a leader decides about its in-sync replicas (docs/replication.md, L10 to L12)."""
+"""What a leader decides about its in-sync replicas (docs/internals/replication.md, L10 to L12)."""
 
 from __future__ import annotations
 

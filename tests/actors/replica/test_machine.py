@@ -1,4 +1,4 @@
-"""What a follower decides, and that it comes to agree with its leader (docs/replication.md, F1 to F7)."""
+"""What a follower decides, and that it comes to agree with its leader (docs/internals/replication.md, F1 to F7)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What must hold of a cluster after every step, whatever happened (I1 to I8 in docs/replication.md).
+"""What must hold of a cluster after every step, whatever happened (I1 to I8 in docs/internals/replication.md).
 
 The judge knows disks, committed metadata, what leaders answered and what clients saw. ``truth`` is what was ever below
 a leader's watermark, first come first kept; whatever else is seen of a partition is compared with it. From I1, I2 and
