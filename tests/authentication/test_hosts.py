@@ -18,7 +18,7 @@ from logeion.actors.lanes import cluster_port, handshake
 from logeion.actors.lanes.cluster_port import HostPort, connect_host, has_ended
 from logeion.actors.lanes.cluster_tls import NO_SECRET, ClusterTls
 from logeion.actors.lanes.lane import LaneError, lane_over, socket_path
-from logeion.actors.lanes.lane_table import Exchange
+from logeion.actors.lanes.lane_table import LaneTable
 from logeion.actors.lanes.new_connection import NewConnection
 from logeion.actors.messages import Ping, Pong
 from logeion.actors.settings.config import ClusterSection, Config
@@ -52,7 +52,7 @@ def tls(files: Secrets, name: str | None, generation: int = 0) -> ClusterTls | N
 async def host(folder: Path, own: ClusterTls | None) -> AsyncIterator[tuple[HostPort, Actor]]:
     loop = asyncio.get_running_loop()
     with (
-        contextlib.closing(Exchange(loop, socket_path(folder, "worker"), own)) as worker,
+        contextlib.closing(LaneTable(loop, socket_path(folder, "worker"), own)) as worker,
         contextlib.closing(HostPort(loop, [socket.create_server(("127.0.0.1", 0))], folder, SECRET, own)) as port,
     ):
         yield port, Actor("target", worker, folder)

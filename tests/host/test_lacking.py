@@ -19,7 +19,7 @@ from typing import NoReturn
 import pytest
 from setproctitle import getproctitle
 
-from logeion.actors.lanes.lane_table import Exchange
+from logeion.actors.lanes.lane_table import LaneTable
 from logeion.host import portable
 from tests.harness.tools import ROOT, missing
 from tests.host import test_twins
@@ -124,8 +124,8 @@ def test_hidden_files_of_proc_have_defaults(linux: ModuleType, monkeypatch: pyte
 
 def test_an_actor_gets_its_name_without_hard_links(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os, "link", failing(errno.EPERM))
-    exchange = SimpleNamespace(path=tmp_path / "worker.sock", _pattern=tmp_path / "pattern")
-    Exchange._link(exchange, str(tmp_path / "actor.sock"))
+    lane_table = SimpleNamespace(path=tmp_path / "worker.sock", _pattern=tmp_path / "pattern")
+    LaneTable._link(lane_table, str(tmp_path / "actor.sock"))
     assert os.readlink(tmp_path / "actor.sock") == "worker.sock"
 
 
