@@ -145,7 +145,7 @@ def check_guarded(config: Config) -> None:
         if reached := [address for address in addresses if not is_loopback(address)]:
             raise StartError(
                 f"{setting} has {', '.join(reached)}, which other hosts can reach, but cluster.secret_file is not set",
-                "set cluster.voters and cluster.secret_file, a file of mode 0600 (docs/operate/operating.md); "
+                "set cluster.voters and cluster.secret_file, a file of mode 0600 (docs/operate/settings.md); "
                 "or bind loopback "
                 "addresses only; or run a single node: logeion up --bind ADDR",
             )

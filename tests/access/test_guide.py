@@ -1,9 +1,10 @@
-"""The walk of docs/operate/security.md as it stands there. Three loopback addresses stand for the hosts."""
+"""The steps of docs/operate/setup.md, without ssh. Three loopback addresses stand for the hosts."""
 
 from __future__ import annotations
 
 import os
 import re
+import shutil
 import subprocess
 import sys
 from contextlib import ExitStack
@@ -20,8 +21,10 @@ from tests.harness.tools import ROOT
 @pytest.mark.timeout(300)
 def test_the_walk_secures_three_hosts(tmp_path: Path) -> None:
     network = f"127.{10 + os.getpid() // 256 % 200}.{os.getpid() % 256}."
-    page = (ROOT / "docs/operate/security.md").read_text().replace("10.0.0.", network)
-    certificates, folders, serve, connect, use, program = re.findall(r"^```(?:sh|python)\n(.*?)^```", page, re.S | re.M)
+    page = (ROOT / "docs/operate/setup.md").read_text().replace("10.0.0.", network)
+    blocks = re.findall(r"^```sh\n(.*?)^```", page, re.S | re.M)
+    _pip, certificates, profile, folders, _scp, _install, serve, check, use = blocks
+    (program,) = re.findall(r"^```python\n(.*?)^```", (ROOT / "docs/operate/security.md").read_text(), re.S | re.M)
     environment = os.environ | {"PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"}
 
     def run(script: str) -> str:
@@ -31,14 +34,15 @@ def test_the_walk_secures_three_hosts(tmp_path: Path) -> None:
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout + done.stderr
 
-    run(certificates + folders)
+    run(certificates + profile + folders)
     hosts = sorted(tmp_path.glob("host-*"))
     with ExitStack() as nodes:
-        for host in hosts:
+        for node, host in enumerate(hosts, 1):
+            shutil.copy(tmp_path / f"deploy/node-{node}.toml", host / "node.toml")
             command = ["sh", "-c", f"exec {serve.strip()} --ready-file ready > log 2>&1"]
             nodes.callback(stop, subprocess.Popen(command, cwd=host, env=environment, start_new_session=True))
         until(lambda: all((host / "ready").exists() for host in hosts), 90, f"three ready nodes in {tmp_path}")
-        shown = run(connect + use)
+        shown = run(profile + check + use)
         for words in ("first order", "exit code 6", "User:shop lacks the right DELETE on this topic"):
             assert words in shown and words.removeprefix("exit ") in page
         lines = (tmp_path / "admin.properties").read_text().splitlines()

@@ -1,4 +1,4 @@
-"""The three walks of operating.md: the test causes the trouble, and types the commands as they stand there."""
+"""The common problems of operating.md: the test causes each, and types the commands as they stand there."""
 
 import re
 

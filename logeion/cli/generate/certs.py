@@ -76,7 +76,7 @@ def certs(out: Path, nodes: tuple[str, ...], clients: tuple[str, ...], days: int
         _print_section("cluster", out, wanted[1])
     if nodes:
         click.echo(
-            "\n# With these settings, clients log in by certificates. docs/operate/security.md uses passwords instead."
+            "\n# With these settings, clients log in by certificates. docs/operate/setup.md uses passwords instead."
         )
 
 

@@ -139,4 +139,4 @@ def _write(out: Path, texts: dict[str, str]) -> None:
 
 def _say_check(host: str) -> None:
     say(f"Check with: logeion cluster health --wait 60 -b {show_address(host, KAFKA_PORT)}")
-    say("Clients need no password yet. Keep the ports in a network that you trust, or see docs/operate/security.md.")
+    say("Clients need no password yet. Keep the ports in a network that you trust, or see docs/operate/setup.md.")

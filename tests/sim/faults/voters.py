@@ -311,7 +311,7 @@ class VoterFaults:
         self._configure()
 
     def _configure(self) -> None:
-        """``cluster.voters`` of all hosts, as operating.md asks for: who was away during the whole change, and knows it
+        """``cluster.voters`` of all hosts, as lifecycle.md asks for: who was away during the whole change, and knows it
         from nowhere else, is started anew with the list of today."""
         world = self.world
         world.configured = dict.fromkeys(world.hosts, tuple(sorted(world.quorum.voters)))
