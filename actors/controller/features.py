@@ -52,7 +52,7 @@ def needed_by(image: MetadataImage, changes: Iterable[MetadataRecord]) -> list[F
 
 
 def _is_new(change: ConfigChanged) -> bool:
-    """Whether a node of the first release would fail at this setting, or not do what it says."""
+    """Whether a node of 0.1.0 would fail at this setting, or not do what it says."""
     if change.value is None or change.resource not in TABLES:
         return False
     if change.resource == BROKER:

@@ -209,7 +209,7 @@ def _split_member(key: kafka.OfMember, value: MemberValue) -> list[Part]:
         assignor=value.assignor,
         classic=kafka.ClassicMemberMetadata(1, value.session_timeout_ms, protocols) if protocols else None,
     )
-    # The first release did not write ``since``.
+    # Release 0.1.0 did not write ``since``.
     since = dict(zip(sorted(as_set(value.owned + value.revoking)), value.since, strict=False))
 
     def held(topic: TopicPartitions) -> kafka.Partitions:

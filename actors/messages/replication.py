@@ -10,7 +10,7 @@ import msgspec
 
 from .base import Message
 
-# The name under which Node answers ``FindLeaders``. The cluster port of the first release refuses it.
+# The name under which Node answers ``FindLeaders``. The cluster port of 0.1.0 refuses it.
 LEADERS = "leaders"
 
 

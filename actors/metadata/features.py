@@ -15,7 +15,7 @@ from .image import METADATA_VERSION, MetadataImage
 # Levels of metadata.version: one node alone; several nodes that replicate.
 ALONE, REPLICATED = 1, 2
 
-# Level 1: settings may be used that nodes of the first release would ignore, or could not even read.
+# Level 1: settings may be used that nodes of 0.1.0 would ignore, or could not even read.
 SETTINGS = "settings.version"
 
 # Level 1: a consumer group can change its protocol while it has members.

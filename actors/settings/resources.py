@@ -114,7 +114,7 @@ PLACEMENT: dict[str, TopicConfig] = _table(
     (CORDONED, LIST, "", _all_or_none, "* keeps new replicas off this broker (KIP-1066)")
 )
 
-# The broker keys that the first release knows.
+# The broker keys that 0.1.0 knows.
 FIRST_OF_BROKERS = frozenset(THROTTLES)
 
 _DEFAULTS = TOPIC_CONFIGS | BROKER_ONLY

@@ -27,7 +27,7 @@ class TopicConfig(msgspec.Struct, frozen=True):
     """One key: Kafka's type name, default as a string, the check of a parsed value ("" if valid) and a description.
 
     ``broker`` is the name of the broker config that sets the default for all topics, if there is one. ``first`` tells
-    whether Logeion's first release can read this value.
+    whether Logeion 0.1.0 can read this value.
     """
 
     name: str
@@ -121,7 +121,7 @@ def _disabled(value: Value) -> str:
 
 
 def _never(_value: Value) -> bool:
-    """A key that the first release does not know."""
+    """A key that 0.1.0 does not know."""
     return False
 
 

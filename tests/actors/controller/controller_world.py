@@ -66,7 +66,7 @@ class World:
         return decision.reply
 
     def of_first_release(self) -> World:
-        """As a cluster that the first release has founded."""
+        """As a cluster that 0.1.0 has founded."""
         changes = [m.FeatureChange(name=f"{name}.version", level=0, upgrade=3) for name in ("transaction", "journal")]
         assert isinstance(self.ask(m.UpdateFeatures(changes=changes)), m.Recorded)
         return self
