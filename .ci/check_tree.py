@@ -1,4 +1,4 @@
-"""Checks of the tree that no linter makes: the two room links, links inside the documents, and what the wheel holds.
+"""Checks of the tree that no linter makes: the two room links, links and file names in documents, the wheel's files.
 
 `python .ci/check_tree.py` prints one line a fault and exits 1 if there is any; `--wheel DIR` only builds the wheel.
 """
@@ -34,6 +34,8 @@ IN_WHEEL = [
 MARKDOWN_LINK = re.compile(r"(?<!!)\[[^\]]*\]\(([^)\s]+)\)")
 HEADING = re.compile(r"^#+\s+(.*)$", re.MULTILINE)
 FENCE = re.compile(r"^```.*?^```", re.MULTILINE | re.DOTALL)
+SOURCE_PATH = re.compile(r"(?<![\w/.*-])\w[\w/]*\.py\b|(?<=`)(?:actors|bench|client|docs|logeion|tests)/[\w/]+(?=`)")
+RUN_MODULE = re.compile(r"-m ((?:bench|logeion|tests)(?:\.\w+)+)")
 
 
 def tracked_files() -> list[Path]:
@@ -80,6 +82,20 @@ def document_faults(files: list[Path]) -> Iterator[str]:
                     yield f"{name}: link to {target}: no such heading"
 
 
+def name_faults(files: list[Path]) -> Iterator[str]:
+    """A document names a file or folder by the end of its path, and a module in a command by its whole name."""
+    ends = {
+        Path(*path.parts[cut:]) for name in files for path in (name, *name.parents) for cut in range(len(path.parts))
+    }
+    for name in files:
+        if name.suffix == ".md":
+            text = (ROOT / name).read_text(encoding="utf-8")
+            yield from (f"{name}: no file {path}" for path in SOURCE_PATH.findall(text) if Path(path) not in ends)
+            for module in RUN_MODULE.findall(text):
+                if not ends & {Path(*module.split(".")), Path(*module.split(".")).with_suffix(".py")}:
+                    yield f"{name}: no module {module}"
+
+
 def build_wheel(files: list[Path], into: Path) -> Path:
     """Build from a copy of the tracked files, so that neither an old build/ nor a file git does not know gets in."""
     with tempfile.TemporaryDirectory() as scratch:
@@ -121,7 +137,7 @@ def main() -> int:
     if options.wheel:
         print(build_wheel(files, options.wheel))
         return 0
-    faults = [*link_faults(), *document_faults(files), *wheel_faults(files)]
+    faults = [*link_faults(), *document_faults(files), *name_faults(files), *wheel_faults(files)]
     for fault in faults:
         print(fault, file=sys.stderr)
     if not faults:
