@@ -262,8 +262,8 @@ def test_a_listener_of_kafka_pythons_names_commits_while_its_consumer_is_closed(
 
 READERS = """
 import sys, threading, time, logeion
-from logeion.client import background, sync_consumer
-background.EXIT_S = sync_consumer.CLOSE_S = 3600.0  # the program must end without these limits
+from logeion.client.blocking import background, consumer as blocking_consumer
+background.EXIT_S = blocking_consumer.CLOSE_S = 3600.0  # the program must end without these limits
 seen = []
 def read(number):
     settings = {"group_id": f"{sys.argv[2]}-{number}"} if number else {}
