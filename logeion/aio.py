@@ -12,8 +12,8 @@ from logeion.client.acls import Acl as Acl
 from logeion.client.aio.admin import Admin as Admin
 from logeion.client.aio.clients import Consumer as Consumer
 from logeion.client.aio.clients import Producer as Producer
-from logeion.client.consumer.subscriber import Batch as Batch
-from logeion.client.consumer.subscriber import Subscriber as Subscriber
+from logeion.client.aio.subscriber import Batch as Batch
+from logeion.client.aio.subscriber import Subscriber as Subscriber
 from logeion.client.errors import BufferFullError as BufferFullError
 from logeion.client.errors import ClientError as ClientError
 from logeion.client.errors import ClosedError as ClosedError

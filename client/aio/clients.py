@@ -7,13 +7,13 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Any, Protocol, TypeVar, Unpack, overload
 
 from ..consumer.member import Callback
-from ..consumer.subscriber import Subscriber, typed
 from ..errors import ClosedError
 from ..net.cluster import Cluster, lone_cluster
 from ..producer.producer import Producer as CoreProducer
 from ..producer.transaction_offsets import GroupIdentity, Offsets, Source
 from ..settings import StandaloneConsumerSettings, StandaloneProducerSettings, checked
 from ..topics import Topic
+from .subscriber import Subscriber, typed
 
 K = TypeVar("K")
 V = TypeVar("V")

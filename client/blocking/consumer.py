@@ -10,7 +10,7 @@ from typing import Any, Generic, TypeVar, Unpack, overload
 from logeion.wire.errors import LogeionError
 
 from .. import clock
-from ..consumer.subscriber import Subscriber, typed
+from ..aio.subscriber import Subscriber, typed
 from ..net.cluster import Cluster
 from ..positions import TopicPartition
 from ..settings import StandaloneConsumerSettings, checked

@@ -11,7 +11,7 @@ from ..admin.groups import CommittedOffset
 from ..positions import Position, TopicPartition
 
 if TYPE_CHECKING:
-    from ..consumer.subscriber import Subscriber
+    from ..aio.subscriber import Subscriber
 
 
 class GroupIdentity(NamedTuple):

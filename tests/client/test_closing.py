@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 
 import logeion
-from logeion.client.consumer import subscriber
+from logeion.client.aio import subscriber
 from logeion.client.errors import ClosedError
 from logeion.compat.kafka import ConsumerRebalanceListener, KafkaConsumer, TopicPartition
 from logeion.compat.kafka.errors import IllegalStateError

@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from logeion.client.admin.groups import Groups
+from logeion.client.aio.subscriber import Subscriber
 from logeion.client.consumer import classic_member
 from logeion.client.consumer import member as members
-from logeion.client.consumer.subscriber import Subscriber
 from logeion.client.errors import ConnectError
 from logeion.client.positions import TopicPartition
 from logeion.errors import IllegalGenerationError, OffsetOutOfRangeError

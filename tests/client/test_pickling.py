@@ -22,8 +22,8 @@ import pytest
 
 import logeion
 from logeion import aio
+from logeion.client.aio import subscriber
 from logeion.client.blocking import consumer
-from logeion.client.consumer import subscriber
 from logeion.client.errors import ConnectError
 from logeion.client.positions import TopicPartition
 from logeion.client.producer.deliveries import RecordMetadata

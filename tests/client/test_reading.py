@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from logeion.client.consumer import subscriber as subscribers
-from logeion.client.consumer.subscriber import Subscriber, typed
+from logeion.client.aio import subscriber as subscribers
+from logeion.client.aio.subscriber import Subscriber, typed
 from logeion.client.positions import TopicPartition
 from logeion.client.topics import DecodeError, Topic
 from logeion.errors import CorruptMessageError, OffsetOutOfRangeError, TopicAuthorizationFailedError

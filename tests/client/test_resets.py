@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
+from logeion.client.aio.subscriber import Subscriber
 from logeion.client.consumer import classic_member
 from logeion.client.consumer.consumer import Consumer
-from logeion.client.consumer.subscriber import Subscriber
 from logeion.client.positions import Position, Start, TopicPartition
 from logeion.errors import OffsetOutOfRangeError
 from tests.client.fakes import FETCH, HEARTBEAT, OFFSET_COMMIT, OFFSET_FETCH, OFFSET_FOR_LEADER_EPOCH, FakeCluster

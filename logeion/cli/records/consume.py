@@ -142,7 +142,7 @@ async def _print_as_member(
     cluster: Cluster, topics: Sequence[str], group: str, start: Start, isolation: Isolation, line: Printer, left: int
 ) -> None:
     """Only records that were printed are committed. ``start`` applies where the group has no offset."""
-    from logeion.client.consumer.subscriber import Subscriber, typed
+    from logeion.client.aio.subscriber import Subscriber, typed
     from logeion.client.positions import TopicPartition
     from logeion.wire.records import Record
 

@@ -9,11 +9,11 @@ from typing import Any, cast
 
 from logeion.client import clock
 from logeion.client.admin.groups import Groups
+from logeion.client.aio.subscriber import Subscriber
 from logeion.client.blocking.background import closed, log, opened, own_cluster
 from logeion.client.blocking.consumer import on_thread
 from logeion.client.consumer.closing import Closing
 from logeion.client.consumer.consumer import EARLIEST, LATEST, Consumer
-from logeion.client.consumer.subscriber import Subscriber
 from logeion.client.settings import StandaloneConsumerSettings, checked
 from logeion.client.topics import Topic
 from logeion.wire.errors import KafkaError, LogeionError, OffsetOutOfRangeError, UnknownTopicOrPartitionError

@@ -13,17 +13,17 @@ from logeion.wire.records import Record as RawRecord
 
 from .. import clock
 from ..admin.groups import Groups
+from ..consumer.classic_member import METADATA_AGE_S
+from ..consumer.closing import Closing
+from ..consumer.consumer import EARLIEST, LATEST, Consumer
+from ..consumer.joining import member_of
+from ..consumer.member import Callback, GroupMember
 from ..forks import closed_here
 from ..net.cluster import Cluster
 from ..positions import Position, Start, TopicPartition
 from ..producer.producer import Producer
 from ..settings import ConsumerSettings, FetchSettings, checked
 from ..topics import DecodeError, Record, Topic, dead_letter_headers, raw_topic
-from .classic_member import METADATA_AGE_S
-from .closing import Closing
-from .consumer import EARLIEST, LATEST, Consumer
-from .joining import member_of
-from .member import Callback, GroupMember
 
 K = TypeVar("K")
 V = TypeVar("V")
