@@ -10,10 +10,10 @@ from ..consumer.member import Callback
 from ..errors import ClosedError
 from ..net.cluster import Cluster, lone_cluster
 from ..producer.producer import Producer as CoreProducer
-from ..producer.transaction_offsets import GroupIdentity, Offsets, Source
+from ..producer.transaction_offsets import GroupIdentity, Offsets
 from ..settings import StandaloneConsumerSettings, StandaloneProducerSettings, checked
 from ..topics import Topic
-from .subscriber import Subscriber, typed
+from .subscriber import Subscriber, source_of, typed
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -140,7 +140,7 @@ class Producer(CoreProducer):
     async def begin_transaction(self, *consumers: Subscriber[Any, Any]) -> None:
         """Opens a transaction; see ``transaction`` for ``consumers``. Raises TransactionError, ConfigError."""
         await self._start_by_use()
-        await self.transactions.begin([Source(consumer) for consumer in consumers])
+        await self.transactions.begin([source_of(consumer) for consumer in consumers])
 
     async def send_offsets_to_transaction(self, offsets: Offsets, group: str | GroupIdentity) -> None:
         """Commits these offsets of ``group`` with the open transaction. Raises TransactionError.

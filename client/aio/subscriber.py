@@ -8,20 +8,21 @@ from collections import deque
 from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Generic, TypeVar, Unpack
 
-from logeion.wire.errors import LogeionError
+from logeion.wire.errors import ConfigError, LogeionError
 from logeion.wire.records import Record as RawRecord
 
 from .. import clock
-from ..admin.groups import Groups
 from ..consumer.classic_member import METADATA_AGE_S
 from ..consumer.closing import Closing
 from ..consumer.consumer import EARLIEST, LATEST, Consumer
+from ..consumer.group_offsets import GroupOffsets
 from ..consumer.joining import member_of
 from ..consumer.member import Callback, GroupMember
 from ..forks import closed_here
 from ..net.cluster import Cluster
 from ..positions import Position, Start, TopicPartition
 from ..producer.producer import Producer
+from ..producer.transaction_offsets import TransactionSource
 from ..settings import ConsumerSettings, FetchSettings, checked
 from ..topics import DecodeError, Record, Topic, dead_letter_headers, raw_topic
 
@@ -467,7 +468,7 @@ class Subscriber(Generic[K, V]):
 
     async def committed(self) -> dict[TopicPartition, int]:
         """The group's committed offsets by partition; empty without a group."""
-        return await Groups(self._cluster).offsets(self._group, stable=True) if self._group is not None else {}
+        return await GroupOffsets(self._cluster).offsets(self._group, stable=True) if self._group is not None else {}
 
     async def seek(self, tp: TopicPartition, offset: int) -> None:
         """Continues reading partition ``tp`` at ``offset``. Raises KeyError if the partition is not assigned."""
@@ -553,3 +554,20 @@ class Subscriber(Generic[K, V]):
 def typed(topics: Sequence[Any]) -> list[Topic[Any, Any]]:
     """These topics as Topic objects; a name stands for a topic of bytes."""
     return [raw_topic(topic) if isinstance(topic, str) else topic for topic in topics]
+
+
+def source_of(consumer: Subscriber[Any, Any]) -> TransactionSource:
+    """The consumer's part in a new transaction.
+
+    Raises TypeError, and ConfigError for a consumer whose offsets a transaction cannot commit.
+    """
+    if not hasattr(consumer, "member"):
+        raise TypeError(f"a transaction takes consumers from client.consume(…), not {type(consumer).__name__}")
+    if consumer.member is None:
+        raise ConfigError("a transaction commits offsets for a group: create the consumer with group=…")
+    if consumer.member.auto_commit:
+        raise ConfigError(
+            "this consumer would also commit the offsets of aborted transactions: "
+            "create it with enable_auto_commit=False"
+        )
+    return TransactionSource(consumer.member, consumer.reader, consumer.finish, consumer.seek)

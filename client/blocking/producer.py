@@ -14,6 +14,7 @@ from typing import Any, TypeVar, Unpack, overload
 
 from logeion.wire.errors import LogeionError
 
+from ..aio.subscriber import source_of
 from ..errors import BufferFullError, ClientError, ClosedError, TransactionStateError
 from ..forks import closed_here, of_the_parent, watch
 from ..net.cluster import Cluster
@@ -22,7 +23,7 @@ from ..producer.deliveries import Delivery, RecordMetadata
 from ..producer.producer import Headers, unsent
 from ..producer.producer import Producer as Core
 from ..producer.record_bytes import checked_headers, checked_timestamp, size_bound
-from ..producer.transaction_offsets import GroupIdentity, Offsets, Source
+from ..producer.transaction_offsets import GroupIdentity, Offsets
 from ..producer.transaction_sender import ABORTED
 from ..settings import StandaloneProducerSettings, checked
 from ..topics import Topic
@@ -381,7 +382,7 @@ class Producer:
         for consumer in consumers:
             if not isinstance(consumer, Consumer):
                 raise TypeError(f"a transaction takes consumers from client.consume(…), not {type(consumer).__name__}")
-        self.background.run(self._core.transactions.begin([Source(consumer.subscriber) for consumer in consumers]))
+        self.background.run(self._core.transactions.begin([source_of(consumer.subscriber) for consumer in consumers]))
 
     def send_offsets_to_transaction(self, offsets: Offsets, group: str | GroupIdentity) -> None:
         """Commits these offsets of ``group`` with the open transaction. Raises TransactionError.

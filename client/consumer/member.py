@@ -34,7 +34,6 @@ from logeion.wire.errors import (
 from logeion.wire.fields import ZERO_UUID, Struct
 
 from .. import clock
-from ..admin.groups import CommittedOffset, Groups
 from ..errors import ClientError
 from ..net.cluster import Cluster
 from ..net.metadata import TopicInfo
@@ -43,8 +42,8 @@ from ..positions import Position, TopicPartition, are_ids
 from .classic_membership import ClassicMembership
 from .consumer import EARLIEST, LATEST, Consumer
 from .consumer_membership import ConsumerMembership
+from .group_offsets import OFFSET_COMMIT, CommittedOffset, GroupOffsets
 
-OFFSET_COMMIT = 8
 CLOSE_S, LAST_COMMIT_S, LEAVE_S = 5.0, 3.0, 2.0
 # How long the commit before a revocation may take: the other members wait for it.
 GIVE_UP_S = 5.0
@@ -75,7 +74,7 @@ class GroupMember(abc.ABC):
     ) -> None:
         self._cluster = cluster
         self._purpose = cluster.own_purpose("member")
-        self._groups = Groups(cluster)
+        self._offsets = GroupOffsets(cluster)
         self._membership: ClassicMembership | ConsumerMembership = membership
         self._consumer = consumer
         consumer.endless = True
@@ -494,7 +493,7 @@ class GroupMember(abc.ABC):
         while True:
             try:
                 group, limit_s = self._membership.group, self._beat_s
-                return await self._groups.committed(group, partitions, stable=True, deadline_s=limit_s)
+                return await self._offsets.committed(group, partitions, stable=True, deadline_s=limit_s)
             except UnstableOffsetCommitError as error:
                 log.info("%s; trying again: %s", self._membership.group, error)
                 await self._beat()
@@ -509,7 +508,7 @@ class GroupMember(abc.ABC):
         self, api_key: int, request: Struct, timeout_s: float | None = None, *, by_id: bool = False
     ) -> Struct:
         if self._coordinator is None:
-            self._coordinator = await self._groups.coordinator(self._membership.group)
+            self._coordinator = await self._offsets.coordinator(self._membership.group)
         try:
             return await self._cluster.call(
                 api_key, request, node=self._coordinator, timeout_s=timeout_s, purpose=self._purpose, by_id=by_id

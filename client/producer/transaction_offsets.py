@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, NamedTuple
+from collections.abc import Awaitable, Callable, Mapping
+from typing import NamedTuple
 
-from logeion.wire.errors import ConfigError, IllegalGenerationError
+from logeion.wire.errors import IllegalGenerationError
 
-from ..admin.groups import CommittedOffset
+from ..consumer.consumer import Consumer
+from ..consumer.group_offsets import CommittedOffset
+from ..consumer.member import GroupMember
 from ..positions import Position, TopicPartition
-
-if TYPE_CHECKING:
-    from ..aio.subscriber import Subscriber
 
 
 class GroupIdentity(NamedTuple):
@@ -27,22 +26,20 @@ class GroupIdentity(NamedTuple):
 Offsets = Mapping[TopicPartition, int | CommittedOffset]
 
 
-class Source:
-    """A consumer whose records one transaction processes."""
+class TransactionSource:
+    """A consumer whose records one transaction processes: its member of the group, and the reader that fetches for it.
 
-    def __init__(self, consumer: Subscriber[Any, Any]) -> None:
-        """Raises TypeError, and ConfigError for a consumer whose offsets a transaction cannot commit."""
-        if not hasattr(consumer, "member"):
-            raise TypeError(f"a transaction takes consumers from client.consume(…), not {type(consumer).__name__}")
-        if consumer.member is None:
-            raise ConfigError("a transaction commits offsets for a group: create the consumer with group=…")
-        if consumer.member.auto_commit:
-            raise ConfigError(
-                "this consumer would also commit the offsets of aborted transactions: "
-                "create it with enable_auto_commit=False"
-            )
-        self._consumer = consumer
-        self._member = consumer.member
+    ``finish`` marks all records that the consumer has handed out as finished. ``seek`` is the consumer's own.
+    """
+
+    def __init__(
+        self,
+        member: GroupMember,
+        reader: Consumer,
+        finish: Callable[[], None],
+        seek: Callable[[TopicPartition, int], Awaitable[None]],
+    ) -> None:
+        self._member, self._reader, self._finish, self._seek = member, reader, finish, seek
         self._sent: dict[Position, int] = {}
         self._losses, self._began_expelled = self._member.losses, self._member.expelled
         self._chosen: dict[TopicPartition, CommittedOffset] = {}
@@ -69,7 +66,7 @@ class Source:
 
     def has_moved(self) -> bool:
         """Whether the consumer has read anything that is not committed."""
-        self._consumer.finish()
+        self._finish()
         return bool(self._progress()) or any(position.ahead for position in self._member.given_up.values())
 
     def offsets(self) -> Offsets:
@@ -81,11 +78,11 @@ class Source:
         Raises IllegalGenerationError if another member may do the same work. The coordinator cannot see that once this
         member has joined again, or has no partition left.
         """
-        self._consumer.finish()
+        self._finish()
         self._sent = self._progress()
         lost = [position for position in self._member.given_up.values() if position.ahead]
         if self.identity.generation < 0:
-            lost += self._consumer.reader.positions
+            lost += self._reader.positions
         if lost:
             names = ", ".join(f"{position.tp.topic}[{position.tp.partition}]" for position in lost)
             raise IllegalGenerationError(f"a rebalance of group {self._member.group!r} took {names} from the consumer")
@@ -106,15 +103,15 @@ class Source:
         """Notes that the last ``offsets`` are committed."""
         for position, offset in self._sent.items():
             before = position.settled
-            for current in (position, self._consumer.reader.at(position.tp)):  # a pause replaces the Position
+            for current in (position, self._reader.at(position.tp)):  # a pause replaces the Position
                 if current is not None and current.settled == before:
                     current.settled = current.committed = offset
                     current.stored = None
 
     async def rewind(self) -> None:
         """Makes the consumer hand out its uncommitted records again."""
-        self._consumer.finish()
+        self._finish()
         self._member.given_up.clear()
-        for position in self._consumer.reader.positions:
+        for position in self._reader.positions:
             if position.ahead and not position.gone:
-                await self._consumer.seek(position.tp, position.settled)
+                await self._seek(position.tp, position.settled)

@@ -20,7 +20,7 @@ from logeion.wire.apis import (
 )
 from logeion.wire.errors import InvalidTxnStateError
 
-from ..admin.groups import CommittedOffset
+from ..consumer.group_offsets import CommittedOffset
 from ..net.cluster import Cluster
 from ..net.connection import API_VERSIONS
 from ..net.coordinators import GROUP, TRANSACTION, Coordinator

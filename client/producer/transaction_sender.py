@@ -10,7 +10,7 @@ from logeion.wire.errors import IllegalGenerationError, LogeionError, StaleMembe
 from logeion.wire.fields import Struct
 
 from .. import clock
-from ..admin.groups import CommittedOffset
+from ..consumer.group_offsets import CommittedOffset
 from ..consumer.member import GroupMember
 from ..errors import (
     ClientError,
@@ -26,7 +26,7 @@ from .accumulator import Slot
 from .placement import Placement
 from .sender import PRODUCE, Sender, log
 from .transaction_accumulator import TransactionAccumulator
-from .transaction_offsets import GroupIdentity, Offsets, Source
+from .transaction_offsets import GroupIdentity, Offsets, TransactionSource
 from .transaction_requests import TransactionRequests
 from .transaction_state import Phase, TransactionState
 
@@ -53,7 +53,7 @@ class TransactionSender(Sender):
         self.state: TransactionState = accumulator.state
         self._ask = requests
         self._turn = asyncio.Lock()  # one call at a time
-        self._sources: Sequence[Source] = ()
+        self._sources: Sequence[TransactionSource] = ()
         self._chosen: dict[str, dict[TopicPartition, CommittedOffset]] = {}  # by group, in this transaction
         self._adding: asyncio.Task[None] | None = None
 
@@ -63,7 +63,7 @@ class TransactionSender(Sender):
             self._expect("start", *Phase)
             await self._init()
 
-    async def begin(self, sources: Sequence[Source]) -> None:
+    async def begin(self, sources: Sequence[TransactionSource]) -> None:
         """Opens a transaction that will commit the offsets of ``sources``."""
         async with self._turn:
             self._expect("begin a transaction", Phase.IDLE, Phase.ABORTING)
@@ -187,7 +187,7 @@ class TransactionSender(Sender):
         finally:
             self._flushing -= 1
 
-    async def _send_offsets_of(self, source: Source) -> None:
+    async def _send_offsets_of(self, source: TransactionSource) -> None:
         member = source.identity
         try:
             await self._ask.commit_offsets(source.offsets(), member)
@@ -229,6 +229,6 @@ class TransactionSender(Sender):
         return connection.send(PRODUCE, request, timeout_s=self._request_timeout_s, newest=self._ask.newest(PRODUCE))
 
 
-async def _rewind(sources: Sequence[Source]) -> None:
+async def _rewind(sources: Sequence[TransactionSource]) -> None:
     for source in sources:
         await source.rewind()

@@ -8,12 +8,12 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import Any, cast
 
 from logeion.client import clock
-from logeion.client.admin.groups import Groups
 from logeion.client.aio.subscriber import Subscriber
 from logeion.client.blocking.background import closed, log, opened, own_cluster
 from logeion.client.blocking.consumer import on_thread
 from logeion.client.consumer.closing import Closing
 from logeion.client.consumer.consumer import EARLIEST, LATEST, Consumer
+from logeion.client.consumer.group_offsets import GroupOffsets
 from logeion.client.settings import StandaloneConsumerSettings, checked
 from logeion.client.topics import Topic
 from logeion.wire.errors import KafkaError, LogeionError, OffsetOutOfRangeError, UnknownTopicOrPartitionError
@@ -188,7 +188,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         """The offset where each partition starts, and the known leader epochs of the records before it."""
         committed = {}
         if self._group is not None:
-            committed = await Groups(self._cluster).committed(self._group, wanted, stable=True)
+            committed = await GroupOffsets(self._cluster).committed(self._group, wanted, stable=True)
         known, epochs = ({}, {}) if self._core is None else self._core.stand()
         found = {}
         for tp in wanted:
@@ -413,7 +413,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         if core is not None and core.member is not None:
             self._run(core.member.commit_offsets(wanted, notes, epochs=epochs))
         else:
-            self._run(Groups(self._cluster).commit(self._group, wanted, notes, epochs))
+            self._run(GroupOffsets(self._cluster).commit(self._group, wanted, notes, epochs))
 
     def commit_async(
         self,
@@ -436,7 +436,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         if self._group is None:
             raise IllegalStateError("Requires group_id")
         tp = TopicPartition(*partition)
-        found = self._run(Groups(self._cluster).committed(self._group, [tp], stable=True)).get(tp)
+        found = self._run(GroupOffsets(self._cluster).committed(self._group, [tp], stable=True)).get(tp)
         if found is None:
             return None
         return OffsetAndMetadata(found.offset, found.metadata, found.leader_epoch) if metadata else int(found.offset)
@@ -459,7 +459,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         assert self._group is not None
         try:
             async with clock.timeout(timeout_s):
-                await Groups(self._cluster).commit(self._group, wanted, epochs=epochs)
+                await GroupOffsets(self._cluster).commit(self._group, wanted, epochs=epochs)
         except (LogeionError, TimeoutError) as error:
             why = str(error) or f"not done within {timeout_s:g} s"
             log.warning("the positions of group %r are not committed: %s", self._group, why)

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
-from logeion.client.admin.groups import CommittedOffset
 from logeion.client.blocking.background import leaving_s, own_cluster
 from logeion.client.blocking.producer import Producer, SendFuture
+from logeion.client.consumer.group_offsets import CommittedOffset
 from logeion.client.producer.transaction_offsets import GroupIdentity
 from logeion.client.settings import StandaloneProducerSettings, checked
 
