@@ -11,8 +11,8 @@ from datetime import datetime
 import click
 import msgspec
 
-from logeion.cli.actors.steering import AnyNode
 from logeion.cli.kit.common import NOT_AUTHORISED, CliError
+from logeion.cli.kit.steering import AnyNode
 from logeion.cli.kit.terminal import harmless, in_line, note, say_json, writing
 from logeion.console.steering import Line, Lines
 

@@ -8,7 +8,6 @@ from typing import Any
 
 import click
 
-from logeion.cli.actors.steering import AnyNode, Duration, act
 from logeion.cli.kit.common import (
     FAILED,
     OK,
@@ -21,6 +20,7 @@ from logeion.cli.kit.common import (
     yes_option,
 )
 from logeion.cli.kit.paths import UserPath
+from logeion.cli.kit.steering import AnyNode, Duration, act
 from logeion.console.steering import DESTROYING, Order, Verb
 
 PATH = "/api/chaos"

@@ -7,8 +7,8 @@ from typing import Any
 
 import click
 
-from logeion.cli.actors.steering import AnyNode, Duration
 from logeion.cli.kit.common import connection_options
+from logeion.cli.kit.steering import AnyNode, Duration
 from logeion.cli.kit.terminal import on_terminal
 from logeion.console.steering import Tree
 

@@ -7,8 +7,8 @@ from itertools import islice
 import click
 
 from logeion.cli.actors.actor_lines import follow, print_line
-from logeion.cli.actors.steering import AnyNode
 from logeion.cli.kit.common import connection_options, output_option
+from logeion.cli.kit.steering import AnyNode
 from logeion.cli.kit.terminal import note
 from logeion.console.steering import Lines
 

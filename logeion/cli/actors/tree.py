@@ -8,8 +8,8 @@ import click
 import msgspec
 from msgspec.structs import replace
 
-from logeion.cli.actors.steering import AnyNode
 from logeion.cli.kit.common import NOT_FOUND, CliError, connection_options, output_option, print_json
+from logeion.cli.kit.steering import AnyNode
 from logeion.cli.kit.terminal import on_terminal
 from logeion.console.steering import ACTORS_MAX, NodeTree, Tree
 

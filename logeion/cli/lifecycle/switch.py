@@ -9,8 +9,8 @@ import sys
 
 import click
 
-from logeion.cli.actors.steering import AnyNode
 from logeion.cli.kit.common import NOT_FOUND, TIMEOUT, CliError
+from logeion.cli.kit.steering import AnyNode
 from logeion.client.admin.operations import NodeState
 from logeion.client.net.cluster import Cluster
 from logeion.console.steering import NodeOrder

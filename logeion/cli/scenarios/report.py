@@ -10,9 +10,9 @@ from itertools import pairwise
 
 import msgspec
 
-from logeion.cli.actors.steering import time_text
 from logeion.cli.kit.common import count
 from logeion.cli.kit.screen import cell, columns, show
+from logeion.cli.kit.steering import time_text
 from logeion.cli.kit.terminal import say
 
 # The last record before a fault may come a little before the fault's step begins.

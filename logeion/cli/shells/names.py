@@ -5,8 +5,8 @@ from __future__ import annotations
 import contextlib
 import time
 
-from logeion.cli.actors.steering import AnyNode
 from logeion.cli.kit.common import CliError, count, run_client
+from logeion.cli.kit.steering import AnyNode
 from logeion.client.admin.admin import Admin
 from logeion.client.admin.groups import Groups
 from logeion.client.net.cluster import Cluster

@@ -13,9 +13,9 @@ from itertools import pairwise
 import click
 from rich.text import Text
 
-from logeion.cli.actors.steering import Duration
 from logeion.cli.kit import profiles, screen
 from logeion.cli.kit.common import FAILED, INTERRUPTED, OK, USAGE
+from logeion.cli.kit.steering import Duration
 from logeion.cli.kit.terminal import note, say
 
 from ..main import COMMANDS, cli, main
