@@ -7,8 +7,9 @@ import msgspec
 
 from logeion.cli.actors import actor_lines
 from logeion.cli.kit.common import connection_options, output_option, print_json, size_text, yes_option
-from logeion.cli.kit.steering import AnyNode, Duration, act, time_text
+from logeion.cli.kit.steering import AnyNode, act
 from logeion.cli.kit.terminal import note, say
+from logeion.cli.kit.units import Duration, time_text
 from logeion.cli.lifecycle.commands import move
 from logeion.console.steering import ActorDetail, Lines, Order
 

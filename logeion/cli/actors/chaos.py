@@ -20,7 +20,8 @@ from logeion.cli.kit.common import (
     yes_option,
 )
 from logeion.cli.kit.paths import UserPath
-from logeion.cli.kit.steering import AnyNode, Duration, act
+from logeion.cli.kit.steering import AnyNode, act
+from logeion.cli.kit.units import Duration
 from logeion.console.steering import DESTROYING, Order, Verb
 
 PATH = "/api/chaos"

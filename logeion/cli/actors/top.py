@@ -8,8 +8,9 @@ from typing import Any
 import click
 
 from logeion.cli.kit.common import connection_options
-from logeion.cli.kit.steering import AnyNode, Duration
+from logeion.cli.kit.steering import AnyNode
 from logeion.cli.kit.terminal import on_terminal
+from logeion.cli.kit.units import Duration
 from logeion.console.steering import Tree
 
 # The rows of one request, and how many groups and actors a node is asked for.

@@ -10,7 +10,7 @@ from rich.text import Text
 
 from logeion.cli.kit.common import count, size_text
 from logeion.cli.kit.screen import cell, columns
-from logeion.cli.kit.steering import time_text
+from logeion.cli.kit.units import time_text
 from logeion.console.steering import ActorDetail, Fault, NodeTree, Tree
 
 HEADS = ("ACTOR", "STATE", ">EPOCH", ">RESTARTS", ">WAITING", ">MEMORY")

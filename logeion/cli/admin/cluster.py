@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from logeion.cli.admin.reassign import reassign, tell
-from logeion.cli.admin.transaction import OLDER_THAN_S, hanging_object, older_than_option
+from logeion.cli.admin.transaction import hanging_object, older_than_option
 from logeion.cli.kit.common import (
     NO_CONNECTION,
     TIMEOUT,
@@ -46,109 +46,6 @@ def cluster() -> None:
 
 
 # Health -----------------------------------------------------------------------------------------------------------
-
-
-async def examine(cluster: Cluster, older_than_s: float | None = OLDER_THAN_S) -> Health:
-    """The cluster's health, from the brokers' answers to ordinary client requests.
-
-    If ``older_than_s`` is None, transactions are not checked.
-    """
-    from logeion.client.admin.health import judge
-    from logeion.client.admin.operations import Operations
-    from logeion.errors import KafkaError
-
-    operations = Operations(cluster)
-    state = await operations.describe()
-    partitions = await operations.partitions()
-    controller: int | None = state.controller_id if state.controller_id >= 0 else None
-    adding: dict[tuple[str, int], int] = {}
-    voting: set[int] = set()
-    try:
-        quorum = await operations.quorum()
-        controller = quorum.leader if quorum.leader >= 0 else None
-        voting = {voter.node for voter in quorum.voters}
-        adding = {
-            (reassignment.topic, reassignment.partition): len(reassignment.adding)
-            for reassignment in await operations.reassignments()
-        }
-    except KafkaError as error:
-        if error.name == "CLUSTER_AUTHORIZATION_FAILED":
-            raise
-        # A broker without these APIs still has a controller. Any other error means that there is none.
-        if error.name != "UNSUPPORTED_VERSION":
-            controller = None
-    least = await operations.min_in_sync(partition.topic for partition in partitions)
-    silent = await operations.silent(node for node in state.nodes if not node.fenced)
-    found = await _with_unregistered(cluster, judge(state, controller, partitions, least, adding, silent), voting)
-    found = await _with_losses(cluster, found)
-    return await _with_hanging(cluster, await _with_stalled(cluster, found, partitions), older_than_s)
-
-
-async def _with_losses(cluster: Cluster, found: Health) -> Health:
-    from msgspec.structs import replace
-
-    from logeion.client.admin.admin import Admin
-    from logeion.errors import ClusterAuthorizationFailedError
-
-    try:
-        return replace(found, losses=tuple((await Admin(cluster).losses()).values()))
-    except ClusterAuthorizationFailedError as error:
-        note(f"warning: losses of data are not checked: {error}")
-        return found
-
-
-async def _with_stalled(cluster: Cluster, found: Health, partitions: list[PartitionState]) -> Health:
-    """Adds the leaders that could take no records. Without a controller, no leader can confirm that it still leads."""
-    from msgspec.structs import replace
-
-    from logeion.client.admin.probe import stalled
-
-    if found.controller is None:
-        return found
-    away = {-1, *found.fenced, *found.silent}
-    return replace(
-        found,
-        stalled=tuple(await stalled(cluster, [partition for partition in partitions if partition.leader not in away])),
-    )
-
-
-async def _with_unregistered(cluster: Cluster, found: Health, voting: set[int]) -> Health:
-    """Adds the voters without a registration. Apache Kafka's voters need none, so a node must prove to be Logeion's."""
-    registered = {node.node for node in found.nodes}
-    answering = registered - {*found.fenced, *found.silent}
-    if voting <= registered or not answering:
-        return found
-    from msgspec.structs import replace
-
-    from logeion.cli.lifecycle.survey import BROKER_EPOCH, setting
-    from logeion.errors import ClusterAuthorizationFailedError
-
-    try:
-        ours = bool(await setting(cluster, min(answering), BROKER_EPOCH))
-    except ClusterAuthorizationFailedError:
-        ours = not voting.isdisjoint(registered)
-    return replace(found, unregistered=tuple(sorted(voting - registered))) if ours else found
-
-
-async def _with_hanging(cluster: Cluster, found: Health, older_than_s: float | None) -> Health:
-    """Adds the hanging transactions, if all leaders and coordinators can be asked."""
-    from msgspec.structs import replace
-
-    from logeion.client.admin.transactions import TransactionAdmin
-    from logeion.errors import (
-        TopicAuthorizationFailedError,
-        TransactionalIdAuthorizationFailedError,
-        UnsupportedVersionError,
-    )
-
-    if older_than_s is None or found.controller is None or found.silent or found.offline or found.stalled:
-        return found
-    try:
-        hanging = await TransactionAdmin(cluster).hanging_transactions(older_than_s=older_than_s)
-        return replace(found, hanging=tuple(hanging))
-    except (TopicAuthorizationFailedError, TransactionalIdAuthorizationFailedError, UnsupportedVersionError) as error:
-        note(f"warning: hanging transactions are not checked: {error}")
-        return found
 
 
 @cluster.command()
@@ -218,6 +115,8 @@ def losses(acknowledge: bool, output: str, bootstrap: str, timeout_s: float) -> 
 
 def _healthy_within(wait_s: float | None, older_than_s: float, bootstrap: str, timeout_s: float) -> Health:
     """The cluster's health. Asks again until the cluster is healthy or ``wait_s`` is over."""
+    from logeion.cli.lifecycle.health import examine
+
     until = time.monotonic() + (wait_s or 0.0)
     told = ""
     while True:
@@ -341,6 +240,7 @@ def describe(output: str, bootstrap: str, timeout_s: float) -> None:
     """Show the cluster's id, size, features and metadata quorum."""
 
     async def work(cluster: Cluster) -> tuple[Health, QuorumState | None, list[Feature]]:
+        from logeion.cli.lifecycle.health import examine
         from logeion.client.admin.operations import Operations
 
         operations = Operations(cluster)

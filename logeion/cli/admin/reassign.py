@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import re
 import time
 from typing import TYPE_CHECKING
 
@@ -23,6 +22,7 @@ from logeion.cli.kit.common import (
 from logeion.cli.kit.hints import again, hint_for
 from logeion.cli.kit.progress import Progress
 from logeion.cli.kit.terminal import say
+from logeion.cli.kit.units import rate_of
 
 if TYPE_CHECKING:
     from logeion.client.admin.operations import Operations, PartitionState, Reassignment
@@ -33,8 +33,6 @@ if TYPE_CHECKING:
 
 # The pause between two checks while waiting, in seconds.
 LOOK_S = 0.25
-RATE = re.compile(r"(\d+(?:\.\d+)?) ?([kmg]?)b?(?:/s)?", re.ASCII | re.IGNORECASE)
-UNITS = {"": 1, "k": 10**3, "m": 10**6, "g": 10**9}
 
 
 @click.command()
@@ -116,15 +114,6 @@ def reassign(
 
 def _key(partition: PartitionState) -> tuple[str, int]:
     return partition.topic, partition.partition
-
-
-def rate_of(text: str) -> int:
-    """Bytes a second from a text such as ``10MB/s``, or from a plain number as for Kafka's own tool."""
-    found = RATE.fullmatch(text.strip())
-    rate = int(float(found[1]) * UNITS[found[2].lower()]) if found else 0
-    if not rate:
-        raise click.UsageError(f"--throttle {text!r}: write bytes per second, such as 10MB/s, 500kB/s or 10000000")
-    return rate
 
 
 async def _unthrottle(cluster: Cluster) -> None:

@@ -1,14 +1,11 @@
-"""What ``tree``, ``actor``, ``trace``, ``chaos`` and ``top`` share. Any one node answers for the whole cluster."""
+"""Questions and orders to the admin HTTP. Any one node answers for the whole cluster."""
 
 from __future__ import annotations
 
 import contextlib
-import math
-import re
 from typing import TypeVar
 from urllib.parse import urlencode
 
-import click
 import msgspec
 
 from logeion.cli.kit.admin_http import AdminNode, find_nodes
@@ -75,35 +72,10 @@ def act(path: str, order: Order, yes: bool, output: str, bootstrap: str, timeout
     if not yes:
         planned = cluster.order(path, msgspec.structs.replace(order, dry_run=True))
         confirm(in_line(f"{planned.text[0].upper()}{planned.text[1:]}?"), False, unattended=False)
-        # A leader may move meanwhile. Only what was confirmed is struck.
+        # A leader may move meanwhile. The order goes only to the confirmed targets.
         order = msgspec.structs.replace(order, targets=[target.name for target in planned.targets])
     fault = cluster.order(path, order)
     if output == "json":
         print_json(msgspec.to_builtins(fault))
     else:
         say(f"done: {fault.text}")
-
-
-class Duration(click.types.FloatParamType):
-    """Seconds, from ``200ms``, ``5s``, ``2m``, ``1h`` or a plain number of seconds."""
-
-    name: str = "time"
-
-    def __init__(self, least_s: float = 0.001, most_s: float = 3600.0) -> None:
-        self._least_s, self._most_s = least_s, most_s
-
-    def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> float:
-        found = re.fullmatch(r"(\d*\.?\d+)(ms|s|m|h|)", str(value))
-        seconds = float(found[1]) * {"ms": 0.001, "m": 60, "h": 3600}.get(found[2], 1) if found else math.nan
-        if not self._least_s <= seconds <= self._most_s:
-            limits = f"{time_text(self._least_s)} to {time_text(self._most_s)}"
-            self.fail(f"{value!r} is no time from {limits}; write it as 200ms, 5s or 1m", param, ctx)
-        return seconds
-
-
-def time_text(seconds: float) -> str:
-    """``35 ms``, ``1.2 s``, ``40 s``, ``5 min``, ``3 h``, ``2 d``."""
-    for unit, size in (("d", 86_400), ("h", 3600), ("min", 60)):
-        if seconds >= 2 * size:
-            return f"{seconds / size:.0f} {unit}"
-    return f"{max(0.0, seconds) * 1000:.0f} ms" if seconds < 1 else f"{seconds:.{int(seconds < 10)}f} s"

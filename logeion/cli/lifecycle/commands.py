@@ -7,11 +7,10 @@ from typing import Any
 
 import click
 
-from logeion.cli.admin.reassign import rate_of
 from logeion.cli.kit.common import F, connection_options, output_option, print_json, run_client, yes_option
 from logeion.cli.kit.hints import again
-from logeion.cli.kit.steering import Duration
 from logeion.cli.kit.terminal import say
+from logeion.cli.kit.units import Duration, rate_of
 
 from .job import Job, Pace
 

@@ -9,7 +9,6 @@ from functools import partial
 
 import click
 
-from logeion.cli.admin.cluster import examine
 from logeion.cli.kit.common import count
 from logeion.cli.kit.hints import again
 from logeion.cli.kit.terminal import note, person_at_stdin
@@ -17,6 +16,7 @@ from logeion.client.admin.operations import NodeState, Operations
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
 
+from .health import examine
 from .job import Job, resumable
 from .survey import BROKER_EPOCH, Survey, named, setting, survey
 from .switch import Switch

@@ -12,7 +12,6 @@ import click
 import msgspec
 
 from logeion.actors.settings.config import Config, load
-from logeion.cli.admin.cluster import examine
 from logeion.cli.kit.admin_http import AdminNode, find_nodes
 from logeion.cli.kit.common import (
     OK,
@@ -27,6 +26,7 @@ from logeion.cli.kit.common import (
 )
 from logeion.cli.kit.paths import UserPath
 from logeion.cli.kit.terminal import in_line, say, writing
+from logeion.cli.lifecycle.health import examine
 from logeion.cli.node import diagnosis
 from logeion.cli.node.diagnosis import Finding
 from logeion.client.admin.operations import Feature, Operations

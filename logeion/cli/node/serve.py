@@ -63,7 +63,7 @@ def serve(
 
 
 def _joining(rate: str | None) -> Callable[[Path, dict[str, Any]], None]:
-    from logeion.cli.admin.reassign import rate_of
+    from logeion.cli.kit.units import rate_of
     from logeion.cli.lifecycle.joining import Joining
 
     options = [] if rate is None else [f"--throttle={rate_of(rate)}"]

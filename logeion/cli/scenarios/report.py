@@ -12,8 +12,8 @@ import msgspec
 
 from logeion.cli.kit.common import count
 from logeion.cli.kit.screen import cell, columns, show
-from logeion.cli.kit.steering import time_text
 from logeion.cli.kit.terminal import say
+from logeion.cli.kit.units import time_text
 
 # The last record before a fault may come a little before the fault's step begins.
 EARLY_S = 0.05

@@ -15,8 +15,8 @@ from rich.text import Text
 
 from logeion.cli.kit import profiles, screen
 from logeion.cli.kit.common import FAILED, INTERRUPTED, OK, USAGE
-from logeion.cli.kit.steering import Duration
 from logeion.cli.kit.terminal import note, say
+from logeion.cli.kit.units import Duration
 
 from ..main import COMMANDS, cli, main
 

@@ -1,0 +1,99 @@
+"""Examines a cluster's health by ordinary client requests: for ``cluster health``, ``doctor`` and rolling restarts."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from logeion.cli.kit.terminal import note
+from logeion.client.admin.admin import Admin
+from logeion.client.admin.health import Health, judge
+from logeion.client.admin.operations import Operations, PartitionState
+from logeion.client.admin.probe import stalled
+from logeion.client.admin.transaction_info import HANGING_AFTER_S
+from logeion.client.admin.transactions import TransactionAdmin
+from logeion.client.net.cluster import Cluster
+from logeion.errors import (
+    ClusterAuthorizationFailedError,
+    KafkaError,
+    TopicAuthorizationFailedError,
+    TransactionalIdAuthorizationFailedError,
+    UnsupportedVersionError,
+)
+
+from .survey import BROKER_EPOCH, setting
+
+
+async def examine(cluster: Cluster, older_than_s: float | None = HANGING_AFTER_S) -> Health:
+    """The cluster's health, from the brokers' answers to ordinary client requests.
+
+    If ``older_than_s`` is None, transactions are not checked.
+    """
+    operations = Operations(cluster)
+    state = await operations.describe()
+    partitions = await operations.partitions()
+    controller: int | None = state.controller_id if state.controller_id >= 0 else None
+    adding: dict[tuple[str, int], int] = {}
+    voting: set[int] = set()
+    try:
+        quorum = await operations.quorum()
+        controller = quorum.leader if quorum.leader >= 0 else None
+        voting = {voter.node for voter in quorum.voters}
+        adding = {
+            (reassignment.topic, reassignment.partition): len(reassignment.adding)
+            for reassignment in await operations.reassignments()
+        }
+    except KafkaError as error:
+        if error.name == "CLUSTER_AUTHORIZATION_FAILED":
+            raise
+        # A broker without these APIs still has a controller. Any other error means that there is none.
+        if error.name != "UNSUPPORTED_VERSION":
+            controller = None
+    least = await operations.min_in_sync(partition.topic for partition in partitions)
+    silent = await operations.silent(node for node in state.nodes if not node.fenced)
+    found = await _with_unregistered(cluster, judge(state, controller, partitions, least, adding, silent), voting)
+    found = await _with_losses(cluster, found)
+    return await _with_hanging(cluster, await _with_stalled(cluster, found, partitions), older_than_s)
+
+
+async def _with_losses(cluster: Cluster, found: Health) -> Health:
+    try:
+        return replace(found, losses=tuple((await Admin(cluster).losses()).values()))
+    except ClusterAuthorizationFailedError as error:
+        note(f"warning: losses of data are not checked: {error}")
+        return found
+
+
+async def _with_stalled(cluster: Cluster, found: Health, partitions: list[PartitionState]) -> Health:
+    """Adds the leaders that could take no records. Without a controller, no leader can confirm that it still leads."""
+    if found.controller is None:
+        return found
+    away = {-1, *found.fenced, *found.silent}
+    return replace(
+        found,
+        stalled=tuple(await stalled(cluster, [partition for partition in partitions if partition.leader not in away])),
+    )
+
+
+async def _with_unregistered(cluster: Cluster, found: Health, voting: set[int]) -> Health:
+    """Adds the voters without a registration. Apache Kafka's voters need none, so a node must prove to be Logeion's."""
+    registered = {node.node for node in found.nodes}
+    answering = registered - {*found.fenced, *found.silent}
+    if voting <= registered or not answering:
+        return found
+    try:
+        ours = bool(await setting(cluster, min(answering), BROKER_EPOCH))
+    except ClusterAuthorizationFailedError:
+        ours = not voting.isdisjoint(registered)
+    return replace(found, unregistered=tuple(sorted(voting - registered))) if ours else found
+
+
+async def _with_hanging(cluster: Cluster, found: Health, older_than_s: float | None) -> Health:
+    """Adds the hanging transactions, if all leaders and coordinators can be asked."""
+    if older_than_s is None or found.controller is None or found.silent or found.offline or found.stalled:
+        return found
+    try:
+        hanging = await TransactionAdmin(cluster).hanging_transactions(older_than_s=older_than_s)
+        return replace(found, hanging=tuple(hanging))
+    except (TopicAuthorizationFailedError, TransactionalIdAuthorizationFailedError, UnsupportedVersionError) as error:
+        note(f"warning: hanging transactions are not checked: {error}")
+        return found
