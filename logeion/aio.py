@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from logeion.client import Admin as Admin
 from logeion.client import Client as Client
 from logeion.client import Delivery as Delivery
 from logeion.client import RecordMetadata as RecordMetadata
@@ -9,7 +10,6 @@ from logeion.client import Start as Start
 from logeion.client import TopicPartition as TopicPartition
 from logeion.client import connect as connect
 from logeion.client.acls import Acl as Acl
-from logeion.client.aio.admin import Admin as Admin
 from logeion.client.aio.clients import Consumer as Consumer
 from logeion.client.aio.clients import Producer as Producer
 from logeion.client.aio.subscriber import Batch as Batch

@@ -1,12 +1,13 @@
-"""The admin client for topics, their settings and records, and the cluster. ``retries.advise`` decides on retries."""
+"""The asyncio admin client. It makes the requests about topics itself, and has a part for each other subject."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Protocol, TypeVar, cast
+from typing import Any, Protocol, TypeVar, Unpack, cast
 
 import msgspec
 
+from logeion.wire import scram
 from logeion.wire.apis import (
     CreatableTopic,
     CreatableTopicConfig,
@@ -40,18 +41,27 @@ from logeion.wire.errors import (
 )
 from logeion.wire.fields import Struct
 
+from ..acls import Acl, AclFilter
 from ..net.addresses import Address
-from ..net.cluster import Cluster
+from ..net.cluster import Cluster, lone_cluster
 from ..net.metadata import TopicInfo
+from ..positions import TopicPartition
+from ..settings import ClientSettings, checked
+from .access import MECHANISMS, Access, Quota, User
+from .controller import REQUEST, Controller
+from .groups import GroupInfo, GroupListing, Groups
+from .transaction_info import HANGING_AFTER_S, HangingTransaction, ProducerInfo, TransactionInfo, TransactionListing
+from .transactions import Transactions
 
 CREATE_TOPICS, DELETE_TOPICS, DELETE_RECORDS = 19, 20, 21
 DESCRIBE_CONFIGS, CREATE_PARTITIONS, INCREMENTAL_ALTER_CONFIGS = 32, 37, 44
 TOPIC_RESOURCE, BROKER_RESOURCE = 2, 4
 SET, DELETE = 0, 1
-# Where a value comes from (Kafka's ConfigSource).
 # Logeion shows its losses as the settings of a broker with this name.
 LOSSES = "losses"
+# Where a value comes from (Kafka's ConfigSource).
 SOURCES = {1: "topic", 2: "broker (dynamic)", 3: "brokers (dynamic)", 4: "broker", 5: "default"}
+SETTINGS_BY_NAME = "Admin takes its settings by name, as in Admin(bootstrap_servers=…), or else a client's connection"
 
 R = TypeVar("R")
 
@@ -82,8 +92,47 @@ class _Answer(Protocol):
 class Admin:
     """Administrative calls. Each raises the broker's error as a KafkaError, or a ClientError."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(
+        self,
+        cluster: Cluster | None = None,
+        *,
+        config: Mapping[str, Any] | None = None,
+        **settings: Unpack[ClientSettings],
+    ) -> None:
+        """An admin client with its own connection, for ``async with``. Raises ConfigError.
+
+        With ``cluster`` instead of settings it shares that connection, as ``Client.admin`` does.
+        """
+        self._owns_cluster = cluster is None
+        if cluster is None:
+            cluster = lone_cluster(checked(ClientSettings, settings, config))
+        elif not isinstance(cluster, Cluster) or config or settings:
+            raise TypeError(SETTINGS_BY_NAME)
         self._cluster = cluster
+        self._controller = Controller(cluster)
+        self._groups = Groups(cluster)
+        self._access = Access(cluster)
+        self._transactions = Transactions(cluster)
+
+    @classmethod
+    def of(cls, cluster: Cluster) -> Admin:
+        """An admin client on a shared connection."""
+        return cls(cluster)
+
+    async def __aenter__(self) -> Admin:
+        if self._owns_cluster:
+            await self._cluster.start()
+        return self
+
+    async def __aexit__(self, kind: object, error: object, traceback: object) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        """Disconnects, unless the connection is shared."""
+        if self._owns_cluster:
+            await self._cluster.close()
+
+    # Topics, settings and the cluster
 
     async def create_topic(
         self,
@@ -105,7 +154,9 @@ class Admin:
             replication_factor=replication_factor,
             configs=[CreatableTopicConfig(name=key, value=value) for key, value in (configs or {}).items()],
         )
-        request = CreateTopicsRequest(topics=[topic], timeout_ms=self._timeout_ms, validate_only=validate_only)
+        request = CreateTopicsRequest(
+            topics=[topic], timeout_ms=self._controller.timeout_ms, validate_only=validate_only
+        )
         await self._change(
             CREATE_TOPICS, request, lambda answer: cast(CreateTopicsResponse, answer).topics, f"topic {name!r}"
         )
@@ -115,7 +166,7 @@ class Admin:
     async def delete_topic(self, name: str) -> None:
         """Deletes a topic and its records. Raises UnknownTopicOrPartitionError."""
         request = DeleteTopicsRequest(
-            topics=[DeleteTopicState(name=name)], topic_names=[name], timeout_ms=self._timeout_ms
+            topics=[DeleteTopicState(name=name)], topic_names=[name], timeout_ms=self._controller.timeout_ms
         )
         await self._change(
             DELETE_TOPICS, request, lambda answer: cast(DeleteTopicsResponse, answer).responses, f"topic {name!r}"
@@ -128,7 +179,7 @@ class Admin:
         New records of a key may then go to another partition than its old ones.
         """
         topic = CreatePartitionsTopic(name=name, count=partitions, assignments=None)
-        request = CreatePartitionsRequest(topics=[topic], timeout_ms=self._timeout_ms)
+        request = CreatePartitionsRequest(topics=[topic], timeout_ms=self._controller.timeout_ms)
         await self._change(
             CREATE_PARTITIONS, request, lambda answer: cast(CreatePartitionsResponse, answer).results, f"topic {name!r}"
         )
@@ -173,29 +224,12 @@ class Admin:
         """Sets some settings of a topic and resets others to their defaults (KIP-339). Raises InvalidConfigError."""
         await self._alter(TOPIC_RESOURCE, name, set_values, unset, f"topic {name!r}")
 
-    async def _alter(
-        self, kind: int, name: str, set_values: Mapping[str, str] | None, unset: Iterable[str], about: str
-    ) -> None:
-        changes = [
-            IncrementalAlterableConfig(name=key, config_operation=SET, value=value)
-            for key, value in (set_values or {}).items()
-        ]
-        changes += [IncrementalAlterableConfig(name=key, config_operation=DELETE, value=None) for key in unset]
-        resource = IncrementalAlterConfigsResource(resource_type=kind, resource_name=name, configs=changes)
-        request = IncrementalAlterConfigsRequest(resources=[resource])
-        await self._change(
-            INCREMENTAL_ALTER_CONFIGS,
-            request,
-            lambda answer: cast(IncrementalAlterConfigsResponse, answer).responses,
-            about,
-        )
-
     async def delete_records(self, topic: str, partition: int, before: int) -> int:
         """Deletes the records below offset ``before`` (-1: the high watermark). Returns the new log start offset."""
         wanted = DeleteRecordsTopic(
             name=topic, partitions=[DeleteRecordsPartition(partition_index=partition, offset=before)]
         )
-        request = DeleteRecordsRequest(topics=[wanted], timeout_ms=self._timeout_ms)
+        request = DeleteRecordsRequest(topics=[wanted], timeout_ms=self._controller.timeout_ms)
 
         async def ask() -> int:
             await self._cluster.topic(topic)
@@ -214,9 +248,140 @@ class Admin:
         known = self._cluster.metadata
         return ClusterInfo(known.cluster_id, known.controller_id, dict(known.brokers))
 
-    @property
-    def _timeout_ms(self) -> int:
-        return int(self._cluster.request_timeout_s * 1000)
+    async def call(self, api_key: int, request: Struct) -> Struct:
+        """The answer to one request to the controller, or to any broker if no controller is known.
+
+        Retried as ``retries.advise`` says.
+        """
+        return await self._controller.call(api_key, request)
+
+    # Groups
+
+    async def groups(self) -> list[GroupListing]:
+        """The consumer groups of all brokers, sorted by name."""
+        return await self._groups.ls()
+
+    async def group(self, name: str) -> GroupInfo:
+        """One group with its members. Raises GroupIdNotFoundError."""
+        return await self._groups.describe(name)
+
+    async def group_offsets(self, name: str) -> dict[TopicPartition, int]:
+        """The group's committed offsets by partition."""
+        return await self._groups.offsets(name)
+
+    async def commit_group_offsets(self, name: str, offsets: Mapping[TopicPartition, int]) -> None:
+        """Sets committed offsets of a group without members. Raises UnknownMemberIdError if the group has members."""
+        await self._groups.commit(name, offsets)
+
+    async def delete_group(self, name: str) -> None:
+        """Deletes a group and its committed offsets. Raises GroupIdNotFoundError, NonEmptyGroupError."""
+        await self._groups.delete(name)
+
+    # Users, ACLs and quotas
+
+    async def users(self) -> list[User]:
+        """The users that have SCRAM credentials, sorted by name."""
+        return await self._access.users()
+
+    async def set_user(
+        self,
+        name: str,
+        password: str,
+        *,
+        mechanisms: Iterable[str] = MECHANISMS,
+        iterations: int = scram.ITERATIONS_MIN,
+    ) -> None:
+        """Creates a user, or replaces the user's password. The old password ends for other mechanisms too."""
+        await self._access.set_user(name, password, mechanisms, iterations)
+
+    async def delete_user(self, name: str) -> None:
+        """Deletes the user's credentials; ACLs, quotas and open connections stay. Raises ResourceNotFoundError."""
+        await self._access.delete_user(name)
+
+    async def acls(self, **selection: Unpack[AclFilter]) -> list[Acl]:
+        """The selected ACLs, sorted. Raises SecurityDisabledError if the broker has no authorizer."""
+        return await self._access.acls(selection)
+
+    async def create_acls(self, acls: Iterable[Acl]) -> None:
+        """Creates the ACLs that do not exist yet. After an error, some of the other ACLs may have been created."""
+        await self._access.create_acls(acls)
+
+    async def delete_acls(self, acls: Iterable[Acl]) -> list[Acl]:
+        """Deletes exactly these ACLs, and returns those that existed. ``acls(…)`` finds ACLs to delete."""
+        return await self._access.delete_acls(acls)
+
+    async def quotas(self) -> list[Quota]:
+        """All quotas, sorted by user, client id and address."""
+        return await self._access.quotas()
+
+    async def set_quota(
+        self,
+        values: Mapping[str, float | None],
+        *,
+        user: str | None = None,
+        client_id: str | None = None,
+        ip: str | None = None,
+    ) -> None:
+        """Sets quotas by Kafka's names, such as ``producer_byte_rate``; the value None removes a quota.
+
+        The name ``"<default>"`` stands for each user, client id or address without a quota of its own.
+        """
+        await self._access.set_quota(values, user, client_id, ip)
+
+    # Transactions
+
+    async def transactions(self, *, states: Iterable[str] = ()) -> list[TransactionListing]:
+        """The transactional ids of all brokers, sorted: those in ``states``, such as "Ongoing", or all."""
+        return await self._transactions.ls(states)
+
+    async def transaction(self, transactional_id: str) -> TransactionInfo:
+        """The current or last transaction of this id. Raises TransactionalIdNotFoundError."""
+        return await self._transactions.describe(transactional_id)
+
+    async def abort_transaction(self, transactional_id: str) -> None:
+        """Aborts the open transaction of this id, and fences its producer. Raises TransactionalIdNotFoundError.
+
+        A transaction whose commit has reached the coordinator stays committed.
+        """
+        await self._transactions.abort(transactional_id)
+
+    async def producers(self, partitions: Iterable[TopicPartition]) -> list[ProducerInfo]:
+        """The producers that the leaders of these partitions remember. Raises UnknownTopicOrPartitionError."""
+        return await self._transactions.producers(partitions)
+
+    async def hanging_transactions(self, *, older_than_s: float = HANGING_AFTER_S) -> list[HangingTransaction]:
+        """The transactions that block a partition's ``read_committed`` readers, and that no timeout will end.
+
+        Looks at the open transactions whose last record is older than ``older_than_s``. Raises an authorization
+        error if the user's rights hide what the search needs.
+        """
+        return await self._transactions.hanging(older_than_s)
+
+    async def abort_hanging_transaction(self, found: HangingTransaction) -> None:
+        """Writes an abort marker into the partition of a transaction from ``hanging_transactions``.
+
+        Raises ConfigError if a coordinator still has the transaction: that coordinator may commit it elsewhere.
+        """
+        await self._transactions.abort_hanging(found)
+
+    # The requests about topics and settings
+
+    async def _alter(
+        self, kind: int, name: str, set_values: Mapping[str, str] | None, unset: Iterable[str], about: str
+    ) -> None:
+        changes = [
+            IncrementalAlterableConfig(name=key, config_operation=SET, value=value)
+            for key, value in (set_values or {}).items()
+        ]
+        changes += [IncrementalAlterableConfig(name=key, config_operation=DELETE, value=None) for key in unset]
+        resource = IncrementalAlterConfigsResource(resource_type=kind, resource_name=name, configs=changes)
+        request = IncrementalAlterConfigsRequest(resources=[resource])
+        await self._change(
+            INCREMENTAL_ALTER_CONFIGS,
+            request,
+            lambda answer: cast(IncrementalAlterConfigsResponse, answer).responses,
+            about,
+        )
 
     async def _led(self, name: str) -> None:
         info = await self._cluster.topic(name, fresh=True)
@@ -228,19 +393,15 @@ class Admin:
     ) -> list[ConfigValue]:
         wanted = None if keys is None else list(keys)
         resource = DescribeConfigsResource(resource_type=kind, resource_name=name, configuration_keys=wanted)
-
-        async def ask() -> list[ConfigValue]:
-            request = DescribeConfigsRequest(resources=[resource])
-            answer = cast(DescribeConfigsResponse, await self._cluster.call(DESCRIBE_CONFIGS, request, node=node))
-            result = _only(answer.results)
-            _raise_for(result, f"configuration of {name!r}")
-            return [
-                ConfigValue(c.name, c.value, SOURCES.get(c.config_source, "unknown"), c.read_only, c.is_sensitive)
-                for c in sorted(result.configs, key=lambda c: c.name)
-            ]
-
+        request = DescribeConfigsRequest(resources=[resource])
         # Not retried: a missing topic is reported, not waited for.
-        return await ask()
+        answer = cast(DescribeConfigsResponse, await self._cluster.call(DESCRIBE_CONFIGS, request, node=node))
+        result = _only(answer.results)
+        _raise_for(result, f"configuration of {name!r}")
+        return [
+            ConfigValue(c.name, c.value, SOURCES.get(c.config_source, "unknown"), c.read_only, c.is_sensitive)
+            for c in sorted(result.configs, key=lambda c: c.name)
+        ]
 
     async def _change(
         self, api_key: int, request: Struct, entries: Callable[[Struct], Sequence[object]], about: str
@@ -252,29 +413,16 @@ class Admin:
 
         async def ask() -> KafkaError | None:
             try:
-                _raise_for(_only(list(entries(await self._ask(api_key, request)))), about)
+                _raise_for(_only(list(entries(await self._controller.call_once(api_key, request)))), about)
             except (NotControllerError, ThrottlingQuotaExceededError):
                 raise
             except KafkaError as error:
                 return error  # returned, so that ``retrying`` does not retry it even if it is retriable
             return None
 
-        refused = await self._cluster.retrying(ask, what="an administrative request")
+        refused = await self._cluster.retrying(ask, what=REQUEST)
         if refused is not None:
             raise refused
-
-    async def call(self, api_key: int, request: Struct) -> Struct:
-        """The answer to one request to the controller, or to any broker if no controller is known.
-
-        Retried as ``retries.advise`` says.
-        """
-
-        return await self._cluster.retrying(lambda: self._ask(api_key, request), what="an administrative request")
-
-    async def _ask(self, api_key: int, request: Struct) -> Struct:
-        controller = self._cluster.metadata.controller_id
-        node = controller if controller in self._cluster.metadata.brokers else None
-        return await self._cluster.call(api_key, request, node=node, timeout_s=self._cluster.request_timeout_s + 1.0)
 
 
 def _only(entries: list[R]) -> R:
@@ -287,5 +435,5 @@ def _raise_for(answer: object, about: str) -> None:
     entry = cast(_Answer, answer)
     if entry.error_code:
         kind: type[KafkaError] = for_code(entry.error_code)
-        told = entry.error_message or (kind.__doc__ or "").strip()
-        raise kind(told if about.partition(" ")[2] in told else f"{about}: {told}")
+        message = entry.error_message or (kind.__doc__ or "").strip()
+        raise kind(message if about.partition(" ")[2] in message else f"{about}: {message}")

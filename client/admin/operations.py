@@ -54,13 +54,14 @@ from logeion.wire.errors import KafkaError, LogeionError, UnsupportedVersionErro
 from logeion.wire.fields import Struct
 
 from ..net.cluster import METADATA, Cluster
+from ..net.connection import API_VERSIONS
 from ..positions import TopicPartition
+from .admin import DESCRIBE_CONFIGS, TOPIC_RESOURCE
+from .controller import Controller
 
-API_VERSIONS, DESCRIBE_CONFIGS, ELECT_LEADERS = 18, 32, 43
-ALTER_REASSIGNMENTS, LIST_REASSIGNMENTS = 45, 46
+ELECT_LEADERS, ALTER_REASSIGNMENTS, LIST_REASSIGNMENTS = 43, 45, 46
 DESCRIBE_QUORUM, UPDATE_FEATURES, DESCRIBE_CLUSTER, DESCRIBE_TOPIC_PARTITIONS = 55, 57, 60, 75
 UNREGISTER_BROKER, ADD_VOTER, REMOVE_VOTER = 64, 80, 81
-TOPIC_RESOURCE = 2
 MIN_INSYNC = "min.insync.replicas"
 # Topics whose configuration is asked for in one request.
 TOGETHER = 200
@@ -151,6 +152,7 @@ class Operations:
     def __init__(self, cluster: Cluster, node: int | None = None) -> None:
         self._cluster = cluster
         self._node = node
+        self._controller = Controller(cluster, node)
 
     # Describing
 
@@ -336,7 +338,9 @@ class Operations:
         if partitions is not None:
             grouped = _grouped((where, where.partition) for where in partitions)
             wanted = [TopicPartitionsToElect(topic=topic, partitions=numbers) for topic, numbers in grouped.items()]
-        request = ElectLeadersRequest(election_type=int(unclean), topic_partitions=wanted, timeout_ms=self._timeout_ms)
+        request = ElectLeadersRequest(
+            election_type=int(unclean), topic_partitions=wanted, timeout_ms=self._controller.timeout_ms
+        )
         answer = await self._change(ELECT_LEADERS, request, ElectLeadersResponse)
         results = {
             TopicPartition(topic.topic, result.partition_id): _error(result.error_code, result.error_message)
@@ -362,7 +366,7 @@ class Operations:
             for where, nodes in replicas.items()
         )
         request = AlterPartitionReassignmentsRequest(
-            timeout_ms=self._timeout_ms,
+            timeout_ms=self._controller.timeout_ms,
             topics=[ReassignableTopic(name=topic, partitions=partitions) for topic, partitions in grouped.items()],
         )
         answer = await self._change(ALTER_REASSIGNMENTS, request, AlterPartitionReassignmentsResponse)
@@ -375,7 +379,7 @@ class Operations:
 
     async def reassignments(self) -> list[Reassignment]:
         """The partitions that are being moved, in order."""
-        request = ListPartitionReassignmentsRequest(timeout_ms=self._timeout_ms)
+        request = ListPartitionReassignmentsRequest(timeout_ms=self._controller.timeout_ms)
         answer = await self._change(LIST_REASSIGNMENTS, request, ListPartitionReassignmentsResponse)
         _raise_for(answer.error_code, answer.error_message)
         found = [
@@ -394,7 +398,7 @@ class Operations:
     async def add_voter(self, node: int) -> None:
         """Makes this node a voter of the metadata quorum. Raises DuplicateVoterError."""
         request = AddRaftVoterRequest(
-            cluster_id=None, timeout_ms=self._timeout_ms, voter_id=node, voter_directory_id=ZERO_UUID
+            cluster_id=None, timeout_ms=self._controller.timeout_ms, voter_id=node, voter_directory_id=ZERO_UUID
         )
         answer = await self._change(ADD_VOTER, request, AddRaftVoterResponse)
         _raise_for(answer.error_code, answer.error_message)
@@ -419,7 +423,7 @@ class Operations:
     async def set_features(self, levels: Mapping[str, int], *, downgrade: bool = False) -> None:
         """Finalises these feature levels, all or none. Raises InvalidUpdateVersionError, FeatureUpdateFailedError."""
         request = UpdateFeaturesRequest(
-            timeout_ms=self._timeout_ms,
+            timeout_ms=self._controller.timeout_ms,
             feature_updates=[
                 FeatureUpdate(
                     feature=name, max_version_level=level, allow_downgrade=downgrade, upgrade_type=2 if downgrade else 1
@@ -434,27 +438,11 @@ class Operations:
 
     # Requests
 
-    @property
-    def _timeout_ms(self) -> int:
-        return int(self._cluster.request_timeout_s * 1000)
-
     async def _any(self, api_key: int, request: Struct) -> Struct:
         return await self._cluster.call(api_key, request, node=self._node)
 
     async def _change(self, api_key: int, request: Struct, kind: type[R]) -> R:
-        """Sends a request to the controller, or to any broker if metadata has no address of the controller.
-
-        Any Logeion node passes such a request on to the controller.
-        """
-
-        async def ask() -> R:
-            known = self._cluster.metadata
-            node = known.controller_id if known.controller_id in known.brokers else None
-            node = node if self._node is None else self._node
-            timeout_s = self._cluster.request_timeout_s + 1.0
-            return cast(R, await self._cluster.call(api_key, request, node=node, timeout_s=timeout_s))
-
-        return await self._cluster.retrying(ask, what="a change of the cluster")
+        return cast(R, await self._controller.call(api_key, request, "a change of the cluster"))
 
 
 T = TypeVar("T")

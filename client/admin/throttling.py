@@ -15,11 +15,10 @@ from logeion.wire.errors import UnknownTopicOrPartitionError, for_code
 
 from ..net.cluster import Cluster
 from ..positions import TopicPartition
+from .admin import BROKER_RESOURCE, DELETE, INCREMENTAL_ALTER_CONFIGS, SET, TOPIC_RESOURCE
 from .operations import PartitionState
 
-INCREMENTAL_ALTER_CONFIGS = 44
-TOPIC_RESOURCE, BROKER_RESOURCE = 2, 4
-SET, DELETE, APPEND, SUBTRACT = 0, 1, 2, 3
+APPEND, SUBTRACT = 2, 3
 LEADERS, FOLLOWERS = "leader.replication.throttled.replicas", "follower.replication.throttled.replicas"
 RATES = "leader.replication.throttled.rate", "follower.replication.throttled.rate"
 

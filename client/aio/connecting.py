@@ -7,6 +7,7 @@ from typing import Any, TypeVar, Unpack, overload
 
 from logeion.wire.errors import ConfigError
 
+from ..admin.admin import Admin
 from ..consumer.consumer import Consumer
 from ..consumer.member import Callback
 from ..net.cluster import Cluster
@@ -19,7 +20,6 @@ from ..settings import (
     cluster_settings,
 )
 from ..topics import Topic
-from .admin import Admin
 from .clients import Consumer as GroupConsumer
 from .clients import OpenClients, Producer
 
@@ -35,7 +35,7 @@ class Client:
 
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
-        self.admin: Admin = Admin.of(cluster)
+        self.admin: Admin = Admin(cluster)
         self._left = OpenClients()
 
     async def __aenter__(self) -> Client:

@@ -1,4 +1,4 @@
-"""The blocking admin client: the calls of ``admin.Admin`` and ``groups.Groups``, each of which waits for its answer."""
+"""The blocking admin client: the calls of the asyncio ``Admin``, each of which waits for its answer."""
 
 from __future__ import annotations
 
@@ -9,46 +9,51 @@ from logeion.wire import scram
 
 from ..acls import Acl, AclFilter
 from ..admin.access import MECHANISMS, Quota, User
-from ..admin.access import AccessAdmin as Core
-from ..admin.admin import ClusterInfo, ConfigValue
-from ..admin.groups import GroupInfo, GroupListing, Groups
-from ..admin.transactions import TransactionAdmin
+from ..admin.admin import SETTINGS_BY_NAME, ClusterInfo, ConfigValue
+from ..admin.admin import Admin as Core
+from ..admin.groups import GroupInfo, GroupListing
+from ..admin.transaction_info import (
+    HANGING_AFTER_S,
+    HangingTransaction,
+    ProducerInfo,
+    TransactionInfo,
+    TransactionListing,
+)
 from ..net.cluster import Cluster
 from ..net.metadata import TopicInfo
 from ..positions import TopicPartition
 from ..settings import ClientSettings, checked
 from .background import Background, own_cluster
-from .transaction_admin import TransactionCalls
 
 
-class Admin(TransactionCalls):
+class Admin:
     """Administrative calls. Each raises the broker's error as a KafkaError, or a ClientError."""
 
-    _own_cluster: Cluster | None
+    def __init__(
+        self,
+        cluster: Cluster | None = None,
+        background: Background | None = None,
+        *,
+        config: Mapping[str, Any] | None = None,
+        **settings: Unpack[ClientSettings],
+    ) -> None:
+        """An admin client with its own connection. Raises ConfigError, ConnectError.
 
-    def __init__(self, *, config: Mapping[str, Any] | None = None, **settings: Unpack[ClientSettings]) -> None:
-        """An admin client with its own connection; ``Client.admin`` shares the client's.
-
-        Raises ConfigError, ConnectError.
+        With ``cluster`` and its ``background`` instead of settings it shares that connection, as ``Client.admin`` does.
         """
-        loop, cluster = own_cluster(checked(ClientSettings, settings, config))
-        self._begin(cluster, loop)
-        self._own_cluster = cluster
+        self._own_cluster: Cluster | None = None
+        if cluster is None:
+            background, cluster = own_cluster(checked(ClientSettings, settings, config))
+            self._own_cluster = cluster
+        elif background is None or config or settings:
+            raise TypeError(SETTINGS_BY_NAME)
+        self._core = Core(cluster)
+        self._run, self._end = background.run, background.end
 
     @classmethod
     def of(cls, cluster: Cluster, background: Background) -> Admin:
         """An admin client on a shared connection."""
-        self = cls.__new__(cls)
-        self._begin(cluster, background)
-        return self
-
-    def _begin(self, cluster: Cluster, background: Background) -> None:
-        self._core = Core(cluster)
-        self._groups = Groups(cluster)
-        self._run = background.run
-        self._background, self._transactions = background, TransactionAdmin(cluster)
-        self._end = background.end
-        self._own_cluster = None
+        return cls(cluster, background)
 
     def __enter__(self) -> Admin:
         return self
@@ -175,20 +180,44 @@ class Admin(TransactionCalls):
 
     def groups(self) -> list[GroupListing]:
         """The consumer groups of all brokers, sorted by name."""
-        return self._run(self._groups.ls())
+        return self._run(self._core.groups())
 
     def group(self, name: str) -> GroupInfo:
         """One group with its members. Raises GroupIdNotFoundError."""
-        return self._run(self._groups.describe(name))
+        return self._run(self._core.group(name))
 
     def group_offsets(self, name: str) -> dict[TopicPartition, int]:
         """The group's committed offsets by partition."""
-        return self._run(self._groups.offsets(name))
+        return self._run(self._core.group_offsets(name))
 
     def commit_group_offsets(self, name: str, offsets: Mapping[TopicPartition, int]) -> None:
         """Sets committed offsets of a group without members. Raises UnknownMemberIdError if the group has members."""
-        self._run(self._groups.commit(name, offsets))
+        self._run(self._core.commit_group_offsets(name, offsets))
 
     def delete_group(self, name: str) -> None:
         """Deletes a group and its committed offsets. Raises GroupIdNotFoundError, NonEmptyGroupError."""
-        self._run(self._groups.delete(name))
+        self._run(self._core.delete_group(name))
+
+    def transactions(self, *, states: Iterable[str] = ()) -> list[TransactionListing]:
+        """The transactional ids of all brokers, sorted: those in ``states``, such as "Ongoing", or all."""
+        return self._run(self._core.transactions(states=states))
+
+    def transaction(self, transactional_id: str) -> TransactionInfo:
+        """The current or last transaction of this id. Raises TransactionalIdNotFoundError."""
+        return self._run(self._core.transaction(transactional_id))
+
+    def abort_transaction(self, transactional_id: str) -> None:
+        """Aborts the open transaction of this id, and fences its producer. Raises TransactionalIdNotFoundError."""
+        self._run(self._core.abort_transaction(transactional_id))
+
+    def producers(self, partitions: Iterable[TopicPartition]) -> list[ProducerInfo]:
+        """The producers that the leaders of these partitions remember. Raises UnknownTopicOrPartitionError."""
+        return self._run(self._core.producers(partitions))
+
+    def hanging_transactions(self, *, older_than_s: float = HANGING_AFTER_S) -> list[HangingTransaction]:
+        """The open transactions that no timeout will end, and whose last record is older than ``older_than_s``."""
+        return self._run(self._core.hanging_transactions(older_than_s=older_than_s))
+
+    def abort_hanging_transaction(self, found: HangingTransaction) -> None:
+        """Aborts a transaction from ``hanging_transactions``. Raises ConfigError if a coordinator still has it."""
+        self._run(self._core.abort_hanging_transaction(found))

@@ -117,3 +117,9 @@ def test_an_end_that_fails_does_not_skip_the_others() -> None:
         assert A0 not in cluster.committed
 
     run(work())
+
+
+def test_an_admin_client_takes_an_address_only_by_name() -> None:
+    for kind in (aio.Admin, logeion.Admin):
+        with pytest.raises(TypeError, match="bootstrap_servers"):
+            kind("localhost:9092")

@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING, Any, Literal
 
 import click
 
-from logeion.cli.admin.user import run_admin
 from logeion.cli.kit.common import (
     NOT_FOUND,
     CliError,
@@ -18,6 +17,7 @@ from logeion.cli.kit.common import (
     output_option,
     print_json,
     print_table,
+    run_admin,
     yes_option,
 )
 from logeion.cli.kit.hints import again
@@ -25,7 +25,7 @@ from logeion.cli.kit.terminal import note
 
 if TYPE_CHECKING:
     from logeion.client.acls import Acl
-    from logeion.client.admin.access import AccessAdmin
+    from logeion.client.admin.admin import Admin
 
 # The operations that mean something for each type of resource, besides "all".
 OPERATIONS: dict[str, tuple[str, ...]] = {
@@ -126,7 +126,7 @@ def _create(user: str, operations: list[str], options: dict[str, Any], *, deny: 
     wanted, host = _wanted(operations, options), "*" if options["host"] is None else options["host"]
     _check_host(host)
 
-    async def work(admin: AccessAdmin) -> list[Acl]:
+    async def work(admin: Admin) -> list[Acl]:
         from logeion.client.acls import Acl
 
         acls = [Acl(user, *acl, options["prefixed"] and acl[1] != "cluster", deny, host) for acl in wanted]
@@ -162,7 +162,7 @@ def deny(user: str, operations: list[str], **options: Any) -> None:
 def _select(
     user: str | None, operations: list[str], pattern: Literal["literal", "match"], options: dict[str, Any]
 ) -> list[Acl]:
-    async def work(admin: AccessAdmin) -> list[Acl]:
+    async def work(admin: Admin) -> list[Acl]:
         found: set[Acl] = set()
         resources: Sequence[tuple[str | None, str | None]] = _resources(options)
         for kind, name in resources or [(None, None)]:

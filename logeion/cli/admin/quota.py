@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from logeion.cli.admin.user import run_admin
 from logeion.cli.kit.common import (
     NOT_FOUND,
     CliError,
@@ -17,13 +16,14 @@ from logeion.cli.kit.common import (
     output_option,
     print_json,
     print_table,
+    run_admin,
     setting_values,
 )
 from logeion.cli.kit.hints import again
 from logeion.cli.kit.terminal import say
 
 if TYPE_CHECKING:
-    from logeion.client.admin.access import AccessAdmin
+    from logeion.client.admin.admin import Admin
 
 _TYPES = {"user": "user", "client-id": "client id", "ip": "IP address"}
 _FACTORS = {"": 1, "k": 10**3, "m": 10**6, "g": 10**9, "ki": 2**10, "mi": 2**20, "gi": 2**30}
@@ -108,7 +108,7 @@ def delete(keys: tuple[str, ...], bootstrap: str, timeout_s: float, **options: A
     """Delete the quotas KEYS of a user, client id or address; without KEYS, all of its quotas."""
     entity = _entity(**options)
 
-    async def work(admin: AccessAdmin) -> list[str]:
+    async def work(admin: Admin) -> list[str]:
         own = [
             quota
             for quota in await admin.quotas()

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Coroutine
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -17,17 +16,16 @@ from logeion.cli.kit.common import (
     output_option,
     print_json,
     print_table,
-    run_client,
+    run_admin,
     yes_option,
 )
 from logeion.cli.kit.hints import again
 from logeion.cli.kit.terminal import note, say
 
 if TYPE_CHECKING:
+    from logeion.client.admin.admin import Admin
     from logeion.client.admin.transaction_info import HangingTransaction
-    from logeion.client.admin.transactions import TransactionAdmin
 
-T = TypeVar("T")
 # The longest transaction timeout that brokers allow by default.
 OLDER_THAN_S = 900.0
 
@@ -43,12 +41,6 @@ def older_than_option(command: F) -> F:
 @click.group()
 def transaction() -> None:
     """List, describe and abort transactions."""
-
-
-def _run(bootstrap: str, timeout_s: float, work: Callable[[TransactionAdmin], Coroutine[Any, Any, T]]) -> T:
-    from logeion.client.admin.transactions import TransactionAdmin
-
-    return run_client(bootstrap, timeout_s, lambda cluster: work(TransactionAdmin(cluster)))
 
 
 def hanging_object(found: HangingTransaction) -> dict[str, object]:
@@ -78,11 +70,11 @@ def ls(only_open: bool, hanging: bool, older_than_s: float, output: str, bootstr
     from logeion.client.admin.transaction_info import OPEN_STATES
 
     if hanging:
-        found = _run(bootstrap, timeout_s, lambda admin: admin.hanging_transactions(older_than_s=older_than_s))
+        found = run_admin(bootstrap, timeout_s, lambda admin: admin.hanging_transactions(older_than_s=older_than_s))
         columns = ["topic", "partition", "open_from", "producer_id", "reason"]
         _print([hanging_object(transaction) for transaction in found], columns, output)
     else:
-        ids = _run(bootstrap, timeout_s, lambda admin: admin.transactions(states=OPEN_STATES if only_open else ()))
+        ids = run_admin(bootstrap, timeout_s, lambda admin: admin.transactions(states=OPEN_STATES if only_open else ()))
         _print(
             [asdict(transactional_id) for transactional_id in ids],
             ["transactional_id", "state", "producer_id", "coordinator"],
@@ -98,7 +90,7 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
     """Show the transaction of transactional id ID: state, age and partitions."""
     from msgspec.structs import asdict
 
-    info = _run(bootstrap, timeout_s, lambda admin: admin.transaction(name))
+    info = run_admin(bootstrap, timeout_s, lambda admin: admin.transaction(name))
     open_ms = info.open_ms(time.time_ns() // 1_000_000)
     if output == "json":
         print_json({**asdict(info), "open_ms": open_ms, "partitions": [tp._asdict() for tp in info.partitions]})
@@ -131,14 +123,14 @@ def abort(
     if name is None:
         _abort_hanging(older_than_s, yes, output, bootstrap, timeout_s)
         return
-    info = _run(bootstrap, timeout_s, lambda admin: admin.transaction(name))
+    info = run_admin(bootstrap, timeout_s, lambda admin: admin.transaction(name))
     if info.state != "Ongoing":
         raise CliError(
             f"{name!r} has no transaction to abort: its state is {info.state}",
             f"`{again('transaction ls --open')}` lists the open transactions",
         )
     confirm(f"Abort the transaction of {name!r} and fence its producer?", yes, unattended=False)
-    _run(bootstrap, timeout_s, lambda admin: admin.abort_transaction(name))
+    run_admin(bootstrap, timeout_s, lambda admin: admin.abort_transaction(name))
     if output == "json":
         print_json({"transactional_id": name, "fenced_producer_id": info.producer_id})
     else:
@@ -146,18 +138,18 @@ def abort(
 
 
 def _abort_hanging(older_than_s: float, yes: bool, output: str, bootstrap: str, timeout_s: float) -> None:
-    found = _run(bootstrap, timeout_s, lambda admin: admin.hanging_transactions(older_than_s=older_than_s))
+    found = run_admin(bootstrap, timeout_s, lambda admin: admin.hanging_transactions(older_than_s=older_than_s))
     orphans = [transaction for transaction in found if transaction.transactional_id is None]
     for transaction in found:
         note(str(transaction))
 
-    async def work(admin: TransactionAdmin) -> None:
+    async def work(admin: Admin) -> None:
         for orphan in orphans:
             await admin.abort_hanging_transaction(orphan)
 
     if orphans:
         confirm(f"Abort {count(len(orphans), 'hanging transaction')}?", yes, unattended=False)
-        _run(bootstrap, timeout_s, work)
+        run_admin(bootstrap, timeout_s, work)
     if output == "json":
         print_json([hanging_object(orphan) for orphan in orphans])
     else:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
 import click
@@ -12,40 +11,23 @@ from logeion.cli.kit.common import (
     NOT_FOUND,
     CliError,
     F,
-    T,
     confirm,
     connection_options,
     delete_each,
     output_option,
     print_json,
     print_table,
-    run_client,
+    run_admin,
     yes_option,
 )
 from logeion.cli.kit.hints import again
 from logeion.cli.kit.terminal import person_at_stdin, say
 
 if TYPE_CHECKING:
-    from logeion.client.admin.access import AccessAdmin
-    from logeion.client.net.cluster import Cluster
+    from logeion.client.admin.admin import Admin
 
 MECHANISMS = ("SCRAM-SHA-256", "SCRAM-SHA-512")
 PASSWORD_MAX = 4_096
-
-
-def _admin(cluster: Cluster) -> AccessAdmin:
-    from logeion.client.admin.access import AccessAdmin
-
-    return AccessAdmin(cluster)
-
-
-def run_admin(bootstrap: str, timeout_s: float, work: Callable[[AccessAdmin], Awaitable[T]]) -> T:
-    """``run_client`` with the admin client for users, ACLs and quotas."""
-
-    async def connected(cluster: Cluster) -> T:
-        return await work(_admin(cluster))
-
-    return run_client(bootstrap, timeout_s, connected)
 
 
 @click.group()
@@ -86,7 +68,7 @@ def _read_password(name: str) -> str:
 def _set(name: str, mechanism: str | None, iterations: int, bootstrap: str, timeout_s: float, *, new: bool) -> None:
     secret = _read_password(name)
 
-    async def work(admin: AccessAdmin) -> None:
+    async def work(admin: Admin) -> None:
         exists = any(user.name == name for user in await admin.users())
         if new and exists:
             raise CliError(f"user {name!r} exists already", f"`{again('user password NAME')}` changes the password")
@@ -132,5 +114,7 @@ def ls(output: str, bootstrap: str, timeout_s: float) -> None:
 @connection_options
 def delete(names: tuple[str, ...], yes: bool, output: str, bootstrap: str, timeout_s: float) -> None:
     """Delete users. Their ACLs, quotas and open connections stay."""
+    from logeion.client.admin.admin import Admin
+
     confirm(f"Delete {', '.join(names)}?", yes, unattended=True)
-    delete_each(names, lambda cluster, name: _admin(cluster).delete_user(name), output, bootstrap, timeout_s)
+    delete_each(names, lambda cluster, name: Admin(cluster).delete_user(name), output, bootstrap, timeout_s)

@@ -121,7 +121,7 @@ def restore(
     from logeion.cli.backups import archive, contents
     from logeion.cli.backups.restore import Restore, existing
     from logeion.cli.backups.shared import new_users
-    from logeion.client.admin.access import AccessAdmin
+    from logeion.client.admin.admin import Admin
 
     async def work(cluster: Cluster) -> None:
         there = await existing(cluster, chosen) if "existing" in skip else set()
@@ -140,7 +140,7 @@ def restore(
         shared = replace(manifest.shared, **{part: [] for part in SHARED if topics or part in skip})
         job = Restore(cluster, folder, wanted, shared)
         await job.check()
-        users = [user for user in await new_users(AccessAdmin(cluster), shared) if user.name in known]
+        users = [user for user in await new_users(Admin(cluster), shared) if user.name in known]
         if not dry_run:
             await job.run(known, largest)
         say(f"{'would restore' if dry_run else 'restored'} {_summary(wanted, replace(shared, users=users), 'user')}")

@@ -13,8 +13,8 @@ from logeion.cli.kit.common import NOT_AUTHORISED, CliError, count
 from logeion.cli.kit.hints import again
 from logeion.cli.kit.progress import Progress
 from logeion.cli.kit.terminal import note, say
-from logeion.client.admin.access import AccessAdmin, checked_result
-from logeion.client.admin.admin import CREATE_TOPICS
+from logeion.client.admin.access import checked_result
+from logeion.client.admin.admin import CREATE_TOPICS, Admin
 from logeion.client.admin.groups import Groups
 from logeion.client.consumer.scan import for_each
 from logeion.client.net.cluster import Cluster
@@ -42,7 +42,7 @@ FILLING = {
 
 async def existing(cluster: Cluster, topics: list[SavedTopic]) -> set[str]:
     """The names of the topics that the cluster has. Raises CliError for a topic that a restore has left unfinished."""
-    admin = AccessAdmin(cluster)
+    admin = Admin(cluster)
     names = {topic.name for topic in await admin.topics()}.intersection(topic.name for topic in topics)
     for name in sorted(names):
         if all(FILLING.get(config.name, config.value) == config.value for config in await admin.topic_configs(name)):
@@ -55,7 +55,7 @@ class Restore:
 
     def __init__(self, cluster: Cluster, folder: Path, topics: list[SavedTopic], of_cluster: Shared) -> None:
         self._cluster, self._folder, self._topics, self._shared = cluster, folder, topics, of_cluster
-        self._admin, self._groups = AccessAdmin(cluster), Groups(cluster)
+        self._admin, self._groups = Admin(cluster), Groups(cluster)
 
     async def check(self) -> None:
         """Raises an error for what would stop the restore half-way."""

@@ -6,8 +6,15 @@ import contextlib
 from collections.abc import Awaitable, Mapping
 
 from logeion.cli.kit.common import NOT_AUTHORISED, CliError, T
-from logeion.client.admin.access import AccessAdmin, User, checked_result
-from logeion.client.admin.admin import BROKER_RESOURCE, DESCRIBE_CONFIGS, INCREMENTAL_ALTER_CONFIGS, SET, TOPIC_RESOURCE
+from logeion.client.admin.access import User, checked_result
+from logeion.client.admin.admin import (
+    BROKER_RESOURCE,
+    DESCRIBE_CONFIGS,
+    INCREMENTAL_ALTER_CONFIGS,
+    SET,
+    TOPIC_RESOURCE,
+    Admin,
+)
 from logeion.client.errors import refusal
 from logeion.client.net.cluster import Cluster
 from logeion.client.net.metadata import TopicInfo
@@ -27,7 +34,7 @@ THROTTLE = ".replication.throttled."
 
 async def read(cluster: Cluster) -> Shared:
     """Raises the broker's error if the user may not read a part."""
-    admin = AccessAdmin(cluster)
+    admin = Admin(cluster)
     resources = [(BROKER_RESOURCE, ""), *await _if_offered(_resources(admin, CLIENT_METRICS, GROUP))]
     settings = [await _settings(admin, *resource) for resource in resources]
     return Shared(
@@ -40,7 +47,7 @@ async def read(cluster: Cluster) -> Shared:
 
 async def all_topics(cluster: Cluster) -> list[TopicInfo]:
     """The topics that are not internal. Raises CliError if ACLs hide one of them."""
-    admin = AccessAdmin(cluster)
+    admin = Admin(cluster)
     before = set(await _if_offered(_resources(admin, TOPIC_RESOURCE)))
     topics = await admin.topics()
     lasting = before.intersection(await _if_offered(_resources(admin, TOPIC_RESOURCE)))
@@ -55,7 +62,7 @@ async def _if_offered(listing: Awaitable[list[T]]) -> list[T]:
     return []
 
 
-async def _resources(admin: AccessAdmin, *kinds: int) -> list[tuple[int, str]]:
+async def _resources(admin: Admin, *kinds: int) -> list[tuple[int, str]]:
     answer = await admin.call(LIST_CONFIG_RESOURCES, apis.ListConfigResourcesRequest(list(kinds)))
     assert isinstance(answer, apis.ListConfigResourcesResponse)
     if answer.error_code:
@@ -63,7 +70,7 @@ async def _resources(admin: AccessAdmin, *kinds: int) -> list[tuple[int, str]]:
     return [(resource.resource_type, resource.resource_name) for resource in answer.config_resources]
 
 
-async def _settings(admin: AccessAdmin, kind: int, name: str) -> SavedSettings:
+async def _settings(admin: Admin, kind: int, name: str) -> SavedSettings:
     resource = apis.DescribeConfigsResource(resource_type=kind, resource_name=name, configuration_keys=None)
     answer = await admin.call(DESCRIBE_CONFIGS, apis.DescribeConfigsRequest(resources=[resource]))
     assert isinstance(answer, apis.DescribeConfigsResponse)
@@ -72,7 +79,7 @@ async def _settings(admin: AccessAdmin, kind: int, name: str) -> SavedSettings:
     return SavedSettings(kind, name, values)
 
 
-async def check(admin: AccessAdmin, saved: Shared) -> None:
+async def check(admin: Admin, saved: Shared) -> None:
     """Raises an error if the cluster would refuse the settings, or has no authorizer for the ACLs."""
     await write_settings(admin, saved, validate_only=True)
     await _check_defaults(admin, saved)
@@ -85,7 +92,7 @@ async def check(admin: AccessAdmin, saved: Shared) -> None:
             ) from error
 
 
-async def _check_defaults(admin: AccessAdmin, saved: Shared) -> None:
+async def _check_defaults(admin: Admin, saved: Shared) -> None:
     """A default such as log.retention.ms could delete records of the topics that the cluster has already."""
     wanted = next((setting.values for setting in saved.settings if setting.kind == BROKER_RESOURCE), {})
     if wanted and any(not topic.internal for topic in await admin.topics()):
@@ -95,7 +102,7 @@ async def _check_defaults(admin: AccessAdmin, saved: Shared) -> None:
                 raise CliError(f"the saved {key}={wanted[key]} would change existing topics", "add --skip settings")
 
 
-async def write_settings(admin: AccessAdmin, saved: Shared, *, validate_only: bool = False) -> None:
+async def write_settings(admin: Admin, saved: Shared, *, validate_only: bool = False) -> None:
     """Sets the saved settings. Other settings stay as they are."""
     for setting in saved.settings:
         changes = [apis.IncrementalAlterableConfig(key, SET, value) for key, value in setting.values.items()]
@@ -106,13 +113,13 @@ async def write_settings(admin: AccessAdmin, saved: Shared, *, validate_only: bo
         checked_result(answer.responses[0])
 
 
-async def new_users(admin: AccessAdmin, saved: Shared) -> list[User]:
+async def new_users(admin: Admin, saved: Shared) -> list[User]:
     """The saved users that the cluster does not have."""
     there = {user.name for user in await admin.users()} if saved.users else set()
     return [user for user in saved.users if user.name not in there]
 
 
-async def write_access(admin: AccessAdmin, saved: Shared, passwords: Mapping[str, str]) -> list[str]:
+async def write_access(admin: Admin, saved: Shared, passwords: Mapping[str, str]) -> list[str]:
     """Adds users, quotas and ACLs. Returns the users that are still missing, for lack of a password."""
     missing = await new_users(admin, saved)
     for user in missing:

@@ -18,6 +18,7 @@ from logeion.cli.kit.terminal import in_line, leave, note, on_terminal, person_a
 from logeion.spelling import table
 
 if TYPE_CHECKING:
+    from logeion.client.admin.admin import Admin
     from logeion.client.net.cluster import Cluster
 
 OK, FAILED, USAGE, NOT_FOUND, TIMEOUT, NO_CONNECTION, NOT_AUTHORISED = 0, 1, 2, 3, 4, 5, 6
@@ -174,6 +175,13 @@ def run_client(bootstrap: str, timeout_s: float, work: Callable[[Cluster], Corou
         return asyncio.run(main())
     except LogeionError as error:
         raise as_cli_error(error) from error
+
+
+def run_admin(bootstrap: str, timeout_s: float, work: Callable[[Admin], Coroutine[Any, Any, T]]) -> T:
+    """``run_client`` with an admin client."""
+    from logeion.client.admin.admin import Admin
+
+    return run_client(bootstrap, timeout_s, lambda cluster: work(Admin(cluster)))
 
 
 def _check_text() -> None:

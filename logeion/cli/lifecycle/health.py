@@ -10,7 +10,6 @@ from logeion.client.admin.health import Health, judge
 from logeion.client.admin.operations import Operations, PartitionState
 from logeion.client.admin.probe import stalled
 from logeion.client.admin.transaction_info import HANGING_AFTER_S
-from logeion.client.admin.transactions import TransactionAdmin
 from logeion.client.net.cluster import Cluster
 from logeion.errors import (
     ClusterAuthorizationFailedError,
@@ -92,7 +91,7 @@ async def _with_hanging(cluster: Cluster, found: Health, older_than_s: float | N
     if older_than_s is None or found.controller is None or found.silent or found.offline or found.stalled:
         return found
     try:
-        hanging = await TransactionAdmin(cluster).hanging_transactions(older_than_s=older_than_s)
+        hanging = await Admin(cluster).hanging_transactions(older_than_s=older_than_s)
         return replace(found, hanging=tuple(hanging))
     except (TopicAuthorizationFailedError, TransactionalIdAuthorizationFailedError, UnsupportedVersionError) as error:
         note(f"warning: hanging transactions are not checked: {error}")

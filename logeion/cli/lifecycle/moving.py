@@ -9,8 +9,9 @@ from functools import partial
 
 from logeion.cli.kit.common import count, print_table
 from logeion.cli.kit.terminal import note, say
+from logeion.client.admin.admin import DELETE, SET
 from logeion.client.admin.operations import Operations
-from logeion.client.admin.throttling import DELETE, SET, alter_broker
+from logeion.client.admin.throttling import alter_broker
 from logeion.client.net.cluster import Cluster
 from logeion.errors import BrokerIdNotRegisteredError, InvalidConfigError, InvalidRequestError
 

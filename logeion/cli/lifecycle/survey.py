@@ -8,8 +8,8 @@ from typing import NamedTuple, cast
 
 from logeion.cli.kit.common import NOT_AUTHORISED, NOT_FOUND, CliError, count
 from logeion.cli.kit.hints import again
-from logeion.client.admin.admin import Admin
-from logeion.client.admin.operations import TOPIC_RESOURCE, NodeState, Operations, PartitionState, Reassignment
+from logeion.client.admin.admin import TOPIC_RESOURCE, Admin
+from logeion.client.admin.operations import NodeState, Operations, PartitionState, Reassignment
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
 from logeion.errors import KafkaError, UnsupportedVersionError

@@ -14,9 +14,11 @@ from logeion.client import clock
 from logeion.client.admin.admin import (
     CREATE_PARTITIONS,
     CREATE_TOPICS,
+    DELETE,
     DELETE_TOPICS,
     DESCRIBE_CONFIGS,
     INCREMENTAL_ALTER_CONFIGS,
+    SET,
     Admin,
 )
 from logeion.client.admin.groups import Groups
@@ -68,7 +70,6 @@ from .transactions import TransactionListing as TransactionListing
 from .transactions import TransactionState as TransactionState
 
 T = TypeVar("T")
-SET, DELETE = 0, 1
 ZEROS = "0" * 32
 
 

@@ -7,8 +7,9 @@ import time
 from collections.abc import Callable, Collection, Iterable
 from typing import Any, NamedTuple
 
+from logeion.client.admin.admin import Admin
 from logeion.client.admin.transaction_info import OPEN_STATES
-from logeion.client.admin.transactions import LIST_TRANSACTIONS, TransactionAdmin, listed, producers_at, write_abort
+from logeion.client.admin.transactions import LIST_TRANSACTIONS, listed, producers_at, write_abort
 from logeion.client.net.cluster import Cluster
 from logeion.wire.apis import ListTransactionsRequest
 from logeion.wire.errors import UnsupportedVersionError
@@ -82,6 +83,7 @@ class AbortTransactionSpec(NamedTuple):
 class TransactionCalls:
     """The part of ``KafkaAdminClient`` that is about transactions."""
 
+    _admin: Admin
     _cluster: Cluster
     _run: Callable[..., Any]
 
@@ -117,7 +119,7 @@ class TransactionCalls:
 
     def describe_transactions(self, transactional_ids: Iterable[str]) -> dict[str, TransactionDescription]:
         """The transaction of each id. Raises TransactionalIdNotFoundError."""
-        found = [self._run(TransactionAdmin(self._cluster).transaction(name)) for name in transactional_ids]
+        found = [self._run(self._admin.transaction(name)) for name in transactional_ids]
         return {
             transaction.transactional_id: TransactionDescription(
                 transaction.coordinator,
@@ -137,7 +139,7 @@ class TransactionCalls:
         """The producers of each partition, as its leader or broker ``broker_id`` knows them."""
         found = {TopicPartition(*tp): PartitionProducerState([]) for tp in partitions}
         if broker_id is None:
-            known = self._run(TransactionAdmin(self._cluster).producers(found))
+            known = self._run(self._admin.producers(found))
         else:
             known = self._run(producers_at(self._cluster, broker_id, found))
         for producer in known:
