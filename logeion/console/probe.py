@@ -10,6 +10,8 @@ import os
 import sys
 from pathlib import Path
 
+from . import http_client
+
 NOTE = "run/admin-url"
 TIMEOUT_S = 5.0
 
@@ -22,7 +24,6 @@ def note_address(data_dir: Path, url: str) -> None:
 
 def trouble(data_dir: str, otherwise: str = "") -> str:
     """Why a node in this directory, or directly below it, is not ready. Empty if all are ready."""
-    import http.client
     import ssl
 
     root = Path(os.environ.get("LOGEION_NODE__DATA_DIR") or data_dir)
@@ -35,16 +36,10 @@ def trouble(data_dir: str, otherwise: str = "") -> str:
             if not url:
                 return f"no node has become ready in {root}"
             scheme, _, address = url.partition("://")
-            connection = (
-                http.client.HTTPSConnection(address, timeout=TIMEOUT_S, context=context)
-                if scheme == "https"
-                else http.client.HTTPConnection(address, timeout=TIMEOUT_S)
-            )
-            with contextlib.closing(connection):
-                connection.request("GET", "/readyz")
-                if (status := connection.getresponse().status) != http.client.OK:
-                    return f"{url}/readyz answers with status {status}"
-    except (OSError, http.client.HTTPException) as error:
+            tls = context if scheme == "https" else None
+            if (status := http_client.request(address, "/readyz", TIMEOUT_S, tls=tls).status) != 200:
+                return f"{url}/readyz answers with status {status}"
+    except OSError as error:
         return f"the node in {root} does not answer: {error}"
     return ""
 

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from logeion.client import clock
-from logeion.console import tokens
+from logeion.console import http_client, tokens
 from logeion.host import descendants, living
 from logeion.wire.errors import LogeionError
 
@@ -210,17 +210,11 @@ class Broker(Running):
 
 def actors_at(admin: str, timeout_s: float = 5.0, token_file: str = "") -> list[dict[str, Any]]:
     """The actors of the node whose admin HTTP API has this address. Raises OSError."""
-    import http.client
-
-    host, _, port = admin.rpartition(":")
-    connection = http.client.HTTPConnection(host, int(port), timeout=timeout_s)
+    answer = http_client.request(admin, "/api/actors", timeout_s, token=tokens.read(Path(token_file)))
     try:
-        connection.request("GET", "/api/actors", headers={"authorization": f"Bearer {tokens.read(Path(token_file))}"})
-        found = json.loads(connection.getresponse().read())
-    except (http.client.HTTPException, ValueError) as cause:
+        found = json.loads(answer.body)
+    except ValueError as cause:
         raise OSError(f"no answer from the admin HTTP: {cause}") from cause
-    finally:
-        connection.close()
     actors: list[dict[str, Any]] = found if isinstance(found, list) else found["actors"]
     return actors
 

@@ -22,16 +22,13 @@ from logeion.cli.kit.common import (
     CliError,
     run_client,
 )
-from logeion.console import tokens
+from logeion.console import http_client, tokens
 
 if TYPE_CHECKING:
-    import http.client
-
     from logeion.client.admin.admin import Admin
     from logeion.client.net.cluster import Cluster
 
 ADMIN_LISTENER, DATA_DIR = "logeion.admin.listener", "log.dirs"
-ANSWER_MAX = 64 * 1024 * 1024
 _EXIT_CODES = {400: USAGE, 401: NOT_AUTHORISED, 403: NOT_AUTHORISED, 404: NOT_FOUND}
 _NO_TOKEN = f"set {tokens.ENVIRONMENT}, or admin.token in the profile; the token is in the node's file {tokens.ADMIN}"
 _ON_LOOPBACK = "the admin HTTP listens on loopback by default: run this command on the broker's host"
@@ -51,7 +48,8 @@ class AdminNode:
         host = where.hostname or "localhost"
         self._host = broker_host if broker_host and host in ("0.0.0.0", "::") else host
         self.node: int = node
-        self.url: str = f"{where.scheme}://{f'[{self._host}]' if ':' in self._host else self._host}:{self._port}"
+        self._address = f"[{self._host}]:{self._port}" if ":" in self._host else f"{self._host}:{self._port}"
+        self.url: str = f"{where.scheme}://{self._address}"
         self._timeout_s = timeout_s
         self._broker_host = broker_host
         self._data_dir = data_dir
@@ -66,40 +64,28 @@ class AdminNode:
 
     def request(self, path: str, body: object = None, *, timeout_s: float | None = None) -> bytes:
         """GET this path, or POST ``body`` as JSON. Raises CliError unless the status is 200."""
-        import http.client
         import ssl
 
         token = self._token()
-        headers = {"content-type": "application/json"} | ({"authorization": f"Bearer {token}"} if token else {})
-        method, data = ("GET", None) if body is None else ("POST", json.dumps(body))
-        try:
-            with contextlib.closing(self._connection(timeout_s or self._timeout_s)) as connection:
-                connection.request(method, path, data, headers)
-                answer = connection.getresponse()
-                text = answer.read(ANSWER_MAX)
-        except ssl.SSLCertVerificationError as cause:
-            message = f"the certificate of the admin HTTP at {self.url} is not trusted: {cause.verify_message}"
-            hint = "check ssl.ca.location in the profile, and the names and dates of the node's http.cert_file"
-            raise CliError(message, hint, NO_CONNECTION) from cause
-        except (OSError, http.client.HTTPException) as cause:
-            code = TIMEOUT if isinstance(cause, TimeoutError) else NO_CONNECTION
-            hint = "check that the node runs, and that its setting http.bind lets this host connect"
-            raise CliError(f"no answer from the admin HTTP at {self.url}: {cause}", hint, code) from cause
-        if answer.status != 200:
-            raise _refusal(f"{self.url}{path} answered {answer.status} {answer.reason}", answer.status, text)
-        return text
-
-    def _connection(self, timeout_s: float) -> http.client.HTTPConnection:
-        import http.client
-
         if self._broker_host and is_loopback(self._host) and not _is_here(self._broker_host):
             # Another cluster may listen at this port of our own host.
             message = f"node {self.node} at {self._broker_host} has its admin HTTP at {self.url}"
             raise CliError(message, _ON_LOOPBACK, NO_CONNECTION)
-        if not self.url.startswith("https:"):
-            return http.client.HTTPConnection(self._host, self._port, timeout=timeout_s)
-        context = self._profile.security(security_protocol="SSL").tls
-        return http.client.HTTPSConnection(self._host, self._port, timeout=timeout_s, context=context)
+        try:
+            tls = self._profile.security(security_protocol="SSL").tls if self.url.startswith("https:") else None
+            limit_s = timeout_s or self._timeout_s
+            answer = http_client.request(self._address, path, limit_s, body=body, token=token, tls=tls)
+        except ssl.SSLCertVerificationError as cause:
+            message = f"the certificate of the admin HTTP at {self.url} is not trusted: {cause.verify_message}"
+            hint = "check ssl.ca.location in the profile, and the names and dates of the node's http.cert_file"
+            raise CliError(message, hint, NO_CONNECTION) from cause
+        except OSError as cause:
+            code = TIMEOUT if isinstance(cause, TimeoutError) else NO_CONNECTION
+            hint = "check that the node runs, and that its setting http.bind lets this host connect"
+            raise CliError(f"no answer from the admin HTTP at {self.url}: {cause}", hint, code) from cause
+        if answer.status != 200:
+            raise _refusal(f"{self.url}{path} answered {answer.status} {answer.reason}", answer.status, answer.body)
+        return answer.body
 
     def _token(self) -> str:
         given = (os.environ.get(tokens.ENVIRONMENT) or self._profile.admin_token).strip()
@@ -134,15 +120,17 @@ def find_nodes(bootstrap: str, timeout_s: float, *, patience_s: float = 5.0) -> 
     """
 
     async def ask(admin: Admin, node: int, host: str) -> AdminNode:
-        told = {
+        settings = {
             config.name: config.value or "" for config in await admin.broker_configs(node, [ADMIN_LISTENER, DATA_DIR])
         }
-        if not told.get(ADMIN_LISTENER):
+        if not settings.get(ADMIN_LISTENER):
             raise CliError(
                 f"the brokers at {bootstrap} have no setting {ADMIN_LISTENER}",
                 "this command needs a Logeion broker with its admin HTTP on; see `logeion up --admin-port`",
             )
-        return AdminNode(told[ADMIN_LISTENER], timeout_s, node=node, broker_host=host, data_dir=told.get(DATA_DIR, ""))
+        return AdminNode(
+            settings[ADMIN_LISTENER], timeout_s, node=node, broker_host=host, data_dir=settings.get(DATA_DIR, "")
+        )
 
     async def work(cluster: Cluster) -> list[AdminNode]:
         import asyncio
