@@ -11,6 +11,8 @@ async with connect("localhost:9092") as client:
 
 from __future__ import annotations
 
+import sys
+
 if __name__ == "client":
     raise ImportError("import logeion.client: a second copy of every class would be loaded under the name client")
 
@@ -24,3 +26,15 @@ from .positions import TopicPartition as TopicPartition
 from .producer.producer import Delivery as Delivery
 from .producer.producer import Producer as Producer
 from .producer.producer import RecordMetadata as RecordMetadata
+
+# A pickle names the module of each class. Up to release 0.2.0 the modules of these values had no folder.
+for _folder, _name in (
+    ("admin", "access"),
+    ("admin", "groups"),
+    ("admin", "transaction_info"),
+    ("net", "addresses"),
+    ("net", "metadata"),
+    ("producer", "deliveries"),
+    ("producer", "transaction_offsets"),
+):
+    sys.modules[f"{__name__}.{_name}"] = sys.modules[f"{__name__}.{_folder}.{_name}"]

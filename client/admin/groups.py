@@ -24,6 +24,7 @@ from logeion.wire.errors import (
     for_code,
 )
 
+from ..consumer.group_offsets import CommittedOffset as CommittedOffset  # pickles of release 0.2.0 name it here
 from ..consumer.group_offsets import GroupOffsets
 from ..positions import TopicPartition
 
