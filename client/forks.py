@@ -31,7 +31,7 @@ _all: WeakSet[Forked] = WeakSet()
 _kept: list[Forked] = []
 _pid = os.getpid()
 _parent = 0
-_told = False
+_warned = False
 # Whether this process, or an ancestor of it, was forked by another thread than the main one. Such a process ends with
 # its last thread, without exit handlers.
 _headless = _by_thread = False
@@ -62,9 +62,9 @@ def not_picklable() -> TypeError:
 
 def closed_here() -> None:
     """Warns, once per process, that closing the parent's client in a forked child does nothing."""
-    global _told
-    if not _told:
-        _told = True
+    global _warned
+    if not _warned:
+        _warned = True
         log.warning("the client of process %d stays open: closing it in a forked child has no effect", _parent or _pid)
 
 
@@ -84,9 +84,9 @@ def _before_fork() -> None:
 
 
 def _in_child() -> None:
-    global _pid, _parent, _told, _headless
+    global _pid, _parent, _warned, _headless
     _headless = _headless or _by_thread
-    _parent, _pid, _told = _pid, os.getpid(), False
+    _parent, _pid, _warned = _pid, os.getpid(), False
     found = list(_all)
     _all.clear()
     _kept.extend(found)

@@ -58,7 +58,7 @@ class Producer(CoreProducer):
     """
 
     _own_cluster: Cluster | None
-    _left: OpenClients | None
+    _open_clients: OpenClients | None
 
     def __init__(
         self, *, config: Mapping[str, Any] | None = None, **settings: Unpack[StandaloneProducerSettings]
@@ -67,14 +67,14 @@ class Producer(CoreProducer):
         taken = checked(StandaloneProducerSettings, settings, config)
         cluster = lone_cluster(taken)
         super().__init__(cluster, **taken)
-        self._own_cluster, self._left = cluster, None
+        self._own_cluster, self._open_clients = cluster, None
 
     @classmethod
     def of(cls, cluster: Cluster, left: OpenClients, settings: Mapping[str, Any]) -> Producer:
         """A producer on a shared connection, from settings that are already ``checked``. Raises ConfigError."""
         self = cls.__new__(cls)
         CoreProducer.__init__(self, cluster, **settings)
-        self._own_cluster, self._left = None, left
+        self._own_cluster, self._open_clients = None, left
         return self
 
     async def __aenter__(self) -> Producer:
@@ -102,8 +102,8 @@ class Producer(CoreProducer):
     async def _start_by_use(self) -> None:
         if not self._sender.started:
             await self._start()
-            if self._left is not None:
-                self._left.add(self)
+            if self._open_clients is not None:
+                self._open_clients.add(self)
 
     async def prepare(self, topic: str, *, auto_create: bool = True) -> int:
         """Fetches the topic's metadata, which ``send_nowait`` needs, and returns the number of partitions.
@@ -165,8 +165,8 @@ class Producer(CoreProducer):
         try:
             await super().close(flush=flush, told=told)
         finally:
-            if self._left is not None:
-                self._left.discard(self)
+            if self._open_clients is not None:
+                self._open_clients.discard(self)
             if self._own_cluster is not None:
                 await self._own_cluster.close()
 
@@ -180,7 +180,7 @@ class Consumer(Subscriber[K, V]):
     """
 
     _own_cluster: Cluster | None
-    _left: OpenClients | None
+    _open_clients: OpenClients | None
 
     @overload
     def __init__(
@@ -220,7 +220,7 @@ class Consumer(Subscriber[K, V]):
         super().__init__(
             cluster, typed(topics), on_assigned=on_assigned, on_revoked=on_revoked, on_lost=on_lost, **taken
         )
-        self._own_cluster, self._left = cluster, None
+        self._own_cluster, self._open_clients = cluster, None
 
     @classmethod
     def of(
@@ -237,13 +237,13 @@ class Consumer(Subscriber[K, V]):
         Subscriber.__init__(
             self, cluster, typed(topics), on_assigned=assigned, on_revoked=revoked, on_lost=lost, **settings
         )
-        self._own_cluster, self._left = None, left
+        self._own_cluster, self._open_clients = None, left
         return self
 
     async def __aenter__(self) -> Consumer[K, V]:
         await super().__aenter__()
-        if self._left is not None:
-            self._left.discard(self)
+        if self._open_clients is not None:
+            self._open_clients.discard(self)
         return self
 
     async def _start(self) -> None:
@@ -256,15 +256,15 @@ class Consumer(Subscriber[K, V]):
                 await self._own_cluster.close()
                 raise
         await super()._start()
-        if self._left is not None:
-            self._left.add(self)
+        if self._open_clients is not None:
+            self._open_clients.add(self)
 
     async def close(self) -> None:
         """Commits the finished records (not the current one), leaves the group and stops reading."""
         try:
             await super().close()
         finally:
-            if self._left is not None:
-                self._left.discard(self)
+            if self._open_clients is not None:
+                self._open_clients.discard(self)
             if self._own_cluster is not None:
                 await self._own_cluster.close()

@@ -36,7 +36,7 @@ class Client:
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
         self.admin: Admin = Admin(cluster)
-        self._left = OpenClients()
+        self._open_clients = OpenClients()
 
     async def __aenter__(self) -> Client:
         try:
@@ -49,7 +49,7 @@ class Client:
     async def __aexit__(self, kind: type[BaseException] | None, error: object, traceback: object) -> None:
         try:
             # After a cancellation, closing must not wait for a flush.
-            await self._left.close(flush=kind is None or issubclass(kind, Exception))
+            await self._open_clients.close(flush=kind is None or issubclass(kind, Exception))
         finally:
             await self.cluster.close()
 
@@ -58,7 +58,7 @@ class Client:
 
         ``config`` takes settings by Kafka's dotted names. Raises ConfigError.
         """
-        return Producer.of(self.cluster, self._left, checked(ProducerSettings, settings, config))
+        return Producer.of(self.cluster, self._open_clients, checked(ProducerSettings, settings, config))
 
     def consumer(self, *, config: Mapping[str, Any] | None = None, **settings: Unpack[FetchSettings]) -> Consumer:
         """A consumer without a group, for partitions that you ``assign``; see ``Consumer`` for the settings.
@@ -108,7 +108,7 @@ class Client:
         if group is not None:
             settings["group_id"] = group
         taken = checked(ConsumerSettings, settings, config)
-        return GroupConsumer.of(self.cluster, self._left, topics, (on_assigned, on_revoked, on_lost), taken)
+        return GroupConsumer.of(self.cluster, self._open_clients, topics, (on_assigned, on_revoked, on_lost), taken)
 
 
 def connect(

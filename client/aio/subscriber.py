@@ -17,7 +17,7 @@ from ..consumer.closing import Closing
 from ..consumer.consumer import EARLIEST, LATEST, Consumer
 from ..consumer.group_offsets import GroupOffsets
 from ..consumer.joining import member_of
-from ..consumer.member import Callback, GroupMember
+from ..consumer.member import Callback, Member
 from ..forks import closed_here
 from ..net.cluster import Cluster
 from ..positions import Position, Start, TopicPartition
@@ -97,7 +97,7 @@ class Subscriber(Generic[K, V]):
         self._started = False
         self._growth: asyncio.Task[None] | None = None
         self.closing: Closing = Closing("consumer")
-        self.member: GroupMember | None = None
+        self.member: Member | None = None
         if self._group is not None:
             self.member = member_of(
                 cluster, self._consumer, self._group, list(self._topics), taken, (on_assigned, on_revoked, on_lost)
@@ -145,7 +145,7 @@ class Subscriber(Generic[K, V]):
         self.usable()
         with self.closing:
             while True:
-                for record in self.here():
+                for record in self.fetched():
                     yield record
                 await self.fill()
 
@@ -251,7 +251,7 @@ class Subscriber(Generic[K, V]):
 
     # The steps of iterating. They run on the thread of the program's own loop.
 
-    def here(self) -> Iterator[Record[K, V]]:
+    def fetched(self) -> Iterator[Record[K, V]]:
         """Yields the records that are already fetched; then call ``fill``.
 
         A record counts as finished when the next one is asked for. Raises DecodeError, and again at every call until
@@ -295,6 +295,8 @@ class Subscriber(Generic[K, V]):
             if taken is None:
                 return
             yield taken
+
+    here = fetched  # the name in earlier releases
 
     def take(self) -> Record[K, V] | None:
         """The next record that is already fetched, or None: then call ``fill``.

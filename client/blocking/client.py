@@ -8,12 +8,12 @@ from collections.abc import Mapping
 from typing import Any, TypeVar, Unpack, overload
 
 from ..aio.connecting import cluster_of
+from ..consumer.member import Callback
 from ..settings import ClientSettings, ConsumerSettings, ProducerSettings, checked
 from ..topics import Topic
 from .admin import Admin as Admin
 from .background import background, leaving_s
 from .consumer import Consumer as Consumer
-from .consumer import Told
 from .producer import Producer as Producer
 
 K = TypeVar("K")
@@ -66,9 +66,9 @@ class Client:
         self,
         *topics: Topic[K, V],
         group: str | None = None,
-        on_assigned: Told | None = None,
-        on_revoked: Told | None = None,
-        on_lost: Told | None = None,
+        on_assigned: Callback | None = None,
+        on_revoked: Callback | None = None,
+        on_lost: Callback | None = None,
         config: Mapping[str, Any] | None = None,
         **settings: Unpack[ConsumerSettings],
     ) -> Consumer[K, V]: ...
@@ -78,9 +78,9 @@ class Client:
         self,
         *topics: str,
         group: str | None = None,
-        on_assigned: Told | None = None,
-        on_revoked: Told | None = None,
-        on_lost: Told | None = None,
+        on_assigned: Callback | None = None,
+        on_revoked: Callback | None = None,
+        on_lost: Callback | None = None,
         config: Mapping[str, Any] | None = None,
         **settings: Unpack[ConsumerSettings],
     ) -> Consumer[bytes, bytes]: ...
@@ -89,9 +89,9 @@ class Client:
         self,
         *topics: Any,
         group: str | None = None,
-        on_assigned: Told | None = None,
-        on_revoked: Told | None = None,
-        on_lost: Told | None = None,
+        on_assigned: Callback | None = None,
+        on_revoked: Callback | None = None,
+        on_lost: Callback | None = None,
         config: Mapping[str, Any] | None = None,
         **settings: Unpack[ConsumerSettings],
     ) -> Consumer[Any, Any]:

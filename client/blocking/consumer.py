@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import contextlib
 import inspect
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Generic, TypeVar, Unpack, overload
 
 from logeion.wire.errors import LogeionError
 
 from .. import clock
 from ..aio.subscriber import Subscriber, typed
+from ..consumer.member import Callback
 from ..net.cluster import Cluster
 from ..positions import TopicPartition
 from ..settings import StandaloneConsumerSettings, checked
@@ -19,7 +20,6 @@ from .background import Background, closed, log, opened, own_cluster
 
 K = TypeVar("K")
 V = TypeVar("V")
-Told = Callable[[list[TopicPartition]], object]
 # The steps of closing have their own deadlines; this one is for a background loop too busy to reach them.
 CLOSE_S = 10.0
 
@@ -57,9 +57,9 @@ class Consumer(Generic[K, V]):
     def __init__(
         self,
         *topics: Topic[K, V],
-        on_assigned: Told | None = None,
-        on_revoked: Told | None = None,
-        on_lost: Told | None = None,
+        on_assigned: Callback | None = None,
+        on_revoked: Callback | None = None,
+        on_lost: Callback | None = None,
         config: Mapping[str, Any] | None = None,
         **settings: Unpack[StandaloneConsumerSettings],
     ) -> None: ...
@@ -68,9 +68,9 @@ class Consumer(Generic[K, V]):
     def __init__(
         self: Consumer[bytes, bytes],
         *topics: str,
-        on_assigned: Told | None = None,
-        on_revoked: Told | None = None,
-        on_lost: Told | None = None,
+        on_assigned: Callback | None = None,
+        on_revoked: Callback | None = None,
+        on_lost: Callback | None = None,
         config: Mapping[str, Any] | None = None,
         **settings: Unpack[StandaloneConsumerSettings],
     ) -> None: ...
@@ -78,9 +78,9 @@ class Consumer(Generic[K, V]):
     def __init__(
         self,
         *topics: Any,
-        on_assigned: Told | None = None,
-        on_revoked: Told | None = None,
-        on_lost: Told | None = None,
+        on_assigned: Callback | None = None,
+        on_revoked: Callback | None = None,
+        on_lost: Callback | None = None,
         config: Mapping[str, Any] | None = None,
         **settings: Unpack[StandaloneConsumerSettings],
     ) -> None:
@@ -104,7 +104,7 @@ class Consumer(Generic[K, V]):
         cluster: Cluster,
         background: Background,
         topics: Sequence[Any],
-        told: tuple[Told | None, Told | None, Told | None],
+        told: tuple[Callback | None, Callback | None, Callback | None],
         settings: dict[str, Any],
     ) -> Consumer[Any, Any]:
         """A consumer on a shared connection, from settings that are already ``checked``. Raises ConfigError."""
@@ -117,10 +117,10 @@ class Consumer(Generic[K, V]):
         cluster: Cluster,
         background: Background,
         topics: Sequence[Any],
-        told: tuple[Told | None, Told | None, Told | None],
+        callbacks: tuple[Callback | None, Callback | None, Callback | None],
         settings: dict[str, Any],
     ) -> None:
-        assigned, revoked, lost = (on_thread(item, background) for item in told)
+        assigned, revoked, lost = (on_thread(callback, background) for callback in callbacks)
 
         async def make() -> Subscriber[Any, Any]:
             return Subscriber(
@@ -152,7 +152,7 @@ class Consumer(Generic[K, V]):
         with self._core.closing:
             self._start()
             while True:
-                yield from self._core.here()
+                yield from self._core.fetched()
                 self._background.run(self._core.fill())
 
     def batches(self, *, max_records: int | None = None, max_wait: float = 0.2) -> Iterator[Batch[K, V]]:
@@ -260,17 +260,17 @@ class Consumer(Generic[K, V]):
             log.warning("a consumer could not be closed at exit: %s", error)
 
 
-def on_thread(told: Told | None, loop: Background) -> Any:
-    """The rebalance callback ``told``, wrapped for the background loop.
+def on_thread(callback: Callback | None, loop: Background) -> Any:
+    """The rebalance callback, wrapped for the background loop.
 
     A plain function runs in a thread, because it may call the client and wait. A coroutine function runs on the
     client's own loop, so it must not use this client's blocking calls.
     """
-    if told is None or inspect.iscoroutinefunction(told):
-        return told
+    if callback is None or inspect.iscoroutinefunction(callback):
+        return callback
 
     async def call(partitions: list[TopicPartition]) -> None:
-        result = await loop.in_thread(lambda: told(partitions))
+        result = await loop.in_thread(lambda: callback(partitions))
         if inspect.isawaitable(result):
             await result
 

@@ -84,44 +84,44 @@ class SendFuture:
     def add_callback(self, callback: Callable[..., object], *args: Any) -> SendFuture:
         """Calls ``callback(*args, RecordMetadata)`` once the record is acknowledged, or now if it already is."""
 
-        def tell() -> None:
+        def notify() -> None:
             if self.exception() is None:
-                _told(lambda: callback(*args, self.result()))
+                _call_soon(lambda: callback(*args, self.result()))
 
-        return self._watch(tell)
+        return self._watch(notify)
 
     def add_errback(self, callback: Callable[..., object], *args: Any) -> SendFuture:
         """Calls ``callback(*args, error)`` if the record fails, or now if it already has."""
 
-        def tell() -> None:
+        def notify() -> None:
             error = self.exception()
             if error is not None:
-                _told(lambda: callback(*args, error))
+                _call_soon(lambda: callback(*args, error))
 
-        return self._watch(tell)
+        return self._watch(notify)
 
-    def _watch(self, tell: Callable[[], object]) -> SendFuture:
+    def _watch(self, notify: Callable[[], object]) -> SendFuture:
         if self._producer.background.elsewhere:
             raise of_the_parent()
-        self._producer.background.loop.call_soon_threadsafe(self.attach, tell)
+        self._producer.background.loop.call_soon_threadsafe(self.attach, notify)
         return self
 
     # On the background loop only
 
-    def attach(self, tell: Callable[[], object]) -> None:
-        """Calls ``tell`` once the record is acknowledged or has failed."""
+    def attach(self, notify: Callable[[], object]) -> None:
+        """Calls ``notify`` once the record is acknowledged or has failed."""
         if self._batch is not None:
             batch, index = self._batch.part(self._index)
             if batch.done:
-                tell()
+                notify()
             else:
-                batch.when_done(lambda _: tell(), index)
+                batch.when_done(lambda _: notify(), index)
         elif self._error is not None:
-            tell()
+            notify()
         elif self._waiting is None:
-            self._waiting = [tell]
+            self._waiting = [notify]
         else:
-            self._waiting.append(tell)
+            self._waiting.append(notify)
 
     def given(self, batch: Batch, index: int, timestamp_ms: int) -> None:
         """The core producer has put the record into ``batch``, at ``index``."""
@@ -130,8 +130,8 @@ class SendFuture:
         self._batch = batch  # set last: other threads read the rest once ``_batch`` is set
         if self._waiting is not None:
             waiting, self._waiting = self._waiting, None
-            for tell in waiting:
-                self.attach(tell)
+            for notify in waiting:
+                self.attach(notify)
 
     def abandon(self, error: BaseException) -> None:
         """Fails the future in a forked child, without callbacks: the record belongs to the parent process."""
@@ -141,20 +141,20 @@ class SendFuture:
         """The core producer has not taken the record."""
         self._error = error
         waiting, self._waiting = self._waiting, None
-        for tell in waiting or ():
-            tell()
+        for notify in waiting or ():
+            notify()
 
 
-def _told(call: Callable[[], object]) -> None:
+def _call_soon(call: Callable[[], object]) -> None:
     """Runs a callback on the loop. What the callback raises is logged, so that it cannot stop the sending."""
 
-    def told() -> None:
+    def guarded() -> None:
         try:
             call()
         except (Exception, SystemExit, KeyboardInterrupt):
             log.exception("a callback for a record raised an exception")
 
-    asyncio.get_running_loop().call_soon(told)
+    asyncio.get_running_loop().call_soon(guarded)
 
 
 # future, topic, value, key, headers, partition, timestamp in ms, bytes: a plain tuple, because one is made per record

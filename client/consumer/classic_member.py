@@ -11,7 +11,7 @@ from .. import clock
 from ..net.cluster import Cluster
 from .classic_membership import ClassicMembership
 from .consumer import Consumer
-from .member import GroupMember
+from .member import Member
 
 JOIN_GROUP, HEARTBEAT, LEAVE_GROUP, SYNC_GROUP = 11, 12, 13, 14
 # How often to look for new partitions of existing topics, and for topics that do not exist yet.
@@ -19,8 +19,8 @@ METADATA_AGE_S = 30.0
 MISSING_AGE_S = 2.0
 
 
-class ClassicMember(GroupMember):
-    """A ``GroupMember`` for the classic protocol. ``heartbeat_s`` is the time between two heartbeats."""
+class ClassicMember(Member):
+    """A ``Member`` for the classic protocol. ``heartbeat_s`` is the time between two heartbeats."""
 
     _membership: ClassicMembership
 

@@ -8,13 +8,13 @@ from logeion.wire.apis import ConsumerGroupHeartbeatResponse
 
 from .. import clock
 from .consumer_membership import ConsumerMembership
-from .member import GroupMember
+from .member import Member
 
 CONSUMER_GROUP_HEARTBEAT = 68
 
 
-class ConsumerMember(GroupMember):
-    """A ``GroupMember`` for KIP-848. ``heartbeat_s`` applies until the coordinator sets the heartbeat interval."""
+class ConsumerMember(Member):
+    """A ``Member`` for KIP-848. ``heartbeat_s`` applies until the coordinator sets the heartbeat interval."""
 
     _membership: ConsumerMembership
 

@@ -57,7 +57,7 @@ class ConsumerMembership:
         self._ids: dict[str, str] = {}
         self._target: dict[str, frozenset[int]] | None = None
         # The owned partitions as last reported to the coordinator; None: report them again.
-        self._told: frozenset[TopicPartition] | None = None
+        self._reported: frozenset[TopicPartition] | None = None
 
     @property
     def stable(self) -> bool:
@@ -75,16 +75,16 @@ class ConsumerMembership:
             request.subscribed_topic_names = list(self.topics)
             request.server_assignor = self.assignor
             request.topic_partitions = []
-            self._told = frozenset()
-        elif self._told != frozenset(self.owned):
+            self._reported = frozenset()
+        elif self._reported != frozenset(self.owned):
             request.instance_id = self.instance_id
             request.topic_partitions = self._owned_by_id()
-            self._told = frozenset(self.owned)
+            self._reported = frozenset(self.owned)
         return request
 
     def unheard(self) -> None:
         """Notes that the last heartbeat may not have arrived: the next one reports the owned partitions again."""
-        self._told = None
+        self._reported = None
 
     def leave(self) -> ConsumerGroupHeartbeatRequest | None:
         """The heartbeat that leaves the group; None for a member that never joined."""
@@ -139,7 +139,7 @@ class ConsumerMembership:
         """Drops the state of this membership, so that the next heartbeat joins."""
         self.generation = JOIN
         self.owned = []
-        self._target = self._told = None
+        self._target = self._reported = None
 
     def refused(self, error: KafkaError) -> str:
         """What to do after an error of the coordinator; see ``ClassicMembership.refused``.

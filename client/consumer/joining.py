@@ -14,7 +14,7 @@ from .classic_membership import ClassicMembership
 from .consumer import Consumer
 from .consumer_member import ConsumerMember
 from .consumer_membership import ConsumerMembership
-from .member import Callback, GroupMember
+from .member import Callback, Member
 
 # Settings that the broker decides under KIP-848.
 CLASSIC_ONLY = ("partition_assignment_strategy", "session_timeout_ms", "heartbeat_interval_ms")
@@ -27,7 +27,7 @@ def member_of(
     topics: Sequence[str],
     taken: Mapping[str, Any],
     callbacks: tuple[Callback | None, Callback | None, Callback | None],
-) -> GroupMember:
+) -> Member:
     """A member for the protocol in ``group_protocol``; ``taken`` are checked settings. Raises ConfigError."""
     protocol = taken.get("group_protocol", "classic")
     options: dict[str, Any] = {

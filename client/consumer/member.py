@@ -50,10 +50,10 @@ GIVE_UP_S = 5.0
 log: logging.Logger = logging.getLogger("logeion.client")
 Callback = Callable[[list[TopicPartition]], object]
 # The members in this process. Unlike a WeakSet, this can be listed while another thread adds to it.
-_members: weakref.WeakValueDictionary[int, GroupMember] = weakref.WeakValueDictionary()
+_members: weakref.WeakValueDictionary[int, Member] = weakref.WeakValueDictionary()
 
 
-class GroupMember(abc.ABC):
+class Member(abc.ABC):
     """A member of a group. One task joins, sends heartbeats, commits, and assigns partitions to a ``Consumer``.
 
     Partitions are given up only while the program's loop is ``back`` to wait for more records, so that no record is
@@ -267,8 +267,8 @@ class GroupMember(abc.ABC):
                 await self._within(LAST_COMMIT_S, self.commit(), "its last positions may not be committed")
         finally:
             try:
-                told = self._tell(self._on_revoked, list(self._membership.owned))
-                await self._within(CLOSE_S, told, "its callback on_revoked failed")
+                revoking = self._call_back(self._on_revoked, list(self._membership.owned))
+                await self._within(CLOSE_S, revoking, "its callback on_revoked failed")
             finally:
                 await self._within(LEAVE_S, self._leave(), "the coordinator may not know that it has left")
 
@@ -386,7 +386,7 @@ class GroupMember(abc.ABC):
                 # If this fails, the next owner reads the uncommitted records again.
                 with contextlib.suppress(LogeionError):
                     await self.commit(GIVE_UP_S)
-            await self._tell(self._on_revoked, partitions)
+            await self._call_back(self._on_revoked, partitions)
             self._forget(partitions)
         finally:
             self.wanted_back = False
@@ -402,7 +402,7 @@ class GroupMember(abc.ABC):
         if gone:
             self.losses, self.expelled = self.losses + 1, True
             log.warning("a member of group %r lost its partitions: %s", self._membership.group, why)
-            await self._tell(self._on_lost, gone)
+            await self._call_back(self._on_lost, gone)
 
     def _forget(self, partitions: list[TopicPartition]) -> None:
         self._membership.released(partitions)
@@ -464,7 +464,7 @@ class GroupMember(abc.ABC):
             if topic in self._cluster.metadata.topics:
                 self._seen[topic] = self._cluster.metadata.topics[topic]
         self.expelled = False
-        await self._tell(self._on_assigned, partitions)
+        await self._call_back(self._on_assigned, partitions)
         self._consumer.release(partitions)
 
     async def _look(self) -> None:
@@ -498,11 +498,11 @@ class GroupMember(abc.ABC):
                 log.info("%s; trying again: %s", self._membership.group, error)
                 await self._beat()
 
-    async def _tell(self, callback: Callback | None, partitions: list[TopicPartition]) -> None:
+    async def _call_back(self, callback: Callback | None, partitions: list[TopicPartition]) -> None:
         if callback is not None:
-            told = callback(partitions)
-            if inspect.isawaitable(told):
-                await told
+            result = callback(partitions)
+            if inspect.isawaitable(result):
+                await result
 
     async def _ask(
         self, api_key: int, request: Struct, timeout_s: float | None = None, *, by_id: bool = False

@@ -58,13 +58,13 @@ class Resets:
 
     async def _made_again(self, position: Position) -> None:
         tp = position.tp
-        told = f"{_name(tp)}: the topic was deleted and created again"
+        reason = f"{_name(tp)}: the topic was deleted and created again"
         if position.next_record > 0 and self._policy == "none":
-            position.error = OffsetOutOfRangeError(f"{told}; offset {position.next_record} belongs to the old topic")
+            position.error = OffsetOutOfRangeError(f"{reason}; offset {position.next_record} belongs to the old topic")
             return
         # From the start, even if the policy is "latest": all records of the new topic are new to the consumer.
         offset = (await self._find(tp.topic, [tp.partition], EARLIEST))[tp.partition]
-        self._move(position, Position(tp, offset, _sooner(position.stop_at, offset)), told)
+        self._move(position, Position(tp, offset, _sooner(position.stop_at, offset)), reason)
 
     async def _compare(self, node: int, positions: list[Position], purpose: str) -> None:
         asked = {position.tp: (position, position.next_fetch) for position in positions}
@@ -108,16 +108,16 @@ class Resets:
         if position.compared(end):
             return
         tp, read = position.tp, position.next_record
-        told = f"{_name(tp)}: the leader of epoch {position.leader_epoch} lacks records read before offset {read}"
-        told += f": its log differs from offset {end} on" if end >= 0 else ""
+        reason = f"{_name(tp)}: the leader of epoch {position.leader_epoch} lacks records read before offset {read}"
+        reason += f": its log differs from offset {end} on" if end >= 0 else ""
         if self._policy == "none":
-            position.error = OffsetOutOfRangeError(told)
+            position.error = OffsetOutOfRangeError(reason)
             return
         offset = end if end >= 0 else await self._by_policy(tp)
         anew = Position(tp, offset, _sooner(position.stop_at, offset))
         if end >= 0:
             anew.epochs = list(position.epochs)
-        self._move(position, anew, told)
+        self._move(position, anew, reason)
 
     async def out_of_range(self, position: Position, error: OffsetOutOfRangeError) -> None:
         """Resets a position whose offset the leader does not have. Raises LogeionError if it has to be tried again."""
@@ -129,16 +129,16 @@ class Resets:
             return
         offset = await self._by_policy(position.tp)
         stop_at = position.stop_at if self._policy == "earliest" else _sooner(position.stop_at, offset)
-        told = f"{_name(position.tp)}: offset {position.next_fetch} does not exist"
-        self._move(position, Position(position.tp, offset, stop_at), told)
+        reason = f"{_name(position.tp)}: offset {position.next_fetch} does not exist"
+        self._move(position, Position(position.tp, offset, stop_at), reason)
 
     async def _by_policy(self, tp: TopicPartition) -> int:
         where = EARLIEST if self._policy == "earliest" else LATEST
         return (await self._find(tp.topic, [tp.partition], where))[tp.partition]
 
-    def _move(self, position: Position, anew: Position, told: str) -> None:
+    def _move(self, position: Position, anew: Position, reason: str) -> None:
         if not position.gone:
-            log.warning("%s; reading continues at offset %d", told, anew.next_record)
+            log.warning("%s; reading continues at offset %d", reason, anew.next_record)
             position.moving = True
             anew.done = anew.next_record
             self.ready[position] = anew

@@ -43,7 +43,7 @@ class Backoff:
 
     def failed(self, address: Address, now: float, error: ConnectError) -> None:
         """Notes that this address could not be reached. Parallel attempts count as one."""
-        self._failures = {failure: known for failure, known in self._failures.items() if now - known.at < FORGOTTEN_S}
+        self._failures = {other: known for other, known in self._failures.items() if now - known.at < FORGOTTEN_S}
         last = self._failures.get(address)
         if last is not None and now < last.next_at:
             return

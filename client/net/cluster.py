@@ -61,7 +61,7 @@ class Cluster:
         self.metadata: Metadata = Metadata()
         self._connections: dict[Key, Connection] = {}
         self._opening: dict[Key, asyncio.Task[Connection]] = {}
-        self._pace = Backoff()
+        self._backoff = Backoff()
         self._trying: dict[Address, asyncio.Task[Connection]] = {}
         self._refreshing: dict[frozenset[str] | None, asyncio.Task[None]] = {}
         self._closed = False
@@ -261,9 +261,8 @@ class Cluster:
         named = {address for _, address, _ in wanted}
         wanted += [(address, address, "bootstrap") for address in self.bootstrap if address not in named]
         now = clock.now()
-        wanted = sorted(
-            (topic for topic in wanted if topic[0] not in had), key=lambda item: self._pace.wait_s(item[1], now)
-        )
+        wanted = [broker for broker in wanted if broker[0] not in had]
+        wanted.sort(key=lambda broker: self._backoff.wait_s(broker[1], now))
         try:
             return await self._first_of(wanted)
         except ConnectError:
@@ -321,7 +320,7 @@ class Cluster:
         error. If that time is more than TOLD_S away, the call fails after TOLD_S, so that the caller can ask whether
         another broker has taken over.
         """
-        while (trouble := self._pace.trouble(address)) is not None:
+        while (trouble := self._backoff.trouble(address)) is not None:
             first = self._trying.get(address)
             if first is not None:
                 await asyncio.wait([first])
@@ -330,7 +329,7 @@ class Cluster:
                 continue
             self._trying[address] = cast("asyncio.Task[Connection]", asyncio.current_task())
             try:
-                wait_s = self._pace.wait_s(address, clock.now())
+                wait_s = self._backoff.wait_s(address, clock.now())
                 await clock.sleep(min(wait_s, TOLD_S))
                 if wait_s > TOLD_S:
                     raise _as_known(trouble, learned_from)
@@ -349,9 +348,9 @@ class Cluster:
                 security=self.security,
             )
         except ConnectError as error:
-            self._pace.failed(address, clock.now(), _as_known(error, learned_from))
+            self._backoff.failed(address, clock.now(), _as_known(error, learned_from))
             raise
-        self._pace.reached(address)
+        self._backoff.reached(address)
         return connection
 
     def _opened(self, key: Key, done: asyncio.Task[Connection]) -> None:
@@ -406,10 +405,10 @@ def all_failed(failures: list[ConnectError]) -> ConnectError:
         return ConnectError("any broker", "metadata", "no broker answers", "check that the brokers run")
     if len(failures) == 1:
         return failures[0]
-    told = "; ".join(f"{failure.address} (known from {failure.learned_from}): {failure.cause}" for failure in failures)
+    causes = (f"{failure.address} (known from {failure.learned_from}): {failure.cause}" for failure in failures)
     origins = " and ".join(dict.fromkeys(failure.learned_from for failure in failures))
     hints = "; ".join(dict.fromkeys(failure.hint for failure in failures))
-    return ConnectError(", ".join(failure.address for failure in failures), origins, told, hints)
+    return ConnectError(", ".join(failure.address for failure in failures), origins, "; ".join(causes), hints)
 
 
 def lone_cluster(settings: dict[str, Any]) -> Cluster:

@@ -218,12 +218,12 @@ class Connection(asyncio.BufferedProtocol):
     def _holding(self) -> bool:
         return self._release_timer is not None or self._renewing is not None
 
-    def when_writable(self, tell: Callable[[], object]) -> None:
-        """Calls ``tell`` when the connection is ``writable`` or ends. Registered twice, ``tell`` is called once."""
+    def when_writable(self, callback: Callable[[], object]) -> None:
+        """Calls ``callback`` when the connection is ``writable`` or ends. Two registrations give one call."""
         if self.closed or self.writable:
-            self._loop.call_soon(tell)
+            self._loop.call_soon(callback)
         else:
-            self._writers.add(tell)
+            self._writers.add(callback)
 
     async def drained(self) -> None:
         """Waits until the connection is ``writable`` or ends."""
@@ -441,8 +441,8 @@ class Connection(asyncio.BufferedProtocol):
     def _tell_writers(self) -> None:
         if self.writable or self.closed:
             writers, self._writers = self._writers, set()
-            for tell in writers:
-                tell()
+            for callback in writers:
+                callback()
 
     def _send(
         self, api_key: int, version: int, body: Struct, timeout_s: float, *, ahead: bool = False

@@ -372,7 +372,7 @@ class Accumulator:
             trouble = why((batch.topic, batch.partition)) or batch.trouble
             if batch.in_flight:
                 batch.error = _late(batch, self.delivery_timeout_s, trouble or _UNANSWERED)
-                self._tell(batch)
+                self._complete(batch)
             else:
                 queue.remove(batch)
                 self._fail(queue, batch, _late(batch, self.delivery_timeout_s, trouble))
@@ -482,9 +482,9 @@ class Accumulator:
         self.used -= batch.size - BATCH_OVERHEAD
         batch.encoded = None
         if not batch.done:
-            self._tell(batch)
+            self._complete(batch)
 
-    def _tell(self, batch: Batch) -> None:
+    def _complete(self, batch: Batch) -> None:
         batch.done = True
         self.records -= len(batch.entries)
         batch.entries = []

@@ -49,9 +49,9 @@ class Batch:
         self.callbacks: list[tuple[int, Done]] = []
         self.parts: list[tuple[int, Batch]] = []  # (index of the part's first record here, the part)
 
-    def when_done(self, tell: Done, index: int = -1) -> None:
-        """Calls ``tell(batch)`` once the record at ``index`` is acknowledged or has failed (-1: all records)."""
-        self.callbacks.append((index, tell))
+    def when_done(self, callback: Done, index: int = -1) -> None:
+        """Calls ``callback(batch)`` once the record at ``index`` is acknowledged or has failed (-1: all records)."""
+        self.callbacks.append((index, callback))
 
     def part(self, index: int) -> tuple[Batch, int]:
         """(the batch that has the record at ``index`` now, the record's index there)."""
@@ -74,14 +74,14 @@ class Batch:
             part = found[-1][1]
             part.entries.append(entry)
             part.size += size
-        for index, tell in self.callbacks:
+        for index, callback in self.callbacks:
             if index < 0:
-                tell = _after(len(found), tell, self)
+                callback = _after(len(found), callback, self)
                 for _, part in found:
-                    part.callbacks.append((-1, tell))
+                    part.callbacks.append((-1, callback))
             else:
                 start, part = next(part for part in reversed(found) if part[0] <= index)
-                part.callbacks.append((index - start, tell))
+                part.callbacks.append((index - start, callback))
         # Set only once the parts are complete: another thread may be calling ``part``.
         self.parts = found
         self.callbacks, self.entries, self.encoded = [], [], None
@@ -96,15 +96,15 @@ class Batch:
         return part
 
 
-def _after(count: int, tell: Done, whole: Batch) -> Done:
-    """A callback that calls ``tell(whole)`` once it was called ``count`` times."""
+def _after(count: int, callback: Done, whole: Batch) -> Done:
+    """A callback that calls ``callback(whole)`` once it was called ``count`` times."""
     left = count
 
     def counted(_: Batch) -> None:
         nonlocal left
         left -= 1
         if not left:
-            tell(whole)
+            callback(whole)
 
     return counted
 

@@ -63,11 +63,11 @@ class Delivery:
         """
         batch, index = self._batch.part(self._index)
         if batch.done:
-            self._tell(callback)
+            self._call_back(callback)
         else:
-            batch.when_done(lambda _: self._tell(callback), index)
+            batch.when_done(lambda _: self._call_back(callback), index)
 
-    def _tell(self, callback: Callable[[Delivery], object]) -> None:
+    def _call_back(self, callback: Callable[[Delivery], object]) -> None:
         # An error in the program's callback must not end the task that handles the other records of this answer.
         try:
             callback(self)

@@ -374,4 +374,4 @@ class Producer:
                 await self.flush()
         finally:
             self._closed = True
-            await self._sender.end(told=told)
+            await self._sender.end(warned=told)

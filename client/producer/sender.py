@@ -141,15 +141,15 @@ class Sender:
                 "a broker accepted no data for %g s: records sent with acks=0 may be lost", self._request_timeout_s
             )
 
-    async def end(self, *, told: bool) -> None:
+    async def end(self, *, warned: bool) -> None:
         """Stops sending. Unacknowledged records fail with ClosedError.
 
-        A warning with their number is logged, unless ``told`` says that the caller has logged one.
+        A warning with their number is logged, unless ``warned`` says that the caller has logged one.
         """
         self.ended = self.ended or "the producer was closed"
         if self._refresh_timer is not None:
             self._refresh_timer.cancel()
-        if self._accumulator.records and not told:
+        if self._accumulator.records and not warned:
             log.warning("a producer was closed with %s", unsent(self._accumulator.records))
         tasks = [*self._requests, *([self._task] if self._task is not None else [])]
         for task in tasks:
@@ -166,8 +166,8 @@ class Sender:
                 self.ended, self.hint = "the event loop of this producer has ended", ONE_LOOP
             if left := self._accumulator.records + self._dropped:
                 why = "event loop ended" if isinstance(cause, asyncio.CancelledError) else f"sender failed ({cause!r})"
-                told = None if isinstance(cause, asyncio.CancelledError) else cause
-                log.warning("a producer's %s with %s", why, unsent(left), exc_info=told)
+                error = None if isinstance(cause, asyncio.CancelledError) else cause
+                log.warning("a producer's %s with %s", why, unsent(left), exc_info=error)
         for task in self._requests:
             task.cancel()
         if self._task is not None and self._task is not asyncio.current_task():
@@ -440,8 +440,8 @@ class Sender:
                 large.append(batch)
             elif entry.error_code:
                 kind = for_code(entry.error_code)
-                told = entry.error_message or (kind.__doc__ or "").strip()
-                self._settle_failure(batch, kind(f"{batch.topic}[{batch.partition}]: {told}"))
+                message = entry.error_message or (kind.__doc__ or "").strip()
+                self._settle_failure(batch, kind(f"{batch.topic}[{batch.partition}]: {message}"))
             else:
                 self._accumulator.succeeded(batch, entry.base_offset, entry.log_append_time_ms)
         return large

@@ -76,9 +76,9 @@ class TransactionAccumulator(Accumulator):
     def _renumbered(self, queue: _Queue, batch: Batch, error: LogeionError) -> bool | None:
         return queue.has_before(batch) if isinstance(error, OutOfOrderSequenceNumberError) else None
 
-    def _tell(self, batch: Batch) -> None:
+    def _complete(self, batch: Batch) -> None:
         if batch.error is None:
             self._known.add((batch.topic, batch.partition))
         else:
             batch.error = self.state.fail(batch.error)
-        super()._tell(batch)
+        super()._complete(batch)

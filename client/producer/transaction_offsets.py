@@ -9,7 +9,7 @@ from logeion.wire.errors import IllegalGenerationError
 
 from ..consumer.consumer import Consumer
 from ..consumer.group_offsets import CommittedOffset
-from ..consumer.member import GroupMember
+from ..consumer.member import Member
 from ..positions import Position, TopicPartition
 
 
@@ -34,7 +34,7 @@ class TransactionSource:
 
     def __init__(
         self,
-        member: GroupMember,
+        member: Member,
         reader: Consumer,
         finish: Callable[[], None],
         seek: Callable[[TopicPartition, int], Awaitable[None]],

@@ -11,7 +11,7 @@ from logeion.wire.fields import Struct
 
 from .. import clock
 from ..consumer.group_offsets import CommittedOffset
-from ..consumer.member import GroupMember
+from ..consumer.member import Member
 from ..errors import (
     ClientError,
     ClosedError,
@@ -115,7 +115,7 @@ class TransactionSender(Sender):
             except LogeionError as error:
                 raise self.state.refused("commit_transaction", error) from error
             for group, chosen in self._chosen.items():
-                GroupMember.note_chosen(self._cluster, group, chosen)
+                Member.note_chosen(self._cluster, group, chosen)
             for source in self._sources:
                 source.committed()
             self._sources = ()
@@ -151,12 +151,12 @@ class TransactionSender(Sender):
             self.state.fail(cause)
             self.wake.set()
 
-    async def end(self, *, told: bool) -> None:
+    async def end(self, *, warned: bool) -> None:
         """Aborts an open transaction, so that readers need not wait for its timeout, and stops sending."""
         try:
             await self.abort_after(None)
         finally:
-            await super().end(told=told)
+            await super().end(warned=warned)
             self._ask.close()
 
     def _expect(self, call: str, *phases: Phase) -> None:

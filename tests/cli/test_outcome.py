@@ -18,7 +18,7 @@ def batch_of(outcome: Outcome, records: int) -> Batch:
 def test_each_record_is_published_refused_or_unanswered() -> None:
     outcome = Outcome()
     written, refused, unanswered = (batch_of(outcome, records) for records in (3, 2, 4))
-    assert outcome.told() == "0 records published, 0 not"
+    assert outcome.summary() == "0 records published, 0 not"
     written.done = refused.done = True
     refused.error = MessageTooLargeError("too large")
     outcome.settle()
@@ -28,7 +28,7 @@ def test_each_record_is_published_refused_or_unanswered() -> None:
     outcome.give_up()
     unanswered.done = True
     outcome.settle()
-    assert outcome.told() == "3 records published, 7 not (4 without an answer: the brokers may have stored them)"
+    assert outcome.summary() == "3 records published, 7 not (4 without an answer: the brokers may have stored them)"
 
 
 def test_a_batch_that_was_cut_is_counted_by_its_parts() -> None:

@@ -127,7 +127,7 @@ def partition(**options: Any) -> None:
 
 
 def _of_nodes(verb: Verb, text: str, *options: Callable[[Any], Any]) -> None:
-    """Add the command of a fault that strikes whole nodes for a time."""
+    """Add the command of a fault of whole nodes that lasts for a time."""
 
     @_for_option
     @_fault_options

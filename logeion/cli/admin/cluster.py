@@ -118,7 +118,7 @@ def _healthy_within(wait_s: float | None, older_than_s: float, bootstrap: str, t
     from logeion.cli.lifecycle.health import examine
 
     until = time.monotonic() + (wait_s or 0.0)
-    told = ""
+    shown = ""
     while True:
         left = until - time.monotonic()
         try:
@@ -131,9 +131,9 @@ def _healthy_within(wait_s: float | None, older_than_s: float, bootstrap: str, t
             if left <= 0 or error.exit_code not in (NO_CONNECTION, TIMEOUT):
                 raise
             trouble = error.message
-        if trouble != told and person_at_stderr():
-            told = trouble
-            note(f"waiting: {told}")
+        if trouble != shown and person_at_stderr():
+            shown = trouble
+            note(f"waiting: {shown}")
         time.sleep(LOOK_S)
 
 

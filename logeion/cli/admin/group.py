@@ -334,7 +334,7 @@ def delete(names: tuple[str, ...], yes: bool, output: str, bootstrap: str, timeo
     """Delete groups without members and their positions. Asks first on a terminal."""
     confirm(f"Delete {', '.join(names)} and all committed positions?", yes, unattended=True)
 
-    async def one(cluster: Cluster, name: str) -> None:
+    async def delete_one(cluster: Cluster, name: str) -> None:
         from logeion.cli.kit.names import no_group
         from logeion.client.admin.groups import Groups
         from logeion.errors import GroupIdNotFoundError
@@ -344,4 +344,4 @@ def delete(names: tuple[str, ...], yes: bool, output: str, bootstrap: str, timeo
         except GroupIdNotFoundError:
             raise await no_group(cluster, name) from None
 
-    delete_each(names, one, output, bootstrap, timeout_s)
+    delete_each(names, delete_one, output, bootstrap, timeout_s)

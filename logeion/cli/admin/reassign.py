@@ -216,8 +216,8 @@ def tell(results: dict[TopicPartition, KafkaError | None], done: str, output: st
             say("nothing to do")
     failed = [(where, error) for where, error in sorted(results.items()) if error is not None]
     if failed:
-        told = "; ".join(
+        message = "; ".join(
             str(error) if str(error).startswith(name) else f"{name}: {error}"
             for name, error in ((f"{where.topic}-{where.partition}", error) for where, error in failed)
         )
-        raise CliError(told, hint_for(failed[0][1].name, failed[0][1].hint), FAILED)
+        raise CliError(message, hint_for(failed[0][1].name, failed[0][1].hint), FAILED)

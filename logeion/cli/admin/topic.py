@@ -272,7 +272,7 @@ def delete(names: tuple[str, ...], yes: bool, output: str, bootstrap: str, timeo
         names = run_client(bootstrap, timeout_s, lambda cluster: matching_topics(cluster, names))
     confirm(f"Delete {', '.join(names)} and all records?", yes, unattended=not by_pattern)
 
-    async def one(cluster: Cluster, name: str) -> None:
+    async def delete_one(cluster: Cluster, name: str) -> None:
         from logeion.cli.kit.names import no_topic
         from logeion.client.admin.admin import Admin
         from logeion.errors import UnknownTopicOrPartitionError
@@ -282,7 +282,7 @@ def delete(names: tuple[str, ...], yes: bool, output: str, bootstrap: str, timeo
         except UnknownTopicOrPartitionError:
             raise await no_topic(cluster, name) from None
 
-    delete_each(names, one, output, bootstrap, timeout_s)
+    delete_each(names, delete_one, output, bootstrap, timeout_s)
 
 
 def _as_object(info: TopicInfo) -> dict[str, object]:

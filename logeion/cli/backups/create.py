@@ -27,7 +27,7 @@ from logeion.wire.errors import LogeionError, OffsetOutOfRangeError
 
 from . import archive, cut, shared
 from .archive import Manifest, SavedOffset, SavedPartition, SavedTopic, Shared
-from .source import END, START, Source
+from .source import END, START, SourceCluster
 
 ROUNDS = 8
 MOVES_S = 5.0
@@ -51,7 +51,7 @@ Offsets = dict[str, list[SavedOffset]]
 class Copy:
     """One partition's file. The part below the last stable offset is final; each round writes the tail anew."""
 
-    def __init__(self, source: Source, tp: TopicPartition, path: Path, start: int) -> None:
+    def __init__(self, source: SourceCluster, tp: TopicPartition, path: Path, start: int) -> None:
         self._source, self._tp, self._path = source, tp, path
         self._start = self._stable = start
         self._stable_size = 0
@@ -100,7 +100,7 @@ async def create(cluster: Cluster, folder: Path, topics: list[TopicInfo], *, who
     replicas = await _replicas(cluster, topics)
     saved = [await _described(cluster, number, topic, replicas[topic.name]) for number, topic in enumerate(topics)]
     numbers = {topic.name: topic.number for topic in saved}
-    source = Source(cluster, topics)
+    source = SourceCluster(cluster, topics)
     starts = await source.offsets(source.partitions, START)
     archive.begin(folder)
     copies = {
@@ -154,7 +154,7 @@ async def _described(cluster: Cluster, number: int, topic: TopicInfo, replicas: 
     return SavedTopic(number, topic.name, replicas, own, inherited, [], [])
 
 
-async def _rounds(source: Source, copies: dict[TopicPartition, Copy]) -> tuple[Offsets, list[str]]:
+async def _rounds(source: SourceCluster, copies: dict[TopicPartition, Copy]) -> tuple[Offsets, list[str]]:
     """Copies all records. Returns the groups' offsets and the warnings."""
     for _ in range(ROUNDS):
         # The offsets are older than the ends, so a restored group may repeat work but skips none.

@@ -21,7 +21,7 @@ from logeion.wire import apis
 from logeion.wire.batch import BatchHeader
 from logeion.wire.errors import OffsetOutOfRangeError, UnsupportedVersionError
 
-from .source import END, START, Source
+from .source import END, START, SourceCluster
 
 LIST_TRANSACTIONS = 66
 SEARCH_S, AGAIN_S = 10.0, 0.02
@@ -50,7 +50,7 @@ class Tail:
             self.open.setdefault(header.producer_id, header.base_offset)
 
 
-async def find(source: Source) -> tuple[dict[TopicPartition, Tail], bool]:
+async def find(source: SourceCluster) -> tuple[dict[TopicPartition, Tail], bool]:
     """The tails of all partitions, and whether their ends are safe. The search for safe ends has a deadline."""
     until = time.monotonic() + SEARCH_S
     while True:
@@ -65,7 +65,7 @@ async def find(source: Source) -> tuple[dict[TopicPartition, Tail], bool]:
         await asyncio.sleep(AGAIN_S)
 
 
-async def _attempt(source: Source) -> tuple[dict[TopicPartition, Tail], bool]:
+async def _attempt(source: SourceCluster) -> tuple[dict[TopicPartition, Tail], bool]:
     partitions = source.partitions
     starts = await source.offsets(partitions, START)
     stable = await source.offsets(partitions, END, committed=True)

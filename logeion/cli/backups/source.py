@@ -18,7 +18,7 @@ LIST_OFFSETS = 2
 START, END = -2, -1
 
 
-class Source:
+class SourceCluster:
     """The partitions of some topics. Requests are retried while leaders change."""
 
     def __init__(self, cluster: Cluster, topics: list[TopicInfo]) -> None:

@@ -34,13 +34,13 @@ class Progress:
         if self._bar is not None:
             self._bar.stop()
 
-    def advance(self, step: int, told: str) -> None:
+    def advance(self, step: int, description: str) -> None:
         """Like ``at``, for work whose parts each report their own steps."""
         self._done += step
-        self.at(self._done, told)
+        self.at(self._done, description)
 
-    def at(self, done: int, told: str) -> None:
-        """Reports that ``done`` of the total is finished; the bar shows ``told`` beside it."""
+    def at(self, done: int, description: str) -> None:
+        """Reports that ``done`` of the total is finished; the bar shows ``description`` beside it."""
         now = time.monotonic()
         if self._total is None or now < self._next:
             return
@@ -48,7 +48,7 @@ class Progress:
         if self._bar is None:
             self._bar = _bar(self._total)
         (task,) = self._bar.task_ids
-        self._bar.update(task, completed=done, description=told, refresh=True)
+        self._bar.update(task, completed=done, description=description, refresh=True)
 
 
 def _bar(total: int) -> Bar:

@@ -64,17 +64,18 @@ class Mover:
         note(f"node {node} {'votes now' if gains else 'no longer votes'}")
 
     async def _move(self, moves: Sequence[Move]) -> None:
-        left, told = deque(moves), time.monotonic()
+        left, noted_at = deque(moves), time.monotonic()
         with Progress(len(moves)) as progress:
 
             async def missing() -> str:
-                nonlocal told
+                nonlocal noted_at
                 trouble = await self._collect()
                 done = len(moves) - len(left) - len(self._moving)
                 text = f"{done} of {count(len(moves), 'partition')} moved"
                 progress.at(done, text)
-                if not trouble and not person_at_stderr() and (done == len(moves) or time.monotonic() > told + LINE_S):
-                    told = time.monotonic()
+                due = done == len(moves) or time.monotonic() > noted_at + LINE_S
+                if due and not trouble and not person_at_stderr():
+                    noted_at = time.monotonic()
                     note(text)
                 return trouble
 

@@ -18,7 +18,7 @@ LOOK_S, TELL_S = 0.2, 10.0
 
 async def until(missing: Callable[[], Awaitable[str]], wait_s: float) -> None:
     """Calls ``missing`` until it returns an empty text. Raises CliError with the last text after ``wait_s``."""
-    began = told = time.monotonic()
+    began = shown_at = time.monotonic()
     while True:
         asked = time.monotonic()
         try:
@@ -33,8 +33,8 @@ async def until(missing: Callable[[], Awaitable[str]], wait_s: float) -> None:
         if now - began > wait_s:
             hint = f"`{again('cluster health')}` says whether all is well; --wait TIME waits longer"
             raise CliError(f"after {wait_s:g} s, {trouble}", hint, TIMEOUT)
-        if now - told > TELL_S:
-            told = now
+        if now - shown_at > TELL_S:
+            shown_at = now
             note(f"waiting for {now - began:.0f} s: {trouble}")
         # A large cluster answers slowly, and is asked less often.
         await asyncio.sleep(min(max(LOOK_S, now - asked), 2.0))

@@ -89,7 +89,7 @@ def read_library(limit: int | None) -> dict[bytes, list[bytes]]:
     return library
 
 
-class Report:
+class DemoReport:
     """The results of a run; times in seconds."""
 
     def __init__(self, records: int, size: int) -> None:
@@ -128,13 +128,13 @@ class Demo:
         self.nodes = nodes
         self.total: int = sum(map(len, library.values()))
         size = sum(len(key) * len(lines) + sum(map(len, lines)) for key, lines in library.items())
-        self.report: Report = Report(self.total, size)
+        self.report: DemoReport = DemoReport(self.total, size)
         self.errors: list[Exception] = []
         self.acks: dict[int, list[float]] = {partition: [] for partition in range(PARTITIONS)}
         self.victims: list[int] = []
         self.killed_at: float = 0.0
 
-    async def run(self) -> Report:
+    async def run(self) -> DemoReport:
         """Publishes, kills, reads back and compares. Raises LogeionError, CliError."""
         from logeion.client import connect
 

@@ -110,8 +110,8 @@ class Items:
         if not found:
             if not line.strip():
                 return None
-            told = self._form.separator.decode(errors="backslashreplace")
-            raise BadLineError(f"{self.where} has no {told!r}", "correct the line, or leave out -K")
+            separator = self._form.separator.decode(errors="backslashreplace")
+            raise BadLineError(f"{self.where} has no {separator!r}", "correct the line, or leave out -K")
         return Item(value, key, (), self._form.partition)
 
     def _json(self, line: bytes) -> Item | None:

@@ -47,13 +47,13 @@ class Outcome:
         self.unanswered += sum(self._counts.values())
         self._counts.clear()
 
-    def told(self) -> str:
+    def summary(self) -> str:
         """A text with the number of published and of other records."""
         lost = self.failed + self.unanswered + self.unsent
-        told = f"{count(self.published, 'record')} published, {'at least ' if self.more else ''}{lost} not"
+        text = f"{count(self.published, 'record')} published, {'at least ' if self.more else ''}{lost} not"
         if self.unanswered:
-            told += f" ({self.unanswered} without an answer: the brokers may have stored them)"
-        return told
+            text += f" ({self.unanswered} without an answer: the brokers may have stored them)"
+        return text
 
 
 def _parts(batch: Batch, records: int) -> Iterator[tuple[Batch, int]]:

@@ -115,18 +115,18 @@ def produce(
     try:
         run_client(bootstrap, timeout_s, work)
     except KeyboardInterrupt:
-        note(f"interrupted: {outcome.told()}")
+        note(f"interrupted: {outcome.summary()}")
         raise
     except CancelledError:
-        note(f"terminated: {outcome.told()}")
+        note(f"terminated: {outcome.summary()}")
         sys.exit(TERMINATED)
     except BadLineError as error:
-        raise CliError(f"{error}; {outcome.told()}", error.hint) from error
+        raise CliError(f"{error}; {outcome.summary()}", error.hint) from error
     finally:
         if output == "json":
             print_json({"topic": topic, "records": outcome.published, "failed": outcome.failed})
-    for told in publishing.items.notes:
-        note(f"note: {told}")
+    for text in publishing.items.notes:
+        note(f"note: {text}")
     if output != "json" and not each:
         note(f"{count(outcome.published, 'record')} -> {topic}")
     _raise_refused(outcome)

@@ -19,7 +19,7 @@ from logeion.errors import LogeionError
 
 from .file import Scenario, Step
 from .load import Load
-from .report import Played, Report, make_report
+from .report import Played, ScenarioReport, make_report
 
 Inject = Callable[[Order], Fault]
 
@@ -31,7 +31,7 @@ LOOK_S = 0.05
 REQUEST_TIMEOUT_MS = 5_000
 
 
-def play(scenario: Scenario, bootstrap: str, inject: Inject) -> Report:
+def play(scenario: Scenario, bootstrap: str, inject: Inject) -> ScenarioReport:
     """Raises CliError if the scenario cannot begin."""
     name, settings = f"chaos-{secrets.token_hex(2)}", scenario.load
     config = {"request_timeout_ms": REQUEST_TIMEOUT_MS, **profiles.current().settings(), "bootstrap_servers": bootstrap}
@@ -68,7 +68,7 @@ class _Player:
         # When the last fault ends by itself.
         self._faults_end = 0.0
 
-    def run(self) -> Report:
+    def run(self) -> ScenarioReport:
         with self._load as load:
             self._played.append(Played(self._recovered(), "none"))
             # A wrong name in the last step is reported before the first fault.

@@ -51,7 +51,7 @@ class StepReport(msgspec.Struct):
     errors: dict[str, int]
 
 
-class Report(msgspec.Struct):
+class ScenarioReport(msgspec.Struct):
     """The scenario has passed if there are no ``problems``."""
 
     steps: list[StepReport]
@@ -68,7 +68,7 @@ def make_report(
     errors: Sequence[tuple[float, str]],
     ended: float,
     max_gap_ms: int | None,
-) -> Report:
+) -> ScenarioReport:
     """The report of a load that was stopped at ``ended``."""
     starts = [step.began for step in played]
     writes = _gaps(starts, [record.written_at for record in seen], ended)
@@ -91,7 +91,7 @@ def make_report(
     problems = [f"{count(number, 'record')} {what}" for what, number in wrong.items() if number]
     if max_gap_ms is not None and (longest := max(*writes, *reads)) > max_gap_ms:
         problems.append(f"a gap of {longest} ms is longer than max_gap_ms = {max_gap_ms}")
-    return Report(steps, sum(len(record.written) for record in seen), lost, doubled, swapped, problems)
+    return ScenarioReport(steps, sum(len(record.written) for record in seen), lost, doubled, swapped, problems)
 
 
 def _missing(offsets: Mapping[int, int], kept: Mapping[int, int]) -> set[int]:
@@ -109,7 +109,7 @@ def _gaps(starts: Sequence[float], partitions: Sequence[Sequence[float]], ended:
     return longest
 
 
-def print_report(report: Report) -> None:
+def print_report(report: ScenarioReport) -> None:
     """A row for each step, and the verdict."""
     rows = [
         (

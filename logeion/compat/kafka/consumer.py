@@ -207,11 +207,11 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
 
     def _begin(self, topics: Collection[str], settings: Mapping[str, Any]) -> Subscriber[Any, Any]:
         raw = [_Raw(name, self._key, self._value) for name in topics]
-        told = self._listener
+        listener, loop = self._listener, self._background
         callbacks = {
-            "on_assigned": on_thread(told.on_partitions_assigned, self._background) if told is not None else None,
-            "on_revoked": on_thread(told.on_partitions_revoked, self._background) if told is not None else None,
-            "on_lost": on_thread(told.on_partitions_lost, self._background) if told is not None else None,
+            "on_assigned": None if listener is None else on_thread(listener.on_partitions_assigned, loop),
+            "on_revoked": None if listener is None else on_thread(listener.on_partitions_revoked, loop),
+            "on_lost": None if listener is None else on_thread(listener.on_partitions_lost, loop),
         }
         options = {**settings, **callbacks}
         core: Subscriber[Any, Any] = self._run(_make(lambda: Subscriber(self._cluster, raw, **options)))

@@ -69,15 +69,15 @@ class FutureRecordMetadata:
     def get(self, timeout: float | None = None) -> RecordMetadata:
         """Waits for the result, at most ``timeout`` seconds. Raises the record's error or KafkaTimeoutError."""
         with translated():
-            return self._told(self._future.result(timeout))
+            return self._converted(self._future.result(timeout))
 
-    def _told(self, where: Any) -> RecordMetadata:
+    def _converted(self, where: Any) -> RecordMetadata:
         tp = TopicPartition(where.topic, where.partition)
         return RecordMetadata(*tp, tp, where.offset, where.timestamp_ms, None, *self._sizes)
 
     def add_callback(self, f: Callable[..., object], *args: Any, **kwargs: Any) -> FutureRecordMetadata:
         """Calls ``f(*args, RecordMetadata, **kwargs)`` once the record is acknowledged."""
-        self._future.add_callback(lambda where: f(*args, self._told(where), **kwargs))
+        self._future.add_callback(lambda where: f(*args, self._converted(where), **kwargs))
         return self
 
     def add_errback(self, f: Callable[..., object], *args: Any, **kwargs: Any) -> FutureRecordMetadata:

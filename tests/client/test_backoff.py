@@ -137,7 +137,7 @@ def test_a_broker_that_is_up_is_not_kept_waiting_by_one_that_is_away(monkeypatch
 
     async def main() -> float:
         cluster = Cluster("a:1,b:1")
-        cluster._pace.failed(BROKER, asyncio.get_running_loop().time(), REFUSED)
+        cluster._backoff.failed(BROKER, asyncio.get_running_loop().time(), REFUSED)
         peers.up.add(OTHER)
         began = asyncio.get_running_loop().time()
         await cluster.any_connection()
