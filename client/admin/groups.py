@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import struct
 from typing import cast
 
 import msgspec
@@ -17,13 +16,9 @@ from logeion.wire.apis import (
     ListGroupsRequest,
     ListGroupsResponse,
 )
-from logeion.wire.errors import (
-    GroupIdNotFoundError,
-    KafkaError,
-    UnsupportedVersionError,
-    for_code,
-)
+from logeion.wire.errors import GroupIdNotFoundError, KafkaError, UnsupportedVersionError, WireError, for_code
 
+from ..consumer.assignors import decode_assignment
 from ..consumer.group_offsets import CommittedOffset as CommittedOffset  # pickles of release 0.2.0 name it here
 from ..consumer.group_offsets import GroupOffsets
 from ..positions import TopicPartition
@@ -102,7 +97,7 @@ class Groups(GroupOffsets):
                         member.group_instance_id,
                         member.client_id,
                         member.client_host,
-                        assigned(bytes(member.member_assignment)) if found.protocol_type == "consumer" else [],
+                        _assigned(bytes(member.member_assignment)) if found.protocol_type == "consumer" else [],
                     )
                     for member in found.members
                 ],
@@ -153,23 +148,9 @@ def _refusal(code: int, group: str) -> KafkaError:
     return for_code(code)(f"there is no group {group!r}" if code == GroupIdNotFoundError.code else f"group {group!r}")
 
 
-def assigned(data: bytes) -> list[TopicPartition]:
-    """The partitions of an embedded assignment (version i16, topics with partitions); empty for any other format."""
-    found: list[TopicPartition] = []
+def _assigned(data: bytes) -> list[TopicPartition]:
+    """The partitions of a consumer's assignment; empty for any other format."""
     try:
-        (count,) = struct.unpack_from(">i", data, 2)
-        at = 6
-        for _ in range(count):
-            (length,) = struct.unpack_from(">h", data, at)
-            name = data[at + 2 : at + 2 + length].decode()
-            at += 2 + length
-            (partitions,) = struct.unpack_from(">i", data, at)
-            if not 0 <= 4 * partitions <= len(data) - at - 4:
-                return []
-            found += [
-                TopicPartition(name, partition) for partition in struct.unpack_from(f">{partitions}i", data, at + 4)
-            ]
-            at += 4 + 4 * partitions
-    except (struct.error, UnicodeDecodeError):
+        return decode_assignment(data)
+    except WireError:
         return []
-    return sorted(found)

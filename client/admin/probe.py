@@ -5,21 +5,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from typing import cast
 
-from logeion.wire.apis import (
-    PROBE_REPLICA_ID,
-    RECORDS_END_REPLICA_ID,
-    ListOffsetsPartition,
-    ListOffsetsPartitionResponse,
-    ListOffsetsRequest,
-    ListOffsetsResponse,
-    ListOffsetsTopic,
-)
+from logeion.wire.apis import PROBE_REPLICA_ID, RECORDS_END_REPLICA_ID, ListOffsetsPartitionResponse
 from logeion.wire.errors import KafkaStorageError, LogeionError, RequestTimedOutError, for_code
 
 from .. import clock
-from ..consumer.consumer import LATEST, LIST_OFFSETS
+from ..consumer.consumer import LATEST, list_offsets
 from ..net.cluster import Cluster
 from ..positions import by_topic
 from .health import Stalled
@@ -77,15 +68,13 @@ async def _latest(
     timeout_ms = int(min(PATIENCE_S, cluster.deadline_s) * 500)
 
     async def ask(node: int) -> None:
-        topics = [
-            ListOffsetsTopic(name, [ListOffsetsPartition(number, timestamp=LATEST) for number in numbers])
-            for name, numbers in by_topic(where for where, leader in leaders.items() if leader == node).items()
-        ]
-        request = ListOffsetsRequest(replica_id=replica_id, topics=topics, timeout_ms=timeout_ms)
+        led = by_topic(where for where, leader in leaders.items() if leader == node)
+        wait_s = cluster.request_timeout_s + 1
         with suppress(LogeionError):
-            answer = await cluster.call(LIST_OFFSETS, request, node=node, timeout_s=cluster.request_timeout_s + 1)
-            for topic in cast(ListOffsetsResponse, answer).topics:
-                found.update(((topic.name, partition.partition_index), partition) for partition in topic.partitions)
+            answer = await list_offsets(
+                cluster, node, led, LATEST, replica_id=replica_id, timeout_ms=timeout_ms, wait_s=wait_s
+            )
+            found.update(answer.items())
 
     await asyncio.gather(*map(ask, set(leaders.values())))
     return found

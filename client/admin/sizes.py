@@ -7,19 +7,11 @@ import contextlib
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple, cast
 
-from logeion.wire.apis import (
-    DescribableLogDirTopic,
-    DescribeLogDirsRequest,
-    DescribeLogDirsResponse,
-    ListOffsetsPartition,
-    ListOffsetsRequest,
-    ListOffsetsResponse,
-    ListOffsetsTopic,
-)
+from logeion.wire.apis import DescribableLogDirTopic, DescribeLogDirsRequest, DescribeLogDirsResponse
 from logeion.wire.errors import LogeionError
 
 from .. import clock
-from ..consumer.consumer import EARLIEST, LATEST, LIST_OFFSETS
+from ..consumer.consumer import EARLIEST, LATEST, list_offsets
 from ..net.cluster import Cluster
 from ..net.metadata import TopicInfo
 
@@ -68,18 +60,8 @@ def _total(topic: TopicInfo, figures: Figures) -> int | None:
 
 
 async def _offsets(cluster: Cluster, node: int, led: Mapping[str, list[int]], which: int) -> Figures:
-    topics = [
-        ListOffsetsTopic(name=name, partitions=[ListOffsetsPartition(partition_index=n, timestamp=which) for n in some])
-        for name, some in led.items()
-    ]
-    request = ListOffsetsRequest(replica_id=-1, topics=topics, timeout_ms=int(cluster.request_timeout_s * 1000))
-    answer = cast(ListOffsetsResponse, await cluster.call(LIST_OFFSETS, request, node=node))
-    return {
-        (topic.name, partition.partition_index): partition.offset
-        for topic in answer.topics
-        for partition in topic.partitions
-        if not partition.error_code
-    }
+    answer = await list_offsets(cluster, node, led, which)
+    return {where: entry.offset for where, entry in answer.items() if not entry.error_code}
 
 
 async def _sizes(cluster: Cluster, node: int, led: Mapping[str, list[int]]) -> Figures:

@@ -20,7 +20,7 @@ from ..consumer.joining import member_of
 from ..consumer.member import Callback, Member
 from ..forks import closed_here
 from ..net.cluster import Cluster
-from ..positions import Position, Start, TopicPartition
+from ..positions import Position, Start, TopicPartition, by_topic
 from ..producer.producer import Producer
 from ..producer.transaction_offsets import TransactionSource
 from ..settings import ConsumerSettings, FetchSettings, checked
@@ -486,10 +486,7 @@ class Subscriber(Generic[K, V]):
 
     async def seek_to_time(self, timestamp_ms: int) -> None:
         """Continues each assigned partition at its first record from ``timestamp_ms`` or later, else at its end."""
-        topics: dict[str, list[int]] = {}
-        for topic, index in self._consumer.assignment:
-            topics.setdefault(topic, []).append(index)
-        for topic, indexes in topics.items():
+        for topic, indexes in by_topic(self._consumer.assignment).items():
             found = await self._consumer.offsets(topic, indexes, timestamp_ms)
             if min(found.values()) < 0:
                 ends = await self._consumer.offsets(topic, indexes, LATEST)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Coroutine, Iterable
+from collections.abc import AsyncIterator, Coroutine, Iterable, Mapping
 from types import TracebackType
 from typing import Any, cast
 
@@ -224,19 +224,12 @@ class Consumer:
             for index in sorted(left):
                 by_leader.setdefault(self._cluster.metadata.leader(topic, index), []).append(index)
             for node, indexes in by_leader.items():
-                wanted = [ListOffsetsPartition(partition_index=index, timestamp=timestamp) for index in indexes]
-                request = ListOffsetsRequest(
-                    replica_id=-1,
-                    isolation_level=self._isolation,
-                    topics=[ListOffsetsTopic(name=topic, partitions=wanted)],
-                    timeout_ms=int(self._cluster.request_timeout_s * 1000),
-                )
-                answer = cast(ListOffsetsResponse, await self._cluster.call(LIST_OFFSETS, request, node=node))
-                for entry in (entry for answered in answer.topics for entry in answered.partitions):
+                answer = await list_offsets(self._cluster, node, {topic: indexes}, timestamp, isolation=self._isolation)
+                for (_, index), entry in answer.items():
                     if entry.error_code:
-                        raise _about(topic, entry.partition_index, entry.error_code)
-                    found[entry.partition_index] = entry
-                    left.discard(entry.partition_index)
+                        raise _about(topic, index, entry.error_code)
+                    found[index] = entry
+                    left.discard(index)
 
         await self._cluster.retrying(ask, what=f"offsets of {topic!r}")
         return found
@@ -510,6 +503,31 @@ class Consumer:
             await clock.sleep(self._troubles.wait_s(str(error), clock.now()))
         if advice.refresh:
             await self._refresh()
+
+
+async def list_offsets(
+    cluster: Cluster,
+    node: int,
+    partitions: Mapping[str, list[int]],
+    timestamp: int,
+    *,
+    isolation: int = 0,
+    replica_id: int = -1,
+    timeout_ms: int | None = None,
+    wait_s: float | None = None,
+) -> dict[TopicPartition, ListOffsetsPartitionResponse]:
+    """One broker's answers to ListOffsets, with their error codes. Does not retry.
+
+    ``timeout_ms`` limits the broker, and ``wait_s`` this client. The default of both is the request timeout.
+    """
+    topics = [
+        ListOffsetsTopic(name, [ListOffsetsPartition(index, timestamp=timestamp) for index in indexes])
+        for name, indexes in partitions.items()
+    ]
+    timeout_ms = int(cluster.request_timeout_s * 1000) if timeout_ms is None else timeout_ms
+    request = ListOffsetsRequest(replica_id, isolation, topics, timeout_ms)
+    answer = cast(ListOffsetsResponse, await cluster.call(LIST_OFFSETS, request, node=node, timeout_s=wait_s))
+    return {TopicPartition(topic.name, row.partition_index): row for topic in answer.topics for row in topic.partitions}
 
 
 def _about(topic: str, partition: int, code: int) -> KafkaError:

@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
-from typing import cast
 
 from logeion.cli.kit.common import CliError
+from logeion.client.consumer.consumer import list_offsets
 from logeion.client.consumer.scan import Scan, for_each
 from logeion.client.errors import refusal
 from logeion.client.net.cluster import Cluster
 from logeion.client.net.metadata import TopicInfo
 from logeion.client.positions import TopicPartition, by_topic
-from logeion.wire import apis
 from logeion.wire.batch import BatchHeader, verify_crc
 
-LIST_OFFSETS = 2
 START, END = -2, -1
 
 
@@ -40,17 +38,11 @@ class SourceCluster:
         found: dict[TopicPartition, int] = {}
 
         async def ask(node: int, some: list[TopicPartition]) -> None:
-            topics = [
-                apis.ListOffsetsTopic(name, [apis.ListOffsetsPartition(index, timestamp=which) for index in indexes])
-                for name, indexes in by_topic(some).items()
-            ]
-            request = apis.ListOffsetsRequest(-1, int(committed), topics, int(self.cluster.request_timeout_s * 1000))
-            answer = cast(apis.ListOffsetsResponse, await self.cluster.call(LIST_OFFSETS, request, node=node))
-            for topic in answer.topics:
-                for partition in topic.partitions:
-                    if partition.error_code:
-                        raise refusal(partition.error_code, f"the offsets of {topic.name}-{partition.partition_index}")
-                    found[TopicPartition(topic.name, partition.partition_index)] = partition.offset
+            answer = await list_offsets(self.cluster, node, by_topic(some), which, isolation=int(committed))
+            for tp, entry in answer.items():
+                if entry.error_code:
+                    raise refusal(entry.error_code, f"the offsets of {tp.topic}-{tp.partition}")
+                found[tp] = entry.offset
 
         async def ask_all() -> None:
             led: dict[int, list[TopicPartition]] = {}
