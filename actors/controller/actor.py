@@ -25,7 +25,7 @@ from ..messages import (
 )
 from ..messages.quorum import AppendEntries, Elapsed, InstallSnapshot, LeaderGone, Resign, Restarted, Told
 from ..metadata.image import MetadataImage
-from ..runtime.shell import ActorBase, Shell
+from ..runtime.shell import Shell
 from ..storage import identity
 from . import machine, voters
 from .cluster_id import ClusterIdCheck, Seen
@@ -519,9 +519,3 @@ class ControllerShell(Shell):
     async def _begin_to_vote(self, message: Told) -> None:
         await self._join(self._new_storage())
         self._post(message)
-
-
-class Controller(ActorBase):
-    """The Thespian actor that runs ``ControllerShell``."""
-
-    shell: type[Shell] = ControllerShell

@@ -10,7 +10,7 @@ from pathlib import Path
 from ..lanes.bind import bind
 from ..lanes.port_file import PortFile
 from ..messages import AnyMessage, DescribeLogs, ListenersBound, Message, PartitionRunning, PartitionStopped, Work
-from ..runtime.shell import ActorBase, Shell
+from ..runtime.shell import Shell
 from .dialler import Dialler
 from .port.kafka_port import Port
 from .records import traffic
@@ -108,9 +108,3 @@ class GatewayShell(Shell):
             self.node_lane.reply(request, traffic.described(self.gateway, connections, message))
         else:
             self.gateway.groups.node_said(message)
-
-
-class Gateway(ActorBase):
-    """The Thespian actor that runs ``GatewayShell``."""
-
-    shell: type[Shell] = GatewayShell

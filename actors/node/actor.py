@@ -17,6 +17,7 @@ from logeion.host import allowance
 from logeion.wire.errors import InvalidRequestError, NotControllerError
 
 from .. import messages as m
+from ..kinds import OWN_PROCESS, placed
 from ..lanes.cluster_port import HostPort
 from ..lanes.kept_lane import raise_errors
 from ..lanes.lane import Lane, socket_path
@@ -25,7 +26,7 @@ from ..lanes.stream import Frame
 from ..lanes.tls import http_context
 from ..metadata.features import OFFERED
 from ..metadata.image import MetadataImage
-from ..runtime.shell import ActorBase, Shell
+from ..runtime.shell import Shell
 from ..settings import log_levels
 from ..settings.config import advertised, parse_address
 from ..settings.resources import LOGGER
@@ -80,8 +81,7 @@ log: logging.Logger = logging.getLogger(__name__)
 
 # A node with more partitions logs only the starts that follow a crash.
 NAMED_MAX = 1_000
-# The kinds of actors that are processes of their own, besides Node.
-PROCESSES = ("gateway", "controller", WORKER)
+PROCESSES = placed(*OWN_PROCESS)
 
 
 class NodeShell(Shell):
@@ -556,9 +556,3 @@ class NodeShell(Shell):
         if self._http is None:
             self._http = self.loop.create_task(self.admin.serve(self, self._guard))
             self._http.add_done_callback(raise_errors)
-
-
-class Node(ActorBase):
-    """The Thespian actor that runs ``NodeShell``."""
-
-    shell: type[Shell] = NodeShell

@@ -14,13 +14,14 @@ import errno
 import fcntl
 import logging
 import os
+import pkgutil
 import resource
 import signal
 import sys
 import threading
 import time
 from collections.abc import Callable
-from functools import lru_cache, partial
+from functools import cache, lru_cache, partial
 from pathlib import Path
 from typing import Any, NoReturn
 
@@ -30,6 +31,7 @@ from thespian.actors import ActorAddress, ThespianWatch, WatchMessage
 from logeion import host
 from logeion.wire.errors import ConfigError, StorageError
 
+from ..kinds import EACH_NODE, KINDS, ROOT
 from ..lanes.cluster_tls import ClusterTls
 from ..lanes.kept_lane import KeptLane
 from ..lanes.lane import Lane, introduce, socket_path
@@ -141,8 +143,9 @@ class ActorSpec(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def title(self) -> str:
-        name = self.actor.partition("/")[2]
-        what = f"{self.kind} {name}" if self.kind in ("partition", "replica", "coordinator", "worker") else self.kind
+        kind, what = KINDS.get(self.kind), self.kind
+        if kind is not None and kind.placement not in (ROOT, EACH_NODE):
+            what = f"{kind.label} {self.actor.partition('/')[2]}"
         return printable(f"logeion[{self.node}] {what}") + ("" if self.epoch is None else f" epoch {self.epoch}")
 
 
@@ -296,10 +299,15 @@ class Shell:
             self.on_node(request, message)
 
 
-class ActorBase(Actor):
-    """The Thespian side. Subclasses name their ``shell``; nothing else belongs here."""
+@cache
+def shell_class(kind: str) -> type[Shell]:
+    """The shell of this kind of actor. Its module is imported now, if it was not before."""
+    shell: type[Shell] = pkgutil.resolve_name(KINDS[kind].shell)
+    return shell
 
-    shell: type[Shell] = Shell
+
+class ActorProcess(Actor):
+    """The Thespian side of an actor that is a process. It runs the shell of the kind that its spec names."""
 
     @staticmethod
     def actorSystemCapabilityCheck(capabilities: object, requirements: object) -> bool:
@@ -361,7 +369,7 @@ class ActorBase(Actor):
             config = Config.decode(self._spec.config)
             lane_table = LaneTable(loop, socket_path(self._spec.run_dir, self._spec.process), ClusterTls.of(config))
             system = System(loop, config, lane_table)
-            self._shell = self.shell(self._spec, loop, supervisor.tell, system)
+            self._shell = shell_class(self._spec.kind)(self._spec, loop, supervisor.tell, system)
             self._shell.debug_requests = DebugRequests(self._shell)
             self._main = loop.create_task(self._shell.live())
             GarbageCollector(loop, self._shell if self._shell.serves_clients else None)

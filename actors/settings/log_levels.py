@@ -8,14 +8,10 @@ from __future__ import annotations
 import logging
 from collections.abc import Mapping
 
+from ..kinds import KINDS
+
 ROOT = "root"
-LOGGERS = (
-    ROOT,
-    *(
-        f"logeion.actors.{part}"
-        for part in ("controller", "coordinator", "gateway", "node", "partition", "replica", "supervisor")
-    ),
-)
+LOGGERS = (ROOT, *sorted({kind.logger for kind in KINDS.values()}))
 LEVELS = {
     "FATAL": logging.CRITICAL,
     "ERROR": logging.ERROR,
@@ -26,13 +22,13 @@ LEVELS = {
 }
 
 
-def effective(configured: str, told: Mapping[str, str]) -> dict[str, str]:
-    """The level of each logger. ``configured`` is the node's setting ``log.level``, ``told`` was set while it runs."""
-    root = told.get(ROOT, {"warning": "WARN"}.get(configured, configured.upper()))
-    return {name: told.get(name, root) for name in LOGGERS}
+def effective(configured: str, overrides: Mapping[str, str]) -> dict[str, str]:
+    """The level of each logger. ``configured`` is the setting ``log.level``; ``overrides`` were set at run time."""
+    root = overrides.get(ROOT, {"warning": "WARN"}.get(configured, configured.upper()))
+    return {name: overrides.get(name, root) for name in LOGGERS}
 
 
-def put(configured: str, told: Mapping[str, str]) -> None:
+def put(configured: str, overrides: Mapping[str, str]) -> None:
     """Set these levels on the loggers of this process."""
-    for name, level in effective(configured, told).items():
+    for name, level in effective(configured, overrides).items():
         logging.getLogger(None if name == ROOT else name).setLevel(LEVELS.get(level, logging.INFO))

@@ -25,13 +25,14 @@ from logeion import host
 from logeion.console import probe, tokens
 from logeion.wire.errors import ConfigError
 
+from ..kinds import KINDS
 from ..lanes.lane import socket_path
 from ..lanes.tls import flaws
 from ..messages.exit_codes import EXIT_FAILED
 from ..node.http.access import console_address, shared_token, with_token
 from ..runtime import node_faults, reserve, signals, stdio
 from ..runtime.processes import end_descendants, reap
-from ..runtime.shell import FAILURE, ActorSpec
+from ..runtime.shell import FAILURE, ActorSpec, shell_class
 from ..runtime.supervisor_lane import LIFE
 from ..runtime.thespian_traps import forget_system, keep_open, own_logging
 from ..runtime.thespian_traps import install as install_traps
@@ -532,10 +533,8 @@ class _Interrupted(Exception):
 
 def preload() -> None:
     """Import the modules that the children run, so that all children share their memory and need not import them."""
-    from .supervisor import actor_class
-
-    for kind in ("controller", "node", "gateway", "worker"):
-        actor_class(kind)
+    for kind in KINDS:
+        shell_class(kind)
     from logeion.wire import apis
 
     assert apis.APIS

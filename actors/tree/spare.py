@@ -3,7 +3,7 @@
 A fork takes most of the time between a leader's death and its successor's first acknowledgement. The system call is
 quick, but a fresh Python process copies two thousand pages of memory as soon as it touches their reference counts. A
 spare has copied them before any client waits for it. The Supervisor tells the spare once, by an inherited pipe, which
-Partition, Replica or Coordinator it becomes. If the Supervisor ends first, the spare ends, too.
+worker it becomes. If the Supervisor ends first, the spare ends, too.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from logeion.wire.records import Record, build_batch
 from ..lanes.lane import socket_path
 from ..messages import Hello
 from ..partition.leader import LeaderService
-from ..runtime.shell import ActorBase, ActorSpec, Shell
+from ..runtime.shell import ActorProcess, ActorSpec
 from ..runtime.system import System
 
 KIND = "spare"
@@ -53,10 +53,9 @@ def _fatal(error: StorageError) -> None:
     raise error
 
 
-class Spare(ActorBase):
+class Spare(ActorProcess):
     """The Thespian actor; ``orders`` in its requirements is the pipe from which it reads its later ``ActorSpec``."""
 
-    shell: type[Shell] = Shell
     _orders: int = -1
 
     def __init__(self, capabilities: object = None, requirements: dict[str, Any] | None = None) -> None:
@@ -77,9 +76,5 @@ class Spare(ActorBase):
             order = orders.read()
         if not order:
             os._exit(0)
-        from .supervisor import actor_class
-
-        spec = ActorSpec.decode(order)
-        self.shell = actor_class(spec.kind).shell
-        self._spec = spec
+        self._spec = ActorSpec.decode(order)
         self._become()

@@ -1,9 +1,9 @@
 """The Supervisor: it starts the fixed actors in order and restarts them, and starts workers for Node.
 
 It is simple on purpose, and has no threads and no asyncio, because it forks. It notices an exit by SIGCHLD and by
-Thespian's ChildActorExited, and reports it to Node. The Supervisor itself restarts only Controller, Node and Gateways;
-Node decides about the workers. SIGTERM stops all actors in order: first the Gateways, then the actors that they
-talk to. From then on nothing is restarted.
+Thespian's ChildActorExited, and reports it to Node. The Supervisor itself restarts only the fixed actors, which each
+node has: Controller, Node and Gateways. Node decides about the workers. SIGTERM stops all actors in order: first the
+Gateways, then the actors that they talk to. From then on nothing is restarted.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from thespian.actors import ActorAddress, ChildActorExited, ThespianWatch, Wakeu
 
 from logeion import host
 
+from ..kinds import EACH_NODE, KINDS, POOL, kind_of, placed
 from ..messages import (
     ActorEntry,
     ActorExited,
@@ -34,7 +35,7 @@ from ..messages import (
     StopActor,
 )
 from ..messages.exit_codes import EXIT_CONFIG, EXIT_CRASH, EXIT_INTENSITY
-from ..runtime.shell import FAILURE, ActorBase, ActorSpec
+from ..runtime.shell import FAILURE, ActorProcess, ActorSpec
 from ..runtime.supervisor_lane import Life, NodeEnd
 from ..runtime.thespian_traps import create_child, inherited, own_logging, restore_fault_signals
 from ..runtime.thespian_types import Actor
@@ -46,7 +47,7 @@ from .restarts import Policy, Restarts
 from .spare import KIND as SPARE
 from .spare import Spare
 
-log: logging.Logger = logging.getLogger("logeion.actors.supervisor")  # the name that its level is set by
+log: logging.Logger = logging.getLogger(KINDS["supervisor"].logger)
 
 # When a fixed actor is started again, and when the Supervisor gives up and leaves it to the command.
 FIXED = Policy(intensity=10, period_s=30.0)
@@ -54,10 +55,10 @@ FIXED = Policy(intensity=10, period_s=30.0)
 COUNTED_MAX = 10_000
 # How soon to try again to send what Node did not take, or to accept a connection.
 FLUSH_S, FLUSH = 0.02, "flush"
+TEMPORARY = placed(POOL)
 # The order of stopping; how long a process may do nothing before SIGKILL, and how often that is checked.
-STOP_ORDER = (("gateway",), ("worker", SPARE), ("node",), ("controller",))
+STOP_ORDER = [(kind, SPARE) if kind in TEMPORARY else (kind,) for kind in reversed(placed(EACH_NODE, POOL))]
 STOP_QUIET_S, STOP_LOOK_S = 3.0, 0.5
-TEMPORARY = ("worker",)
 # A spare is forked only this long after the last start of an actor: clients wait for that actor, and it needs the CPUs.
 SPARE_AFTER_S = 0.3
 # An empty pipe takes this many bytes at once, even if its reader is slow. So the Supervisor never waits.
@@ -149,10 +150,9 @@ class Supervisor(Actor):
         self._thespian_sigchld = signal.getsignal(signal.SIGCHLD)
         signal.signal(signal.SIGCHLD, self._on_sigchld)
         self._node = f"node/{self._spec.node}"
-        gateways = [f"gateway/{self._spec.node}"] + [
-            f"gateway/{self._spec.node}.{number}" for number in range(2, config.node.gateways + 1)
-        ]
-        self._fixed = {actor: Restarts(FIXED) for actor in (f"controller/{self._spec.node}", self._node, *gateways)}
+        fixed = [f"{kind}/{self._spec.node}" for kind in placed(EACH_NODE)]
+        fixed += (f"gateway/{self._spec.node}.{number}" for number in range(2, config.node.gateways + 1))
+        self._fixed = {actor: Restarts(FIXED) for actor in fixed}
 
     def receiveMessage(self, message: Any, sender: ActorAddress) -> ThespianWatch:
         """Handle any message, and return the descriptors to watch. An exception ends the process, because Thespian
@@ -208,13 +208,12 @@ class Supervisor(Actor):
     # Starting
 
     def _start_fixed(self, actor: str) -> None:
-        kind = actor.partition("/")[0]
         self._incarnation += 1
-        spec = msgspec.structs.replace(self._spec, actor=actor, kind=kind, incarnation=self._incarnation)
+        spec = msgspec.structs.replace(self._spec, actor=actor, kind=kind_of(actor), incarnation=self._incarnation)
         self._create(spec)
 
     def _create(self, spec: ActorSpec) -> Child:
-        process, address = create_child(self, actor_class(spec.kind), {"spec": spec.encode()})
+        process, address = create_child(self, ActorProcess, {"spec": spec.encode()})
         child = Child(spec.actor, spec.kind, spec.incarnation, process, address)
         self._children[spec.actor] = child
         return child
@@ -460,19 +459,3 @@ class Supervisor(Actor):
         # With a thousand processes this check itself takes long. It gets a tenth of the Supervisor's time at most.
         pause_s = max(STOP_LOOK_S, 10 * (time.monotonic() - now))
         self.wakeupAfter(timedelta(seconds=pause_s), self._stopping)
-
-
-def actor_class(kind: str) -> type[ActorBase]:
-    """The class of a kind of actor. The imports are in here because the actors' modules import the runtime, too."""
-    from ..controller.actor import Controller
-    from ..gateway.actor import Gateway
-    from ..node.actor import Node
-    from .worker import Worker
-
-    classes: dict[str, type[ActorBase]] = {
-        "controller": Controller,
-        "node": Node,
-        "gateway": Gateway,
-        "worker": Worker,
-    }
-    return classes[kind]

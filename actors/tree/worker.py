@@ -16,7 +16,6 @@ from typing import Any
 
 import msgspec
 
-from ..coordinator.actor import CoordinatorShell
 from ..messages import (
     ActorEntry,
     ActorExited,
@@ -33,28 +32,21 @@ from ..messages.exit_codes import EXIT_CRASH, EXIT_LOST, EXIT_MOVED
 from ..partition.actor import PartitionShell
 from ..replica.actor import ReplicaShell
 from ..replica.finder import Finder
-from ..rules.transactions_topic import TRANSACTIONS_TOPIC
 from ..runtime.debug_requests import crash
 from ..runtime.garbage import note_ended
 from ..runtime.pacer import Line
 from ..runtime.resident import KILLED, Resident
-from ..runtime.shell import ActorBase, ActorSpec, Shell
+from ..runtime.shell import ActorSpec, Shell, shell_class
 from ..storage.open_logs import OpenLogs
 from ..storage.openings import Openings
 from ..storage.rounds import Rounds
 from ..storage.shared_syncs import SharedSyncs
 from ..storage.shell import LogShell
-from ..transactions.actor import TransactionShell
 from . import log_figures
 from .load_meter import LoadMeter
 
 log: logging.Logger = logging.getLogger(__name__)
 
-SHELLS: dict[str, type[Shell]] = {
-    "partition": PartitionShell,
-    "replica": ReplicaShell,
-    "coordinator": CoordinatorShell,
-}
 # Threads for the disk, which all actors of the worker share.
 THREADS = 16
 # How many logs of a worker have open files. The others rest until they are used.
@@ -63,13 +55,6 @@ OPEN_LOGS = 500
 MANY = 100
 # So many actors are stopped in one turn of the loop. The deletion of a topic may stop thousands.
 STOPS = 8
-
-
-def shell_of(spec: ActorSpec) -> type[Shell]:
-    """The class of this actor's shell."""
-    return TransactionShell if (spec.kind, spec.topic) == ("coordinator", TRANSACTIONS_TOPIC) else SHELLS[spec.kind]
-
-
 # The exit statuses that are no failures, as the log tells them.
 _PLAIN_ENDS = {0: "cleanly", KILLED: "by order", EXIT_MOVED: "to move", EXIT_LOST: "without its partition"}
 
@@ -209,7 +194,7 @@ class WorkerShell(Shell):
         )
 
     def _make(self, spec: ActorSpec, *surroundings: Any) -> Shell:
-        shell = shell_of(spec)(spec, *surroundings)
+        shell = shell_class(spec.kind)(spec, *surroundings)
         if isinstance(shell, LogShell):
             shell.syncs, shell.open_logs = self._syncs, self._open_logs
             shell.rounds = self._rounds
@@ -275,9 +260,3 @@ class WorkerShell(Shell):
 
     def _has_served(self) -> bool:
         return any(resident.serves for resident in self.residents.values())
-
-
-class Worker(ActorBase):
-    """The Thespian actor that runs ``WorkerShell``."""
-
-    shell: type[Shell] = WorkerShell

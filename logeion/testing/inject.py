@@ -7,14 +7,15 @@ from pathlib import Path
 
 import msgspec
 
+from logeion.actors.kinds import IN_WORKER, placed
 from logeion.actors.lanes.blocking_lane import BlockingLane
 from logeion.actors.messages import How as How
 from logeion.actors.messages import InjectActorFault, Message, Refused, Steer
 from logeion.client import clock
 from logeion.console.steering import Order
 
-# What the ids of actors begin with of which many share a process.
-SHARED = ("partition", "replica", "coordinator", "index", "transactions")
+# The kinds of actors that share processes.
+SHARED = placed(*IN_WORKER)
 
 
 def inject_actor_fault(data: Path, actor: str, how: How, timeout_s: float) -> str:

@@ -115,8 +115,10 @@ class TransactionWorld(ClusterWorld):
     def make_actor(self, host: Host, spec: ActorSpec, pid: int) -> Process:
         if spec.kind == "partition":
             return _Leader(self, host, spec, pid)
-        if spec.kind == "coordinator":
-            return (_Coordinator if spec.topic == TRANSACTIONS_TOPIC else _Group)(self, host, spec, pid)
+        if spec.kind == "transactions":
+            return _Coordinator(self, host, spec, pid)
+        if spec.kind in ("coordinator", "index"):
+            return _Group(self, host, spec, pid)
         return super().make_actor(host, spec, pid)
 
     def create_topic(self, name: str) -> None:

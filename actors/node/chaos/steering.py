@@ -25,6 +25,7 @@ from logeion.console.steering import (
 from logeion.wire.errors import InvalidRequestError
 
 from ... import messages as m
+from ...kinds import kind_of
 from ...lanes.kept_lane import raise_errors
 from ...lanes.lane import Lane, LaneError, RefusedError
 from ...lanes.stream import Frame
@@ -144,7 +145,7 @@ class NodeSteering:
         """The affected nodes come first, for they may refuse. This node is last if the fault may end this Node."""
         message = m.InjectFault(fault=fault, key=self._shell.system.chance.randbytes(16))
         ends_me = any(
-            target.node == self._node and target.actor.partition("/")[0] in ("", "node", "supervisor")
+            target.node == self._node and kind_of(target.actor) in ("", "node", "supervisor")
             for target in fault.targets
         )
         last = {self._node} if ends_me and fault.verb not in LASTING else set()

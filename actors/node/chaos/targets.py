@@ -25,6 +25,7 @@ from logeion.console.steering import (
     Target,
 )
 
+from ...kinds import OWN_PROCESS, kind_of, placed
 from ...metadata.image import MetadataImage, PartitionChanged
 
 NODE_OF, WORKER_OF = "node-of:", "worker-of:"
@@ -79,7 +80,7 @@ def node_in(name: str) -> int | None:
     actor, node = _split(name.removeprefix(NODE_OF).removeprefix(WORKER_OF))
     kind, _, rest = actor.partition("/")
     number = rest.partition(".")[0]
-    if node is None and kind in ("supervisor", "controller", "node", "gateway", "worker") and is_node(number):
+    if node is None and kind in placed(*OWN_PROCESS) and is_node(number):
         return int(number)
     return node
 
@@ -123,7 +124,7 @@ def fault_of(order: Order, targets: list[Target], nodes: int, *, chaos: bool, na
     if (verb == "partition" and nodes in (1, whole)) or (verb == "delay" and whole and nodes == 1):
         raise HttpError(400, f"{verb} acts between nodes, and no other node is left", "`logeion up -n 3` runs three")
     for target in targets:
-        kind = target.actor.partition("/")[0]
+        kind = kind_of(target.actor)
         if kind == "supervisor" and verb != "kill":
             raise HttpError(400, "a supervisor can only be killed", f"the target {target.node} is the whole node")
         if kind == "node" and verb in ("pause", "resume", "restart"):

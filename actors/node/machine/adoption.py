@@ -14,7 +14,6 @@ from .deadlines import Deadlines
 from .events import AnyEffect, Greeted, Reported, Stop
 from .local import FOLLOWER, LEADER, RunningActor
 
-MANAGED = frozenset((LEADER, FOLLOWER))
 # How long an actor may take to end before it is killed, and before it is killed again.
 STOP_GRACE_S = 0.2
 KILLED_S, KILL_AGAIN_S = 1.0, 5.0

@@ -1,11 +1,11 @@
 """Companions: the actors beside the leaders of internal topics. Pure.
 
-A leader of ``__transaction_state`` has one TransactionCoordinator. A leader of ``__consumer_offsets`` has one group
+The table of kinds says which topic has which companions. For example, a leader of ``__consumer_offsets`` has one group
 index, and a Coordinator for every group in use. A companion lives for one leader epoch of its partition.
 
-A Coordinator that ends without having said that it is idle is started again at once. An idle
-Coordinator ends, and starts again on demand. Nothing of this is in the metadata log: a fresh Node adopts the companions
-that run, and the first request for a missing Coordinator starts it.
+A companion that ends without having said that it is idle is started again at once. An idle Coordinator ends, and starts
+again on demand. Nothing of this is in the metadata log: a fresh Node adopts the companions that run, and the first
+request for a missing Coordinator starts it.
 """
 
 from __future__ import annotations
@@ -14,34 +14,34 @@ from collections.abc import Iterable
 from typing import Protocol
 
 from ... import messages as m
+from ...kinds import BESIDE_LEADER, KINDS, ON_DEMAND, Kind, kind_of, placed
 from ...messages.groups import IDLE, KAFKA_FORMAT, UPKEEP
 from ...metadata.features import writes_kafka_format
 from ...metadata.image import Key, MetadataImage
-from ...rules.offsets_topic import OFFSETS_TOPIC
-from ...rules.transactions_topic import TRANSACTIONS_TOPIC
 from .adoption import ActorTable
 from .events import AnyEffect, Start, ToGateways
 from .local import Backoff, RunningActor
 
-KIND = "coordinator"
-INDEX, COORDINATOR, TRANSACTIONS = "index/", "coordinator/", "transactions/"
-# The companion that each leader of these topics always has.
-STANDING = {OFFSETS_TOPIC: INDEX, TRANSACTIONS_TOPIC: TRANSACTIONS}
-
-
-def is_companion(actor: str) -> bool:
-    """Whether an actor's id is that of a Coordinator, a group index or a TransactionCoordinator."""
-    return actor.startswith((COORDINATOR, INDEX, TRANSACTIONS))
+COMPANIONS = placed(BESIDE_LEADER, ON_DEMAND)
+TOPICS = frozenset(KINDS[kind].topic for kind in COMPANIONS)
 
 
 class Companion(Backoff, kw_only=True):
-    """One group's Coordinator, or (``group`` None) the group index or TransactionCoordinator of a partition."""
+    """One companion that should run. ``key`` is its partition, once that is known."""
 
     actor: str
-    group: str | None
-    key: Key | None
+    key: Key | None = None
     wanted: bool = True
     upkeep: bool = False
+
+    @property
+    def kind(self) -> Kind:
+        return KINDS[kind_of(self.actor)]
+
+    @property
+    def group(self) -> str | None:
+        """The group for which this companion was started on demand."""
+        return self.actor.partition("/")[2] if self.kind.placement is ON_DEMAND else None
 
 
 class CompanionsMachine(Protocol):
@@ -103,7 +103,7 @@ class Companions:
 
     def want(self, asker: str, wish: m.EnsureCoordinator, now: float) -> None:
         """Have a group's Coordinator run. ``asker`` is told at once if it runs already, else all gateways later."""
-        actor = COORDINATOR + wish.group
+        actor = f"coordinator/{wish.group}"
         companion = self.all.get(actor)
         if companion is None:
             if len(self.all) >= self.coordinators_max:
@@ -112,29 +112,30 @@ class Companions:
                 stopped = m.CoordinatorStopped(group=wish.group, incarnation=0, cause=cause)
                 self.machine.emit(ToGateways(message=stopped, actor=asker))
                 return
-            companion = self.all[actor] = Companion(actor=actor, group=wish.group, key=None, upkeep=wish.upkeep)
+            companion = self.all[actor] = Companion(actor=actor, upkeep=wish.upkeep)
         companion.key = (wish.topic_id, wish.partition)
         companion.wanted = True
         companion.upkeep = companion.upkeep and wish.upkeep
         process = self.processes.all.get(actor)
         if process is not None and process.state == "running":
-            self._tell(companion, process, asker)
+            self._tell_running(companion, process, asker)
         elif companion.offline:
-            self.machine.emit(ToGateways(message=self._stopped(companion, 0), actor=asker))
+            self._tell_stopped(companion, 0, asker)
         self._try(companion)
 
     def follow(self, key: Key, now: float) -> None:
         """The leader of this partition has come, gone or changed its epoch."""
         topic = self.machine.image.topic_by_id(key[0])
-        if topic is not None and topic.name not in STANDING:
+        if topic is not None and topic.name not in TOPICS:
             return
         state, epoch = self.machine.image.partition(*key), self.machine.serving_epoch(key)
         here = state is not None and state.leader == self.machine.node
         if here and topic is not None:
-            actor = f"{STANDING[topic.name]}{topic.name}-{key[1]}"
-            standing = self.all.setdefault(actor, Companion(actor=actor, group=None, key=key))
-            # The leadership may have come back before the earlier companion has ended.
-            standing.key, standing.wanted = key, True
+            for kind in placed(BESIDE_LEADER):
+                if KINDS[kind].topic == topic.name:
+                    standing = self._of(f"{kind}/{topic.name}-{key[1]}")
+                    # The leadership may have come back before the earlier companion has ended.
+                    standing.key, standing.wanted = key, True
         for companion in [companion for companion in self.all.values() if companion.key == key]:
             if not here:
                 companion.wanted = False
@@ -151,7 +152,7 @@ class Companions:
             ):
                 # The companion's leader epoch is over, so its further work is of no use.
                 self.processes.stop(process, now, force=True)
-                self.machine.emit(ToGateways(message=self._stopped(companion, process.incarnation)))
+                self._tell_stopped(companion, process.incarnation)
         if epoch is not None:
             for actor in [actor for actor, companion in self.all.items() if companion.key == key and companion.wanted]:
                 self._try(self.all[actor])
@@ -207,12 +208,12 @@ class Companions:
             Start(
                 actor=companion.actor,
                 incarnation=incarnation,
-                topic=TRANSACTIONS_TOPIC if companion.actor.startswith(TRANSACTIONS) else OFFSETS_TOPIC,
+                topic=companion.kind.topic,
                 topic_id=topic_id,
                 partition=partition,
                 epoch=epoch,
                 configs={name: "true" for name, holds in flags.items() if holds},
-                kind=KIND,
+                kind=companion.kind.name,
                 group=companion.group,
                 restarts=companion.restarts,
             )
@@ -225,11 +226,9 @@ class Companions:
 
     # The companions that run
 
-    def _of(self, process: RunningActor) -> Companion:
-        """The companion of this actor. An actor that an earlier Node has started names its partition by ``Hello``."""
-        actor = process.actor
-        group = actor.removeprefix(COORDINATOR) if actor.startswith(COORDINATOR) else None
-        return self.all.setdefault(actor, Companion(actor=actor, group=group, key=None))
+    def _of(self, actor: str) -> Companion:
+        """The companion of this id. An actor that an earlier Node has started names its partition by ``Hello``."""
+        return self.all.setdefault(actor, Companion(actor=actor))
 
     def listed(self) -> None:
         """The Supervisor's list has come: the missing companions may start."""
@@ -238,11 +237,11 @@ class Companions:
 
     def on_exited(self, process: RunningActor, event: m.ActorExited, now: float) -> None:
         """A companion is gone."""
-        companion = self._of(process)
+        companion = self._of(process.actor)
         if process.state != "stopping":
             process.restarts = max(process.restarts, event.restarts)
             companion.note_exit(process, now)
-        self.machine.emit(ToGateways(message=self._stopped(companion, process.incarnation)))
+        self._tell_stopped(companion, process.incarnation)
         if companion.wanted and companion.key is not None:
             self._try(companion)
         else:
@@ -251,12 +250,12 @@ class Companions:
     def on_greeted(self, process: RunningActor, now: float) -> None:
         """A companion has connected (again)."""
         if process.topic_id is not None and process.partition is not None:
-            self._of(process).key = (process.topic_id, process.partition)
+            self._of(process.actor).key = (process.topic_id, process.partition)
             self.follow((process.topic_id, process.partition), now)
 
     def on_reported(self, process: RunningActor, change: m.StateChanged, now: float) -> None:
         """A companion reports its state."""
-        companion = self._of(process)
+        companion = self._of(process.actor)
         if change.state == "failed":
             companion.cause = change.cause
         elif process.state == "stopping":
@@ -265,10 +264,10 @@ class Companions:
             # Any later request for the group starts a new Coordinator.
             companion.wanted = False
             self.processes.ends(process, now)
-            self.machine.emit(ToGateways(message=self._stopped(companion, process.incarnation)))
+            self._tell_stopped(companion, process.incarnation)
         elif change.state == "running":
             companion.note_running()
-            self._tell(companion, process, None)
+            self._tell_running(companion, process)
 
     def on_late(self, process: RunningActor, now: float) -> None:
         """Kill a companion that starts too slowly, unless it has connected.
@@ -282,39 +281,40 @@ class Companions:
         """Tell a new gateway which companions run."""
         for process in self.processes.all.values():
             if process.state == "running":
-                self._tell(self._of(process), process, gateway)
+                self._tell_running(self._of(process.actor), process, gateway)
 
-    def _tell(self, companion: Companion, process: RunningActor, gateway: str | None) -> None:
+    # Node tells the gateways of the actors of groups. Gateways of all hosts find other companions by the metadata.
+
+    def _tell_running(self, companion: Companion, process: RunningActor, gateway: str | None = None) -> None:
         """Tell this gateway, or all gateways, that the companion runs."""
-        if process.topic_id is None or process.partition is None or process.epoch is None:
+        topic_id, partition, epoch = process.topic_id, process.partition, process.epoch
+        if topic_id is None or partition is None or epoch is None:
             return
-        if companion.actor.startswith(TRANSACTIONS):
-            return  # gateways of all hosts find this companion by the metadata
         message: m.CoordinatorRunning | m.IndexRunning
-        if companion.group is not None:
+        if (group := companion.group) is not None:
             message = m.CoordinatorRunning(
-                group=companion.group,
-                topic_id=process.topic_id,
-                partition=process.partition,
-                epoch=process.epoch,
-                incarnation=process.incarnation,
+                group=group, topic_id=topic_id, partition=partition, epoch=epoch, incarnation=process.incarnation
+            )
+        elif companion.kind.name == "index":
+            message = m.IndexRunning(
+                topic_id=topic_id, partition=partition, epoch=epoch, incarnation=process.incarnation
             )
         else:
-            message = m.IndexRunning(
-                topic_id=process.topic_id,
-                partition=process.partition,
-                epoch=process.epoch,
-                incarnation=process.incarnation,
-            )
+            return
         self.machine.emit(ToGateways(message=message, actor=gateway))
 
-    @staticmethod
-    def _stopped(companion: Companion, incarnation: int) -> m.CoordinatorStopped | m.IndexStopped:
-        if companion.group is not None:
+    def _tell_stopped(self, companion: Companion, incarnation: int, gateway: str | None = None) -> None:
+        """Tell this gateway, or all gateways, that the companion does not run."""
+        message: m.CoordinatorStopped | m.IndexStopped
+        if (group := companion.group) is not None:
             cause = companion.cause if companion.offline else ""
-            return m.CoordinatorStopped(group=companion.group, incarnation=incarnation, cause=cause)
-        topic_id, partition = companion.key or ("", -1)
-        return m.IndexStopped(topic_id=topic_id, partition=partition, incarnation=incarnation)
+            message = m.CoordinatorStopped(group=group, incarnation=incarnation, cause=cause)
+        elif companion.kind.name == "index":
+            topic_id, partition = companion.key or ("", -1)
+            message = m.IndexStopped(topic_id=topic_id, partition=partition, incarnation=incarnation)
+        else:
+            return
+        self.machine.emit(ToGateways(message=message, actor=gateway))
 
     # Time
 

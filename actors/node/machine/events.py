@@ -191,8 +191,8 @@ class Effect(msgspec.Struct, frozen=True, kw_only=True):
 class Start(Effect, frozen=True, kw_only=True):
     """Have a worker start an actor, once.
 
-    The actor is this partition's leader for this epoch, or its follower (``kind`` replica, no epoch), or a companion of
-    that epoch's leader (``kind`` coordinator; ``group`` None is the group index).
+    By its ``kind``, the actor is this partition's leader for this epoch, or its follower (no epoch), or a companion of
+    that epoch's leader. Only a group's Coordinator has a ``group``.
     """
 
     actor: str

@@ -9,6 +9,7 @@ import msgspec
 from logeion.wire.errors import KafkaStorageError
 
 from ... import messages as m
+from ...kinds import kind_of
 from .deadlines import Deadlines
 
 # The kinds of actor that hold a partition's directory, one at a time.
@@ -60,7 +61,7 @@ class RunningActor(msgspec.Struct, kw_only=True):
 
     @property
     def kind(self) -> str:
-        return self.actor.partition("/")[0]
+        return kind_of(self.actor)
 
     @property
     def directory(self) -> str:

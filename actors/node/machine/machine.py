@@ -18,11 +18,11 @@ from typing import assert_never
 from logeion.wire.errors import CorruptMessageError, KafkaStorageError, NotControllerError, StaleBrokerEpochError
 
 from ... import messages as m
+from ...kinds import WITH_REPLICA, kind_of, placed
 from ...messages.exit_codes import EXIT_DAMAGED, EXIT_MOVED, EXIT_STORAGE
 from ...metadata.image import Key, MetadataImage, PartitionChanged
-from .adoption import MANAGED, ActorTable
-from .companions import KIND as COMPANION
-from .companions import Companions, is_companion
+from .adoption import ActorTable
+from .companions import COMPANIONS, Companions
 from .deadlines import Deadlines
 from .events import (
     AnyEffect,
@@ -62,6 +62,9 @@ from .readiness import Readiness
 from .removal import Directories
 from .starts import Starts
 from .updates import Updates
+from .workers import HOUSED
+
+REPLICAS = placed(WITH_REPLICA)
 
 
 class NodeMachine:
@@ -366,18 +369,10 @@ class NodeMachine:
         match event:
             case m.ActorsListed():
                 first = not self.listed
-                kinds: dict[str, list[m.ActorEntry]] = {"": [], COMPANION: []}
-                self.fixed = {}
+                self.fixed = {entry.actor: entry for entry in event.actors if entry.kind not in HOUSED}
                 self._incarnation_seen(event.highest)
-                for entry in event.actors:
-                    if entry.kind in MANAGED:
-                        kinds[""].append(entry)
-                    elif entry.kind == COMPANION:
-                        kinds[COMPANION].append(entry)
-                    else:
-                        self.fixed[entry.actor] = entry
-                self.actors.found(kinds[""], event.number, now)
-                self.companions.processes.found(kinds[COMPANION], event.number, now)
+                for table, kinds in ((self.actors, REPLICAS), (self.companions.processes, COMPANIONS)):
+                    table.found((entry for entry in event.actors if entry.kind in kinds), event.number, now)
                 if first:
                     self.companions.listed()
                     self.reconcile_all(now)
@@ -392,7 +387,7 @@ class NodeMachine:
 
     def _having(self, actor: str) -> ActorTable:
         """The table that has the actor of this id."""
-        return self.companions.processes if is_companion(actor) else self.actors
+        return self.companions.processes if kind_of(actor) in COMPANIONS else self.actors
 
     def on_exited(self, process: RunningActor, event: m.ActorExited, now: float) -> None:
         """A Partition or Replica has ended, by order or by itself."""
@@ -450,7 +445,7 @@ class NodeMachine:
         if hello.kind == "gateway":
             self.to_gateways.greeted(hello.actor)
             self.companions.greeted_gateway(hello.actor)
-        elif hello.kind == COMPANION or hello.kind in MANAGED:
+        elif hello.kind in HOUSED:
             self._having(hello.actor).greeted(event, now)
 
     def _parted(self, event: Parted, now: float) -> None:
@@ -482,7 +477,7 @@ class NodeMachine:
             self.actors.stop(process, now, force=True)
 
     def _reported(self, event: Reported, now: float) -> None:
-        if is_companion(event.actor) or event.actor.partition("/")[0] in MANAGED:
+        if kind_of(event.actor) in HOUSED:
             self._having(event.actor).reported(event, now)
         elif event.change.state == "running":
             self._running[event.actor] = event.incarnation

@@ -12,26 +12,18 @@ from collections.abc import Callable
 import msgspec
 
 from ... import messages as m
+from ...kinds import IN_WORKER, KINDS, kind_of, placed
 from ...messages.exit_codes import EXIT_MOVED
-from .adoption import MANAGED, ActorTable
+from .adoption import ActorTable
 from .balance import Balance
-from .companions import KIND as COMPANION
-from .companions import TRANSACTIONS, is_companion
 from .events import AnyEffect, Greeted, List, Parted, Reported, Start, Stop
-from .local import RunningActor
+from .local import LEADER, RunningActor
 
 KIND = "worker"
 # After this time without an actor a worker ends.
 EMPTY_S = 10.0
-
-
 # The kinds of actors that run in workers.
-HOUSED = frozenset((*MANAGED, COMPANION))
-
-
-def _kind(actor: str) -> str:
-    """The kind of the actor with this id."""
-    return COMPANION if is_companion(actor) else actor.partition("/")[0]
+HOUSED = placed(*IN_WORKER)
 
 
 class ToSupervisor(msgspec.Struct, frozen=True):
@@ -124,7 +116,7 @@ class Workers:
 
     def start(self, effect: Start, now: float) -> None:
         """Start this actor, in the worker that has the least to do."""
-        worker = self._choose(effect.actor, now)
+        worker = self._choose(effect, now)
         worker.actors[effect.actor] = effect.incarnation
         worker.empty_since = None
         self._places[effect.actor] = worker
@@ -133,16 +125,15 @@ class Workers:
         else:
             worker.waiting[effect.actor] = effect
 
-    def _choose(self, actor: str, now: float) -> Worker:
+    def _choose(self, start: Start, now: float) -> Worker:
         usable = [worker for worker in self.all.values() if not self._is_ending(worker)]
-        if actor == self._moving[0]:
+        if start.actor == self._moving[0]:
             left, self._moving = self._moving[1], ("", "")
             if len(usable) < self.most:
                 return self._fork(now)
             return min(usable, key=lambda worker: (worker.actor == left, self._balance.load(worker.actor, now)))
-        if actor.startswith(TRANSACTIONS) and len(usable) >= self.most:
-            # Each transaction waits for two appends. In the leader's worker they wake no other process.
-            beside = self._places.get(f"partition/{actor.removeprefix(TRANSACTIONS)}")
+        if KINDS[start.kind].in_leaders_worker and len(usable) >= self.most:
+            beside = self._places.get(f"{LEADER}/{start.topic}-{start.partition}")
             if beside is not None and beside in usable:
                 return beside
         best = min(usable, key=lambda worker: self._balance.weight(worker.actor, len(worker.actors), now), default=None)
@@ -178,7 +169,7 @@ class Workers:
     def stop(self, effect: Stop, now: float) -> None:
         """End this actor, or the process of this name."""
         actor, incarnation = effect.actor, effect.incarnation
-        if _kind(actor) not in HOUSED:
+        if kind_of(actor) not in HOUSED:
             process = self.processes.all.get(actor)
             if process is not None and process.incarnation == incarnation:
                 self.processes.stop(process, now, force=effect.force)
@@ -233,7 +224,7 @@ class Workers:
         for worker in workers:
             process = self.processes.all[worker.actor]
             actors += (
-                m.ActorEntry(actor=actor, kind=_kind(actor), incarnation=incarnation, pid=process.pid)
+                m.ActorEntry(actor=actor, kind=kind_of(actor), incarnation=incarnation, pid=process.pid)
                 for actor, incarnation in worker.actors.items()
             )
         highest = max([found.highest, *(worker.highest for worker in workers)])

@@ -15,6 +15,7 @@ import msgspec
 from logeion.console.shapes import Event, Level
 
 from ... import messages as m
+from ...kinds import kind_of
 from ...messages.exit_codes import EXIT_LOST, EXIT_MOVED
 from ...metadata import image as md
 from ...metadata.security import AclChanged, CredentialChanged, QuotaChanged
@@ -177,7 +178,7 @@ class Chronicle:
         if len(self._failed) >= FAILED_MAX:
             self._failed.clear()
         self._failed[actor] = (exit.incarnation, since)
-        self.failures[actor.partition("/")[0]] += 1
+        self.failures[kind_of(actor)] += 1
         how = f"was killed by signal {-status}" if status < 0 else f"has failed with status {status}"
         self._note("warning", "actor.failed", f"{actor} {how} on node {self._node}", actor=actor, status=status)
 
@@ -186,7 +187,7 @@ class Chronicle:
         if actor not in self._failed:
             self._note("debug", "actor.running", f"{actor} runs on node {self._node}", actor=actor)
             return
-        kind, gap_s = actor.partition("/")[0], now - self._failed.pop(actor)[1]
+        kind, gap_s = kind_of(actor), now - self._failed.pop(actor)[1]
         self.gaps[kind][bisect.bisect_left(GAPS, gap_s)] += 1
         self.gaps_s[kind] += gap_s
         text = f"{actor} runs again on node {self._node} after {gap_s * 1000:.0f} ms"

@@ -17,6 +17,7 @@ from logeion.console.time_slices import next_turn
 from logeion.console.view import Metric, Sample
 
 from ... import messages as m
+from ...kinds import KINDS, kind_of
 from ...runtime.usage import usage
 from ...settings.config import Config
 from .chronicle import GAPS, Chronicle
@@ -28,7 +29,8 @@ MEMORY_S = 60.0
 # The shortest time over which the idle share of a process is taken.
 IDLE_S = 0.5
 # These kinds of actors have samples from the start. Prometheus sees no increase in a series' first sample.
-KINDS = ("controller", "gateway", "worker", "partition", "replica", "coordinator")
+# A Node does not outlive its own failure, nor that of the Supervisor.
+COUNTED = [kind for kind in KINDS if kind not in ("supervisor", "node")]
 _TRAFFIC = {
     "messagesin": ("records_in", "records that clients have produced"),
     "bytesin": ("bytes_in", "bytes that clients have produced"),
@@ -51,7 +53,7 @@ class Totals:
         """Take the counters by actor; returns the sums. Unless they are ``whole``, a missing actor may still run."""
         for actor, value in counters.items():
             last = self._last.get(actor, 0.0)
-            self._sums[actor.partition("/")[0]] += value - last if value >= last else value
+            self._sums[kind_of(actor)] += value - last if value >= last else value
         self._last = dict(counters) if whole else self._last | dict(counters)
         return dict(self._sums)
 
@@ -146,11 +148,11 @@ class Measured:
     def _actors(self, answers: list[m.Inspected], asked: int) -> Iterator[Metric]:
         work = {actor: actor_work for answer in answers for actor, actor_work in answer.work.items()}
         owed = sum((Counter(answer.owed) for answer in answers), Counter[str]())
-        waiting = Counter(dict.fromkeys(KINDS, 0))
+        waiting = Counter(dict.fromkeys(COUNTED, 0))
         for actor, count in (
             owed | Counter({actor: actor_work.waiting for actor, actor_work in work.items() if actor_work.waiting})
         ).items():
-            waiting[actor.partition("/")[0]] += count
+            waiting[kind_of(actor)] += count
         seconds = {actor: actor_work.handler_s for actor, actor_work in work.items()}
         handlers = self._totals["handlers"].add(seconds, whole=len(answers) == asked)
         machine = self._monitor.machine
@@ -239,7 +241,7 @@ def log_metrics(names: dict[str, str], logs: list[m.LogEnds], late_ms: int) -> l
 def event_metrics(chronicle: Chronicle) -> list[Metric]:
     """Failures, gaps and events since Node's start."""
     gaps: list[Sample] = []
-    failures = dict.fromkeys(KINDS, 0) | dict(chronicle.failures)
+    failures = dict.fromkeys(COUNTED, 0) | dict(chronicle.failures)
     for kind in failures:
         counts = list(accumulate(chronicle.gaps[kind]))
         for bound, count in zip((*map(str, GAPS), "+Inf"), counts, strict=True):

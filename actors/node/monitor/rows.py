@@ -74,7 +74,6 @@ def _partition(machine: NodeMachine, local: Local) -> ActorRow:
 
 
 def _companion(machine: NodeMachine, companion: Companion) -> ActorRow:
-    """A Coordinator (its id ends in its group) or a group index."""
     process = machine.companions.processes.all.get(companion.actor)
     if process is not None:
         state = _SHOWN.get(process.state, process.state)
@@ -83,7 +82,7 @@ def _companion(machine: NodeMachine, companion: Companion) -> ActorRow:
     topic_id, partition = companion.key or (None, None)
     topic = machine.image.topic_by_id(topic_id) if topic_id is not None else None
     return ActorRow(
-        kind="coordinator",
+        kind=companion.kind.label,
         id=companion.actor,
         node=machine.node,
         pid=(process.pid or None) if process is not None else None,

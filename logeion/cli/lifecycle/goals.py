@@ -6,7 +6,8 @@ import re
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
-from logeion.actors.rules.offsets_topic import OFFSETS_TOPIC, partition_of
+from logeion.actors.kinds import BESIDE_LEADER, KINDS, ON_DEMAND, OWN_PROCESS, WITH_REPLICA, placed
+from logeion.actors.rules.offsets_topic import partition_of
 from logeion.cli.kit.common import NOT_FOUND, UNHEALTHY, USAGE, CliError
 from logeion.cli.kit.hints import again
 from logeion.client.positions import TopicPartition
@@ -95,12 +96,13 @@ def moved(seen: Survey, actor: str, node: int) -> Plan:
 def _home(seen: Survey, actor: str) -> tuple[TopicPartition, int | None]:
     """The partition that the actor belongs to; and a follower's node, or None for an actor at the leader."""
     kind, _, name = actor.partition("/")
-    if kind in ("supervisor", "controller", "node", "gateway", "worker"):
+    if kind in placed(*OWN_PROCESS):
         hint = "`logeion cluster drain NODE` moves all work off a node; `logeion cluster voters` moves votes"
         raise CliError(f"{actor} cannot move: each node has its own", hint, USAGE)
-    if kind == "coordinator" and (partitions := sum(where.topic == OFFSETS_TOPIC for where in seen.partitions)):
-        return TopicPartition(OFFSETS_TOPIC, partition_of(name, partitions)), None
-    found = re.fullmatch(r"(?:partition|replica|index|transactions)/(.+)-([0-9]{1,10})(?:@([0-9]{1,10}))?", actor)
+    if kind in placed(ON_DEMAND) and (partitions := sum(where.topic == KINDS[kind].topic for where in seen.partitions)):
+        return TopicPartition(KINDS[kind].topic, partition_of(name, partitions)), None
+    named_by_partition = kind in placed(WITH_REPLICA, BESIDE_LEADER)
+    found = re.fullmatch(r"(.+)-([0-9]{1,10})(?:@([0-9]{1,10}))?", name) if named_by_partition else None
     if not found or (where := TopicPartition(found[1], int(found[2]))) not in seen.partitions:
         raise CliError(f"there is no actor {actor}", f"`{again('tree')}` lists the actors", NOT_FOUND)
     if kind == "replica" and not found[3]:

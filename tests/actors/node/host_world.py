@@ -126,7 +126,7 @@ class Host:
                 case Start():
                     self.starts.append(effect)
                     directory = effect.actor.partition("/")[2]
-                    held = effect.kind != "coordinator" and directory in map(_directory, self.processes)
+                    held = effect.kind in ("partition", "replica") and directory in map(_directory, self.processes)
                     self.collisions += [effect] * held
                     self.to_supervisor.append(effect)
                 case Stop() | List():

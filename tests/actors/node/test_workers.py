@@ -183,7 +183,7 @@ def test_an_end_is_told_to_the_worker_or_answered_at_once() -> None:
 
 def test_a_group_index_is_an_actor_of_its_worker() -> None:
     bench = Bench(most=1)
-    index = msgspec.structs.replace(start(0), actor="index/__consumer_offsets-0", kind="coordinator")
+    index = msgspec.structs.replace(start(0), actor="index/__consumer_offsets-0", kind="index")
     bench.workers.start(index, bench.now)
     bench.take()
     bench.up(bench.forked[0])
@@ -192,7 +192,7 @@ def test_a_group_index_is_an_actor_of_its_worker() -> None:
     bench.take()
     assert bench.told[-1].worker == "worker/1.1" and not bench.to_supervisor
     (listed,) = [message for message in bench.heard if isinstance(message, m.ActorsListed)]
-    assert [(actor.actor, actor.kind) for actor in listed.actors] == [(index.actor, "coordinator")]
+    assert [(actor.actor, actor.kind) for actor in listed.actors] == [(index.actor, "index")]
 
 
 def test_an_empty_worker_ends_after_a_while() -> None:

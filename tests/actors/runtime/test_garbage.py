@@ -9,12 +9,13 @@ from unittest.mock import Mock
 import msgspec
 import pytest
 
+from logeion.actors.kinds import KINDS
 from logeion.actors.lanes.lane import dial, introduce, socket_path
 from logeion.actors.messages import Hello, leader_socket
 from logeion.actors.partition.actor import PartitionShell
 from logeion.actors.runtime import garbage
 from logeion.actors.runtime.garbage import BLOCKS_MIN, GarbageCollector, note_ended
-from logeion.actors.tree.supervisor import actor_class
+from logeion.actors.runtime.shell import shell_class
 from tests.actors.partition.test_leader import TOPIC, append, batch
 from tests.actors.runtime.test_resident import House
 
@@ -113,7 +114,8 @@ def subclasses(base):
 
 def test_no_struct_hides_a_way_back_to_its_actor_from_the_collector():
     """A cycle through a struct with ``gc=False`` is never freed."""
-    actor_class("worker")  # imports all actors
+    for kind in KINDS:
+        shell_class(kind)  # imports all actors
     leads_back = re.compile(r"\b(Any|object|Hashable|Callable|Lane|Ticket|Mail|Frame|Segment)\b|^Work$")
     hidden = [
         f"{struct.__name__}.{field}"

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from logeion.actors.runtime.shell import ActorSpec
+from logeion.actors.runtime.shell import ActorSpec, shell_class
 from logeion.actors.tree.spare import KIND, Spare
 from logeion.actors.tree.worker import WorkerShell
 
@@ -33,5 +33,5 @@ def test_a_spare_that_cannot_rehearse_is_of_use_all_the_same(
     became: list[ActorSpec] = []
     monkeypatch.setattr(spare, "_become", lambda: became.append(spare._spec))
     spare._await_role()
-    assert became == [wanted] and spare.shell is WorkerShell
+    assert became == [wanted] and shell_class(spare._spec.kind) is WorkerShell
     assert not room or list((tmp_path / "run").iterdir()) == [], "nothing is left of the rehearsal"

@@ -15,10 +15,10 @@ from logeion.actors.messages import ActorExited, ActorsListed, Message, StartAct
 from logeion.actors.messages.exit_codes import EXIT_LOST
 from logeion.actors.runtime import resident as module
 from logeion.actors.runtime.companion import CompanionShell
-from logeion.actors.runtime.shell import ActorSpec, Shell
+from logeion.actors.runtime.shell import ActorSpec, Shell, shell_class
 from logeion.actors.runtime.system import System
 from logeion.actors.settings.config import Config
-from logeion.actors.tree.worker import SHELLS, WorkerShell
+from logeion.actors.tree.worker import WorkerShell
 
 
 class Alive(System):
@@ -58,7 +58,7 @@ async def test_a_new_node_hears_which_incarnations_were_used(tmp_path: Path, mon
         def tell(self, message: Message) -> None:
             self.said.append(message)
 
-    monkeypatch.setitem(SHELLS, "partition", Quiet)
+    monkeypatch.setattr("logeion.actors.tree.worker.shell_class", lambda kind: Quiet)
     worker = worker_in(tmp_path)
     for incarnation in (7, 5):
         worker.on_node(0, StopActor(actor=start(worker, incarnation), incarnation=incarnation, force=True))
@@ -81,7 +81,7 @@ async def test_a_long_recovery_ends_no_worker_and_keeps_none_from_its_end(
             begun.set()
             await self.loop.run_in_executor(self.system.threads(1, "recovery"), may_end.wait, 10)
 
-    monkeypatch.setitem(SHELLS, "partition", Recovering)
+    monkeypatch.setattr("logeion.actors.tree.worker.shell_class", lambda kind: Recovering)
     monkeypatch.setattr(module, "HUNG_S", 0.0)
     loop = asyncio.get_running_loop()
     failures: list[object] = []
@@ -103,13 +103,13 @@ async def test_a_long_recovery_ends_no_worker_and_keeps_none_from_its_end(
 async def test_the_followers_of_a_worker_share_one_finder(tmp_path, monkeypatch):
     finders = asyncio.Queue()
 
-    class Follower(SHELLS["replica"]):
+    class Follower(shell_class("replica")):
         tells_node = False
 
         async def start(self):
             finders.put_nowait(self.finder)
 
-    monkeypatch.setitem(SHELLS, "partition", Follower)
+    monkeypatch.setattr("logeion.actors.tree.worker.shell_class", lambda kind: Follower)
     worker = worker_in(tmp_path)
     for incarnation in (1, 2):
         start(worker, incarnation)
@@ -124,7 +124,7 @@ async def test_a_planned_stop_makes_no_start_a_failure(tmp_path, monkeypatch, ca
         async def start(self):
             raise RefusedError(6, "this leader has resigned")
 
-    monkeypatch.setitem(SHELLS, "partition", Overtaken)
+    monkeypatch.setattr("logeion.actors.tree.worker.shell_class", lambda kind: Overtaken)
     worker, said = worker_in(tmp_path), asyncio.Queue()
     worker.node_lane = SimpleNamespace(
         tell=lambda message: isinstance(message, ActorExited) and said.put_nowait(message.status)

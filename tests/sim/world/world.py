@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from logeion.actors import messages as m
-from logeion.actors.node.machine.companions import KIND as COMPANION
 from logeion.actors.rules.offsets_topic import OFFSETS_TOPIC
 from logeion.actors.runtime.shell import ActorSpec
 from logeion.log.checkpoints import decode_topic_id
@@ -284,7 +283,7 @@ class World:
             return WorkerProcess(self, host, spec, pid)
         if spec.kind == "replica":
             return ReplicaProcess(self, host, spec, pid)
-        if spec.kind == COMPANION:
+        if spec.kind in ("coordinator", "index"):
             return CoordinatorProcess(self, host, spec, pid)
         if spec.topic == OFFSETS_TOPIC:
             return OffsetsLeader(self, host, spec, pid)

@@ -1,0 +1,73 @@
+"""A new kind of actor is one module and one row of the table."""
+
+from __future__ import annotations
+
+import os
+import urllib.request
+from pathlib import Path
+
+import pytest
+
+from tests.harness.broker import ANSWER_S, running_broker, until
+from tests.interop.settings import LOGGER, SET, Admin
+
+MODULE = """
+import logging
+
+from logeion.actors.runtime.shell import Shell
+
+
+class ClockShell(Shell):
+    async def start(self):
+        self.tick()
+
+    def tick(self):
+        logging.getLogger(__name__).debug("%s ticks", self.spec.actor)
+        self.loop.call_later(0.05, self.tick)
+"""
+# Python imports ``sitecustomize`` first of all, so the node finds the row as if it stood in the table.
+ROW = """
+from logeion.actors.kinds import *
+
+KINDS["clock"] = Kind("clock", "clock.actor:ClockShell", {placement})
+"""
+
+
+@pytest.mark.parametrize(
+    ("placement", "actor", "title"),
+    [("EACH_NODE", "clock/1", "] clock"), ("BESIDE_LEADER, 'orders'", "clock/orders-0", "] worker")],
+    ids=["a process of its own", "beside a leader"],
+)
+def test_a_new_kind_is_listed_logged_restarted_and_counted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, placement: str, actor: str, title: str
+) -> None:
+    (tmp_path / "clock").mkdir()
+    (tmp_path / "clock/actor.py").write_text(MODULE)
+    (tmp_path / "sitecustomize.py").write_text(ROW.format(placement=placement))
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=os.pathsep)
+    monkeypatch.setenv("LOGEION_NODE__WORKERS", "1")
+    with running_broker(tmp_path / "node") as broker:
+
+        def metrics() -> list[str]:
+            with urllib.request.urlopen(f"http://{broker.admin}/metrics", timeout=ANSWER_S) as answer:
+                return answer.read().decode().splitlines()
+
+        admin = Admin(broker.bootstrap)
+        assert admin.create("orders") == 0
+        pid = broker.process_of(actor)
+        assert broker.actors()[actor]["kind"] == "clock" and title in broker.processes()[pid]
+
+        assert f"{actor} ticks" not in broker.log.read_text()
+        assert admin.alter(LOGGER, "1", ("clock", SET, "DEBUG")) == 0
+        until(lambda: f"{actor} ticks" in broker.log.read_text(), ANSWER_S, "the new logger logs more")
+
+        assert 'logeion_actor_failures_total{kind="clock"} 0' in metrics()
+        broker.kill(actor)
+        assert broker.process_of(actor) != pid
+        counted = {
+            'logeion_actor_failures_total{kind="clock"} 1',
+            'logeion_actor_gap_seconds_count{kind="clock"} 1',
+            f'logeion_actor_restarts_total{{actor="{actor}"}} 1',
+        }
+        until(lambda: counted <= set(metrics()), ANSWER_S, "the failure and the restart are counted")
+        assert broker.stop() == 0
