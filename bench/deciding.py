@@ -160,7 +160,7 @@ class Host:
             effects = self.node.step(event, self.cluster.now)
             self.deadline = self.node.deadline
             # As the shell does: it asks until the node is ready.
-            self.ready = self.ready or self.node.ready
+            self.ready = self.ready or self.node.readiness.ready
         for effect in effects:
             match effect:
                 case Start():
@@ -204,8 +204,11 @@ class Host:
 
     def check(self, partitions: int) -> None:
         """Whether the machine has come to the end that it was measured for."""
-        assert len(self.running) == partitions == len(self.node.locals), (len(self.running), len(self.node.locals))
-        assert not partitions or self.node.ready, self.node.unready()[:3]
+        assert len(self.running) == partitions == len(self.node.state.locals), (
+            len(self.running),
+            len(self.node.state.locals),
+        )
+        assert not partitions or self.node.readiness.ready, self.node.readiness.reasons()[:3]
 
 
 def gateway(log: list[tuple[int, list[MetadataRecord]]], meter: Meter) -> None:

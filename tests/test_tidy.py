@@ -133,6 +133,18 @@ def test_the_parts_of_a_log_assign_only_their_own_attributes() -> None:
     assert foreign == []
 
 
+def test_only_the_node_state_assigns_its_fields() -> None:
+    foreign = [
+        f"{path}:{node.lineno}"
+        for path in sources()
+        if path.parts[:2] == ("actors", "node")
+        for node in nodes(path)
+        if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store)
+        if re.search(r"(state|machine)$", ast.unparse(node.value))
+    ]
+    assert foreign == []
+
+
 # What a pure module cannot have: input and output, threads, chance and the time of day.
 IMPURE = {
     "socket",

@@ -62,7 +62,7 @@ from .machine.events import (
     ToGateways,
     Wanted,
 )
-from .machine.figures import cluster_metrics, cluster_row, node_metrics
+from .machine.following.figures import cluster_metrics, cluster_row, node_metrics
 from .machine.full_disk import hand_over
 from .machine.local import LEADER
 from .machine.machine import NodeMachine
@@ -107,9 +107,13 @@ class NodeShell(Shell):
             first_incarnation=self.system.now_ms() * 1_000,
             image=MetadataImage(self.config.topic_defaults(), self.spec.node),
             coordinators_max=self.config.groups.coordinators_max,
+            on_news=lambda image, record: self.monitor.chronicle.record(image, record),
         )
         self.workers: Workers = Workers(
-            spec.node, self.config.workers(cores, memory), self.machine.new_incarnation, self.machine.beats.in_touch
+            spec.node,
+            self.config.workers(cores, memory),
+            self.machine.outbox.new_incarnation,
+            self.machine.beats.in_touch,
         )
         # Events that have come while another one is dealt with.
         self._events: deque[AnyEvent] = deque()
@@ -135,7 +139,7 @@ class NodeShell(Shell):
         self._sweeper = Sweeper(self.system, self.data_dir, self._step)
         self._pinger = Pinger(self.system, self._step)
         self._listener = self.system.listen(socket_path(spec.run_dir, "node"), self._on_lane)
-        self.monitor: Monitor = Monitor(self, self.machine, self._lanes)
+        self.monitor: Monitor = Monitor(self, self.machine.state, self._lanes)
         self.repairs: Repairs = Repairs(self, self.monitor, self._step)
         self._hosts: HostPort | None = None
         self._detours: VoterLanes | None = None
@@ -147,7 +151,7 @@ class NodeShell(Shell):
             spec.run_dir,
             step=self._step,
             image=lambda: self.machine.image,
-            applied=lambda: self.machine.applied,
+            applied=lambda: self.machine.state.applied,
             registration=self._registration,
         )
         self.tell_supervisor(m.ListActors())
@@ -171,7 +175,7 @@ class NodeShell(Shell):
         self.monitor.listen()
         self.system.listen(socket_path(self.spec.run_dir, m.REPAIR), self.repairs.on_lane)
         self.system.listen(socket_path(self.spec.run_dir, m.STEERING), self.steering.on_lane)
-        return NodePort(self.system, self.config.cluster, self.spec.run_dir, self.machine)
+        return NodePort(self.system, self.config.cluster, self.spec.run_dir, self.machine.state)
 
     async def stop(self) -> None:
         """Close all lanes and ports, and mark the stop as clean if all actors have ended well."""
@@ -190,7 +194,7 @@ class NodeShell(Shell):
         self.repairs.close()
         self.monitor.close()
         self._sweeper.close()
-        if not self._killed and not self.machine.processes:
+        if not self._killed and not self.machine.state.processes:
             clean_shutdown.leave(self.data_dir, self.identity.directory_id, self.system.files)
 
     def on_supervisor(self, message: m.AnyMessage) -> None:
@@ -206,7 +210,7 @@ class NodeShell(Shell):
         if isinstance(event, m.ActorExited):
             wanted = self.steering.inspector.is_stopping(event.actor)
             self.monitor.chronicle.exited(event, self.loop.time(), wanted=wanted)
-        if isinstance(event, m.ActorExited) and self.machine.leaving:
+        if isinstance(event, m.ActorExited) and self.machine.gateways.leaving:
             self._killed = self._killed or event.status != 0
 
     # The view of the console
@@ -219,14 +223,15 @@ class NodeShell(Shell):
         return actor_rows(self.machine, self._states, self._pids)
 
     def unready(self) -> list[str]:
-        return self.machine.unready()
+        return self.machine.readiness.reasons()
 
     def cluster(self) -> ClusterRow:
-        return cluster_row(self.machine.image, self.machine.quorum_leader)
+        return cluster_row(self.machine.image, self.machine.state.quorum_leader)
 
     def metrics(self) -> list[Metric]:
         return (
-            node_metrics(self.machine.image, self.machine.figures, self.machine.quorum_leader) + self.repairs.metrics()
+            node_metrics(self.machine.image, self.machine.following.figures, self.machine.state.quorum_leader)
+            + self.repairs.metrics()
         )
 
     def cluster_metrics(self) -> list[Metric]:
@@ -270,18 +275,18 @@ class NodeShell(Shell):
         for effect in self.machine.step(event, self.loop.time()):
             self._do(effect)
         self._carry_out()
-        if isinstance(event, m.Committed) and self.machine.caught_up:
-            self.monitor.chronicle.members(self.machine.image, self.machine.quorum_leader)
+        if isinstance(event, m.Committed) and self.machine.state.caught_up:
+            self.monitor.chronicle.members(self.machine.image, self.machine.state.quorum_leader)
             self._note_levels()
-            self._sweeper.committed(event, self.machine)
+            self._sweeper.committed(event, self.machine.state)
             self.steering.injector.metadata_changed()
         if self.machine.image.cluster_id not in ("", self.identity.cluster_id):
             self.identity = identity.joined(
                 self.data_dir, self.identity, self.machine.image.cluster_id, self.system.files
             )
-        if self.machine.caught_up and not self._swept:
+        if self.machine.state.caught_up and not self._swept:
             self._swept = True
-            self.loop.create_task(self._sweeper.sweep(self.machine))
+            self.loop.create_task(self._sweeper.sweep(self.machine.state))
 
     def _conclude(self) -> None:
         """Once for all events of a turn of the loop: set the timer, and tell that the node is ready."""
@@ -289,9 +294,9 @@ class NodeShell(Shell):
         if self._stopped:
             return
         self._arm()
-        if not self._ready and self.machine.ready:
+        if not self._ready and self.machine.readiness.ready:
             self._ready = True
-            log.info("ready node=%d partitions=%d", self.spec.node, len(self.machine.locals))
+            log.info("ready node=%d partitions=%d", self.spec.node, len(self.machine.state.locals))
         if self._awaiting:
             self._answer_ready()
 
@@ -332,7 +337,7 @@ class NodeShell(Shell):
             case Register():
                 self._controller_lane.register()
             case ToGateways():
-                for actor in [effect.actor] if effect.actor is not None else list(self.machine.gateways):
+                for actor in [effect.actor] if effect.actor is not None else list(self.machine.gateways.all):
                     lane = self._lanes.get(actor)
                     if lane is not None:
                         lane.tell(effect.message)
@@ -376,14 +381,14 @@ class NodeShell(Shell):
         if isinstance(what, Stop):
             lane.tell(m.StopActor(actor=what.actor, incarnation=what.incarnation, force=what.force))
             return
-        level = logging.INFO if what.restarts or len(self.machine.locals) <= NAMED_MAX else logging.DEBUG
+        level = logging.INFO if what.restarts or len(self.machine.state.locals) <= NAMED_MAX else logging.DEBUG
         log.log(
             level, "starting %s epoch=%s incarnation=%d in %s", what.actor, what.epoch, what.incarnation, order.worker
         )
         lane.tell(start_actor(self.spec, what))
 
     def _registration(self) -> m.RegisterNode:
-        addresses = [address for bound in self.machine.gateways.values() for address in bound]
+        addresses = self.machine.gateways.addresses
         host, port = parse_address(addresses[0], 0) if addresses else (self.config.listeners.bind[0], 0)
         if self.config.listeners.advertise:
             host, port = parse_address(self.config.listeners.advertise, port)
@@ -492,14 +497,14 @@ class NodeShell(Shell):
 
     def _hand_over(self, full: m.DiskFull) -> None:
         """Ask the other voters, because this host's Controller has the same disk. The leader repeats its report."""
-        request = hand_over(self.machine.image, self.spec.node, self.machine.broker_epoch, full)
+        request = hand_over(self.machine.image, self.spec.node, self.machine.state.broker_epoch, full)
         if request is not None and self._detours is not None:
             for voter in self.machine.beats.voters:
                 self._detours.call(voter, request, lambda reply: None)
 
     def _alter(self, lane: Lane, request: int, message: m.AlterPartition) -> None:
         """Relay a leader's ISR proposal to the Controller, with this node's broker epoch."""
-        epoch = self.machine.broker_epoch
+        epoch = self.machine.state.broker_epoch
         if epoch is None:
             lane.reply(request, m.Refused(code=NotControllerError.code, reason="this node is not registered"))
         else:
@@ -522,7 +527,9 @@ class NodeShell(Shell):
         self._step(parted)
 
     def _answer_ready(self) -> None:
-        answered = [waiting for waiting in self._awaiting if self.machine.may_announce(waiting[2], self.loop.time())]
+        answered = [
+            waiting for waiting in self._awaiting if self.machine.readiness.may_announce(waiting[2], self.loop.time())
+        ]
         if not answered:
             return
         image = self.machine.image
@@ -535,16 +542,16 @@ class NodeShell(Shell):
                 pid=process.pid,
                 restarts=process.restarts,
             )
-            for process in self.machine.processes.values()
+            for process in self.machine.state.processes.values()
         )
         ready = m.Ready(
             node=self.spec.node,
             cluster_id=image.cluster_id,
-            listeners=[address for bound in self.machine.gateways.values() for address in bound],
+            listeners=self.machine.gateways.addresses,
             admin=self.admin.addresses,
             actors=entries,
             nodes=sorted(image.brokers.keys() - image.fenced),
-            leads=sum(1 for local in self.machine.locals.values() if local.role == LEADER),
+            leads=sum(1 for local in self.machine.state.locals.values() if local.role == LEADER),
         )
         for lane, request, _ in answered:
             lane.reply(request, ready)

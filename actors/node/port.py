@@ -11,15 +11,15 @@ from ..lanes.stream import Frame
 from ..messages import LEADERS, AnyMessage, FindLeaders, LeadersFound, WantedLeader
 from ..runtime.system import System
 from ..settings.config import ClusterSection
-from .machine.machine import NodeMachine
+from .machine.state import NodeState
 
 
 class NodePort(HostPort):
     """The other end of ``replica/finder.py``. Raises ``ConfigError``."""
 
-    def __init__(self, system: System, settings: ClusterSection, run_dir: Path, machine: NodeMachine) -> None:
+    def __init__(self, system: System, settings: ClusterSection, run_dir: Path, node_state: NodeState) -> None:
         super().__init__(system.loop, bind([settings.bind], settings.port), run_dir, system.secret(), system.tls())
-        self._machine = machine
+        self._node_state = node_state
         self._listener = system.listen(socket_path(run_dir, LEADERS), self._on_lane)
 
     def close(self) -> None:
@@ -33,12 +33,12 @@ class NodePort(HostPort):
     def _on_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
         if not isinstance(message, FindLeaders):
             lane.close(f"{LEADERS} does not answer {type(message).__name__}")
-        elif self._machine.processes and not self._machine.settled:
+        elif self._node_state.processes and not self._node_state.settled:
             # A Node that has started again without a quorum does not know the leaders that still run.
             lane.reply(request, LeadersFound(pids=[]))
         else:
             lane.reply(request, LeadersFound(pids=[self._pid(leader) for leader in message.leaders]))
 
     def _pid(self, leader: WantedLeader) -> int:
-        machine, key = self._machine, (leader.topic_id, leader.partition)
-        return machine.processes[machine.locals[key].actor].pid if machine.serving_epoch(key) == leader.epoch else 0
+        state, key = self._node_state, (leader.topic_id, leader.partition)
+        return state.processes[state.locals[key].actor].pid if state.serving_epoch(key) == leader.epoch else 0

@@ -220,7 +220,7 @@ class Injector:
                 self._resume(target)
             self._set_faults()
             if fault.verb in HOST_VERBS and self._here(fault):
-                self._shell.machine.directories.try_again(self._shell.loop.time())
+                self._shell.machine.replicas.directories.try_again(self._shell.loop.time())
 
     def _resume(self, target: Target) -> None:
         if target.node != self._node:

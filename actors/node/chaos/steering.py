@@ -117,7 +117,7 @@ class NodeSteering:
             return Target(int(name))
         asked = m.DescribeActors(match=targets.searched(name), limit=SIMILAR, figures=False)
         trees = await self._trees(nodes if node is None else [node], asked)
-        return targets.find(name, trees, self._shell.machine.quorum_leader)
+        return targets.find(name, trees, self._shell.machine.state.quorum_leader)
 
     async def _find_actor(self, name: str) -> Target:
         found = await self._find(name)

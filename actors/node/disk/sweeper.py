@@ -21,7 +21,7 @@ from ...messages import Committed
 from ...metadata.image import Key, TopicDeleted
 from ...runtime.system import System
 from ..machine.events import AnyEvent, DirectoryRemoved, RemoveDirectory, Stray
-from ..machine.machine import NodeMachine
+from ..machine.state import NodeState
 from . import directories
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -59,24 +59,24 @@ class Sweeper:
         self._going.append(effect)
         self._begin()
 
-    async def sweep(self, machine: NodeMachine) -> None:
+    async def sweep(self, node_state: NodeState) -> None:
         """Once, at the start: remove what earlier Nodes left, and directories that do not belong on this node."""
         try:
             found = await self._off_loop(directories.partitions, self._data_dir)
             foreign = [
-                directory for directory in found if (directory.topic_id, directory.partition) not in machine.locals
+                directory for directory in found if (directory.topic_id, directory.partition) not in node_state.locals
             ]
             unknown = [
                 directory
                 for directory in foreign
-                if machine.image.partition(directory.topic_id, directory.partition) is None
+                if node_state.image.partition(directory.topic_id, directory.partition) is None
             ]
             going = [
                 RemoveDirectory(
                     topic=directory.topic,
                     topic_id=directory.topic_id,
                     partition=directory.partition,
-                    stray=directory.topic_id not in machine.image.deleted,
+                    stray=directory.topic_id not in node_state.image.deleted,
                 )
                 for directory in unknown
             ]
@@ -84,31 +84,31 @@ class Sweeper:
                 self._note(effect, result)
             for directory in foreign:
                 key = (directory.topic_id, directory.partition)
-                if machine.image.partition(*key) is not None and key not in machine.locals:
+                if node_state.image.partition(*key) is not None and key not in node_state.locals:
                     log.info("%s: is assigned to other nodes by now, and removed", directory.path)
                     self._step(Stray(topic_id=directory.topic_id, partition=directory.partition))
             left = await self._off_loop(directories.leftovers, self._data_dir)
             noted = await self._off_loop(lambda files: held.noted(Store(files, str(self._data_dir))))
-            await self._off_loop(self._forget, [key for key in noted if key not in machine.locals])
+            await self._off_loop(self._forget, [key for key in noted if key not in node_state.locals])
         except (OSError, StorageError) as error:
             log.warning("%s: cannot be swept: %s", self._data_dir, error)
         else:
             self._aside.extend(left)
             self._begin()
-            self._purge_soon(machine)
+            self._purge_soon(node_state)
 
-    def committed(self, event: Committed, machine: NodeMachine) -> None:
+    def committed(self, event: Committed, node_state: NodeState) -> None:
         """The machine has applied these records."""
         if any(isinstance(record, TopicDeleted) for record in event.records):
-            self._purge_soon(machine)
+            self._purge_soon(node_state)
 
-    def _purge_soon(self, machine: NodeMachine) -> None:
+    def _purge_soon(self, node_state: NodeState) -> None:
         self._purge_due = True
         if self._purging is None or self._purging.done():
-            self._purging = self._system.loop.create_task(self._purge(machine))
+            self._purging = self._system.loop.create_task(self._purge(node_state))
             self._purging.add_done_callback(raise_errors)
 
-    async def _purge(self, machine: NodeMachine) -> None:
+    async def _purge(self, node_state: NodeState) -> None:
         """Remove what was set aside of deleted topics."""
         while self._purge_due:
             await asyncio.sleep(PURGE_S)
@@ -118,7 +118,7 @@ class Sweeper:
             except OSError as error:
                 log.warning("%s: cannot be swept: %s", self._data_dir, error)
             else:
-                self._aside.extend(path for path, topic_id in kept.items() if topic_id in machine.image.deleted)
+                self._aside.extend(path for path, topic_id in kept.items() if topic_id in node_state.image.deleted)
                 self._begin()
 
     def _begin(self) -> None:

@@ -12,7 +12,7 @@ from typing import Protocol
 from ... import messages as m
 from .deadlines import Deadlines
 from .events import AnyEffect, Greeted, Reported, Stop
-from .local import FOLLOWER, LEADER, RunningActor
+from .local import RunningActor
 
 # How long an actor may take to end before it is killed, and before it is killed again.
 STOP_GRACE_S = 0.2
@@ -29,8 +29,8 @@ QUEUED_MAX = 10
 CROWD = 32
 
 
-class Owner(Protocol):
-    """What ``ActorTable`` needs of its owner."""
+class Orders(Protocol):
+    """The way by which an ``ActorTable`` has actors ended and listed: the machine's ``Outbox``, or ``Workers``."""
 
     @property
     def listing(self) -> int:
@@ -41,6 +41,10 @@ class Owner(Protocol):
 
     def ask_list(self) -> None:
         """Ask the Supervisor for its list, under the next number (``listing``)."""
+
+
+class Owner(Protocol):
+    """The part that decides about the actors of an ``ActorTable``: ``Replicas``, ``Companions`` or ``Workers``."""
 
     def on_greeted(self, process: RunningActor, now: float) -> None:
         """The actor has connected, and is not on its way out."""
@@ -56,11 +60,11 @@ class Owner(Protocol):
 
 
 class ActorTable:
-    """The actors of one owner, by their ids: Partitions and Replicas, or companions, or workers."""
+    """Keeps ``actors`` up to date: the actors of one owner, by their ids."""
 
-    def __init__(self, owner: Owner) -> None:
-        self.owner = owner
-        self.all: dict[str, RunningActor] = {}
+    def __init__(self, owner: Owner, orders: Orders, actors: dict[str, RunningActor]) -> None:
+        self._owner, self._orders = owner, orders
+        self.all: dict[str, RunningActor] = actors
         self.listed: bool = False
         # The ids of the actors that are starting, and of those that are ending.
         self._starting: set[str] = set()
@@ -91,15 +95,10 @@ class ActorTable:
             self._stopping.add(process.actor)
         self._deadlines.note(process)
 
-    def at(self, directory: str) -> list[RunningActor]:
-        """The actors that hold this directory, or are about to."""
-        found = (self.all.get(f"{LEADER}/{directory}"), self.all.get(f"{FOLLOWER}/{directory}"))
-        return [process for process in found if process is not None]
-
     def asked(self, process: RunningActor, now: float) -> None:
         """Note that the start of this actor was asked for."""
         process.deadline = now + FORK_S
-        process.since = self.owner.listing
+        process.since = self._orders.listing
         self.all[process.actor] = process
         self._note(process)
 
@@ -109,7 +108,7 @@ class ActorTable:
         process.deadline = now + (STOP_GRACE_S if not force else KILL_AGAIN_S if process.killed else KILLED_S)
         process.killed = force
         self._note(process)
-        self.owner.emit(Stop(actor=process.actor, incarnation=process.incarnation, force=force))
+        self._orders.emit(Stop(actor=process.actor, incarnation=process.incarnation, force=force))
 
     def ends(self, process: RunningActor, now: float) -> None:
         """The actor says that it ends by itself."""
@@ -136,7 +135,7 @@ class ActorTable:
                 self._forked(known, entry.pid, entry.restarts, now)
             else:
                 # This Node has not asked for that incarnation, which is in the way.
-                self.owner.emit(Stop(actor=entry.actor, incarnation=entry.incarnation, force=True))
+                self._orders.emit(Stop(actor=entry.actor, incarnation=entry.incarnation, force=True))
         for process in list(self.all.values()):
             entry_of = alive.get(process.actor)
             if number > process.since and (entry_of is None or entry_of.incarnation != process.incarnation):
@@ -155,7 +154,7 @@ class ActorTable:
             state="starting",
             pid=pid,
             restarts=restarts,
-            since=self.owner.listing,
+            since=self._orders.listing,
             deadline=now + HELLO_S,
         )
         self._note(process)
@@ -176,7 +175,7 @@ class ActorTable:
         elif process.incarnation == event.incarnation:
             self._forked(process, event.pid, event.restarts, now)
         else:
-            self.owner.emit(Stop(actor=event.actor, incarnation=event.incarnation, force=True))
+            self._orders.emit(Stop(actor=event.actor, incarnation=event.incarnation, force=True))
 
     def exited(self, event: m.ActorExited, now: float) -> None:
         """The actor is gone."""
@@ -189,7 +188,7 @@ class ActorTable:
                 self._stopping.remove(event.actor)
                 self._ended_at = now
             process.deadline = None
-            self.owner.on_exited(process, event, now)
+            self._owner.on_exited(process, event, now)
 
     def _forget_early(self, actor: str, incarnation: int) -> None:
         """Drop the early messages of an actor that may have ended. An actor that lives repeats them."""
@@ -217,7 +216,7 @@ class ActorTable:
             process.deadline = now + START_S
         self._note(process)
         if greeted:
-            self.owner.on_greeted(process, now)
+            self._owner.on_greeted(process, now)
 
     def parted(self, actor: str, incarnation: int, now: float) -> None:
         """An actor's lane has closed."""
@@ -238,7 +237,7 @@ class ActorTable:
         if event.change.state == "running" and process.state in ("asked", "starting", "running"):
             process.state, process.ran, process.deadline = "running", True, None
             self._note(process)
-        self.owner.on_reported(process, event.change, now)
+        self._owner.on_reported(process, event.change, now)
 
     # Time
 
@@ -254,10 +253,10 @@ class ActorTable:
                 self._ask_list(now)
                 process.overdue += 1
                 if process.overdue >= FORKS_MAX:
-                    self.owner.on_late(process, now)
+                    self._owner.on_late(process, now)
             elif process.state == "starting" and process.topic_id is not None:
                 process.deadline = None
-                self.owner.on_late(process, now)
+                self._owner.on_late(process, now)
             elif process.killed and process.overdue < QUEUED_MAX and (self.crowded or now < self._ended_at + KILLED_S):
                 # The actor waits for its turn in the worker. Reporting it as late would cause another election.
                 process.overdue += 1
@@ -266,7 +265,7 @@ class ActorTable:
             else:
                 if process.killed:
                     # The actor does not end, or its exit was not told.
-                    self.owner.on_late(process, now)
+                    self._owner.on_late(process, now)
                     self._ask_list(now)
                 self.stop(process, now, force=True)
 
@@ -274,4 +273,4 @@ class ActorTable:
         """Ask for one list for all actors that are overdue at about this time: each list costs a pass over all."""
         if now >= self._asked_at + FORK_S / 2:
             self._asked_at = now
-            self.owner.ask_list()
+            self._orders.ask_list()

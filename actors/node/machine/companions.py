@@ -11,16 +11,17 @@ request for a missing Coordinator starts it.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Protocol
 
 from ... import messages as m
 from ...kinds import BESIDE_LEADER, KINDS, ON_DEMAND, Kind, kind_of, placed
 from ...messages.groups import IDLE, KAFKA_FORMAT, UPKEEP
 from ...metadata.features import writes_kafka_format
-from ...metadata.image import Key, MetadataImage
+from ...metadata.image import Key
 from .adoption import ActorTable
-from .events import AnyEffect, Start, ToGateways
+from .events import Start, ToGateways
 from .local import Backoff, RunningActor
+from .outbox import Outbox
+from .state import NodeState
 
 COMPANIONS = placed(BESIDE_LEADER, ON_DEMAND)
 TOPICS = frozenset(KINDS[kind].topic for kind in COMPANIONS)
@@ -44,39 +45,14 @@ class Companion(Backoff, kw_only=True):
         return self.actor.partition("/")[2] if self.kind.placement is ON_DEMAND else None
 
 
-class CompanionsMachine(Protocol):
-    """What this module needs of the node's machine."""
-
-    node: int
-    image: MetadataImage
-
-    @property
-    def settled(self) -> bool:
-        """Whether it is known what should run and what does."""
-
-    def serving_epoch(self, key: Key) -> int | None:
-        """The epoch in which this host's leader of the partition serves now."""
-
-    def new_incarnation(self) -> int:
-        """An incarnation that no actor of this host has ever had."""
-
-    listing: int
-
-    def emit(self, effect: AnyEffect) -> None:
-        """Have the shell carry out this effect."""
-
-    def ask_list(self) -> None:
-        """Ask the Supervisor for its list, under the next number (``listing``)."""
-
-
 class Companions:
     """The companions of a node: ``all`` has those that should run, ``processes`` those that do."""
 
-    def __init__(self, machine: CompanionsMachine, coordinators_max: int) -> None:
-        self.machine = machine
+    def __init__(self, state: NodeState, outbox: Outbox, coordinators_max: int) -> None:
+        self._state, self._outbox = state, outbox
         self.coordinators_max = coordinators_max
         self.all: dict[str, Companion] = {}
-        self.processes: ActorTable = ActorTable(self)
+        self.processes: ActorTable = ActorTable(self, outbox, {})
         self._queue: dict[str, None] = {}
 
     @property
@@ -85,19 +61,6 @@ class Companions:
         for companion in self.all.values():
             if companion.retry_at is not None:
                 yield companion.retry_at
-
-    @property
-    def listing(self) -> int:
-        """The number of the list that the Supervisor was asked for last."""
-        return self.machine.listing
-
-    def emit(self, effect: AnyEffect) -> None:
-        """Have the shell carry out this effect."""
-        self.machine.emit(effect)
-
-    def ask_list(self) -> None:
-        """Ask the Supervisor for its list."""
-        self.machine.ask_list()
 
     # The companions that should run
 
@@ -110,7 +73,7 @@ class Companions:
                 # Clients may name any number of groups. Idle Coordinators make room before long.
                 cause = f"{len(self.all)} coordinators run on this node (groups.coordinators_max)"
                 stopped = m.CoordinatorStopped(group=wish.group, incarnation=0, cause=cause)
-                self.machine.emit(ToGateways(message=stopped, actor=asker))
+                self._outbox.emit(ToGateways(message=stopped, actor=asker))
                 return
             companion = self.all[actor] = Companion(actor=actor, upkeep=wish.upkeep)
         companion.key = (wish.topic_id, wish.partition)
@@ -125,11 +88,11 @@ class Companions:
 
     def follow(self, key: Key, now: float) -> None:
         """The leader of this partition has come, gone or changed its epoch."""
-        topic = self.machine.image.topic_by_id(key[0])
+        topic = self._state.image.topic_by_id(key[0])
         if topic is not None and topic.name not in TOPICS:
             return
-        state, epoch = self.machine.image.partition(*key), self.machine.serving_epoch(key)
-        here = state is not None and state.leader == self.machine.node
+        partition, epoch = self._state.image.partition(*key), self._state.serving_epoch(key)
+        here = partition is not None and partition.leader == self._state.node
         if here and topic is not None:
             for kind in placed(BESIDE_LEADER):
                 if KINDS[kind].topic == topic.name:
@@ -167,10 +130,10 @@ class Companions:
             not companion.wanted
             or companion.actor in self.processes.all
             or companion.key is None
-            or not self.machine.settled
+            or not self._state.settled
         ):
             return False
-        return self.machine.serving_epoch(companion.key) is not None
+        return self._state.serving_epoch(companion.key) is not None
 
     @property
     def waiting(self) -> bool:
@@ -190,9 +153,9 @@ class Companions:
     def _start(self, companion: Companion, now: float) -> None:
         assert companion.key is not None
         topic_id, partition = companion.key
-        epoch = self.machine.serving_epoch(companion.key)
+        epoch = self._state.serving_epoch(companion.key)
         assert epoch is not None
-        incarnation = self.machine.new_incarnation()
+        incarnation = self._outbox.new_incarnation()
         process = RunningActor(
             actor=companion.actor,
             incarnation=incarnation,
@@ -203,8 +166,8 @@ class Companions:
             restarts=companion.restarts,
         )
         self.processes.asked(process, now)
-        flags = {UPKEEP: companion.upkeep, KAFKA_FORMAT: writes_kafka_format(self.machine.image)}
-        self.machine.emit(
+        flags = {UPKEEP: companion.upkeep, KAFKA_FORMAT: writes_kafka_format(self._state.image)}
+        self._outbox.emit(
             Start(
                 actor=companion.actor,
                 incarnation=incarnation,
@@ -301,7 +264,7 @@ class Companions:
             )
         else:
             return
-        self.machine.emit(ToGateways(message=message, actor=gateway))
+        self._outbox.emit(ToGateways(message=message, actor=gateway))
 
     def _tell_stopped(self, companion: Companion, incarnation: int, gateway: str | None = None) -> None:
         """Tell this gateway, or all gateways, that the companion does not run."""
@@ -314,7 +277,7 @@ class Companions:
             message = m.IndexStopped(topic_id=topic_id, partition=partition, incarnation=incarnation)
         else:
             return
-        self.machine.emit(ToGateways(message=message, actor=gateway))
+        self._outbox.emit(ToGateways(message=message, actor=gateway))
 
     # Time
 

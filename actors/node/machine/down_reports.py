@@ -43,22 +43,23 @@ class DownReports:
         """The next request, if one is due; ``epoch_of`` is the leader epoch known, None to leave the key out."""
         if self._asked or not (self._wishes or self.logs) or self.retry_at is not None:
             return None
-        told: list[m.DownReplica] = []
+        replicas: list[m.DownReplica] = []
         for key in list(self._wishes):
-            if len(told) == TOGETHER_MAX:
+            if len(replicas) == TOGETHER_MAX:
                 break
             how = self._wishes.pop(key)
             epoch = epoch_of(key)
             if epoch is not None:
                 self._out[key] = how
-                told.append(
+                replicas.append(
                     m.DownReplica(
                         topic_id=key[0], partition=key[1], leader_epoch=epoch, lost=how == LOST, damaged=how == DAMAGED
                     )
                 )
         logs = [self.logs.pop(key) for key in list(self.logs)[:TOGETHER_MAX]]
-        self._asked = bool(told or logs)
-        return m.ReplicasDown(node=node, broker_epoch=broker_epoch, replicas=told, logs=logs) if self._asked else None
+        self._asked = bool(replicas or logs)
+        request = m.ReplicasDown(node=node, broker_epoch=broker_epoch, replicas=replicas, logs=logs)
+        return request if self._asked else None
 
     def answered(self, committed: int) -> None:
         """The controller's decision is in the metadata log below ``committed``."""

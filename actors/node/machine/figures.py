@@ -7,7 +7,7 @@ cluster.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 
 from logeion.console.metrics import counter, gauge, of_partition
 from logeion.console.view import ClusterRow, Metric, NodeRow, PartitionRow
@@ -25,8 +25,6 @@ class Figures:
 
     def __init__(self, node: int) -> None:
         self.node = node
-        # Is shown each record before the image has it, once Node has caught up with the metadata log.
-        self.on_news: Callable[[MetadataImage, MetadataRecord], None] = lambda image, record: None
         self.isr_shrinks = self.isr_expands = self.elections = self.unclean_elections = 0
 
     def note(self, image: MetadataImage, record: MetadataRecord) -> None:

@@ -2,108 +2,85 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 from ... import messages as m
-from ...metadata.image import ConfigChanged, Key, MetadataRecord, PartitionChanged, TopicDeleted
+from ...metadata.image import ConfigChanged, Key, MetadataImage, MetadataRecord, PartitionChanged, TopicDeleted
+from .figures import Figures
+from .gateways import Gateways
 from .local import LEADER
+from .replicas import Replicas
+from .state import NodeState
 
-if TYPE_CHECKING:
-    from .machine import NodeMachine
+# Is shown each record before the image has it, once Node has caught up with the metadata log.
+OnNews = Callable[[MetadataImage, MetadataRecord], None]
 
 
 class Following:
-    """A part of ``NodeMachine``."""
+    """Applies records to the node's image, and has the partitions that they change reconciled."""
 
-    def __init__(self, node: NodeMachine) -> None:
-        self._node = node
-        # Records from this offset on were committed while this Node lives.
-        self.fresh_from: int | None = None
+    def __init__(self, state: NodeState, replicas: Replicas, gateways: Gateways, on_news: OnNews) -> None:
+        self._state, self._replicas, self._gateways, self._on_news = state, replicas, gateways, on_news
+        self._directories, self._updates = replicas.directories, replicas.updates
+        self.figures: Figures = Figures(state.node)
 
     def take(self, event: m.Committed, now: float) -> None:
         """Apply committed records, and look at the partitions that they change."""
-        node = self._node
+        state = self._state
         # The changed partitions, and whether each may have a new leader epoch.
         touched: dict[Key, bool] = {}
-        node.quorum_leader = event.leader
-        if node.goes_back(event):
-            return
         if event.snapshot:
             touched = self._restore(event)
         else:
-            assert event.offset <= node.applied, f"records {node.applied} to {event.offset} are missing"
+            assert event.offset <= state.applied, f"records {state.applied} to {event.offset} are missing"
             for at, record in enumerate(event.records, event.offset):
-                if at >= node.applied:
+                if at >= state.applied:
                     self._apply(at, record, touched)
-        node.applied = max(node.applied, event.next_offset)
-        node.beats.know(node.image.voters)
+        state.advance(event.next_offset)
         for key, newer in touched.items():
-            local = node.locals.get(key)
+            local = state.locals.get(key)
             if local is not None:
-                local.role = node.role(node.image.partition(*key))
-                node.reconcile(key, now)
+                local.role = state.role(state.image.partition(*key))
+                self._replicas.reconcile(key, now)
                 if newer:
                     # An adopted leader may have reported before the metadata log named its partition.
-                    node.to_gateways.serves(local)
+                    self._gateways.serves(local)
         if event.snapshot:
-            self._configure_all()
-        self.catch_up(now)
-        node.updates.slices()
-
-    def catch_up(self, now: float) -> None:
-        """Begin to act, once this Node has applied all records that an earlier Node can have known."""
-        node = self._node
-        if node.caught_up or self.fresh_from is None or node.applied < self.fresh_from:
-            return
-        node.caught_up = True
-        node.beats.hurry(now)
-        node.pings.begin(now)
-        node.reconcile_all(now)
-        self._configure_all()
-
-    def _configure_all(self) -> None:
-        node = self._node
-        for local in node.locals.values():
-            node.updates.configure(local)
+            self._updates.configure_all()
 
     def _restore(self, event: m.Committed) -> dict[Key, bool]:
         """A snapshot: none of its epochs is known to be fresh."""
-        node = self._node
-        node.image = node.image.restored(event.records)
-        node.updates.note_everything()
-        for topic in node.image.topics.values():
-            for partition, state in topic.partitions.items():
-                if node.role(state) is not None:
-                    node.want((topic.topic_id, partition))
-        return dict.fromkeys(node.locals, True)
+        state = self._state
+        state.restore(event)
+        self._updates.note_everything()
+        for topic in state.image.topics.values():
+            for number, partition in topic.partitions.items():
+                if state.role(partition) is not None:
+                    self._directories.want((topic.topic_id, number))
+        return dict.fromkeys(state.locals, True)
 
     def _apply(self, offset: int, record: MetadataRecord, touched: dict[Key, bool]) -> None:
-        node = self._node
-        key = (record.topic_id, record.partition) if isinstance(record, PartitionChanged) else None
-        before = node.image.partition(*key) if key is not None else None
-        node.figures.note(node.image, record)
-        if node.caught_up:
-            node.figures.on_news(node.image, record)
-        node.image.apply(record)
-        node.updates.note(record)
+        state, image = self._state, self._state.image
+        before = image.partition(record.topic_id, record.partition) if isinstance(record, PartitionChanged) else None
+        self.figures.note(image, record)
+        if state.caught_up:
+            self._on_news(image, record)
+        image.apply(record)
+        self._updates.note(record)
         match record:
             case PartitionChanged():
-                assert key is not None
-                state = node.image.partition(*key)
-                role = node.role(state)
+                key = (record.topic_id, record.partition)
+                role = state.role(image.partition(*key))
                 newer = before is None or record.leader_epoch > before.leader_epoch
                 if role is not None:
-                    local = node.want(key)
-                    if role == LEADER and newer and self.fresh_from is not None and offset >= self.fresh_from:
+                    local = self._directories.want(key)
+                    if role == LEADER and newer and state.is_fresh(offset):
                         local.unused_epoch = record.leader_epoch
                 touched[key] = newer or touched.get(key, False)
             case TopicDeleted():
-                touched.update((key, False) for key in node.directories.of_topic(record.topic_id))
-            case ConfigChanged():
-                topic = node.image.topic(record.name) if record.resource == "topic" else None
-                for partition in topic.partitions if topic is not None else ():
-                    node.updates.configure(node.locals.get((topic.topic_id, partition)) if topic is not None else None)
-                if record.resource == "broker":
-                    self._configure_all()
-            case _:
-                pass
+                touched.update((key, False) for key in self._directories.of_topic(record.topic_id))
+            case ConfigChanged(resource="topic") if (topic := image.topic(record.name)) is not None:
+                for number in topic.partitions:
+                    self._updates.configure(state.locals.get((topic.topic_id, number)))
+            case ConfigChanged(resource="broker"):
+                self._updates.configure_all()

@@ -3,40 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Protocol
 
-from ...metadata.image import Key, MetadataImage, PartitionChanged
+from ...metadata.image import Key, PartitionChanged
+from .gateways import Gateways
 from .local import Local
+from .state import NodeState
 
 # How long the announcement of a start waits for comparisons of logs. A damaged replica may never report its log.
 COMPARISONS_S = 10.0
-
-
-class ReadinessMachine(Protocol):
-    """What this module needs of the node's machine."""
-
-    image: MetadataImage
-    broker_epoch: int | None
-    caught_up: bool
-    locals: dict[Key, Local]
-
-    @property
-    def fenced(self) -> bool:
-        """Whether this registration is not let in."""
-
-    @property
-    def listed(self) -> bool:
-        """Whether the list of running actors has come."""
-
-    @property
-    def gateways(self) -> dict[str, list[str]]:
-        """The gateways of this host, and where they listen."""
-
-    def due(self, local: Local) -> bool:
-        """Whether an actor should run for this partition now."""
-
-    def serving(self, local: Local) -> bool:
-        """Whether the right actor runs for this partition."""
 
 
 class Readiness:
@@ -46,8 +20,8 @@ class Readiness:
     that lagged at the last check have caught up.
     """
 
-    def __init__(self, machine: ReadinessMachine) -> None:
-        self.machine = machine
+    def __init__(self, state: NodeState, gateways: Gateways) -> None:
+        self._state, self._gateways = state, gateways
         self._lagging: list[Key] = []
         self._compared: list[Key] = []
         self._compared_until: float | None = None
@@ -63,7 +37,7 @@ class Readiness:
         Some clients fail at a partition without a leader. So the command waits for the leaders that are about to be
         elected, but not for a node that is away.
         """
-        image = self.machine.image
+        image = self._state.image
         if len(image.brokers) - len(image.fenced) < nodes or not self.ready:
             return False
         if self._compared_until is None:
@@ -78,32 +52,32 @@ class Readiness:
             ]
         return not self._compared or now >= self._compared_until
 
-    def _is_compared(self, state: PartitionChanged | None) -> bool:
+    def _is_compared(self, partition: PartitionChanged | None) -> bool:
         """Whether this partition waits for a comparison of logs (C8) whose nodes are there."""
-        if state is None or not state.compares:
+        if partition is None or not partition.compares:
             return False
-        return sum(map(self.machine.image.eligible, state.elr)) >= min(2, len(state.elr))
+        return sum(map(self._state.image.eligible, partition.elr)) >= min(2, len(partition.elr))
 
     def reasons(self) -> list[str]:
         """Why clients cannot be served yet; empty when they can."""
-        lagging = (local for local in self.machine.locals.values() if self._lags(local))
+        lagging = (local for local in self._state.locals.values() if self._lags(local))
         return [*self._of_the_node(), *(f"{local.actor} is not running" for local in lagging)]
 
     def _of_the_node(self) -> Iterator[str]:
-        machine = self.machine
-        if machine.broker_epoch is None:
+        state = self._state
+        if state.broker_epoch is None:
             yield "not registered with the controller"
-        elif not machine.caught_up:
+        elif not state.caught_up:
             yield "the metadata log is not read to its end"
-        elif machine.fenced:
+        elif state.fenced:
             yield "the controller has not let this node in yet"
-        if not machine.listed:
+        if not state.listed:
             yield "the supervisor has not listed the running actors"
-        if not any(machine.gateways.values()):
+        if not self._gateways.addresses:
             yield "no gateway listens"
 
     def _nobody_lags(self) -> bool:
-        all_of_them = self.machine.locals
+        all_of_them = self._state.locals
         while self._lagging:
             local = all_of_them.get(self._lagging[-1])
             if local is not None and self._lags(local):
@@ -114,5 +88,5 @@ class Readiness:
 
     def _lags(self, local: Local) -> bool:
         """Whether this partition's actor should serve, is about to, and does not yet."""
-        machine = self.machine
-        return machine.due(local) and not local.offline and not local.lost and not machine.serving(local)
+        state = self._state
+        return state.due(local) and not local.offline and not local.lost and not state.serving(local)

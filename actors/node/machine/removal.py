@@ -6,54 +6,47 @@ its former directory: nothing is started there before the old files are out of t
 
 from __future__ import annotations
 
-from typing import Protocol
-
-from ...metadata.image import Key, MetadataImage
-from .deadlines import Deadlines
-from .events import AnyEffect, RemoveDirectory
+from ...metadata.image import Key
+from .events import RemoveDirectory
 from .local import OFFLINE_RETRY_S, Local, RunningActor
+from .outbox import Outbox
+from .state import NodeState
 
 # A refused request is repeated after this time.
 REFUSED_AGAIN_S = 1.0
 
 
-class DirectoriesMachine(Protocol):
-    """What this module needs of the node's machine."""
-
-    node: int
-    image: MetadataImage
-    caught_up: bool
-    locals: dict[Key, Local]
-    retries: Deadlines[Local]
-
-    def emit(self, effect: AnyEffect) -> None:
-        """Have the shell carry out this effect."""
-
-
 class Directories:
     """The partitions of this host by the names of their directories."""
 
-    def __init__(self, machine: DirectoriesMachine) -> None:
-        self.machine = machine
+    def __init__(self, state: NodeState, outbox: Outbox) -> None:
+        self._state, self._outbox = state, outbox
         # For each directory name: its owner until the directory is removed, and all partitions with that name.
         self._owners: dict[str, Key] = {}
         self._named: dict[str, list[Key]] = {}
         self._of_topic: dict[str, dict[Key, None]] = {}
 
-    def add(self, local: Local) -> Local:
-        """Add a partition that this host holds, or has to remove."""
-        self.machine.locals[local.key] = local
-        local.retries = self.machine.retries
+    def want(self, key: Key) -> Local:
+        """The record of this partition, which is made if there is none."""
+        local = self._state.locals.get(key)
+        if local is None:
+            topic = self._state.image.topic_by_id(key[0])
+            assert topic is not None, "a partition's topic is created before it"
+            local = self._add(Local(topic=topic.name, topic_id=key[0], partition=key[1]))
+        return local
+
+    def _add(self, local: Local) -> Local:
+        self._state.add(local)
         self._of_topic.setdefault(local.topic_id, {})[local.key] = None
         self._named.setdefault(local.directory, []).append(local.key)
         return local
 
     def drop(self, key: Key) -> list[Key]:
         """Forget this partition. Returns the other partitions with the same directory name."""
-        local = self.machine.locals.pop(key, None)
+        local = self._state.locals.get(key)
         if local is None:
             return []
-        local.retry_at = None
+        self._state.drop(local)
         of_topic = self._of_topic[local.topic_id]
         del of_topic[key]
         if not of_topic:
@@ -84,15 +77,15 @@ class Directories:
         The metadata log tells a starting Node which partitions have had a name, but not whose files lie there. So each
         of these partitions is removed in turn.
         """
-        owner = self.machine.locals.get(self._owners.get(local.directory, local.key))
+        owner = self._state.locals.get(self._owners.get(local.directory, local.key))
         return owner is not None and owner is not local and owner.role is None
 
     def remove(self, local: Local, *, keep: bool = False) -> None:
         """Have the directory put out of the way; no actor holds it any more."""
-        local.removing, image = True, self.machine.image
+        local.removing, image = True, self._state.image
         # Metadata that was rolled back lacks partitions which were never deleted.
         stray = image.partition(*local.key) is None and local.topic_id not in image.deleted
-        self.machine.emit(
+        self._outbox.emit(
             RemoveDirectory(
                 topic=local.topic, topic_id=local.topic_id, partition=local.partition, keep=keep, stray=stray
             )
@@ -103,14 +96,14 @@ class Directories:
 
         Until the directory is gone, its name is not free, even for a new topic that had already taken the name.
         """
-        machine = self.machine
-        if not machine.caught_up or process.topic_id is None or process.partition is None:
+        state = self._state
+        if not state.caught_up or process.topic_id is None or process.partition is None:
             return
         key = (process.topic_id, process.partition)
-        if key in machine.locals or machine.image.topic_by_id(process.topic_id) is not None:
+        if key in state.locals or state.image.topic_by_id(process.topic_id) is not None:
             return
         topic = process.directory.rpartition("-")[0]
-        local = self.add(Local(topic=topic, topic_id=process.topic_id, partition=process.partition))
+        local = self._add(Local(topic=topic, topic_id=process.topic_id, partition=process.partition))
         self._owners[local.directory] = key
         self.remove(local)
 
@@ -119,23 +112,23 @@ class Directories:
 
         Returns whether the controller has to be told (again) that the log is lost.
         """
-        state = self.machine.image.partition(*local.key)
-        if state is None or self.machine.node in state.isr or self.machine.node in state.elr:
+        partition = self._state.image.partition(*local.key)
+        if partition is None or self._state.node in partition.isr or self._state.node in partition.elr:
             if local.retry_at is not None:
                 return False
             local.retry(now + REFUSED_AGAIN_S)
             return True
-        if state.leader >= 0 and now >= local.aside_at:
+        if partition.leader >= 0 and now >= local.aside_at:
             local.aside_at = now + OFFLINE_RETRY_S
             self.remove(local, keep=True)
-        elif state.leader >= 0 and local.retry_at is None:
+        elif partition.leader >= 0 and local.retry_at is None:
             # The log is lost again too soon, and no other event will bring the next attempt.
             local.retry(local.aside_at)
         return False
 
     def try_again(self, now: float) -> None:
         """The disk is known to work again: no partition need wait for its next attempt."""
-        for local in self.machine.locals.values():
+        for local in self._state.locals.values():
             local.aside_at = 0.0
             if local.retry_at is not None:
                 local.retry(now)

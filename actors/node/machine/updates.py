@@ -7,42 +7,23 @@ has adopted may have heard of more.
 
 from __future__ import annotations
 
-from typing import Protocol
-
 from ... import messages as m
 from ...metadata.image import Key, MetadataImage, MetadataRecord
-from .adoption import ActorTable
-from .events import AnyEffect, Tell
+from .events import Tell
 from .local import Local, RunningActor
+from .outbox import Outbox
 from .slices import Dirty, Peers, make_slice, same
+from .state import NodeState
 from .throttles import NOBODY, Shares, shares
-
-
-class UpdatesMachine(Protocol):
-    """What this module needs of the node's machine."""
-
-    node: int
-    image: MetadataImage
-    applied: int
-    broker_epoch: int | None
-    caught_up: bool
-    locals: dict[Key, Local]
-    actors: ActorTable
-
-    def right(self, process: RunningActor, local: Local) -> bool:
-        """Whether the metadata log wants this actor for the partition."""
-
-    def emit(self, effect: AnyEffect) -> None:
-        """Have the shell carry out this effect."""
 
 
 class Updates:
     """Sends each actor its configuration and its slice, but only when they have changed."""
 
-    def __init__(self, machine: UpdatesMachine) -> None:
-        self.machine = machine
+    def __init__(self, state: NodeState, outbox: Outbox) -> None:
+        self._state, self._outbox = state, outbox
         self._dirty = Dirty()
-        self._peers = Peers(machine.node)
+        self._peers = Peers(state.node)
         # The shares of throttled brokers' rates, the image that they were counted for, and the shares last sent.
         self._shares: Shares = NOBODY
         self._shares_of: tuple[MetadataImage, int] | None = None
@@ -58,60 +39,65 @@ class Updates:
 
     def configure(self, local: Local | None) -> None:
         """Send the actor its topic's configuration, if the actor may have an older configuration and is connected."""
-        process = self._told(local)
+        process = self._reachable(local)
         if local is None or process is None:
             return
-        configs = self.machine.image.topic_configs(local.topic)
+        configs = self._state.image.topic_configs(local.topic)
         if process.configs != configs:
             process.configs = configs
             message = m.Configure(configs=configs)
-            self.machine.emit(Tell(actor=process.actor, incarnation=process.incarnation, message=message))
+            self._outbox.emit(Tell(actor=process.actor, incarnation=process.incarnation, message=message))
+
+    def configure_all(self) -> None:
+        """Any topic's configuration may have changed."""
+        for local in self._state.locals.values():
+            self.configure(local)
 
     def slices(self) -> None:
         """Tell the actors what has changed of their partitions, all at once."""
-        if self.machine.caught_up and self.machine.broker_epoch is not None:
+        if self._state.caught_up and self._state.broker_epoch is not None:
             among = self._among()
             # One replica more or less, and each of the others has another part of the rate.
             self._dirty.everything = self._dirty.everything or among != self._shared
             self._shared = among
-            for key in self._dirty.take(self.machine.locals, self.machine.image):
-                local = self.machine.locals.get(key)
+            for key in self._dirty.take(self._state.locals, self._state.image):
+                local = self._state.locals.get(key)
                 if local is not None:
                     self.slice(local)
 
     def _among(self) -> Shares:
         """The shares of the throttles, counted once for all slices of one image."""
-        image = self.machine.image
+        image = self._state.image
         if self._shares_of != (image, image.version):
             self._shares, self._shares_of = shares(image), (image, image.version)
         return self._shares
 
     def slice(self, local: Local) -> None:
         """Send this partition's actor its slice, if the slice has changed."""
-        process, machine = self._told(local), self.machine
+        process, state = self._reachable(local), self._state
         if process is None:
             return
-        told = process.slice
-        if told is not None and (told.applied, told.broker_epoch) == (machine.applied, machine.broker_epoch):
+        last = process.slice
+        if last is not None and (last.applied, last.broker_epoch) == (state.applied, state.broker_epoch):
             return
         newest = self.slice_of(local.key)
-        if newest is not None and not same(told, newest):
+        if newest is not None and not same(last, newest):
             process.slice = newest
-            self.machine.emit(Tell(actor=process.actor, incarnation=process.incarnation, message=newest))
+            self._outbox.emit(Tell(actor=process.actor, incarnation=process.incarnation, message=newest))
 
     def slice_of(self, key: Key) -> m.Slice | None:
         """The present slice of this partition."""
-        machine = self.machine
-        state = machine.image.partition(*key)
-        if state is None or machine.broker_epoch is None:
+        state = self._state
+        partition = state.image.partition(*key)
+        if partition is None or state.broker_epoch is None:
             return None
-        return make_slice(machine.image, self._peers, machine.broker_epoch, machine.applied, state, self._among())
+        return make_slice(state.image, self._peers, state.broker_epoch, state.applied, partition, self._among())
 
-    def _told(self, local: Local | None) -> RunningActor | None:
+    def _reachable(self, local: Local | None) -> RunningActor | None:
         """The right actor of this partition, if that actor can get messages now."""
-        if not self.machine.caught_up:
+        if not self._state.caught_up:
             return None
-        process = self.machine.actors.all.get(local.actor) if local is not None else None
+        process = self._state.processes.get(local.actor) if local is not None else None
         if local is None or process is None or not process.connected or process.state == "stopping":
             return None
-        return process if self.machine.right(process, local) else None
+        return process if self._state.right(process, local) else None

@@ -82,7 +82,7 @@ class Workers:
     ) -> None:
         self.most = most
         self.all: dict[str, Worker] = {}
-        self.processes: ActorTable = ActorTable(self)
+        self.processes: ActorTable = ActorTable(self, self, {})
         self.listing: int = 0
         self._node = node
         self._new_incarnation = new_incarnation

@@ -62,10 +62,10 @@ class ClusterApi:
 
     async def _overview(self, call: Call) -> object:
         answers, at_ms = await self._clients.get()
-        machine = self._monitor.machine
-        version = (machine.image.version, machine.quorum_leader)
+        node_state = self._monitor.node_state
+        version = (node_state.image.version, node_state.quorum_leader)
         if self._cluster is None or self._cluster[0] != version:
-            self._cluster = (version, cluster_row(machine.image, machine.quorum_leader))
+            self._cluster = (version, cluster_row(node_state.image, node_state.quorum_leader))
         cluster = msgspec.structs.asdict(self._cluster[1])
         nodes = [_with_clients(msgspec.structs.asdict(row), answers) for row in cluster["nodes"]]
         problems = {name: {"total": len(cluster[name]), "rows": _named(cluster[name])} for name in PROBLEMS}
@@ -73,17 +73,17 @@ class ClusterApi:
             (topic.internal, topic.name, number)
             for answer in filter(None, answers.values())
             for topic_id, number in answer.stalled
-            if (topic := machine.image.topic_by_id(topic_id))
+            if (topic := node_state.image.topic_by_id(topic_id))
         ]
         rows = [{"topic": name, "partition": number} for _, name, number in heapq.nsmallest(NAMED, stalled)]
         problems["stalled"] = {"total": len(stalled), "rows": rows}
         healthy = cluster["healthy"] and not stalled and all(node["state"] != "unreachable" for node in nodes)
-        return {**cluster, **problems, "nodes": nodes, "healthy": healthy, "node": machine.node, "at_ms": at_ms}
+        return {**cluster, **problems, "nodes": nodes, "healthy": healthy, "node": node_state.node, "at_ms": at_ms}
 
     async def _topics(self, call: Call) -> object:
         query = call.query(Listing)
         logs, at_ms = await self.logs.get()
-        image, match = self._monitor.machine.image, query.match.lower()
+        image, match = self._monitor.node_state.image, query.match.lower()
 
         def ranked(topic: Topic) -> tuple[int, bool, str, str, Topic]:
             problems = (self._problem(topic, state) for state in topic.partitions.values())
@@ -99,14 +99,14 @@ class ClusterApi:
         if state.leader < 0:
             return "offline"
         if len(state.isr) < len(state.replicas) - len(state.adding):
-            least = self._monitor.machine.image.min_isr(topic.name)
+            least = self._monitor.node_state.image.min_isr(topic.name)
             return "under_min_isr" if len(state.isr) < least else "under_replicated"
         return "reassigning" if state.adding or state.removing else ""
 
     async def _topic(self, call: Call) -> object:
         query = call.query(Named)
         logs, at_ms = await self.logs.get()
-        image = self._monitor.machine.image
+        image = self._monitor.node_state.image
         topic = topic_named(image, query.name)
 
         def row(state: PartitionChanged) -> dict[str, Any]:

@@ -58,7 +58,7 @@ class GroupsApi:
     async def _ask_rows(self) -> tuple[list[GroupRow], bool, int]:
         at_ms = self._monitor.peers.system.now_ms()
         offsets = await self._monitor.offsets.gather()
-        image = self._monitor.machine.image
+        image = self._monitor.node_state.image
         rows = await mapped(lambda group: _group_row(image, offsets.logs, group), offsets.groups)
         rows.sort(key=lambda row: (row.lag is not None, -(row.lag or 0), row.name))
         return rows, offsets.all_groups, at_ms
@@ -73,7 +73,7 @@ class GroupsApi:
         return {**query.page(rows), "complete": complete, "at_ms": at_ms}
 
     async def _ask_index(self, group: str) -> tuple[m.GroupDescribed, m.OffsetsFetched]:
-        topic, peers = self._monitor.machine.image.topic(OFFSETS_TOPIC), self._monitor.peers
+        topic, peers = self._monitor.node_state.image.topic(OFFSETS_TOPIC), self._monitor.peers
         if topic is not None and topic.partitions:
             state = topic.partitions[partition_of(group, len(topic.partitions))]
             index = (state.leader, index_socket(state.topic_id, state.partition))
@@ -89,7 +89,7 @@ class GroupsApi:
         query = call.query(Named)
         group, fetched = await self._ask_index(query.name)
         logs, at_ms = await self._logs.get()
-        image = self._monitor.machine.image
+        image = self._monitor.node_state.image
         owners: dict[tuple[str, int], m.DescribedMember] = {}
         members = []
         for member in group.members:

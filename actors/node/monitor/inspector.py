@@ -20,7 +20,9 @@ from ...lanes.lane import Lane, LaneClosed, LaneError
 from ...runtime.debug_requests import Asked
 from ...runtime.recent_log import SUMMARY_MAX, without_bytes
 from ...runtime.shell import FAILURE
+from ..machine.companions import Companion
 from ..machine.events import Stop
+from ..machine.local import Local
 from .last_errors import LastErrors
 
 if TYPE_CHECKING:
@@ -62,11 +64,18 @@ class Inspector:
     def is_stopping(self, actor: str) -> bool:
         """Whether Node has asked for this actor's end, as it does when a follower becomes the leader."""
         machine, workers = self._shell.machine, self._shell.workers
-        process = machine.processes.get(actor) or machine.companions.processes.all.get(actor)
+        process = machine.table_of(actor).all.get(actor)
         # Node ends a worker that has actors only if the worker hangs.
         if actor in workers.all and not workers.all[actor].actors:
             process = workers.processes.all.get(actor)
         return process is not None and process.state == "stopping"
+
+    def restarts(self) -> dict[str, int]:
+        """The restarts of each process, and of the actors in workers that have any."""
+        machine = self._shell.machine
+        housed: list[Local | Companion] = [*machine.state.locals.values(), *machine.companions.all.values()]
+        restarts = {actor: process.restarts for actor, process in machine.fixed.items()}
+        return restarts | {record.actor: record.restarts for record in housed if record.restarts}
 
     # Questions to the processes
 
@@ -140,7 +149,7 @@ class Inspector:
         shown = {row.id for row in ranked[: asked.limit]}
         return NodeTree(
             node=self._shell.spec.node,
-            state="stopping" if self._shell.machine.draining else "running",
+            state="stopping" if self._shell.machine.beats.stopping else "running",
             actors=[row for row in rows if row.id in fixed or row.id in shown],
             omitted=len(others) - len(shown),
             restarts=sum(row.restarts for row in rows),

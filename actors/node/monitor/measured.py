@@ -86,7 +86,7 @@ class Measured:
                 asyncio.to_thread(self._host, [self._inspector.pid(process) for process in processes]),
             )
             await next_turn()
-            names = {topic_id: topic.name for topic_id, topic in self._monitor.machine.image.topics.items()}
+            names = {topic_id: topic.name for topic_id, topic in self._monitor.node_state.image.topics.items()}
             logs = [log for answer in workers.values() for log in answer.logs if log.topic_id in names]
             used = {actor: report.usage for actor, report in (workers | gateways).items() if report.usage} | {
                 "node": usage()
@@ -155,12 +155,7 @@ class Measured:
             waiting[kind_of(actor)] += count
         seconds = {actor: actor_work.handler_s for actor, actor_work in work.items()}
         handlers = self._totals["handlers"].add(seconds, whole=len(answers) == asked)
-        machine = self._monitor.machine
-        restarts = {actor: process.restarts for actor, process in machine.fixed.items()}
-        restarts |= {local.actor: local.restarts for local in machine.locals.values() if local.restarts}
-        restarts |= {
-            companion.actor: companion.restarts for companion in machine.companions.all.values() if companion.restarts
-        }
+        restarts = self._inspector.restarts()
         yield by_label("logeion_actor_waiting_messages", "messages that actors have not answered", "kind", waiting)
         yield by_label("logeion_actor_handler_seconds_total", "time in which actors ran", "kind", handlers)
         yield by_label("logeion_actor_restarts_total", "restarts of an actor", "actor", restarts)

@@ -64,7 +64,7 @@ class RecordsApi:
 
     async def _records(self, call: Call) -> object:
         query = call.query(RecordsQuery)
-        topic = topic_named(self._monitor.machine.image, query.topic, query.partition)
+        topic = topic_named(self._monitor.node_state.image, query.topic, query.partition)
         numbers = sorted(topic.partitions) if query.partition is None else [query.partition]
         searches = _searches(query, numbers[:PARTITIONS_MAX])
         results = await self._search_all(topic, searches, query.time_ms)
@@ -76,7 +76,7 @@ class RecordsApi:
 
     async def _record(self, call: Call) -> object:
         query = call.query(RecordQuery)
-        topic = topic_named(self._monitor.machine.image, query.topic, query.partition)
+        topic = topic_named(self._monitor.node_state.image, query.topic, query.partition)
         wanted = Search(partition=query.partition, low=query.offset, high=query.offset + 1, limit=1, cut=WHOLE_BYTES)
         (result,) = (await self._search_all(topic, [wanted], None)).values()
         if isinstance(result, str):

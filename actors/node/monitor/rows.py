@@ -18,11 +18,11 @@ _SHOWN = {"asked": "starting"}
 def actor_rows(machine: NodeMachine, states: Mapping[str, str], pids: Mapping[str, int]) -> list[ActorRow]:
     """One row an actor, the supervisor first; ``states`` and ``pids`` are what the fixed actors said last."""
     rows = [_fixed(machine, entry, states, pids) for entry in machine.fixed.values()]
-    for local in sorted(machine.locals.values(), key=lambda local: (local.topic, local.partition)):
-        if local.wanted and (machine.due(local) or local.actor in machine.processes):
+    for local in sorted(machine.state.locals.values(), key=lambda local: (local.topic, local.partition)):
+        if local.wanted and (machine.state.due(local) or local.actor in machine.state.processes):
             rows.append(_partition(machine, local))
     known = {row.id for row in rows}
-    for process in machine.processes.values():
+    for process in machine.state.processes.values():
         if process.actor not in known:
             rows.append(_leaving(machine, process))
     rows += (
@@ -37,23 +37,23 @@ def _fixed(machine: NodeMachine, entry: ActorEntry, states: Mapping[str, str], p
     return ActorRow(
         kind=entry.kind,
         id=entry.actor,
-        node=machine.node,
+        node=machine.state.node,
         pid=pids.get(entry.actor, entry.pid),
         topic=None,
         partition=None,
         epoch=None,
         state=state,
         restarts=entry.restarts,
-        cause="the controller has not let this node in" if entry.kind == "node" and machine.fenced else "",
+        cause="the controller has not let this node in" if entry.kind == "node" and machine.state.fenced else "",
     )
 
 
 def _partition(machine: NodeMachine, local: Local) -> ActorRow:
-    process = machine.processes.get(local.actor)
+    process = machine.state.processes.get(local.actor)
     mine = process if process is not None and process.topic_id in (local.topic_id, None) else None
     image = machine.image.partition(*local.key)
     cause = local.cause
-    if not cause and local.role == FOLLOWER and image is not None and machine.node not in image.isr:
+    if not cause and local.role == FOLLOWER and image is not None and machine.state.node not in image.isr:
         cause = "not in sync"
     if mine is not None:
         state = _SHOWN.get(mine.state, mine.state)
@@ -62,7 +62,7 @@ def _partition(machine: NodeMachine, local: Local) -> ActorRow:
     return ActorRow(
         kind=local.role or LEADER,
         id=local.actor,
-        node=machine.node,
+        node=machine.state.node,
         pid=(mine.pid or None) if mine is not None else None,
         topic=local.topic,
         partition=local.partition,
@@ -84,7 +84,7 @@ def _companion(machine: NodeMachine, companion: Companion) -> ActorRow:
     return ActorRow(
         kind=companion.kind.label,
         id=companion.actor,
-        node=machine.node,
+        node=machine.state.node,
         pid=(process.pid or None) if process is not None else None,
         topic=topic.name if topic is not None else None,
         partition=partition,
@@ -101,7 +101,7 @@ def _leaving(machine: NodeMachine, process: RunningActor) -> ActorRow:
     return ActorRow(
         kind=process.kind,
         id=process.actor,
-        node=machine.node,
+        node=machine.state.node,
         pid=process.pid or None,
         topic=topic,
         partition=int(partition),

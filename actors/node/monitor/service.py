@@ -21,7 +21,7 @@ from ... import messages as m
 from ...lanes.lane import Lane, LaneError, LaneListener, socket_path
 from ...lanes.stream import Frame
 from ...runtime.shell import Shell
-from ..machine.machine import NodeMachine
+from ..machine.state import NodeState
 from .chronicle import Chronicle
 from .event_log import EventLog
 from .offsets import OffsetsGathering
@@ -35,16 +35,15 @@ SEARCHES_MAX = 256
 class Monitor:
     """``lanes`` lead to the actors of this host, by their ids."""
 
-    def __init__(self, shell: Shell, machine: NodeMachine, lanes: Mapping[str, Lane]) -> None:
+    def __init__(self, shell: Shell, node_state: NodeState, lanes: Mapping[str, Lane]) -> None:
         spec, system = shell.spec, shell.system
-        self.machine: NodeMachine = machine
+        self.node_state: NodeState = node_state
         self.data_dir: Path = Path(spec.data_dir)
         alone = not shell.config.cluster.voters
-        self.peers: Peers = Peers(system, spec.node, spec.run_dir, alone=alone, image=lambda: machine.image)
+        self.peers: Peers = Peers(system, spec.node, spec.run_dir, alone=alone, image=lambda: node_state.image)
         self.offsets: OffsetsGathering = OffsetsGathering(self.peers, lanes)
         self._log = EventLog(system.loop)
         self.chronicle: Chronicle = Chronicle(spec.node, system.now_ms, self._log.write)
-        machine.figures.on_news = self.chronicle.record
         self._system = system
         self._searches = 0
         self._answering: set[asyncio.Task[None]] = set()
@@ -98,7 +97,7 @@ class Monitor:
             self._searches -= 1
 
     async def _search(self, message: m.SearchLog) -> m.LogSearched:
-        wanted, image, node = message.search, self.machine.image, self.peers.node
+        wanted, image, node = message.search, self.node_state.image, self.peers.node
         partition = image.partition(message.topic_id, wanted.partition)
         if partition is None or partition.leader != node:
             raise LaneError(f"node {node} does not lead the partition any more")

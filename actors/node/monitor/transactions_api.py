@@ -37,7 +37,7 @@ class TransactionsApi:
         self.routes: list[Route] = [Route("/api/transactions", Need.READ, self._transactions)]
 
     async def _ask_entries(self) -> tuple[list[m.TransactionEntry], bool]:
-        topic, entries = self._monitor.machine.image.topic(TRANSACTIONS_TOPIC), list[m.TransactionEntry]()
+        topic, entries = self._monitor.node_state.image.topic(TRANSACTIONS_TOPIC), list[m.TransactionEntry]()
         whole = await asyncio.gather(
             *(self._list(partition, entries) for partition in (topic.partitions.values() if topic else ()))
         )
@@ -67,7 +67,7 @@ class TransactionsApi:
         query = call.query(Listing)
         (entries, complete), (logs, at_ms) = await asyncio.gather(self._entries.get(), self._logs.get())
         await next_turn()
-        topics, match = self._monitor.machine.image.topics, query.match.lower()
+        topics, match = self._monitor.node_state.image.topics, query.match.lower()
         held = [log for log in logs.values() if log.held_back and log.topic_id in topics]
         partitions = [
             {

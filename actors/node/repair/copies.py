@@ -14,7 +14,7 @@ from logeion.log.survey import Survey
 
 from ...metadata.image import Key
 from ...runtime.system import System
-from ..machine.machine import NodeMachine
+from ..machine.state import NodeState
 
 T = TypeVar("T")
 
@@ -32,22 +32,22 @@ class Copy(NamedTuple):
 class Copies:
     """``bytes`` counts what the scrubs have read."""
 
-    def __init__(self, system: System, data_dir: str, machine: NodeMachine) -> None:
+    def __init__(self, system: System, data_dir: str, node_state: NodeState) -> None:
         self.system: System = system
-        self.machine: NodeMachine = machine
+        self.node_state: NodeState = node_state
         self.bytes: int = 0
         self._data_dir = data_dir
         self._threads: Executor | None = None
 
     def find(self, key: Key) -> Copy | None:
         """None if this host has no replica of the partition."""
-        machine = self.machine
-        local, state = machine.locals.get(key), machine.image.partition(*key)
+        node_state = self.node_state
+        local, state = node_state.locals.get(key), node_state.image.partition(*key)
         if local is None or state is None or local.role is None:
             return None
         store = Store(self.system.files, f"{self._data_dir}/{local.directory}")
-        config = LogConfig.from_topic(machine.image.topic_configs(local.topic))
-        peers = sorted(set(state.replicas) - {machine.node}, key=lambda node: (node not in state.isr, node))
+        config = LogConfig.from_topic(node_state.image.topic_configs(local.topic))
+        peers = sorted(set(state.replicas) - {node_state.node}, key=lambda node: (node not in state.isr, node))
         return Copy(key, local.directory, store, config, peers)
 
     async def run(self, work: Callable[..., T], *arguments: object) -> T:

@@ -34,7 +34,7 @@ class Mender:
 
     def __init__(self, copies: Copies, peers: Peers, copy: Copy) -> None:
         self._copies, self._peers, self._copy = copies, peers, copy
-        self._machine = copies.machine
+        self._node_state = copies.node_state
         self._silent: set[int] = set()
         # The highest watermark of the peers that have answered.
         self._committed = 0
@@ -139,7 +139,7 @@ class Mender:
         asked = m.ReadCopy(topic_id=topic_id, partition=partition, offset=patch.offset, end=hole.end)
         for node in [peer for peer in self._copy.peers if peer not in self._silent]:
             answer = None
-            if node not in self._machine.image.fenced:
+            if node not in self._node_state.image.fenced:
                 answer = await self._peers.try_ask(node, m.REPAIR, asked, m.CopyRead, ASK_S)
             if answer is None:
                 self._silent.add(node)
@@ -155,14 +155,14 @@ class Mender:
         return False
 
     def _is_spare(self) -> bool:
-        return self._machine.quarantine.is_spare(self._machine.locals[self._copy.key])
+        return self._node_state.is_spare(self._node_state.locals[self._copy.key])
 
     async def _leader_is_sound(self) -> bool:
         """Whether another replica leads, and has just read its whole log. An older release cannot, and is believed."""
         topic_id, partition = self._copy.key
         asked = m.CheckCopy(topic_id=topic_id, partition=partition)
-        while self._is_spare() and (state := self._machine.image.partition(topic_id, partition)) is not None:
-            if not supports(self._machine.image.brokers[state.leader].features, SETTINGS, 1):
+        while self._is_spare() and (state := self._node_state.image.partition(topic_id, partition)) is not None:
+            if not supports(self._node_state.image.brokers[state.leader].features, SETTINGS, 1):
                 return True
             try:
                 answer = await self._peers.ask(state.leader, m.REPAIR, asked, m.CopyChecked, ASK_S)

@@ -37,7 +37,7 @@ class Scrubber:
         pause_s, rate = self._settings.interval_ms / 1000, self._settings.bytes_per_s
         await asyncio.sleep(min(pause_s, FIRST_S))
         while True:
-            keys = list(self._copies.machine.locals)
+            keys = list(self._copies.node_state.locals)
             self._copies.system.chance.shuffle(keys)
             for key in keys:
                 await self.check(key, rate)
@@ -57,8 +57,8 @@ class Scrubber:
         return False
 
     def _serves(self, key: Key) -> bool:
-        machine = self._copies.machine
-        return key in machine.locals and machine.serving(machine.locals[key])
+        node_state = self._copies.node_state
+        return key in node_state.locals and node_state.serving(node_state.locals[key])
 
     async def _look(self, key: Key, rate: int, offset: int | None) -> tuple[str | None, int | None]:
         """The first damage, and its segment. "" for a sound log; None for a log that cannot be judged now."""

@@ -37,7 +37,7 @@ class Repairs:
 
     def __init__(self, shell: Shell, monitor: Monitor, step: Callable[[AnyEvent], None]) -> None:
         self._shell, self._monitor, self._step = shell, monitor, step
-        self.copies: Copies = Copies(shell.system, shell.spec.data_dir, monitor.machine)
+        self.copies: Copies = Copies(shell.system, shell.spec.data_dir, monitor.node_state)
         self.scrubber: Scrubber = Scrubber(self.copies, shell.config.scrub, step)
         self._tasks: dict[asyncio.Task[Any], None] = {}
         self._turns = asyncio.Semaphore(REPAIRS_MAX)
@@ -55,7 +55,7 @@ class Repairs:
 
     def metrics(self) -> list[Metric]:
         """The figures since this Node has started."""
-        counts, damaged = self._counts, sum(bool(local.damage) for local in self.copies.machine.locals.values())
+        counts, damaged = self._counts, sum(bool(local.damage) for local in self.copies.node_state.locals.values())
         restored = counts["replica.restored"] + counts["replica.replaced"]
         return [
             gauge("logeion_replicas_damaged", "replicas here that wait for their repair", damaged),
@@ -92,7 +92,7 @@ class Repairs:
         self._spawn(self._mend(order))
 
     async def _mend(self, order: Mend) -> None:
-        local, note = self.copies.machine.locals[order.key], self._monitor.chronicle.replica
+        local, note = self.copies.node_state.locals[order.key], self._monitor.chronicle.replica
         if not local.repairs:
             note("error", "damaged", local.directory, f"is damaged: {order.cause}")
         result, fetched = Mended(key=order.key, outcome="stuck"), 0

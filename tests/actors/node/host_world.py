@@ -260,7 +260,7 @@ class Host:
         self.log.append(record)
 
     def catch_up(self, records: int = 1_000_000) -> None:
-        at = self.node.applied
+        at = self.node.state.applied
         new = self.log[at : at + records]
         if new:
             self.step(m.Committed(offset=at, next_offset=at + len(new), records=new))
@@ -360,7 +360,7 @@ class Host:
     def settle(self) -> None:
         """Everything that is under way comes to its good end, without time passing."""
         for _ in range(10_000):
-            if self.node.applied < len(self.log):
+            if self.node.state.applied < len(self.log):
                 self.catch_up()
             elif self.to_controller:
                 self.answer_grant()

@@ -119,33 +119,33 @@ def test_a_node_is_let_in_once_clients_can_reach_it_and_it_has_read_its_registra
     host.register()
     host.list_actors()
     host.elapse(1)
-    assert not host.beats and "no gateway listens" in host.node.unready()
+    assert not host.beats and "no gateway listens" in host.node.readiness.reasons()
     host.connect()
-    assert host.node.unready() == ["the controller has not let this node in yet"]
+    assert host.node.readiness.reasons() == ["the controller has not let this node in yet"]
     host.settle()
-    assert host.node.ready
+    assert host.node.readiness.ready
 
 
 def test_a_node_that_was_cut_off_is_fenced_and_let_in_again(host: Host) -> None:
     host.cut = True
     host.elapse(2)
     host.settle()
-    assert host.node.unready() == ["the controller has not let this node in yet"]
+    assert host.node.readiness.reasons() == ["the controller has not let this node in yet"]
     host.cut = False
     host.elapse(1)
     host.settle()
-    assert host.node.ready and LEADER in host.processes
+    assert host.node.readiness.ready and LEADER in host.processes
 
 
 def test_a_node_whose_registration_is_replaced_registers_again(host: Host) -> None:
-    epoch = host.node.broker_epoch
+    epoch = host.node.state.broker_epoch
     other = m.RegisterNode(node=1, incarnation="other", directory_id="d", host="h", port=1, features=SUPPORTED)
     host.ask(other)
     host.elapse(0.2)
     assert host.registering
     host.settle()
-    assert host.node.broker_epoch is not None and epoch is not None and host.node.broker_epoch > epoch
-    assert host.node.ready
+    assert host.node.state.broker_epoch is not None and epoch is not None and host.node.state.broker_epoch > epoch
+    assert host.node.readiness.ready
 
 
 def test_a_single_node_is_drained_at_once(host: Host) -> None:
@@ -210,7 +210,7 @@ def test_a_suspect_that_does_not_answer_is_killed_and_started_again(host: Host) 
     assert kills(host) == [LEADER]
     host.hung.clear()
     host.settle()
-    assert host.processes[LEADER].epoch == 1 and host.node.ready
+    assert host.processes[LEADER].epoch == 1 and host.node.readiness.ready
 
 
 def test_every_process_is_pinged_now_and_then_and_no_actor_in_it(host: Host) -> None:

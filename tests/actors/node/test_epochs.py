@@ -123,7 +123,7 @@ class Storm(RuleBasedStateMachine):
 
     @rule(snapshot=st.booleans())
     def the_node_connects(self, snapshot: bool) -> None:
-        self.host.connect(snapshot=snapshot and self.host.node.applied == 0)
+        self.host.connect(snapshot=snapshot and self.host.node.state.applied == 0)
 
     @precondition(lambda self: self.late_grants)
     @rule()
@@ -186,7 +186,7 @@ class Storm(RuleBasedStateMachine):
         }
         found = {(process.topic_id, process.partition, process.epoch) for process in self.host.processes.values()}
         assert found - idle == wanted
-        assert self.host.node.ready, self.host.node.unready()
+        assert self.host.node.readiness.ready, self.host.node.readiness.reasons()
         self.no_epoch_is_used_by_two_starts()
 
 

@@ -17,7 +17,7 @@ from .host_world import Host
 
 def committed(host: Host) -> m.Committed:
     """What the Node has not heard of yet."""
-    at = host.node.applied
+    at = host.node.state.applied
     return m.Committed(offset=at, next_offset=len(host.log), records=host.log[at:])
 
 
@@ -50,7 +50,7 @@ def test_an_event_takes_the_same_work_with_many_partitions(event_of: Callable[[H
         host.create("t")
         host.create("others", others)
         host.settle()
-        assert host.node.ready and len(host.processes) == 1 + others
+        assert host.node.readiness.ready and len(host.processes) == 1 + others
         event = event_of(host)
 
         def work(host: Host = host, event: AnyEvent = event) -> None:
@@ -72,7 +72,7 @@ def test_the_epochs_of_many_leaders_are_one_request(monkeypatch: pytest.MonkeyPa
         host.asked.clear()
         for actor in list(host.processes):
             host.processes.pop(actor)
-        host.list_actors(host.node.listing + 1)
+        host.list_actors(host.node.outbox.listing + 1)
         host.settle()
         assert len(host.processes) == 25
         asked = [len(request.partitions) for request in host.asked if isinstance(request, m.GrantEpochs)]
@@ -111,7 +111,7 @@ def test_a_list_that_tells_nothing_new_costs_little(monkeypatch: pytest.MonkeyPa
     host.create("t", 20)
     host.settle()
     looked_at: list[object] = []
-    monkeypatch.setattr(host.node.starts, "want", looked_at.append)
+    monkeypatch.setattr(host.node.replicas.starts, "want", looked_at.append)
     monkeypatch.setattr(host.node.companions, "follow", lambda key, now: looked_at.append(key))
-    host.list_actors(host.node.listing)
+    host.list_actors(host.node.outbox.listing)
     assert not looked_at

@@ -34,7 +34,7 @@ def test_a_new_topic_starts_in_the_epoch_of_its_creation_without_asking(host: Ho
     assert not host.to_controller
     host.settle()
     assert running(host) == [(0, 0), (1, 0), (2, 0)]
-    assert host.node.ready
+    assert host.node.readiness.ready
 
 
 def test_a_killed_partition_is_granted_an_epoch_and_started_at_once(host: Host) -> None:
@@ -63,7 +63,7 @@ def test_after_a_full_restart_all_partitions_are_granted_in_one_request() -> Non
     assert isinstance(asked, m.GrantEpochs) and len(asked.partitions) == 100
     host.settle()
     assert {start.epoch for start in host.processes.values()} == {1}
-    assert host.node.ready
+    assert host.node.readiness.ready
 
 
 def test_a_leader_for_which_a_client_waits_starts_before_the_others(host: Host) -> None:
@@ -87,10 +87,12 @@ def test_a_clock_that_was_set_back_gives_no_incarnation_that_others_would_take_f
     host.incarnations = count(-5)
     host.boot()
     host.connect()
-    assert host.node.new_incarnation() > late - 1_000_000, "the Supervisor tells in its list what it was asked for"
+    assert host.node.outbox.new_incarnation() > late - 1_000_000, (
+        "the Supervisor tells in its list what it was asked for"
+    )
     # What the predecessor had asked for is started after the list was made.
     host.step(m.ActorStarted(actor="partition/orders-7", incarnation=late, pid=1))
-    assert host.node.new_incarnation() > late
+    assert host.node.outbox.new_incarnation() > late
 
 
 def test_a_list_that_a_predecessor_asked_for_says_nothing_of_our_starts(host: Host) -> None:
@@ -101,7 +103,7 @@ def test_a_list_that_a_predecessor_asked_for_says_nothing_of_our_starts(host: Ho
     host.step(m.ActorsListed(actors=[], number=3))
     assert len(host.starts) == 1
     host.settle()
-    assert len(host.starts) == 1 and host.node.ready
+    assert len(host.starts) == 1 and host.node.readiness.ready
 
 
 @pytest.mark.parametrize("lost", ["all", "the topic", "the cluster"])
@@ -113,11 +115,11 @@ def test_a_snapshot_of_former_times_or_of_another_cluster_removes_nothing(host: 
         records, offset = [ClusterCreated(cluster_id="another")], len(host.log) + 100
     topic_id = host.create("orders")
     host.settle()
-    before, image = host.node.applied, host.node.image
+    before, image = host.node.state.applied, host.node.image
     host.step(m.Committed(offset=0, next_offset=offset, records=records, snapshot=True, leader=-1))
     host.settle()
-    assert (host.node.applied, host.node.image) == (before, image)
-    assert host.removed == [] and host.node.serving_epoch((topic_id, 0)) == 0
+    assert (host.node.state.applied, host.node.image) == (before, image)
+    assert host.removed == [] and host.node.state.serving_epoch((topic_id, 0)) == 0
     host.delete("orders")
     host.settle()
     assert [directory.topic_id for directory in host.removed] == [topic_id]
@@ -142,7 +144,7 @@ def test_a_fresh_node_adopts_who_runs_in_the_current_epoch(host: Host) -> None:
     host.settle()
     assert host.processes == before
     assert sorted(running(host)) == [(0, 0), (1, 0)]
-    assert host.node.ready
+    assert host.node.readiness.ready
 
 
 def test_what_actors_say_before_the_supervisor_has_listed_them_is_not_lost(host: Host) -> None:
@@ -155,7 +157,7 @@ def test_what_actors_say_before_the_supervisor_has_listed_them_is_not_lost(host:
     host.connect()
     host.settle()
     assert host.processes == before
-    assert host.node.ready
+    assert host.node.readiness.ready
 
 
 def test_a_process_found_by_a_fresh_node_that_says_nothing_is_killed(host: Host) -> None:
@@ -230,7 +232,7 @@ def test_a_partition_that_fails_at_every_start_backs_off_and_goes_offline_with_i
     assert host.told[-1] == m.PartitionStopped(
         topic_id=topic_id, partition=0, epoch=FAILED_STARTS_MAX - 1, cause="orders-0: the disk is full", code=56
     )
-    assert host.node.ready, "an offline partition keeps nobody waiting"
+    assert host.node.readiness.ready, "an offline partition keeps nobody waiting"
     host.elapse(OFFLINE_RETRY_S)
     host.settle()
     assert running(host)[-1] == (0, FAILED_STARTS_MAX)
@@ -283,7 +285,7 @@ def test_a_deleted_topic_s_process_is_killed_then_its_directory_removed(host: Ho
     host.supervise()
     assert [(directory.topic, directory.topic_id) for directory in host.removing] == [("orders", topic_id)]
     host.settle()
-    assert not host.node.locals
+    assert not host.node.state.locals
 
 
 def test_a_topic_created_again_waits_until_its_predecessor_s_directory_is_gone(host: Host) -> None:
@@ -298,7 +300,7 @@ def test_a_topic_created_again_waits_until_its_predecessor_s_directory_is_gone(h
     host.remove()
     host.settle()
     assert host.processes["partition/orders-0"].topic_id == again
-    assert host.node.ready
+    assert host.node.readiness.ready
 
 
 def test_a_topic_deleted_while_the_node_was_down_is_removed_when_the_log_is_read(host: Host) -> None:
@@ -330,7 +332,7 @@ def test_a_directory_goes_whoever_of_those_that_had_its_name_has_left_it(host: H
     host.settle()
     assert [directory.topic_id for directory in host.removed] == [first, second]
     assert host.processes["partition/orders-0"].topic_id == third
-    assert host.node.ready and [key[0] for key in host.node.locals] == [third]
+    assert host.node.readiness.ready and [key[0] for key in host.node.state.locals] == [third]
 
 
 def test_those_that_had_the_name_of_a_process_before_it_are_forgotten_when_it_ends(host: Host) -> None:
@@ -345,7 +347,7 @@ def test_those_that_had_the_name_of_a_process_before_it_are_forgotten_when_it_en
     host.kill("partition/orders-0")
     host.settle()
     assert host.processes["partition/orders-0"].topic_id == third and not host.removed
-    assert [key[0] for key in host.node.locals] == [third]
+    assert [key[0] for key in host.node.state.locals] == [third]
 
 
 def test_changed_configs_reach_the_running_actor_once(host: Host) -> None:
@@ -410,7 +412,7 @@ def test_a_gateway_that_comes_back_is_told_who_runs(host: Host) -> None:
     host.settle()
     host.told.clear()
     host.step(Parted(actor=GATEWAY.actor, incarnation=0))
-    assert "no gateway listens" in host.node.unready()
+    assert "no gateway listens" in host.node.readiness.reasons()
     host.step(Greeted(hello=GATEWAY))
     assert sorted(running(host)) == [(0, 0), (1, 0)]
 
@@ -455,7 +457,7 @@ def test_an_exit_that_is_never_told_is_found_out(host: Host) -> None:
     host.step(Parted(actor=gone.actor, incarnation=gone.incarnation))
     host.elapse(1.1)
     host.settle()
-    assert host.processes["partition/orders-0"].epoch == 1 and host.node.ready
+    assert host.processes["partition/orders-0"].epoch == 1 and host.node.readiness.ready
 
 
 def test_one_that_is_told_to_end_and_whose_exit_is_never_told_is_found_out(host: Host) -> None:
@@ -467,7 +469,7 @@ def test_one_that_is_told_to_end_and_whose_exit_is_never_told_is_found_out(host:
     host.processes.clear()
     host.elapse(7)
     host.settle()
-    assert not host.node.processes and not host.node.locals
+    assert not host.node.state.processes and not host.node.state.locals
 
 
 def test_an_old_list_does_not_make_anybody_disappear(host: Host) -> None:
@@ -476,16 +478,16 @@ def test_an_old_list_does_not_make_anybody_disappear(host: Host) -> None:
     host.create("orders")
     host.settle()
     host.step(old)
-    assert not host.to_supervisor and host.node.ready
+    assert not host.to_supervisor and host.node.readiness.ready
 
 
 def test_a_list_that_was_asked_for_before_a_start_says_nothing_of_it(host: Host) -> None:
-    host.node.ask_list()
-    number = host.node.listing
+    host.node.outbox.ask_list()
+    number = host.node.outbox.listing
     host.create("orders")
     host.settle()
     host.step(m.ActorsListed(actors=[], number=number))
-    assert not host.to_supervisor and host.node.ready
+    assert not host.to_supervisor and host.node.readiness.ready
 
 
 def test_one_that_nobody_asked_for_is_ended_and_ours_started(host: Host) -> None:
@@ -493,10 +495,10 @@ def test_one_that_nobody_asked_for_is_ended_and_ours_started(host: Host) -> None
     host.settle()
     other = msgspec.structs.replace(host.processes["partition/orders-0"], incarnation=7)
     host.processes["partition/orders-0"] = other
-    host.step(Parted(actor=other.actor, incarnation=host.node.processes[other.actor].incarnation))
+    host.step(Parted(actor=other.actor, incarnation=host.node.state.processes[other.actor].incarnation))
     host.elapse(1.1)
     host.settle()
-    assert host.processes["partition/orders-0"].incarnation != 7 and host.node.ready
+    assert host.processes["partition/orders-0"].incarnation != 7 and host.node.readiness.ready
 
 
 def test_one_whose_lane_is_back_soon_is_left_alone(host: Host) -> None:
@@ -507,7 +509,7 @@ def test_one_whose_lane_is_back_soon_is_left_alone(host: Host) -> None:
     host.greet(process.actor)
     host.run(process.actor)
     host.elapse(5)
-    assert not host.to_supervisor and host.node.ready
+    assert not host.to_supervisor and host.node.readiness.ready
 
 
 def test_exits_reported_twice_or_late_change_nothing(host: Host) -> None:
@@ -519,7 +521,7 @@ def test_exits_reported_twice_or_late_change_nothing(host: Host) -> None:
     host.told.clear()
     host.step(m.ActorExited(actor=old.actor, incarnation=old.incarnation))
     assert not host.told
-    assert host.node.ready
+    assert host.node.readiness.ready
 
 
 def test_a_leader_in_an_older_epoch_is_replaced(host: Host) -> None:
@@ -547,7 +549,7 @@ def test_a_start_of_the_predecessor_that_comes_late_gives_way(host: Host) -> Non
     host.settle()
     epochs = [start.epoch for start in host.forked]
     assert len(epochs) == len(set(epochs))
-    assert host.node.ready
+    assert host.node.readiness.ready
 
 
 def test_a_process_that_spoke_and_died_before_the_list_came_is_not_believed_to_run() -> None:

@@ -20,10 +20,8 @@ def cluster(*running):
         image.apply(BrokerRegistered(node=node, incarnation="i", directory_id="d", host="h", port=1, broker_epoch=node))
         image.apply(BrokerChanged(node=node, broker_epoch=node, fenced=node not in running))
     image.apply_all([TopicCreated(topic_id="t", name="orders"), COMPARED])
-    node = SimpleNamespace(
-        image=image, broker_epoch=1, caught_up=True, fenced=False, listed=True, gateways={"g": ["h:1"]}, locals={}
-    )
-    return image, Readiness(node)
+    state = SimpleNamespace(image=image, broker_epoch=1, caught_up=True, fenced=False, listed=True, locals={})
+    return image, Readiness(state, SimpleNamespace(addresses=["h:1"]))
 
 
 def test_the_announcement_waits_for_a_leader_that_is_about_to_be_elected():

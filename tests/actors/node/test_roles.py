@@ -43,7 +43,7 @@ def test_a_node_runs_a_replica_of_what_another_leads_with_its_slice(host: Host) 
     assert list(host.processes) == [FOLLOWER]
     start = host.processes[FOLLOWER]
     assert (start.kind, start.epoch) == ("replica", None)
-    assert start.slice is not None and start.slice.broker_epoch == host.node.broker_epoch
+    assert start.slice is not None and start.slice.broker_epoch == host.node.state.broker_epoch
     assert (start.slice.topic_id, start.slice.leader, start.slice.isr) == (topic_id, 2, [2, 1])
     assert start.slice.peers == {
         2: m.Peer(
@@ -54,7 +54,7 @@ def test_a_node_runs_a_replica_of_what_another_leads_with_its_slice(host: Host) 
         )
     }
     assert not host.told, "gateways are told of leaders only"
-    assert host.node.ready
+    assert host.node.readiness.ready
 
 
 def test_a_follower_that_is_elected_makes_way_before_the_leader_starts(host: Host) -> None:
@@ -68,7 +68,7 @@ def test_a_follower_that_is_elected_makes_way_before_the_leader_starts(host: Hos
     host.settle()
     assert not host.to_controller, "the epoch was committed while this Node lives"
     assert {actor: process.epoch for actor, process in host.processes.items()} == {LEADER: 1}
-    assert host.node.ready
+    assert host.node.readiness.ready
 
 
 def test_a_leader_that_is_voted_out_is_asked_to_end_then_killed_then_followed(host: Host) -> None:
@@ -112,7 +112,7 @@ def test_a_replica_lives_across_leader_epochs_and_is_told_whom_to_follow(host: H
     assert host.processes[FOLLOWER].incarnation == incarnation
     [tell] = host.tells
     assert isinstance(tell.message, m.Slice) and (tell.message.leader, tell.message.leader_epoch) == (3, 1)
-    assert tell.message.applied == host.node.applied
+    assert tell.message.applied == host.node.state.applied
 
 
 def test_what_nobody_leads_has_nothing_to_follow_but_who_runs_stays(host: Host) -> None:
@@ -122,7 +122,7 @@ def test_what_nobody_leads_has_nothing_to_follow_but_who_runs_stays(host: Host) 
     assert list(host.processes) == [FOLLOWER]
     host.kill(FOLLOWER)
     host.settle()
-    assert not host.processes and host.node.ready
+    assert not host.processes and host.node.readiness.ready
     host.elect("orders", 2)
     host.settle()
     assert list(host.processes) == [FOLLOWER]
@@ -176,7 +176,7 @@ def test_a_process_that_a_dead_node_had_started_gives_way_to_the_right_one(host:
     host.greet(FOLLOWER)
     host.run(FOLLOWER)
     host.settle()
-    assert list(host.processes) == [LEADER] and host.node.ready
+    assert list(host.processes) == [LEADER] and host.node.readiness.ready
 
 
 # Removal
@@ -186,7 +186,7 @@ def test_a_replica_that_is_reassigned_away_is_ended_and_its_directory_removed(ho
     topic_id = orders(host, [2, 1])
     host.change("orders", replicas=[2, 3], isr=[2, 3])
     host.settle()
-    assert not host.processes and not host.node.locals
+    assert not host.processes and not host.node.state.locals
     assert [(directory.topic_id, directory.keep) for directory in host.removed] == [(topic_id, False)]
 
 
@@ -233,7 +233,7 @@ def test_a_snapshot_without_a_topic_removes_it_only_with_proof_of_the_deletion(h
     image = host.controller.image.restored([*host.controller.image.records(), TopicDeleted(topic_id=topic_id)])
     records = [record for record in image.records() if proven or not isinstance(record, TopicDeleted)]
     host.step(m.Committed(offset=0, next_offset=len(host.log), records=records, snapshot=True))
-    host.step(m.ActorExited(actor=FOLLOWER, incarnation=host.node.processes[FOLLOWER].incarnation, status=-9))
+    host.step(m.ActorExited(actor=FOLLOWER, incarnation=host.node.state.processes[FOLLOWER].incarnation, status=-9))
     assert [directory.stray for directory in host.removing] == [not proven]
 
 
@@ -303,7 +303,7 @@ def test_a_new_registration_is_told_to_all(host: Host) -> None:
     host.register()
     host.settle()
     tell = host.tells[-1]
-    assert isinstance(tell.message, m.Slice) and tell.message.broker_epoch == host.node.broker_epoch
+    assert isinstance(tell.message, m.Slice) and tell.message.broker_epoch == host.node.state.broker_epoch
     assert tell.message.broker_epoch > record.broker_epoch
 
 
@@ -460,7 +460,7 @@ def test_a_lost_log_leaves_the_isr_and_is_begun_afresh(host: Host) -> None:
     assert not host.processes and not host.to_supervisor
     host.settle()
     assert list(host.processes) == [FOLLOWER]
-    assert not host.node.locals[topic_id, 0].offline
+    assert not host.node.state.locals[topic_id, 0].offline
 
 
 def test_a_follower_s_lost_log_too(host: Host) -> None:
@@ -504,7 +504,7 @@ def test_the_only_replica_s_lost_log_stays_and_is_tried_again(host: Host) -> Non
     host.elapse(OFFLINE_RETRY_S + 1)
     host.settle()
     assert list(host.processes) == [LEADER] and not host.removed
-    assert not host.node.locals[topic_id, 0].offline
+    assert not host.node.state.locals[topic_id, 0].offline
 
 
 def test_a_directory_that_cannot_be_set_aside_is_tried_again(host: Host) -> None:

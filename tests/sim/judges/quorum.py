@@ -267,7 +267,7 @@ class QuorumJudge:
             if len(self.sets) > 1 and set(member.image.voters) != voters:
                 return False
             node = world.hosts[process.host].processes.get("node")
-            if not isinstance(node, NodeProcess) or not node.serves or node.machine.applied != self.end:
+            if not isinstance(node, NodeProcess) or not node.serves or node.machine.state.applied != self.end:
                 return False
             if len(self.sets) > 1 and set(node.machine.image.voters) != voters:
                 return False

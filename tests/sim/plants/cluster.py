@@ -74,7 +74,7 @@ def same_epoch(patch: pytest.MonkeyPatch) -> None:
     honest = Starts.want
 
     def want(self: Starts, key: tuple[str, int]) -> None:
-        local, state = self.machine.locals[key], self.machine.image.partition(*key)
+        local, state = self._state.locals[key], self._state.image.partition(*key)
         if state is not None and local.role == LEADER:
             local.unused_epoch = state.leader_epoch
         honest(self, key)

@@ -44,7 +44,7 @@ class GatewayProcess(ShellProcess):
         assert gateway is not None
         node = self.on.processes.get("node") if self.on is not None else None
         self.world.gateway_judge.count("starts")
-        if isinstance(node, NodeProcess) and node.serves and node.machine.applied > gateway.applied:
+        if isinstance(node, NodeProcess) and node.serves and node.machine.state.applied > gateway.applied:
             # Nothing promises more: a Controller that has just started may know less than this host's Node has heard.
             self.world.gateway_judge.count("starts behind its Node")
         self.world.note(f"{self.name} listens, the metadata log read to {gateway.applied}")

@@ -1,0 +1,204 @@
+"""The Partitions and Replicas of this host: what runs is compared with what should run, one partition at a time. Pure.
+
+A partition's directory is held by one actor: its Partition where this node leads, its Replica where it follows. When
+the role changes, the new actor starts only after the old actor's exit.
+"""
+
+from __future__ import annotations
+
+from logeion.wire.errors import CorruptMessageError, KafkaStorageError
+
+from ... import messages as m
+from ...messages.exit_codes import EXIT_DAMAGED, EXIT_MOVED, EXIT_STORAGE
+from ...metadata.image import Key
+from .adoption import ActorTable
+from .companions import Companions
+from .events import DirectoryRemoved, ToGateways
+from .gateways import Gateways
+from .heartbeats import Heartbeats
+from .local import FOLLOWER, LEADER, Local, RunningActor
+from .outbox import Outbox
+from .quarantine import Quarantine
+from .removal import Directories
+from .starts import Starts
+from .state import NodeState
+from .updates import Updates
+
+
+class Replicas:
+    """The owner of the Partitions and Replicas, with the parts that only they need."""
+
+    def __init__(
+        self,
+        state: NodeState,
+        outbox: Outbox,
+        beats: Heartbeats,
+        gateways: Gateways,
+        companions: Companions,
+        starts_max: int,
+    ) -> None:
+        self._state, self._outbox = state, outbox
+        self._beats, self._gateways, self._companions = beats, gateways, companions
+        self.actors: ActorTable = ActorTable(self, outbox, state.processes)
+        self.directories: Directories = Directories(state, outbox)
+        self.updates: Updates = Updates(state, outbox)
+        self.starts: Starts = Starts(state, outbox, beats, self.actors, self.directories, self.updates, starts_max)
+        self.quarantine: Quarantine = Quarantine(state, outbox, self.starts, self.directories)
+
+    # Reconciling
+
+    def reconcile(self, key: Key, now: float) -> None:
+        """Compare one partition's desired state with what runs, and take the next step towards it."""
+        self._take_step(key, now)
+        self._companions.follow(key, now)
+
+    def reconcile_all(self, now: float) -> None:
+        """Reconcile all partitions, and end the actors that have none."""
+        for key in list(self._state.locals):
+            self.reconcile(key, now)
+        for process in list(self._state.processes.values()):
+            self._stop_orphan(process, now)
+
+    def _take_step(self, key: Key, now: float) -> None:
+        local = self._state.locals.get(key)
+        if local is None or not self._state.settled:
+            return
+        partition = self._state.image.partition(*key)
+        holders = self._state.holders(local)
+        for process in holders:
+            # An actor that has not said hello may be the right actor; its deadline limits the wait.
+            mine = process.topic_id == local.topic_id
+            if mine and process.state != "stopping" and not self._state.right(process, local):
+                hurry = self.actors.crowded and not self._beats.stopping and not self._gateways.leaving
+                hurry = hurry or bool(local.damage)
+                self.actors.stop(process, now, force=hurry or partition is None or process.kind == FOLLOWER)
+                if process.epoch is not None:
+                    self._outbox.emit(ToGateways(message=local.stopped(process.epoch)))
+        if holders or local.removing or local.mending:
+            return
+        if local.role is None:
+            if self.directories.owned_by(local):
+                self.directories.remove(local)
+            elif not self.directories.is_being_freed(local):
+                self._drop(key, now)
+        elif local.damage:
+            if not self._gateways.leaving:
+                self.quarantine.go_on(local)
+        elif local.role == FOLLOWER and local.lost:
+            if self.directories.set_aside(local, now):
+                self.starts.report_down(local)
+        else:
+            self.starts.want(key)
+
+    def _stop_orphan(self, process: RunningActor, now: float) -> None:
+        """Kill an actor whose partition no longer exists, or no longer belongs on this node."""
+        runs = process.connected and process.state != "stopping"
+        if self._state.caught_up and runs and self._local_of(process) is None:
+            self.actors.stop(process, now, force=True)
+
+    def removed(self, event: DirectoryRemoved, now: float) -> None:
+        """A partition's directory is out of the way, or its rename has failed."""
+        key = (event.topic_id, event.partition)
+        local = self._state.locals.get(key)
+        if local is not None and local.role is None:
+            self._drop(key, now)
+        elif local is not None:
+            self.directories.put_aside(local, failed=event.failed, now=now)
+            self.reconcile(key, now)
+
+    def found_stray(self, key: Key, now: float) -> None:
+        """Remove a directory that is assigned elsewhere. If the partition comes back meanwhile, its start waits."""
+        if self._state.image.topic_by_id(key[0]) is not None and self._state.caught_up:
+            self.directories.want(key)
+            self.reconcile(key, now)
+
+    def _drop(self, key: Key, now: float) -> None:
+        """Forget this partition. Other partitions that wait for its directory's name may go on."""
+        self.starts.forget(key)
+        # Partitions that are to be removed come first: the files in the directory may be theirs.
+        for other in sorted(self.directories.drop(key), key=lambda other: self._state.locals[other].role is not None):
+            self.reconcile(other, now)
+
+    def elapsed(self, now: float) -> None:
+        """Try again where a pause is over, and deal with overdue actors."""
+        self.starts.elapsed(now)
+        for local in self._state.retries.due(now):
+            if local.retry_at is not None and local.retry_at <= now:
+                local.retry_at = None
+                self.reconcile(local.key, now)
+        self.actors.elapsed(now)
+
+    # What the actors do
+
+    def on_greeted(self, process: RunningActor, now: float) -> None:
+        """A Partition or Replica has connected, and is not on its way out."""
+        local = self._local_of(process)
+        if local is not None:
+            self.directories.owned_by(local)
+            self.reconcile(local.key, now)
+            self.updates.configure(local)
+            self.updates.slice(local)
+        else:
+            self._stop_orphan(process, now)
+
+    def on_reported(self, process: RunningActor, change: m.StateChanged, now: float) -> None:
+        """A Partition or Replica reports its state."""
+        local = self._local_of(process)
+        if local is None:
+            return
+        if change.state == "failed":
+            local.cause = change.cause
+            if change.code == CorruptMessageError.code:
+                self.quarantine.admit(local, change.cause)
+            elif change.code:
+                self._lose(local, change.code, now)
+        elif process.state == "running" and process.kind == local.role:
+            local.note_running()
+            local.lost = False
+            if process.epoch is not None:
+                running = m.PartitionRunning(topic_id=local.topic_id, partition=local.partition, epoch=process.epoch)
+                self._outbox.emit(ToGateways(message=running))
+                self._companions.follow(local.key, now)
+
+    def on_exited(self, process: RunningActor, event: m.ActorExited, now: float) -> None:
+        """A Partition or Replica has ended, by order or by itself."""
+        self.directories.remove_unknown(process)
+        for key in self.directories.of_name(process.directory):
+            local = self._state.locals.get(key)
+            if local is None:
+                continue  # dropped together with an earlier partition of this name
+            if process.topic_id == local.topic_id:
+                if process.state != "stopping" and event.status != EXIT_MOVED:
+                    self._failed(local, process, event, now)
+                if process.kind == LEADER and process.epoch is not None:
+                    self._outbox.emit(ToGateways(message=local.stopped(process.epoch)))
+            self.reconcile(key, now)
+
+    def _failed(self, local: Local, process: RunningActor, event: m.ActorExited, now: float) -> None:
+        """The actor has ended by itself: decide on its back-off, its log, and a report to the controller."""
+        process.restarts = max(process.restarts, event.restarts)
+        local.note_exit(process, now)
+        if event.status == EXIT_DAMAGED:
+            self.quarantine.admit(local, "its actor has met damage")
+        elif event.status == EXIT_STORAGE:
+            self._lose(local, KafkaStorageError.code, now)
+        if local.lost or local.retry_at is not None or not process.ran:
+            self.starts.report_down(local)
+
+    def _lose(self, local: Local, code: int, now: float) -> None:
+        """Take the partition offline: a restart would not help. A failed log with other replicas counts as lost."""
+        local.code = local.code or code
+        local.go_offline(now, code)
+        partition = self._state.image.partition(*local.key)
+        local.lost = code == KafkaStorageError.code and partition is not None and len(partition.replicas) > 1
+
+    def on_late(self, process: RunningActor, now: float) -> None:
+        """Report a leader that recovers for long, or a follower that does not make way: another replica may lead."""
+        local = self._local_of(process)
+        if local is not None and local.role == LEADER:
+            self.starts.report_down(local)
+
+    def _local_of(self, process: RunningActor) -> Local | None:
+        if process.topic_id is None or process.partition is None:
+            return None
+        return self._state.locals.get((process.topic_id, process.partition))
