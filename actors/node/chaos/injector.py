@@ -19,7 +19,7 @@ from ...lanes.lane import LaneError
 from ...runtime import node_faults, signals
 from ...runtime.debug_requests import crash
 from ..monitor.inspector import Inspector
-from ..repair.flip import flip
+from .flip import flip
 from .targets import last_copy
 
 if TYPE_CHECKING:

@@ -12,8 +12,8 @@ from logeion.wire.errors import StorageError
 
 from ... import messages as m
 from ...lanes.lane import LaneError
-from ..chaos.targets import partition_of
-from .copies import Copy
+from ..repair.copies import Copy
+from .targets import partition_of
 
 if TYPE_CHECKING:
     from ..actor import NodeShell
