@@ -12,7 +12,6 @@ from typing import assert_never
 
 import msgspec
 
-from logeion.console.view import ActorRow, ClusterRow, Metric
 from logeion.host import allowance
 from logeion.wire.errors import InvalidRequestError, NotControllerError
 
@@ -31,12 +30,14 @@ from ..settings import log_levels
 from ..settings.config import advertised, parse_address
 from ..settings.resources import LOGGER
 from ..storage import identity
+from .chaos.injector import Injector
 from .chaos.steering import NodeSteering
 from .controller_lane import ControllerLane
 from .disk import clean_shutdown
 from .disk.sweeper import Sweeper
 from .http.access import open_guard
 from .http.server import AdminPort
+from .http.view import NodeView
 from .machine.events import (
     AnyEffect,
     AnyEvent,
@@ -62,14 +63,12 @@ from .machine.events import (
     ToGateways,
     Wanted,
 )
-from .machine.following.figures import cluster_metrics, cluster_row, node_metrics
 from .machine.full_disk import hand_over
 from .machine.local import LEADER
 from .machine.machine import NodeMachine
 from .machine.workers import HOUSED, StartWorker, ToMachine, ToSupervisor, ToWorker, Workers
 from .machine.workers import KIND as WORKER
-from .monitor.offset_samples import offset_metrics
-from .monitor.rows import actor_rows
+from .monitor.inspector import Inspector
 from .monitor.service import Monitor
 from .pinger import Pinger
 from .port import NodePort
@@ -126,9 +125,6 @@ class NodeShell(Shell):
         # The log levels that were set at run time, as Node last told its processes; None until they are known.
         self._levels: dict[str, str] | None = None
         self._lanes: dict[str, Lane] = {}
-        self.steering: NodeSteering = NodeSteering(self, self._lanes)
-        self._states: dict[str, str] = {}
-        self._pids: dict[str, int] = {}
         # The AwaitReady requests: lane, request number, and how many nodes must be in the cluster.
         self._awaiting: list[tuple[Lane, int, int]] = []
         self._timer: asyncio.TimerHandle | None = None
@@ -138,9 +134,12 @@ class NodeShell(Shell):
         self._http: asyncio.Task[None] | None = None
         self._sweeper = Sweeper(self.system, self.data_dir, self._step)
         self._pinger = Pinger(self.system, self._step)
-        self._listener = self.system.listen(socket_path(spec.run_dir, "node"), self._on_lane)
         self.monitor: Monitor = Monitor(self, self.machine.state, self._lanes)
         self.repairs: Repairs = Repairs(self, self.monitor, self._step)
+        self._inspector = Inspector(self, self.machine, self.workers, self._lanes)
+        self._injector = Injector(self, self.machine, self.workers, self._inspector, self.repairs)
+        self.steering: NodeSteering = NodeSteering(self, self.machine.state, self._inspector, self._injector)
+        self._listener = self.system.listen(socket_path(spec.run_dir, "node"), self._on_lane)
         self._hosts: HostPort | None = None
         self._detours: VoterLanes | None = None
         if voters:
@@ -208,37 +207,10 @@ class NodeShell(Shell):
     def _note_killed(self, event: m.ActorsListed | m.ActorStarted | m.ActorExited) -> None:
         """Note an actor's end as an event. A stop is clean only if nothing has to be killed."""
         if isinstance(event, m.ActorExited):
-            wanted = self.steering.inspector.is_stopping(event.actor)
+            wanted = self._inspector.is_stopping(event.actor)
             self.monitor.chronicle.exited(event, self.loop.time(), wanted=wanted)
         if isinstance(event, m.ActorExited) and self.machine.gateways.leaving:
             self._killed = self._killed or event.status != 0
-
-    # The view of the console
-
-    @property
-    def node(self) -> int:
-        return self.spec.node
-
-    def actors(self) -> list[ActorRow]:
-        return actor_rows(self.machine, self._states, self._pids)
-
-    def unready(self) -> list[str]:
-        return self.machine.readiness.reasons()
-
-    def cluster(self) -> ClusterRow:
-        return cluster_row(self.machine.image, self.machine.state.quorum_leader)
-
-    def metrics(self) -> list[Metric]:
-        return (
-            node_metrics(self.machine.image, self.machine.following.figures, self.machine.state.quorum_leader)
-            + self.repairs.metrics()
-        )
-
-    def cluster_metrics(self) -> list[Metric]:
-        return cluster_metrics(self.machine.image)
-
-    async def offset_metrics(self) -> list[Metric]:
-        return offset_metrics(self.machine.image, await self.monitor.offsets.gather())
 
     # The machine and its effects
 
@@ -279,7 +251,7 @@ class NodeShell(Shell):
             self.monitor.chronicle.members(self.machine.image, self.machine.state.quorum_leader)
             self._note_levels()
             self._sweeper.committed(event, self.machine.state)
-            self.steering.injector.metadata_changed()
+            self._injector.metadata_changed()
         if self.machine.image.cluster_id not in ("", self.identity.cluster_id):
             self.identity = identity.joined(
                 self.data_dir, self.identity, self.machine.image.cluster_id, self.system.files
@@ -328,7 +300,7 @@ class NodeShell(Shell):
             case Start():
                 self.workers.start(effect, self.loop.time())
             case Stop():
-                self.steering.inspector.stopping(effect)
+                self._inspector.stopping(effect)
                 self.workers.stop(effect, self.loop.time())
             case List():
                 self.workers.ask_who_runs(effect)
@@ -346,7 +318,7 @@ class NodeShell(Shell):
                 if lane is not None:
                     lane.tell(effect.message)
             case SendPing():
-                excused = self.steering.injector.excuses(effect.actor)
+                excused = self._injector.excuses(effect.actor)
                 self._pinger.ping(None if excused else self._lane_to(effect.actor, effect.incarnation), effect)
             case Beat():
                 self._beat(effect)
@@ -427,9 +399,8 @@ class NodeShell(Shell):
             lane.tell(m.LogLevels(levels=self._levels))
         known = self.machine.fixed.get(peer.actor)
         if peer.kind in PROCESSES:
-            self.steering.injector.greeted(peer.actor)
-            self._pids[peer.actor] = peer.pid
-            self._states[peer.actor] = "starting"
+            self._injector.greeted(peer.actor)
+            self._inspector.greeted(peer)
             if known.pid != peer.pid if known is not None else peer.kind == WORKER:
                 self.tell_supervisor(m.ListActors())
         greeted = Greeted(hello=peer)
@@ -447,7 +418,7 @@ class NodeShell(Shell):
                 self._carry_out()
             case m.StateChanged():
                 if peer.kind in PROCESSES:
-                    self._states[peer.actor] = message.state
+                    self._inspector.note_state(peer.actor, message.state)
                 if message.state == "running":
                     self.monitor.chronicle.running(peer.actor, self.loop.time())
                 if message.cause:
@@ -480,14 +451,14 @@ class NodeShell(Shell):
                 number = next(self._drains)
                 self._draining[number] = (lane, request)
                 log.info("draining")
-                self.steering.injector.heal()
+                self._injector.heal()
                 self._step(DrainAsked(request=number, timeout_s=message.timeout_ms / 1000))
             case m.Ping():
                 lane.reply(request, m.Pong())
             case m.InjectActorFault() | m.Steer():
                 self.steering.on_message(lane, request, message, frame)
             case m.ErrorLogged():
-                self.steering.inspector.errors.logged(message)
+                self._inspector.errors.logged(message)
             case m.AwaitReady():
                 self._awaiting.append((lane, request, message.nodes))
                 self._answer_ready()
@@ -520,16 +491,15 @@ class NodeShell(Shell):
             return
         del self._lanes[peer.actor]
         if peer.kind in PROCESSES:
-            self._states[peer.actor] = "starting"
+            self._inspector.note_state(peer.actor, "starting")
         parted = Parted(actor=peer.actor, incarnation=peer.incarnation)
         if peer.kind == WORKER:
             self.workers.parted(parted, self.loop.time())
         self._step(parted)
 
     def _answer_ready(self) -> None:
-        answered = [
-            waiting for waiting in self._awaiting if self.machine.readiness.may_announce(waiting[2], self.loop.time())
-        ]
+        readiness, now = self.machine.readiness, self.loop.time()
+        answered = [waiting for waiting in self._awaiting if readiness.may_announce(waiting[2], now)]
         if not answered:
             return
         image = self.machine.image
@@ -561,5 +531,6 @@ class NodeShell(Shell):
 
     def _serve_http(self) -> None:
         if self._http is None:
-            self._http = self.loop.create_task(self.admin.serve(self, self._guard))
+            view = NodeView(self.config, self.machine, self.repairs, self.steering)
+            self._http = self.loop.create_task(self.admin.serve(view, self._guard))
             self._http.add_done_callback(raise_errors)

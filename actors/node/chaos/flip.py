@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import random
-from typing import TYPE_CHECKING
 
 from logeion.log import names
 from logeion.log.survey import Hole, Survey
@@ -13,30 +12,29 @@ from logeion.wire.errors import StorageError
 from ... import messages as m
 from ...lanes.lane import LaneError
 from ..repair.copies import Copy
+from ..repair.service import Repairs
 from .targets import partition_of
-
-if TYPE_CHECKING:
-    from ..actor import NodeShell
 
 CHECK_S = 3.0
 
 
-async def flip(shell: NodeShell, actor: str) -> None:
+async def flip(repairs: Repairs, actor: str) -> None:
     """Damage this actor's log once another replica has proved sound, and scrub the segment. Raises ``LaneError``."""
-    copies, state = shell.repairs.copies, partition_of(shell.machine.image, actor)
+    copies, peers = repairs.copies, repairs.monitor.peers
+    state = partition_of(copies.node_state.image, actor)
     copy = None if state is None else copies.find((state.topic_id, state.partition))
     if state is None or copy is None:
         raise LaneError(f"{actor} has no log here")
-    witness = next((node for node in state.isr if node != shell.spec.node), -1)
+    witness = next((node for node in state.isr if node != peers.node), -1)
     asked = m.CheckCopy(topic_id=state.topic_id, partition=state.partition)
-    answer = await shell.monitor.peers.try_ask(witness, m.REPAIR, asked, m.CopyChecked, CHECK_S)
+    answer = await peers.try_ask(witness, m.REPAIR, asked, m.CopyChecked, CHECK_S)
     if answer is None or not answer.sound:
         raise LaneError(f"this may be the last sound copy: node {witness} has not confirmed its own in {CHECK_S:g} s")
     try:
-        offset = await copies.run(_flip, copy, shell.system.chance)
+        offset = await copies.run(_flip, copy, copies.system.chance)
     except StorageError as error:
         raise LaneError(str(error)) from error
-    await shell.repairs.scrubber.check(copy.key, offset=offset)
+    await repairs.scrubber.check(copy.key, offset=offset)
 
 
 def _flip(copy: Copy, chance: random.Random) -> int:

@@ -7,7 +7,7 @@ import contextlib
 import logging
 import signal
 from collections import deque
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
 from msgspec.structs import replace
 
@@ -18,12 +18,13 @@ from ... import messages as m
 from ...lanes.lane import LaneError
 from ...runtime import node_faults, signals
 from ...runtime.debug_requests import crash
+from ...runtime.shell import Shell
+from ..machine.machine import NodeMachine
+from ..machine.workers import Workers
 from ..monitor.inspector import Inspector
+from ..repair.service import Repairs
 from .flip import flip
 from .targets import last_copy
-
-if TYPE_CHECKING:
-    from ..actor import NodeShell
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -32,7 +33,7 @@ ACTIVE_MAX, HISTORY_MAX = 100, 100
 ACTOR_FAULT_S = 10.0
 # A node that is not fenced this long after its outage began may have been started by hand.
 FENCED_WITHIN_S = 3.0
-# A fault that strikes Node itself waits this long, so that Node can answer first.
+# A fault of Node itself waits this long, so that Node can answer first.
 ANSWER_FIRST_S = 0.02
 AGAIN_S = 1.0
 # A file in the run directory with the pids of the paused processes. The next Node resumes them.
@@ -43,10 +44,12 @@ ALLOW = "set chaos.enabled = true on all nodes, and start them again; `logeion u
 class Injector:
     """Knows the faults of the whole cluster, and carries out those of this host."""
 
-    def __init__(self, shell: NodeShell, inspector: Inspector) -> None:
-        self._shell = shell
+    def __init__(
+        self, shell: Shell, machine: NodeMachine, workers: Workers, inspector: Inspector, repairs: Repairs
+    ) -> None:
+        self._shell, self._machine, self._workers = shell, machine, workers
+        self._inspector, self._repairs = inspector, repairs
         self._node = shell.spec.node
-        self._inspector = inspector
         self.active: dict[str, Fault] = {}
         self.history: deque[Fault] = deque(maxlen=HISTORY_MAX)
         self._timers: dict[str, asyncio.TimerHandle] = {}
@@ -67,28 +70,28 @@ class Injector:
 
     def spare_last_copy(self, fault: Fault) -> None:
         """Raises ``HttpError`` if the fault could destroy records that no other replica has."""
-        if name := last_copy(self._shell.machine.image, fault, self.active.values()):
+        if name := last_copy(self._machine.image, fault, self.active.values()):
             hint = "the partition needs a replica in sync on another node: see `logeion cluster health`"
             raise HttpError(400, f"{fault.verb} could destroy the last copy of {name}", hint)
 
     def metadata_changed(self) -> None:
         """End the faults that have come to threaten a last copy."""
         for fault in list(self.active.values()):
-            if name := last_copy(self._shell.machine.image, fault, self.active.values()):
+            if name := last_copy(self._machine.image, fault, self.active.values()):
                 log.warning("%s ends early: it could destroy the last copy of %s", fault.verb, name)
                 self._end(fault.id)
 
     def outage(self, node: int) -> Fault | None:
         """The fault for which this whole node is dead or paused."""
         whole = (fault for fault in self.active.values() if fault.verb not in LASTING and Target(node) in fault.targets)
-        if node in self._shell.machine.image.fenced:
+        if node in self._machine.image.fenced:
             return next(whole, None)
         recently = self._shell.loop.time() - FENCED_WITHIN_S
         return next((target for target in whole if self._timers[target.id].when() - target.seconds > recently), None)
 
     def excuses(self, actor: str) -> bool:
         """Whether an operator has paused this actor or its worker. Such an actor is not taken for hung."""
-        worker = self._shell.workers.place_of(actor)
+        worker = self._workers.place_of(actor)
         names = (actor, worker.actor if worker is not None else actor)
         return any(
             target.actor in names for fault in self.active.values() if not fault.chaos for target in self._here(fault)
@@ -134,7 +137,7 @@ class Injector:
 
     async def inject_actor_fault(self, message: m.InjectActorFault) -> None:
         """Pass the message on to the actor's process. Raises ``LaneError``."""
-        worker = self._shell.workers.place_of(message.actor)
+        worker = self._workers.place_of(message.actor)
         await self._inspector.ask(message.actor if worker is None else worker.actor, message, ACTOR_FAULT_S)
 
     def _here(self, fault: Fault) -> list[Target]:
@@ -155,13 +158,13 @@ class Injector:
 
     async def _inject_into_actor(self, fault: Fault, actor: str) -> None:
         shell, verb, pid = self._shell, fault.verb, self._inspector.pid(actor)
-        worker = shell.workers.place_of(actor)
+        worker = self._workers.place_of(actor)
         if worker is None and not pid:
             raise LaneError(f"{actor} does not run now")
         if verb == "kill":
             self._inspector.errors.note(actor, "killed on purpose", shell.system.now_ms())
         if verb == "flip":
-            await flip(shell, actor)
+            await flip(self._repairs, actor)
         elif verb == "crash" and actor == shell.spec.actor:
             shell.loop.call_later(ANSWER_FIRST_S, crash)
         elif worker is not None or verb not in SIGNALS:
@@ -190,7 +193,7 @@ class Injector:
         away = [
             (broker.cluster_host, broker.cluster_port, self._keys[fault.id])
             for fault in self.active.values()
-            for node, broker in self._shell.machine.image.brokers.items()
+            for node, broker in self._machine.image.brokers.items()
             if fault.verb not in LASTING and Target(node) in fault.targets
         ]
         for place in away:
@@ -220,12 +223,12 @@ class Injector:
                 self._resume(target)
             self._set_faults()
             if fault.verb in HOST_VERBS and self._here(fault):
-                self._shell.machine.replicas.directories.try_again(self._shell.loop.time())
+                self._machine.replicas.directories.try_again(self._shell.loop.time())
 
     def _resume(self, target: Target) -> None:
         if target.node != self._node:
             return
-        inspector, worker = self._inspector, self._shell.workers.place_of(target.actor)
+        inspector, worker = self._inspector, self._workers.place_of(target.actor)
         if worker is not None:
             inspector.tell(worker.actor, m.InjectActorFault(actor=target.actor, how="resume"))
             return

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Mapping
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -30,12 +28,11 @@ from ...lanes.kept_lane import raise_errors
 from ...lanes.lane import Lane, LaneError, RefusedError
 from ...lanes.stream import Frame
 from ...runtime import node_faults
+from ...runtime.shell import Shell
+from ..machine.state import NodeState
 from ..monitor.inspector import Inspector
 from . import targets
 from .injector import ANSWER_FIRST_S, Injector
-
-if TYPE_CHECKING:
-    from ..actor import NodeShell
 
 # How long another Node may take: for a question, for a question while it is fenced, and for a fault.
 ASK_S, FENCED_S, INJECT_S = 2.0, 0.8, 5.0
@@ -44,13 +41,11 @@ SIMILAR = 20
 
 
 class NodeSteering:
-    """The console's ``Steering``. ``lanes`` are Node's lanes, by the ids of their actors."""
+    """The console's ``Steering``."""
 
-    def __init__(self, shell: NodeShell, lanes: Mapping[str, Lane]) -> None:
-        self._shell = shell
-        self._node = shell.spec.node
-        self.inspector: Inspector = Inspector(shell, lanes)
-        self.injector: Injector = Injector(shell, self.inspector)
+    def __init__(self, shell: Shell, state: NodeState, inspector: Inspector, injector: Injector) -> None:
+        self._shell, self._state, self._node = shell, state, state.node
+        self.inspector, self.injector = inspector, injector
         self._peers: dict[int, Lane] = {}
         self._answering: set[asyncio.Task[None]] = set()
 
@@ -90,7 +85,7 @@ class NodeSteering:
         return Lines(found, answer.lines)
 
     def _nodes(self) -> list[int]:
-        return sorted({self._node, *self._shell.machine.image.brokers})
+        return sorted({self._node, *self._state.image.brokers})
 
     async def _trees(self, nodes: list[int], asked: m.DescribeActors) -> list[NodeTree]:
         return await asyncio.gather(*(self._tree_of(node, asked) for node in nodes))
@@ -106,7 +101,7 @@ class NodeSteering:
         return replace(answer.tree, state="fenced") if self._is_fenced(node) else answer.tree
 
     def _is_fenced(self, node: int) -> bool:
-        return node in self._shell.machine.image.fenced
+        return node in self._state.image.fenced
 
     async def _find(self, name: str) -> Target:
         nodes = self._nodes()
@@ -117,7 +112,7 @@ class NodeSteering:
             return Target(int(name))
         asked = m.DescribeActors(match=targets.searched(name), limit=SIMILAR, figures=False)
         trees = await self._trees(nodes if node is None else [node], asked)
-        return targets.find(name, trees, self._shell.machine.state.quorum_leader)
+        return targets.find(name, trees, self._state.quorum_leader)
 
     async def _find_actor(self, name: str) -> Target:
         found = await self._find(name)
@@ -194,7 +189,7 @@ class NodeSteering:
 
     async def _lane_to(self, node: int) -> Lane:
         if node not in self._peers or self._peers[node].closed:
-            broker = self._shell.machine.image.brokers.get(node)
+            broker = self._state.image.brokers.get(node)
             if broker is None or not self._shell.config.cluster.voters:
                 raise LaneError("it is not in the cluster")
             lane = await self._shell.system.dial_host(broker.cluster_host, broker.cluster_port, m.STEERING)

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from starlette.applications import Starlette
 
 from logeion.console import files
@@ -17,12 +15,10 @@ from ..monitor.measured import Measured
 from ..monitor.records_api import RecordsApi
 from ..monitor.transactions_api import TransactionsApi, late_ms
 from .host_routes import host_routes
-
-if TYPE_CHECKING:
-    from ..actor import NodeShell
+from .view import NodeView
 
 
-def application(node: NodeShell, guard: Guard) -> Starlette:
+def application(node: NodeView, guard: Guard) -> Starlette:
     """All routes of this node, behind the guard."""
     monitor, late = node.monitor, late_ms(node.config)
     cluster = ClusterApi(monitor)

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
     from logeion.console.access import Guard
 
-    from ..actor import NodeShell
+    from .view import NodeView
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -36,7 +36,7 @@ class AdminPort:
 
     def __init__(self, addresses: list[str], port: int, tls: ssl.SSLContext | None = None) -> None:
         self._tls = tls
-        self._door: HttpsAcceptor | None = None
+        self._acceptor: HttpsAcceptor | None = None
         self._sockets: list[socket.socket] = bind(addresses, port, setting="http.port")
         self._server: uvicorn.Server | None = None
 
@@ -61,7 +61,7 @@ class AdminPort:
         for bound in self._sockets:
             loop.add_reader(bound, asked)
 
-    async def serve(self, node: NodeShell, guard: Guard) -> None:
+    async def serve(self, node: NodeView, guard: Guard) -> None:
         """Answer requests from now on, in the running loop."""
         # A thread does the imports, so that Node's heartbeats go on.
         for module in (f"{__package__}.connections", f"{__package__}.routes"):
@@ -94,12 +94,12 @@ class AdminPort:
         await server.startup(sockets=self._sockets if self._tls is None else [])
         if self._tls is not None:
             state = server.server_state
-            self._door = HttpsAcceptor(self._sockets, self._tls, lambda: HttpConnection(config, state, {}))
+            self._acceptor = HttpsAcceptor(self._sockets, self._tls, lambda: HttpConnection(config, state, {}))
 
     def close(self) -> None:
         """End all connections and give the sockets back."""
-        if self._door is not None:
-            self._door.close()
+        if self._acceptor is not None:
+            self._acceptor.close()
         if self._server is not None:
             for server in self._server.servers:
                 server.close()

@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 from collections import Counter
 from collections.abc import Mapping
-from typing import TYPE_CHECKING
 
 from msgspec.structs import asdict
 
@@ -19,14 +18,14 @@ from ... import messages as m
 from ...lanes.lane import Lane, LaneClosed, LaneError
 from ...runtime.debug_requests import Asked
 from ...runtime.recent_log import SUMMARY_MAX, without_bytes
-from ...runtime.shell import FAILURE
+from ...runtime.shell import FAILURE, Shell
 from ..machine.companions import Companion
 from ..machine.events import Stop
 from ..machine.local import Local
+from ..machine.machine import NodeMachine
+from ..machine.workers import Workers
 from .last_errors import LastErrors
-
-if TYPE_CHECKING:
-    from ..actor import NodeShell
+from .rows import actor_rows
 
 # The figures of a process that takes longer are left out.
 ANSWER_S = 0.7
@@ -38,15 +37,25 @@ _IDLE = m.Work()
 class Inspector:
     """``lanes`` are Node's lanes, by the ids of their actors."""
 
-    def __init__(self, shell: NodeShell, lanes: Mapping[str, Lane]) -> None:
-        self._shell = shell
-        self._lanes = lanes
+    def __init__(self, shell: Shell, machine: NodeMachine, workers: Workers, lanes: Mapping[str, Lane]) -> None:
+        self._shell, self._machine, self._workers, self._lanes = shell, machine, workers, lanes
+        # What the processes have said last of themselves.
+        self._states: dict[str, str] = {}
+        self._pids: dict[str, int] = {}
         self.errors: LastErrors = LastErrors()
         # The processes that are paused on purpose.
         self.stopped: set[int] = set()
         self._memory: dict[int, int] = {}
 
     # What Node sees happen
+
+    def greeted(self, hello: m.Hello) -> None:
+        """A process has connected."""
+        self._pids[hello.actor], self._states[hello.actor] = hello.pid, "starting"
+
+    def note_state(self, process: str, state: str) -> None:
+        """A process has reported its state, or its lane has closed."""
+        self._states[process] = state
 
     def stopping(self, effect: Stop) -> None:
         """The machine has an actor ended. Only a hung actor is ended without being marked as stopping."""
@@ -55,7 +64,7 @@ class Inspector:
 
     def exited(self, event: m.ActorExited) -> None:
         """An actor has ended, and the machine does not know yet."""
-        now_ms, worker = self._shell.system.now_ms(), self._shell.workers.all.get(event.actor)
+        now_ms, worker = self._shell.system.now_ms(), self._workers.all.get(event.actor)
         if not self.is_stopping(event.actor):
             self.errors.exited(event.actor, event.status, now_ms)
         for actor in worker.actors if worker is not None and event.status else ():
@@ -63,16 +72,19 @@ class Inspector:
 
     def is_stopping(self, actor: str) -> bool:
         """Whether Node has asked for this actor's end, as it does when a follower becomes the leader."""
-        machine, workers = self._shell.machine, self._shell.workers
-        process = machine.table_of(actor).all.get(actor)
+        process, workers = self._machine.table_of(actor).all.get(actor), self._workers
         # Node ends a worker that has actors only if the worker hangs.
         if actor in workers.all and not workers.all[actor].actors:
             process = workers.processes.all.get(actor)
         return process is not None and process.state == "stopping"
 
+    def rows(self) -> list[ActorRow]:
+        """All actors of this host, without figures."""
+        return actor_rows(self._machine, self._states, self._pids)
+
     def restarts(self) -> dict[str, int]:
         """The restarts of each process, and of the actors in workers that have any."""
-        machine = self._shell.machine
+        machine = self._machine
         housed: list[Local | Companion] = [*machine.state.locals.values(), *machine.companions.all.values()]
         restarts = {actor: process.restarts for actor, process in machine.fixed.items()}
         return restarts | {record.actor: record.restarts for record in housed if record.restarts}
@@ -81,15 +93,12 @@ class Inspector:
 
     def processes(self) -> list[str]:
         """The processes that Node can talk to, and Node itself."""
-        shell = self._shell
-        return [
-            shell.spec.actor,
-            *(actor for actor in {*shell.machine.fixed, *shell.workers.all} if actor in self._lanes),
-        ]
+        known = {*self._machine.fixed, *self._workers.all}
+        return [self._shell.spec.actor, *(actor for actor in known if actor in self._lanes)]
 
     def pid(self, process: str) -> int:
         """The pid of a process; 0 if it does not run."""
-        lane, entry = self._lanes.get(process), self._shell.machine.fixed.get(process)
+        lane, entry = self._lanes.get(process), self._machine.fixed.get(process)
         if lane is not None and lane.peer is not None:
             return lane.peer.pid
         return entry.pid if entry is not None and entry.kind in ("supervisor", "node") else 0
@@ -139,17 +148,17 @@ class Inspector:
                 work.update(answer.work)
                 owed.update(answer.owed)
         await next_turn()
-        return [self._detail(row, work.get(row.id, _IDLE), owed[row.id], figures) for row in self._shell.actors()]
+        return [self._detail(row, work.get(row.id, _IDLE), owed[row.id], figures) for row in self.rows()]
 
     async def tree(self, asked: m.DescribeActors) -> NodeTree:
         """This host's part of the tree."""
-        rows, fixed = await self.actors(figures=asked.figures), self._shell.machine.fixed
+        rows, fixed = await self.actors(figures=asked.figures), self._machine.fixed
         others = [row for row in rows if row.id not in fixed and asked.match in row.id]
         ranked = sorted(others, key=lambda row: (row.id != asked.match, not row.troubled, -row.restarts, -row.waiting))
         shown = {row.id for row in ranked[: asked.limit]}
         return NodeTree(
             node=self._shell.spec.node,
-            state="stopping" if self._shell.machine.beats.stopping else "running",
+            state="stopping" if self._machine.beats.stopping else "running",
             actors=[row for row in rows if row.id in fixed or row.id in shown],
             omitted=len(others) - len(shown),
             restarts=sum(row.restarts for row in rows),
@@ -157,7 +166,7 @@ class Inspector:
         )
 
     def _detail(self, row: ActorRow, work: m.Work, owed: int, figures: bool) -> ActorDetail:
-        fields, worker = asdict(row), self._shell.workers.place_of(row.id)
+        fields, worker = asdict(row), self._workers.place_of(row.id)
         if work.paused or row.pid in self.stopped:
             fields["state"] = "paused"
         if row.kind == "node" and row.restarts and row.id not in self.errors.of:
@@ -170,7 +179,7 @@ class Inspector:
             handler_s=round(work.handler_s, 6),
             last_error=error,
             last_error_ms=at_ms,
-            memory=self._memory_of(row.pid) if figures and row.pid and row.id in self._shell.machine.fixed else None,
+            memory=self._memory_of(row.pid) if figures and row.pid and row.id in self._machine.fixed else None,
         )
 
     def _recall_failure(self, actor: str) -> None:

@@ -36,7 +36,7 @@ class Repairs:
     """``step`` gives an event to the node's machine."""
 
     def __init__(self, shell: Shell, monitor: Monitor, step: Callable[[AnyEvent], None]) -> None:
-        self._shell, self._monitor, self._step = shell, monitor, step
+        self._shell, self.monitor, self._step = shell, monitor, step
         self.copies: Copies = Copies(shell.system, shell.spec.data_dir, monitor.node_state)
         self.scrubber: Scrubber = Scrubber(self.copies, shell.config.scrub, step)
         self._tasks: dict[asyncio.Task[Any], None] = {}
@@ -92,13 +92,13 @@ class Repairs:
         self._spawn(self._mend(order))
 
     async def _mend(self, order: Mend) -> None:
-        local, note = self.copies.node_state.locals[order.key], self._monitor.chronicle.replica
+        local, note = self.copies.node_state.locals[order.key], self.monitor.chronicle.replica
         if not local.repairs:
             note("error", "damaged", local.directory, f"is damaged: {order.cause}")
         result, fetched = Mended(key=order.key, outcome="stuck"), 0
         async with self._turns:
             if (copy := self.copies.find(order.key)) is not None:
-                mender = Mender(self.copies, self._monitor.peers, copy)
+                mender = Mender(self.copies, self.monitor.peers, copy)
                 result, fetched = await mender.run(order), mender.fetched
         self._fetched += fetched
         if result.outcome == "mended":
