@@ -345,11 +345,11 @@ class _Parent:
         child.said += data
         *lines, child.said = child.said.split(b"\n")
         for line in lines:
-            told = json.loads(line)
-            if "cause" in told:
-                child.failure = told["cause"], told["hint"]
+            details = json.loads(line)
+            if "cause" in details:
+                child.failure = details["cause"], details["hint"]
             else:
-                child.details = told
+                child.details = details
                 self._tell()
 
     def _tell(self) -> None:
@@ -439,8 +439,8 @@ def _run_node(config: Config, tied: int, reporting: int, nodes: int) -> int:
     own_logging(config.log, f"command/{config.node.id}")
     logging.getLogger("Thespian").setLevel(logging.WARNING)
 
-    def report(told: dict[str, Any]) -> None:
-        line = json.dumps(told).encode() + b"\n"
+    def report(details: dict[str, Any]) -> None:
+        line = json.dumps(details).encode() + b"\n"
         while line:
             line = line[os.write(reporting, line) :]
 

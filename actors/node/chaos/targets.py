@@ -143,9 +143,9 @@ def fault_of(order: Order, targets: list[Target], nodes: int, *, chaos: bool, na
 def _check_fault_of_hosts(order: Order, targets: list[Target], nodes: int) -> None:
     verb, actors = order.verb, [target.actor for target in targets if target.actor]
     if actors and verb in (*HOST_VERBS, *NETWORK_VERBS):
-        raise HttpError(400, f"{verb} strikes whole nodes", f"take {NODE_OF}{actors[0]}")
+        raise HttpError(400, f"{verb} acts on whole nodes", f"take {NODE_OF}{actors[0]}")
     if verb == "flip" and (len(targets) > 1 or not targets[0].actor.startswith(("partition/", "replica/"))):
-        raise HttpError(400, "flip strikes one log", "name its actor, such as partition/orders-0 or replica/orders-0@3")
+        raise HttpError(400, "flip acts on one log", "name its actor, such as partition/orders-0 or replica/orders-0@3")
     if verb == "ring" and len(targets) < 3:
         raise HttpError(400, "a ring needs three nodes or more", "name them in the order of the ring")
     if verb in NETWORK_VERBS and verb != "ring" and len(targets) == nodes:

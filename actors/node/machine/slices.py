@@ -24,7 +24,7 @@ from .throttles import FOLLOWER_RATE, FOLLOWERS, LEADER_RATE, LEADERS, Shares, t
 _THROTTLES = frozenset((LEADERS, LEADER_RATE, FOLLOWERS, FOLLOWER_RATE))
 
 
-class Peers:
+class SlicePeers:
     """The nodes of the other replicas, as slices name them. Partitions on the same nodes share one mapping."""
 
     def __init__(self, node: int) -> None:
@@ -56,7 +56,7 @@ class Peers:
 
 
 def make_slice(
-    image: MetadataImage, peers: Peers, broker_epoch: int, applied: int, state: PartitionChanged, among: Shares
+    image: MetadataImage, peers: SlicePeers, broker_epoch: int, applied: int, state: PartitionChanged, among: Shares
 ) -> m.Slice:
     """The slice of one partition, as this node's actor needs it."""
     topic = image.topic_by_id(state.topic_id)

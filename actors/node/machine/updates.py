@@ -12,7 +12,7 @@ from ...metadata.image import Key, MetadataImage, MetadataRecord
 from .events import Tell
 from .local import Local, RunningActor
 from .outbox import Outbox
-from .slices import Dirty, Peers, make_slice, same
+from .slices import Dirty, SlicePeers, make_slice, same
 from .state import NodeState
 from .throttles import NOBODY, Shares, shares
 
@@ -23,7 +23,7 @@ class Updates:
     def __init__(self, state: NodeState, outbox: Outbox) -> None:
         self._state, self._outbox = state, outbox
         self._dirty = Dirty()
-        self._peers = Peers(state.node)
+        self._peers = SlicePeers(state.node)
         # The shares of throttled brokers' rates, the image that they were counted for, and the shares last sent.
         self._shares: Shares = NOBODY
         self._shares_of: tuple[MetadataImage, int] | None = None
