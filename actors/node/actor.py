@@ -426,7 +426,7 @@ class NodeShell(Shell):
                     log.log(level, "%s is %s: %s", peer.actor, message.state, message.cause)
                 reported = Reported(actor=peer.actor, incarnation=peer.incarnation, change=message)
                 if peer.kind == WORKER:
-                    self.workers.reported(reported, self.loop.time())
+                    self.workers.processes.reported(reported, self.loop.time())
                 self._step(reported)
             case m.GroupChanged():
                 self.monitor.chronicle.group(message)

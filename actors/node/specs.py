@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec.structs import asdict, replace
+
 from ..messages import StartActor
 from ..runtime.shell import ActorSpec
 from .machine.events import Start
@@ -11,34 +13,13 @@ from .machine.workers import StartWorker
 
 def start_worker(node: ActorSpec, order: StartWorker) -> StartActor:
     """The message for the Supervisor."""
-    spec = ActorSpec(
-        actor=order.actor,
-        kind=WORKER,
-        node=node.node,
-        incarnation=order.incarnation,
-        data_dir=node.data_dir,
-        config=node.config,
-    )
+    spec = replace(node, actor=order.actor, kind=WORKER, incarnation=order.incarnation)
     return StartActor(actor=order.actor, kind=WORKER, incarnation=order.incarnation, spec=spec.encode())
 
 
 def start_actor(node: ActorSpec, what: Start) -> StartActor:
     """The message for a worker."""
-    spec = ActorSpec(
-        actor=what.actor,
-        kind=what.kind,
-        node=node.node,
-        incarnation=what.incarnation,
-        data_dir=node.data_dir,
-        config=b"",  # the worker has the configuration
-        topic=what.topic,
-        topic_id=what.topic_id,
-        partition=what.partition,
-        epoch=what.epoch,
-        configs=what.configs,
-        group=what.group,
-        slice=what.slice,
-    )
-    return StartActor(
-        actor=what.actor, kind=what.kind, incarnation=what.incarnation, spec=spec.encode(), restarts=what.restarts
-    )
+    fields = asdict(what)
+    restarts = fields.pop("restarts")
+    spec = replace(node, config=b"", **fields).encode()  # the worker has the configuration
+    return StartActor(actor=what.actor, kind=what.kind, incarnation=what.incarnation, spec=spec, restarts=restarts)

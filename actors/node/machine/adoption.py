@@ -11,7 +11,7 @@ from typing import Protocol
 
 from ... import messages as m
 from .deadlines import Deadlines
-from .events import AnyEffect, Greeted, Reported, Stop
+from .events import AnyEffect, Greeted, Reported, Start, Stop
 from .local import RunningActor
 
 # How long an actor may take to end before it is killed, and before it is killed again.
@@ -94,6 +94,22 @@ class ActorTable:
         if process.state == "stopping":
             self._stopping.add(process.actor)
         self._deadlines.note(process)
+
+    def start(self, start: Start, now: float) -> None:
+        """Have this actor started in a worker."""
+        process = RunningActor(
+            actor=start.actor,
+            incarnation=start.incarnation,
+            state="asked",
+            topic_id=start.topic_id,
+            partition=start.partition,
+            epoch=start.epoch,
+            restarts=start.restarts,
+            configs=start.configs,
+            slice=start.slice,
+        )
+        self.asked(process, now)
+        self._orders.emit(start)
 
     def asked(self, process: RunningActor, now: float) -> None:
         """Note that the start of this actor was asked for."""

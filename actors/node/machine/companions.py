@@ -126,14 +126,9 @@ class Companions:
             self._queue[companion.actor] = None
 
     def _can_start(self, companion: Companion) -> bool:
-        if (
-            not companion.wanted
-            or companion.actor in self.processes.all
-            or companion.key is None
-            or not self._state.settled
-        ):
+        if not companion.wanted or companion.actor in self.processes.all or companion.key is None:
             return False
-        return self._state.serving_epoch(companion.key) is not None
+        return self._state.settled and self._state.serving_epoch(companion.key) is not None
 
     @property
     def waiting(self) -> bool:
@@ -152,35 +147,20 @@ class Companions:
 
     def _start(self, companion: Companion, now: float) -> None:
         assert companion.key is not None
-        topic_id, partition = companion.key
-        epoch = self._state.serving_epoch(companion.key)
-        assert epoch is not None
-        incarnation = self._outbox.new_incarnation()
-        process = RunningActor(
+        flags = {UPKEEP: companion.upkeep, KAFKA_FORMAT: writes_kafka_format(self._state.image)}
+        start = Start(
             actor=companion.actor,
-            incarnation=incarnation,
-            state="asked",
-            topic_id=topic_id,
-            partition=partition,
-            epoch=epoch,
+            kind=companion.kind.name,
+            incarnation=self._outbox.new_incarnation(),
+            topic=companion.kind.topic,
+            topic_id=companion.key[0],
+            partition=companion.key[1],
+            epoch=self._state.serving_epoch(companion.key),
+            configs={name: "true" for name, holds in flags.items() if holds},
+            group=companion.group,
             restarts=companion.restarts,
         )
-        self.processes.asked(process, now)
-        flags = {UPKEEP: companion.upkeep, KAFKA_FORMAT: writes_kafka_format(self._state.image)}
-        self._outbox.emit(
-            Start(
-                actor=companion.actor,
-                incarnation=incarnation,
-                topic=companion.kind.topic,
-                topic_id=topic_id,
-                partition=partition,
-                epoch=epoch,
-                configs={name: "true" for name, holds in flags.items() if holds},
-                kind=companion.kind.name,
-                group=companion.group,
-                restarts=companion.restarts,
-            )
-        )
+        self.processes.start(start, now)
         companion.upkeep = False
 
     def _drop(self, companion: Companion) -> None:

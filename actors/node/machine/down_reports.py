@@ -19,7 +19,7 @@ class DownReports:
         self._wishes: dict[Key, int] = {}
         self._out: dict[Key, int] = {}
         # The replicas repeat these reports themselves, if a request fails.
-        self.logs: dict[Key, m.LogReport] = {}
+        self._logs: dict[Key, m.LogReport] = {}
         self._asked = False
         self._committed: int | None = None
         # The earliest time of the next request after a failure.
@@ -31,6 +31,10 @@ class DownReports:
         if how > self._out.get(key, -1):
             self._wishes[key] = max(self._wishes.get(key, DOWN), how)
 
+    def pass_on(self, report: m.LogReport) -> None:
+        """Send a follower's report of its log in the next request."""
+        self._logs[report.topic_id, report.partition] = report
+
     def forget(self, key: Key) -> None:
         """Drop the waiting report of this replica."""
         self._wishes.pop(key, None)
@@ -41,7 +45,7 @@ class DownReports:
 
     def request(self, node: int, broker_epoch: int, epoch_of: Callable[[Key], int | None]) -> m.ReplicasDown | None:
         """The next request, if one is due; ``epoch_of`` is the leader epoch known, None to leave the key out."""
-        if self._asked or not (self._wishes or self.logs) or self.retry_at is not None:
+        if self._asked or not (self._wishes or self._logs) or self.retry_at is not None:
             return None
         replicas: list[m.DownReplica] = []
         for key in list(self._wishes):
@@ -56,7 +60,7 @@ class DownReports:
                         topic_id=key[0], partition=key[1], leader_epoch=epoch, lost=how == LOST, damaged=how == DAMAGED
                     )
                 )
-        logs = [self.logs.pop(key) for key in list(self.logs)[:TOGETHER_MAX]]
+        logs = [self._logs.pop(key) for key in list(self._logs)[:TOGETHER_MAX]]
         self._asked = bool(replicas or logs)
         request = m.ReplicasDown(node=node, broker_epoch=broker_epoch, replicas=replicas, logs=logs)
         return request if self._asked else None

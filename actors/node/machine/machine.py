@@ -111,11 +111,11 @@ class NodeMachine:
             case m.NodeRegistered():
                 self._registered(event, now)
             case m.LogReport():
-                self._starts.report_log(event)
+                self._starts.downs.pass_on(event)
             case m.EpochsGranted():
-                self._starts.granted(event.committed)
+                self._starts.grants.answered(event.committed)
             case m.Recorded():
-                self._starts.recorded(event.committed)
+                self._starts.downs.answered(event.committed)
             case GrantFailed() | DownFailed() | BeatFailed() | Stale():
                 self._refused(event, now)
             case m.ActorsListed() | m.ActorStarted() | m.ActorExited():
@@ -174,7 +174,7 @@ class NodeMachine:
             moments += self.companions.deadlines
             moments += self.companions.processes.deadlines
         moments += self.pings.deadlines
-        moments += (moment for moment in (self.state.retries.next, self._starts.deadline) if moment is not None)
+        moments += (moment for moment in (self.state.retries.next, self._starts.downs.retry_at) if moment is not None)
         return min(moments, default=None)
 
     # The controller

@@ -39,7 +39,7 @@ class Quarantine:
 
     def go_on(self, local: Local) -> None:
         """No actor holds the directory. The repair begins once the Controller has decided who leads."""
-        if local.retry_at is None and not self._starts.undecided(local.key):
+        if local.retry_at is None and not self._starts.downs.waits(local.key):
             local.mending = True
             self._outbox.emit(Mend(key=local.key, cause=local.damage, hopeless=local.failed_starts >= HOPELESS_STARTS))
 

@@ -121,7 +121,7 @@ class Replicas:
 
     def elapsed(self, now: float) -> None:
         """Try again where a pause is over, and deal with overdue actors."""
-        self.starts.elapsed(now)
+        self.starts.downs.elapsed(now)
         for local in self._state.retries.due(now):
             if local.retry_at is not None and local.retry_at <= now:
                 local.retry_at = None

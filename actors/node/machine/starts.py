@@ -8,14 +8,13 @@ from __future__ import annotations
 
 from collections import OrderedDict
 
-from ...messages import LogReport
 from ...metadata.image import Key
 from .adoption import ActorTable
 from .down_reports import DownReports
 from .events import Ask, DownFailed, GrantFailed, Start
 from .grants import Grants
 from .heartbeats import Heartbeats
-from .local import FOLLOWER, LEADER, Local, RunningActor
+from .local import FOLLOWER, LEADER, Local
 from .outbox import Outbox
 from .removal import REFUSED_AGAIN_S, Directories
 from .state import NodeState
@@ -42,25 +41,20 @@ class Starts:
         self._state, self._outbox, self._beats = state, outbox, beats
         self._actors, self._directories, self._updates = actors, directories, updates
         self.starts_max = starts_max
-        self._grants = Grants()
-        self._downs = DownReports()
+        self.grants: Grants = Grants()
+        self.downs: DownReports = DownReports()
         # The partitions for which clients wait.
         self._hurried: set[Key] = set()
         # The leaders of these partitions come first, then other leaders, then followers.
         self._queues: dict[str, OrderedDict[Key, None]] = {rank: OrderedDict() for rank in (HURRIED, LEADER, FOLLOWER)}
-
-    @property
-    def deadline(self) -> float | None:
-        """When something is due."""
-        return self._downs.retry_at
 
     def forget(self, key: Key) -> None:
         """Nothing of this partition is left here."""
         for queue in self._queues.values():
             queue.pop(key, None)
         self._hurried.discard(key)
-        self._grants.forget(key)
-        self._downs.forget(key)
+        self.grants.forget(key)
+        self.downs.forget(key)
 
     def want(self, key: Key) -> None:
         """Queue this partition's start, or a request for its epoch, unless something else must come first."""
@@ -68,7 +62,7 @@ class Starts:
         if partition is None or local.role is None or local.retry_at is not None or not self._may_start(local):
             return
         if local.role == LEADER and local.unused_epoch != partition.leader_epoch:
-            self._grants.wish(key)
+            self.grants.wish(key)
         else:
             self._queues[HURRIED if local.role == LEADER and key in self._hurried else local.role][key] = None
 
@@ -83,7 +77,7 @@ class Starts:
 
     def _may_start(self, local: Local) -> bool:
         state = self._state
-        if not state.settled or not state.due(local) or local.removing or self._downs.waits(local.key):
+        if not state.settled or not state.due(local) or local.removing or self.downs.waits(local.key):
             return False
         # When the host is about to be stopped, no leader counts on its followers any more.
         if local.damage or (local.role == FOLLOWER and (local.lost or self._beats.stopping)):
@@ -102,35 +96,19 @@ class Starts:
             return  # this may be the only good copy, so it stays in the ELR while it is mended
         others = any(node != self._state.node and image.eligible(node) for node in (*partition.isr, *partition.elr))
         if local.lost or local.damage or (local.role == LEADER and others):
-            self._downs.wish(local.key, lost=local.lost, damaged=bool(local.damage))
-
-    def report_log(self, report: LogReport) -> None:
-        """Pass a follower's report on to the controller."""
-        self._downs.logs[report.topic_id, report.partition] = report
-
-    def undecided(self, key: Key) -> bool:
-        """Whether the controller has not yet answered a report of this replica."""
-        return self._downs.waits(key)
-
-    def recorded(self, committed: int) -> None:
-        """What the controller made of the replicas that are down is in the log below ``committed``."""
-        self._downs.answered(committed)
-
-    def granted(self, committed: int) -> None:
-        """The epochs, if any, are in the log below ``committed``."""
-        self._grants.answered(committed)
+            self.downs.wish(local.key, lost=local.lost, damaged=bool(local.damage))
 
     def settle(self, now: float) -> list[Key]:
         """End the requests whose outcome is applied. Returns the partitions about which the controller has decided."""
-        for key in self._grants.settled(self._state.applied):
+        for key in self.grants.settled(self._state.applied):
             self._grant_again(key, now, GRANT_AGAIN_S)
-        return self._downs.settled(self._state.applied)
+        return self.downs.settled(self._state.applied)
 
     def refused(self, event: GrantFailed | DownFailed, now: float) -> list[Key]:
         """Handle a failed request, which may have been committed anyway. Returns the partitions to look at again."""
         if isinstance(event, DownFailed):
-            return self._downs.failed(now + REFUSED_AGAIN_S)
-        for key in self._grants.failed():
+            return self.downs.failed(now + REFUSED_AGAIN_S)
+        for key in self.grants.failed():
             self._grant_again(key, now, REFUSED_AGAIN_S if event.code else GRANT_AGAIN_S)
         return []
 
@@ -144,20 +122,16 @@ class Starts:
         else:
             local.retry(max(local.retry_at or 0.0, now + pause_s))
 
-    def elapsed(self, now: float) -> None:
-        """Allow refused requests again after their pause."""
-        self._downs.elapsed(now)
-
     # Starting
 
     def ask(self) -> None:
         """Send the waiting reports and requests for epochs to the controller."""
         state = self._state
         if state.broker_epoch is not None:
-            down = self._downs.request(state.node, state.broker_epoch, self._epoch)
+            down = self.downs.request(state.node, state.broker_epoch, self._epoch)
             if down is not None:
                 self._outbox.emit(Ask(message=down))
-            request = self._grants.request(state.node, state.broker_epoch, self._seen_epoch)
+            request = self.grants.request(state.node, state.broker_epoch, self._seen_epoch)
             if request is not None:
                 self._outbox.emit(Ask(message=request))
 
@@ -190,36 +164,23 @@ class Starts:
     def _start(self, key: Key, now: float) -> bool:
         state = self._state
         local, partition = state.locals.get(key), state.image.partition(*key)
-        if local is None or partition is None or not self._may_start(local):
+        if local is None or local.role is None or partition is None or not self._may_start(local):
             return False
         if local.role == LEADER and local.unused_epoch != partition.leader_epoch:
             return False
         local.unused_epoch = -1
         self._hurried.discard(key)
-        process = RunningActor(
+        start = Start(
             actor=local.actor,
+            kind=local.role,
             incarnation=self._outbox.new_incarnation(),
-            state="asked",
+            topic=local.topic,
             topic_id=local.topic_id,
             partition=local.partition,
             epoch=partition.leader_epoch if local.role == LEADER else None,
-            restarts=local.restarts,
             configs=state.image.topic_configs(local.topic),
             slice=self._updates.slice_of(key),
+            restarts=local.restarts,
         )
-        self._actors.asked(process, now)
-        self._outbox.emit(
-            Start(
-                actor=process.actor,
-                kind=process.kind,
-                incarnation=process.incarnation,
-                topic=local.topic,
-                topic_id=local.topic_id,
-                partition=local.partition,
-                epoch=process.epoch,
-                configs=process.configs or {},
-                slice=process.slice,
-                restarts=process.restarts,
-            )
-        )
+        self._actors.start(start, now)
         return True

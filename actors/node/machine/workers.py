@@ -16,7 +16,7 @@ from ...kinds import IN_WORKER, KINDS, kind_of, placed
 from ...messages.exit_codes import EXIT_MOVED
 from .adoption import ActorTable
 from .balance import Balance
-from .events import AnyEffect, Greeted, List, Parted, Reported, Start, Stop
+from .events import AnyEffect, Greeted, List, Parted, Start, Stop
 from .local import LEADER, RunningActor
 
 KIND = "worker"
@@ -288,10 +288,6 @@ class Workers:
             # The end of the worker's former lane was not seen yet, and the last messages there may be lost.
             worker.ready = worker.fresh = False
         self.processes.greeted(event, now)
-
-    def reported(self, event: Reported, now: float) -> None:
-        """A worker reports its state."""
-        self.processes.reported(event, now)
 
     def parted(self, event: Parted, now: float) -> None:
         """The lane of a worker has closed: what was said to it last may be lost."""

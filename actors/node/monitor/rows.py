@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from msgspec.structs import replace
+
 from logeion.console.view import ActorRow
 
+from ...kinds import KINDS, kind_of
 from ...messages import ActorEntry
 from ..machine.companions import Companion
-from ..machine.local import FOLLOWER, LEADER, Local, RunningActor
+from ..machine.local import FOLLOWER, Backoff, Local, RunningActor
 from ..machine.machine import NodeMachine
 
 # The state that is shown for an actor whose start was only asked for.
@@ -55,57 +58,40 @@ def _partition(machine: NodeMachine, local: Local) -> ActorRow:
     cause = local.cause
     if not cause and local.role == FOLLOWER and image is not None and machine.state.node not in image.isr:
         cause = "not in sync"
-    if mine is not None:
-        state = _SHOWN.get(mine.state, mine.state)
-    else:
-        state = "failed" if local.offline else "starting"
-    return ActorRow(
-        kind=local.role or LEADER,
-        id=local.actor,
-        node=machine.state.node,
-        pid=(mine.pid or None) if mine is not None else None,
-        topic=local.topic,
-        partition=local.partition,
-        epoch=mine.epoch if mine is not None and mine.epoch is not None else image.leader_epoch if image else None,
-        state=state,
-        restarts=max(local.restarts, mine.restarts if mine is not None else 0),
-        cause=cause,
-    )
+    row = _housed(machine, local.actor, local, mine, local.topic, local.partition)
+    return replace(row, cause=cause, epoch=image.leader_epoch if row.epoch is None and image else row.epoch)
 
 
 def _companion(machine: NodeMachine, companion: Companion) -> ActorRow:
     process = machine.companions.processes.all.get(companion.actor)
-    if process is not None:
-        state = _SHOWN.get(process.state, process.state)
-    else:
-        state = "failed" if companion.offline else "starting"
     topic_id, partition = companion.key or (None, None)
     topic = machine.image.topic_by_id(topic_id) if topic_id is not None else None
-    return ActorRow(
-        kind=companion.kind.label,
-        id=companion.actor,
-        node=machine.state.node,
-        pid=(process.pid or None) if process is not None else None,
-        topic=topic.name if topic is not None else None,
-        partition=partition,
-        epoch=process.epoch if process is not None else None,
-        state=state,
-        restarts=max(companion.restarts, process.restarts if process is not None else 0),
-        cause=companion.cause,
-    )
+    return _housed(machine, companion.actor, companion, process, topic.name if topic is not None else None, partition)
 
 
 def _leaving(machine: NodeMachine, process: RunningActor) -> ActorRow:
     """An actor whose partition is deleted or led elsewhere by now."""
-    topic, _, partition = process.actor.partition("/")[2].rpartition("-")
+    topic, _, partition = process.directory.rpartition("-")
+    return _housed(machine, process.actor, Backoff(), process, topic, int(partition))
+
+
+def _housed(
+    machine: NodeMachine, actor: str, past: Backoff, process: RunningActor | None, topic: str | None, number: int | None
+) -> ActorRow:
+    """An actor in a worker, with its ``past`` failures. ``number`` is its partition."""
+    if process is not None:
+        state = _SHOWN.get(process.state, process.state)
+    else:
+        state = "failed" if past.offline else "starting"
     return ActorRow(
-        kind=process.kind,
-        id=process.actor,
+        kind=KINDS[kind_of(actor)].label,
+        id=actor,
         node=machine.state.node,
-        pid=process.pid or None,
+        pid=(process.pid or None) if process is not None else None,
         topic=topic,
-        partition=int(partition),
-        epoch=process.epoch,
-        state=_SHOWN.get(process.state, process.state),
-        restarts=process.restarts,
+        partition=number,
+        epoch=process.epoch if process is not None else None,
+        state=state,
+        restarts=max(past.restarts, process.restarts if process is not None else 0),
+        cause=past.cause,
     )

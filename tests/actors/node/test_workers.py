@@ -68,7 +68,7 @@ class Bench:
         self.workers.heard(hello(worker), m.ActorsListed(actors=list(running)), self.now)
         change = m.StateChanged(state="running")
         reported = Reported(actor=worker.actor, incarnation=worker.incarnation, change=change)
-        self.workers.reported(reported, self.now)
+        self.workers.processes.reported(reported, self.now)
         self.take()
 
     def exits(self) -> list[tuple[str, int]]:
@@ -216,7 +216,7 @@ def test_a_worker_that_ends_by_itself_gets_no_more_actors() -> None:
     (worker,) = bench.forked
     bench.up(worker)
     ends = Reported(actor=worker.actor, incarnation=worker.incarnation, change=m.StateChanged(state="stopping"))
-    bench.workers.reported(ends, bench.now)
+    bench.workers.processes.reported(ends, bench.now)
     bench.start(1)
     assert len(bench.forked) == 2 and len(bench.told) == 1
     assert bench.workers.deadline is not None  # that of the new worker: the old one may take its time
