@@ -73,6 +73,8 @@ class Host:
         self.to_supervisor: deque[AnyEffect] = deque()
         # Starts of an actor whose directory another one holds.
         self.collisions: list[Start] = []
+        # The incarnations that a dead Node's late order has started while the living Node had its own start out.
+        self.overtaking: set[int] = set()
         self.asked: list[m.Message] = []
         self.registering = False
         self.soon: deque[Beat | SendPing] = deque()
@@ -126,7 +128,10 @@ class Host:
                 case Start():
                     self.starts.append(effect)
                     directory = effect.actor.partition("/")[2]
-                    held = effect.kind in ("partition", "replica") and directory in map(_directory, self.processes)
+                    known = [
+                        actor for actor, start in self.processes.items() if start.incarnation not in self.overtaking
+                    ]
+                    held = effect.kind in ("partition", "replica") and directory in map(_directory, known)
                     self.collisions += [effect] * held
                     self.to_supervisor.append(effect)
                 case Stop() | List():

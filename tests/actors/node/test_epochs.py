@@ -133,7 +133,10 @@ class Storm(RuleBasedStateMachine):
     @precondition(lambda self: self.late_orders)
     @rule()
     def a_dead_node_s_order_is_carried_out(self) -> None:
-        self.host.to_supervisor.appendleft(self.late_orders.popleft())
+        order = self.late_orders.popleft()
+        if isinstance(order, Start) and order.actor in self.host.node.state.processes:
+            self.host.overtaking.add(order.incarnation)
+        self.host.to_supervisor.appendleft(order)
         self.host.supervise()
 
     @rule(seconds=st.sampled_from((0.05, 0.3, 3.0, 20.0)))
