@@ -25,6 +25,7 @@ from bench.harness import report
 from bench.harness.processes import cpu_seconds, pss_bytes, tree
 from bench.harness.rawclient import RawClient, batch
 from tests.harness.cluster import view_at
+from tests.harness.polling import until
 from tests.harness.served import Served
 
 NODES = 3
@@ -35,15 +36,15 @@ AT_ONCE = 100
 PHASES = ("idle", "kill", "return", "restart")
 
 
-def until(condition: Callable[[], bool], pause_s: float, what: str) -> None:
-    """Waits for the condition. The pauses are long, because each check loads the same machine."""
-    deadline = time.monotonic() + WITHIN_S
-    while time.monotonic() < deadline:
+def wait_for(condition: Callable[[], bool], pause_s: float, what: str) -> None:
+    """A node that does not answer is asked again. The pauses are long, because each check loads the same machine."""
+
+    def holds() -> bool:
         with contextlib.suppress(OSError):
-            if condition():
-                return
-        time.sleep(pause_s)
-    raise TimeoutError(f"{what} not within {WITHIN_S} s")
+            return condition()
+        return False
+
+    until(holds, WITHIN_S, what, pause_s=pause_s)
 
 
 class Nodes(Served):
@@ -66,7 +67,7 @@ class Nodes(Served):
             there = all(self.running(node, "partition", "replica") == partitions for node in self.nodes)
             return there and view_at(self.listener(1)).whole(NODES)
 
-        until(whole, 0.5, "all replicas in sync")
+        wait_for(whole, 0.5, "all replicas in sync")
 
     def write(self, partitions: Iterable[int], asked: int) -> None:
         """Has one record acknowledged in each of these partitions."""
@@ -83,7 +84,7 @@ class Nodes(Served):
                         left.difference_update(set(some) - set(client.refused().get(TOPIC, ())))
             return not left
 
-        until(attempt, 0.1, "a record in each partition")
+        wait_for(attempt, 0.1, "a record in each partition")
 
     def total(self, measure: Callable[[int], float]) -> float:
         """The sum over the process trees of all nodes."""
@@ -139,9 +140,9 @@ def kill(cluster: Nodes, options: argparse.Namespace) -> Iterator[tuple[str, flo
     orphans = [partition for partition, leader in cluster.leaders(others[0]).items() if leader == victim]
     began = time.monotonic()
     cluster.kill(victim)
-    until(lambda: set(cluster.leaders(others[0]).values()) <= set(others), 0.2, "new leaders")
+    wait_for(lambda: set(cluster.leaders(others[0]).values()) <= set(others), 0.2, "new leaders")
     yield "elected s", time.monotonic() - began
-    until(lambda: sum(cluster.running(node, "partition") for node in others) == options.partitions, 0.2, "all led")
+    wait_for(lambda: sum(cluster.running(node, "partition") for node in others) == options.partitions, 0.2, "all led")
     yield "led s", time.monotonic() - began
     cluster.write(orphans, others[0])
     yield "written again s", time.monotonic() - began

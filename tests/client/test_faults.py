@@ -11,7 +11,6 @@ import socket
 import subprocess
 import sys
 import threading
-import time
 from collections.abc import Callable
 from pathlib import Path
 
@@ -62,10 +61,7 @@ def test_a_fault_of_one_broker_costs_a_pause_and_nothing_else(
 ) -> None:
     with traffic(logeion_broker.bootstrap, logeion_topic(PARTITIONS)) as running:
         fault = (CUTS | SLOW | ERRORS)[name](faults)
-        deadline = time.monotonic() + WITHIN_S
-        while fault.hits < 3:
-            assert time.monotonic() < deadline, f"{fault.hits} of 3"
-            time.sleep(0.01)
+        until(lambda: fault.hits >= 3, WITHIN_S, lambda: f"{fault.hits} of 3")
         running.more()
         running.check(logeion_broker.records)
 

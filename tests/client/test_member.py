@@ -15,8 +15,9 @@ from logeion.client.errors import ConnectError
 from logeion.client.positions import TopicPartition
 from logeion.errors import IllegalGenerationError, OffsetOutOfRangeError
 from tests.client.fakes import HEARTBEAT, JOIN_GROUP, LEAVE_GROUP, OFFSET_COMMIT, FakeCluster
-from tests.client.test_reading import A0, A1, reader, run, until
+from tests.client.test_reading import A0, A1, reader, run
 from tests.harness import waiting_clock
+from tests.harness.async_polling import until
 
 UNKNOWN_MEMBER = 25
 

@@ -6,6 +6,7 @@ import asyncio
 import threading
 import zlib
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from functools import partial
 from typing import Any, cast
 
 import pytest
@@ -33,7 +34,7 @@ from logeion.wire.apis import (
     TopicProduceResponse,
 )
 from logeion.wire.records import read_records
-from tests.harness import waiting_clock
+from tests.harness import async_polling, waiting_clock
 
 Work = Callable[[], Coroutine[Any, Any, None]]
 
@@ -131,10 +132,7 @@ def run(work: Work) -> None:
     waiting_clock.run(work())
 
 
-async def until(condition: Callable[[], object]) -> None:
-    async with asyncio.timeout(5):
-        while not condition():
-            await asyncio.sleep(0.001)
+until = partial(async_polling.until, seconds=5)
 
 
 # Mistakes of the program: each is told where it is made, and costs nothing else

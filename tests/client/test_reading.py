@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Coroutine
+from collections.abc import Coroutine
 from typing import Any
 
 import pytest
@@ -17,17 +17,13 @@ from logeion.errors import CorruptMessageError, OffsetOutOfRangeError, TopicAuth
 from logeion.wire.records import Record, build_batch
 from tests.client.fakes import FETCH, FakeCluster
 from tests.harness import waiting_clock
+from tests.harness.async_polling import until
 
 A0, A1 = TopicPartition("a", 0), TopicPartition("a", 1)
 
 
 def run(work: Coroutine[Any, Any, None]) -> None:
     waiting_clock.run(work)
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    while not condition():
-        await asyncio.sleep(0.005)
 
 
 def reader(cluster: FakeCluster, topic: Any = "a", **settings: Any) -> Subscriber[Any, Any]:

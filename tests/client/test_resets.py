@@ -13,8 +13,9 @@ from logeion.client.consumer.consumer import Consumer
 from logeion.client.positions import Position, Start, TopicPartition
 from logeion.errors import OffsetOutOfRangeError
 from tests.client.fakes import FETCH, HEARTBEAT, OFFSET_COMMIT, OFFSET_FETCH, OFFSET_FOR_LEADER_EPOCH, FakeCluster
-from tests.client.test_reading import A0, reader, run, until
+from tests.client.test_reading import A0, reader, run
 from tests.harness import waiting_clock
+from tests.harness.async_polling import until
 
 UNKNOWN_TOPIC, UNSTABLE = 3, 88
 

@@ -17,6 +17,7 @@ from logeion import Record, Topic, TopicPartition
 from logeion.client import Client
 from logeion.client.topics import DecodeError
 from tests.client.brokers import some_broker
+from tests.harness import async_polling
 from tests.harness.broker import until
 
 
@@ -124,30 +125,26 @@ def test_members_share_the_partitions_and_take_over_where_another_left(
                 task.cancel()
                 await asyncio.gather(task, return_exceptions=True)
 
-        async def until(condition: Callable[[], bool]) -> None:
-            while not condition():
-                await asyncio.sleep(0.01)
-
         first = asyncio.create_task(member(1, stop))
-        await until(lambda: len(assigned[1]) == 4)
+        await async_polling.until(lambda: len(assigned[1]) == 4)
         leave = asyncio.Event()
         two = asyncio.create_task(member(2, leave))
-        await until(lambda: len(assigned[2]) == 2)
+        await async_polling.until(lambda: len(assigned[2]) == 2)
         assert len(revoked) == (4 if strategy == "range" else 2)
         async with client.producer() as producer:
             await producer.prepare(orders.name)
             for number in range(100):
                 producer.send_nowait(orders, Order(number), key=f"k{number}")
-        await until(lambda: len(seen) == 100)
+        await async_polling.until(lambda: len(seen) == 100)
         leave.set()
         await two
         before = len(assigned[1])
-        await until(lambda: len(assigned[1]) > before)
+        await async_polling.until(lambda: len(assigned[1]) > before)
         async with client.producer() as producer:
             await producer.prepare(orders.name)
             for number in range(100, 200):
                 producer.send_nowait(orders, Order(number), key=f"k{number}")
-        await until(lambda: len(seen) >= 200)
+        await async_polling.until(lambda: len(seen) >= 200)
         assert sorted(seen) == list(range(200))
         stop.set()
         await first

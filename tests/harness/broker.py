@@ -12,31 +12,17 @@ import subprocess
 import sys
 import time
 import urllib.request
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import psutil
 
+from tests.harness.polling import until
+
 # These deadlines only end a test that hangs. They say nothing about speed.
 READY_S = STOP_S = 60.0
 ANSWER_S = 20.0
-
-
-def until(condition: Callable[[], Any], seconds: float, what: str = "") -> Any:
-    """Poll until the condition holds; its value. Fails the test when it does not in time."""
-    began = time.monotonic()
-    deadline = began + seconds
-    while True:
-        asked = time.monotonic()
-        value = condition()
-        if value:
-            return value
-        now = time.monotonic()
-        # One slow attempt does not end the wait: its answer is older than the deadline.
-        assert asked < deadline, f"not within {seconds} s: {what or condition}"
-        # A costly condition and a long wait are polled less often, which leaves the CPU to the awaited processes.
-        time.sleep(min(max(0.002, 4 * (now - asked), (now - began) / 50), 0.1))
 
 
 class Broker:

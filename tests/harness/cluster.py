@@ -340,10 +340,7 @@ class Cluster:
 
     def wait_healthy(self, seconds: float = READY_S) -> None:
         """Return once ``healthy``."""
-        deadline = time.monotonic() + seconds
-        while not self.healthy():
-            assert time.monotonic() < deadline, f"not healthy within {seconds} s:\n{self.complaint()}\n{self.tail()}"
-            time.sleep(0.05)
+        until(self.healthy, seconds, lambda: f"healthy:\n{self.complaint()}\n{self.tail()}", pause_s=0.05)
 
     def complaint(self) -> str:
         """What is not as it should be, by node."""

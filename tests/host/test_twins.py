@@ -11,8 +11,8 @@ import signal
 import socket
 import subprocess
 import sys
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from types import ModuleType
 
@@ -20,6 +20,7 @@ import pytest
 
 from logeion import host
 from logeion.host import portable
+from tests.harness import polling
 
 # On a Mac there is only one of them.
 linux = importlib.import_module("logeion.host.linux") if sys.platform == "linux" else None
@@ -29,11 +30,7 @@ TWINS = pytest.mark.parametrize(
 BOTH = pytest.mark.skipif(linux is None, reason="linux.py needs Linux")
 
 
-def until(condition: Callable[[], object], seconds: float = 10.0) -> None:
-    deadline = time.monotonic() + seconds
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.005)
+until = partial(polling.until, seconds=10)
 
 
 def functions(module: ModuleType) -> dict[str, inspect.Signature]:

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import socket
 import struct
-import time
-from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from logeion.wire.apis import (
@@ -24,6 +23,7 @@ from logeion.wire.apis import (
 )
 from logeion.wire.codec import decode_response, encode_request
 from logeion.wire.fields import Struct
+from tests.harness import polling
 
 TOPIC, BROKER, LOGGER, METRICS, GROUP = 2, 4, 8, 16, 32
 SET, DELETE, APPEND, SUBTRACT = range(4)
@@ -78,8 +78,4 @@ class Admin:
         return [(resource.resource_type, resource.resource_name) for resource in answer.config_resources]
 
 
-def until(condition: Callable[[], bool], seconds: float = 20) -> None:
-    deadline = time.monotonic() + seconds
-    while not condition():
-        assert time.monotonic() < deadline, "it did not come true"
-        time.sleep(0.05)
+until = partial(polling.until, seconds=20, pause_s=0.05)

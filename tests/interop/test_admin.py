@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 
 import kafka
@@ -19,6 +18,7 @@ from confluent_kafka.admin import (
 )
 from kafka.admin import KafkaAdminClient
 
+from tests.harness.polling import until
 from tests.interop.clients import Client, Record
 
 MakeTopic = Callable[..., str]
@@ -36,10 +36,7 @@ def configs_of(admin: AdminClient, topic: str) -> dict[str, str]:
 
 
 def wait_for_config(admin: AdminClient, topic: str, name: str, value: str) -> None:
-    deadline = time.monotonic() + 10
-    while (seen := configs_of(admin, topic)[name]) != value:
-        assert time.monotonic() < deadline, f"{name} is {seen}, not {value}"
-        time.sleep(0.05)
+    until(lambda: configs_of(admin, topic)[name] == value, 10, lambda: (name, value, configs_of(admin, topic)[name]))
 
 
 def test_configs_are_described_altered_and_put_back(admin: AdminClient, make_topic: MakeTopic) -> None:
@@ -78,10 +75,7 @@ def test_a_topic_grows_and_never_shrinks(admin: AdminClient, make_topic: MakeTop
     topic = make_topic(partitions=2)
     admin.create_partitions([NewPartitions(topic, 5)])[topic].result(20)
     client = client_named("confluent-kafka")
-    deadline = time.monotonic() + 10
-    while client.partitions(topic) != 5:
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
+    until(lambda: client.partitions(topic) == 5, 10)
     client.produce(topic, 4, [Record(value=b"in a new partition")])
     with pytest.raises(KafkaException) as refused:
         admin.create_partitions([NewPartitions(topic, 3)])[topic].result(20)
@@ -116,10 +110,7 @@ def test_a_topic_made_again_under_its_name_is_empty(
         finally:
             reader.close()
         client.delete_topic(topic_name)
-        deadline = time.monotonic() + 10
-        while client.partitions(topic_name):
-            assert time.monotonic() < deadline
-            time.sleep(0.05)
+        until(lambda client=client: not client.partitions(topic_name), 10)
 
 
 def test_the_cluster_and_its_directories_are_described(bootstrap: str, make_topic: MakeTopic) -> None:

@@ -7,6 +7,7 @@ from collections.abc import Callable
 
 import pytest
 
+from tests.harness.polling import until
 from tests.interop import raw
 from tests.interop.clients import CODECS, Client, ProduceFailed, Record
 from tests.interop.conftest import CLIENTS
@@ -53,10 +54,7 @@ def same(client: Client, sent: list[Record], got: list[Record], began: float) ->
 
 def wait_for_partitions(client: Client, topic: str, count: int) -> None:
     """Metadata may lag an answer by a moment, in Kafka too."""
-    deadline = time.monotonic() + 10
-    while (seen := client.partitions(topic)) != count:
-        assert time.monotonic() < deadline, f"{client.name} sees {seen} partitions of {topic}, not {count}"
-        time.sleep(0.05)
+    until(lambda: client.partitions(topic) == count, 10, f"{client.name} sees {count} partitions of {topic}")
 
 
 @clients(*TOPIC_MAKERS)

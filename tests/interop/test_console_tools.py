@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import subprocess
-import time
 
 import pytest
 
 from tests.harness.peers import java
+from tests.harness.polling import until
 from tests.interop.conftest import need_java
 
 TOOLS = {
@@ -62,9 +62,7 @@ def test_the_console_tools_make_a_topic_fill_read_change_and_delete_it(tool: obj
     assert "PartitionCount: 4" in tool("kafka-topics", "--describe", *about)
 
     tool("kafka-topics", "--delete", *about)
-    deadline = time.monotonic() + 20
-    while topic_name in tool("kafka-topics", "--list").split():
-        assert time.monotonic() < deadline, f"{topic_name} is still listed"
+    until(lambda: topic_name not in tool("kafka-topics", "--list").split(), 20, f"{topic_name} is no longer listed")
 
 
 def test_the_tools_that_look_at_a_broker_get_whole_answers(tool: object) -> None:

@@ -72,9 +72,9 @@ def test_mirrormaker_copies_a_topic_and_keeps_its_settings_equal(
     def settings() -> dict[str, str]:
         return {row.name: row.value for row in theirs.describe(TOPIC, mirrored).configs if row.config_source == 1}
 
-    until(lambda: settings() == {"retention.ms": "77000000", "preallocate": "true"}, MIRRORED_S)
+    until(lambda: settings() == {"retention.ms": "77000000", "preallocate": "true"}, seconds=MIRRORED_S)
     assert ours.alter(TOPIC, topic_name, ("retention.ms", SET, "88000000"), ("preallocate", DELETE, None)) == 0
-    until(lambda: settings() == {"retention.ms": "88000000"}, SYNCED_S)
+    until(lambda: settings() == {"retention.ms": "88000000"}, seconds=SYNCED_S)
     copies = Confluent(bootstrap).read(mirrored, 0, "start")
     assert [record.value for record in copies.take(100, SYNCED_S)] == values
     copies.close()

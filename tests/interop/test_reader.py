@@ -5,24 +5,17 @@ from __future__ import annotations
 import threading
 import time
 import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Any
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 import logeion
+from tests.harness.polling import until
 
 WITHIN_S = 40.0
 PROTOCOLS = {"alone": None, "classic": {}, "kip848": {"group_protocol": "consumer"}}
-
-
-def until(condition: Callable[[], object], what: object) -> None:
-    """``what`` is shown as it is at the deadline."""
-    deadline = time.monotonic() + WITHIN_S
-    while not condition():
-        assert time.monotonic() < deadline, what
-        time.sleep(0.01)
 
 
 class Reading(threading.Thread):
@@ -61,15 +54,15 @@ def test_a_topic_that_is_deleted_and_made_again_is_read_on_without_a_gap(
     group = {} if settings is None else {"group": f"{topic}-group", **settings}
     reading = Reading(client.consume(topic, auto_offset_reset=reset, auto_commit_interval_ms=100, **group))
     try:
-        until(lambda: reading.consumer.assignment, "no partition assigned")
+        until(lambda: reading.consumer.assignment, WITHIN_S, "no partition assigned")
         old = [b"old %d" % number for number in range(5)]
         write(client, topic, 0, old)
-        until(lambda: len(reading.seen) == 5, reading.seen)
+        until(lambda: len(reading.seen) == 5, WITHIN_S, reading.seen)
         client.admin.delete_topic(topic)
         client.admin.create_topic(topic, partitions=1)
         new = [b"new %d" % number for number in range(8)]
         write(client, topic, 0, new)
-        until(lambda: len(reading.seen) >= 13, reading.seen)
+        until(lambda: len(reading.seen) >= 13, WITHIN_S, reading.seen)
         assert reading.seen == old + new
     finally:
         reading.consumer.close()
@@ -86,7 +79,7 @@ def test_a_reader_that_missed_the_deletion_uses_no_offset_of_the_old_topic(
     settings: dict[str, Any] = {"group_id": topic, "enable_auto_commit": False, "fetch_max_wait_ms": 1}
     # It has a client of its own, so it learns nothing about the topic while it is paused.
     with logeion.Consumer(topic, bootstrap_servers=bootstrap, auto_offset_reset="latest", **settings) as consumer:
-        until(lambda: consumer.assignment, "no partition assigned")
+        until(lambda: consumer.assignment, WITHIN_S, "no partition assigned")
         write(client, topic, 0, [b"old"] * 5)
         assert all(consumer.poll(WITHIN_S) for _ in range(5))
         consumer.pause()
@@ -116,12 +109,12 @@ def test_positions_that_an_open_transaction_commits_are_waited_for(bootstrap: st
     settings = {"heartbeat_interval_ms": 200, "auto_offset_reset": "earliest"}
     reading = Reading(client.consume(topic, group=group, **settings))
     try:
-        until(lambda: client.admin.group(group).state == "Stable", "the group is not stable")
+        until(lambda: client.admin.group(group).state == "Stable", WITHIN_S, "the group is not stable")
         time_of_beats = time.monotonic() + 1.0
-        until(lambda: time.monotonic() > time_of_beats, "time stands still")
+        until(lambda: time.monotonic() > time_of_beats, WITHIN_S, "time stands still")
         assert reading.seen == [], "what is not settled is no position"
         producer.commit_transaction(20)
-        until(lambda: len(reading.seen) == 2, reading.seen)
+        until(lambda: len(reading.seen) == 2, WITHIN_S, reading.seen)
         assert reading.seen == [b"3", b"4"]
     finally:
         reading.consumer.close()

@@ -4,12 +4,12 @@ import contextlib
 import io
 import json
 import shlex
-import time
 
 import pytest
 
 from logeion import testing
 from logeion.cli.main import main
+from tests.harness.polling import until
 
 WITHIN_S = 40.0
 
@@ -60,11 +60,7 @@ class Commands:
 
 def eventually(attempt, what):
     """Each attempt costs three nodes some work, so the attempts are slow."""
-    deadline = time.monotonic() + WITHIN_S
-    while not (found := attempt()):
-        assert time.monotonic() < deadline, what() if callable(what) else what
-        time.sleep(0.15)
-    return found
+    return until(attempt, WITHIN_S, what, pause_s=0.15)
 
 
 @pytest.fixture

@@ -6,7 +6,6 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import psutil
@@ -16,6 +15,7 @@ from kafka import KafkaConsumer
 import logeion.testing
 from logeion.host import living
 from logeion.testing import Broker, TopicFactory, running
+from tests.harness.polling import until
 
 LIMIT_S = 30.0
 
@@ -117,10 +117,7 @@ def test_a_killed_test_takes_broker_and_proxy_along(tmp_path: Path) -> None:
     assert len(below) > 4
     os.kill(test.pid, signal.SIGKILL)
     test.wait()
-    deadline = time.monotonic() + LIMIT_S
-    while alive := [pid for pid in below if psutil.pid_exists(pid)]:
-        assert time.monotonic() < deadline, alive
-        time.sleep(0.01)
+    until(lambda: not any(map(psutil.pid_exists, below)), LIMIT_S, lambda: list(filter(psutil.pid_exists, below)))
 
 
 def test_up_refuses_a_descriptor_that_it_was_not_given(tmp_path: Path) -> None:

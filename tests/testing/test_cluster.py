@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import time
 from pathlib import Path
 
 import psutil
@@ -12,6 +11,7 @@ from kafka import KafkaProducer
 
 import logeion.testing
 from logeion.testing import Cluster, TopicFactory
+from tests.harness.polling import until
 from tests.testing.test_broker import left
 from tests.testing.test_plugin import run
 
@@ -50,10 +50,7 @@ def test_a_paused_node_leaves_the_isr_and_comes_back(logeion_cluster: Cluster, l
     leader = logeion_cluster.leader(topic)
     logeion_cluster.pause(leader)
     assert logeion_cluster.leader(topic) != leader
-    deadline = time.monotonic() + 20
-    while leader in logeion_cluster.isr(topic):
-        assert time.monotonic() < deadline
-        time.sleep(0.01)
+    until(lambda: leader not in logeion_cluster.isr(topic), 20)
     logeion_cluster.resume(leader)
     logeion_cluster.wait_healthy()
     assert logeion_cluster.isr(topic) == {1, 2, 3}
@@ -69,9 +66,7 @@ def test_an_actor_is_killed_and_comes_back_by_itself(logeion_cluster: Cluster, l
 
     assert restarts() == 0
     logeion_cluster.kill(before)
-    deadline = time.monotonic() + 20
-    while not restarts():
-        assert time.monotonic() < deadline
+    until(restarts, 20)
     replica = logeion_cluster.actor(f"replica/{topic}-0")
     assert replica.node != logeion_cluster.actor(f"partition/{topic}-0").node
     logeion_cluster.pause(replica)

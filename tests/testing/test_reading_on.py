@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import threading
-import time
-from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -13,6 +11,7 @@ import logeion
 import logeion.testing
 from logeion.compat.kafka import KafkaConsumer
 from logeion.testing import Cluster, TopicFactory
+from tests.harness.polling import until
 
 
 class Reading(threading.Thread):
@@ -28,19 +27,12 @@ class Reading(threading.Thread):
         self.seen.extend(record.value for record in self.consumer)
 
     def wait(self, count: int) -> list[bytes]:
-        until(lambda: len(self.seen) >= count, lambda: f"{count} records; {self.seen}")
+        until(lambda: len(self.seen) >= count, 60, lambda: f"{count} records; {self.seen}")
         return self.seen
 
     def end(self) -> None:
         self.consumer.close()
         self.join()
-
-
-def until(condition: Callable[[], object], what: Callable[[], str]) -> None:
-    deadline = time.monotonic() + 60
-    while not condition():
-        assert time.monotonic() < deadline, what()
-        time.sleep(0.01)
 
 
 def test_every_face_reads_on_when_the_whole_cluster_was_away(
@@ -83,7 +75,7 @@ def test_what_an_unclean_leader_has_instead_of_what_was_read_is_read_too(caplog:
             leader = cluster.leader(topic)
             (other,) = cluster.isr(topic) - {leader}
             cluster.kill(other)
-            until(lambda: cluster.isr(topic) == {leader}, lambda: f"in sync: {cluster.isr(topic)}")
+            until(lambda: cluster.isr(topic) == {leader}, 60, lambda: f"in sync: {cluster.isr(topic)}")
             for value in lost:
                 cluster.produce(topic, value)
             reading.wait(6)

@@ -8,6 +8,7 @@ import os
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -26,7 +27,7 @@ from logeion.actors.metadata.image import MetadataImage
 from logeion.actors.runtime.shell import ActorSpec
 from logeion.actors.settings.config import ClusterSection, Config, ControllerSection, StorageSection
 from logeion.wire.errors import DuplicateVoterError, VoterNotFoundError
-from tests.harness import waiting_clock
+from tests.harness import async_polling, waiting_clock
 
 SECRET = b"correct horse battery staple"
 # Several hosts share this process's one loop, and this machine its cores with others.
@@ -35,15 +36,7 @@ ELECTION_MS = 300
 _hello: contextvars.ContextVar[m.Hello] = contextvars.ContextVar("hello")
 
 
-async def until(condition: Callable[[], Any], seconds: float = 10.0, what: str = "") -> Any:
-    """Poll until the condition holds; its value."""
-    deadline = waiting_clock.now() + seconds
-    while True:
-        value = condition()
-        if value:
-            return value
-        assert waiting_clock.now() < deadline, f"not within {seconds} s: {what or condition}"
-        await asyncio.sleep(0.002)
+until = partial(async_polling.until, seconds=10)
 
 
 async def as_actor(actor: str, node: int, what: Callable[[], Awaitable[Any]]) -> Any:

@@ -408,7 +408,7 @@ def test_a_voter_with_a_new_disk_answers_a_leader_that_it_has_never_heard_of(
             await one.start()
             given = await ids_in_the_end(follower)
             inside = await one.follow()
-            await until(lambda: inside.image.next_producer_id >= given + 1000, 30.0, what="it has the log")
+            await until(lambda: inside.image.next_producer_id >= given + 1000, seconds=30, what="it has the log")
             assert one.shell is not None and one.shell.member.votes and one.shell.member.leader == 4
 
     run(test)

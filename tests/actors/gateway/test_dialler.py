@@ -39,6 +39,7 @@ from logeion.log.files import Files
 from logeion.wire.errors import CoordinatorLoadInProgressError, KafkaError
 from tests.actors.gateway.gateway_world import INTERNAL, ORDERS, RECORDS
 from tests.actors.gateway.test_fetch import Exchange, fetching, state
+from tests.harness.async_polling import until
 
 
 def leader(epoch: int) -> Hello:
@@ -279,12 +280,6 @@ def on_demand(folder: Path, body: Callable[[OnDemand], Awaitable[None]]) -> None
             world.close()
 
     asyncio.run(run())
-
-
-async def until(condition: Callable[[], object]) -> None:
-    """Within the test's time."""
-    while not condition():
-        await asyncio.sleep(0.002)
 
 
 class Part:

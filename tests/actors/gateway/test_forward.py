@@ -38,6 +38,7 @@ from logeion.wire.codec import decode_response, encode_request
 from logeion.wire.records import Record, build_batch
 from tests.actors.gateway.gateway_world import ORDERS, RECORDS, partition
 from tests.harness import waiting_clock
+from tests.harness.async_polling import until
 
 PRODUCE, PRODUCE_VERSION = 0, 10
 FETCH, FETCH_VERSION = 1, 16
@@ -227,11 +228,6 @@ class World:
             leader.stop()
         self.port.close()
         self._server.close()
-
-
-async def until(condition: Callable[[], object]) -> None:
-    while not condition():
-        await asyncio.sleep(0.002)
 
 
 @pytest.fixture

@@ -8,7 +8,8 @@ from pathlib import Path
 from logeion.actors.gateway.core.load import Load
 from logeion.actors.lanes.buffers import Frame
 from tests.actors.gateway.gateway_world import ORDERS
-from tests.actors.lanes.test_poisoned_buffers import IN_FLIGHT, Node, contents, request, until
+from tests.actors.lanes.test_poisoned_buffers import IN_FLIGHT, Node, contents, request
+from tests.harness.async_polling import until
 
 
 def test_whoever_waits_for_room_is_called_once_when_there_is_some() -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Awaitable, Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -18,18 +19,14 @@ from logeion.actors.lanes.lane import (
 from logeion.actors.lanes.lane_table import LaneTable
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.messages import AnyMessage, Done, Hello, Ping, Pong, StateChanged
-from tests.harness import waiting_clock
+from tests.harness import async_polling, waiting_clock
 
 
 def hello(name: str) -> Hello:
     return Hello(actor=name, kind="test", node=1, pid=os.getpid())
 
 
-async def until(condition: Callable[[], object]) -> None:
-    deadline = asyncio.get_running_loop().time() + 10
-    while not condition():
-        assert asyncio.get_running_loop().time() < deadline, "not in time"
-        await asyncio.sleep(0.001)
+until = partial(async_polling.until, seconds=10)
 
 
 class Actor:

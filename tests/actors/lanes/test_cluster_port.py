@@ -9,6 +9,7 @@ import os
 import socket
 import struct
 from collections.abc import Awaitable, Callable, Iterator
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -24,7 +25,7 @@ from logeion.actors.messages import AnyMessage, Hello, Message, Ping, Pong, Stat
 from logeion.actors.settings.config import ClusterSection, Config
 from logeion.wire.buffers import Buffer
 from logeion.wire.errors import ConfigError
-from tests.harness import waiting_clock
+from tests.harness import async_polling, waiting_clock
 
 SECRET = b"correct horse battery staple"
 
@@ -97,17 +98,13 @@ def run(folder: Path, body: Body, address: str = "127.0.0.1") -> None:
             await asyncio.wait_for(body(host), 20)
         finally:
             host.close()
-        await until(lambda: len(os.listdir("/proc/self/fd")) <= before, "no descriptor is left")
+        await until(lambda: len(os.listdir("/proc/self/fd")) <= before, what="no descriptor is left")
         assert [path.name for path in folder.iterdir()] == []
 
     waiting_clock.run(bounded())
 
 
-async def until(condition: Callable[[], object], what: str = "") -> None:
-    deadline = asyncio.get_running_loop().time() + 5
-    while not condition():
-        assert asyncio.get_running_loop().time() < deadline, f"not in time: {what}"
-        await asyncio.sleep(0.001)
+until = partial(async_polling.until, seconds=5)
 
 
 async def read_to_end(sock: socket.socket) -> bytes:

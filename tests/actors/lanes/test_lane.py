@@ -8,6 +8,7 @@ import socket
 import struct
 import threading
 from collections.abc import Awaitable, Callable, Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -29,6 +30,7 @@ from logeion.actors.lanes.lane import (
 )
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.messages import AnyMessage, Done, Hello, Message, Ping, Pong, Refused, StateChanged
+from tests.harness import async_polling
 
 
 @pytest.fixture(autouse=True)
@@ -82,11 +84,7 @@ def run(folder: Path, body: Body) -> None:
     asyncio.run(bounded())
 
 
-async def until(condition: Callable[[], object]) -> None:
-    deadline = asyncio.get_running_loop().time() + 5
-    while not condition():
-        assert asyncio.get_running_loop().time() < deadline, "not in time"
-        await asyncio.sleep(0.001)
+until = partial(async_polling.until, seconds=5)
 
 
 async def turns() -> None:

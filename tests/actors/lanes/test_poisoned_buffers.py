@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -29,6 +29,7 @@ from logeion.wire.batch import read_header, verify_crc
 from logeion.wire.codec import decode_response, encode_request
 from logeion.wire.records import Record, batch_records, build_batch
 from tests.actors.gateway.gateway_world import ORDERS, RECORDS
+from tests.harness.async_polling import until
 
 PRODUCE, VERSION = 0, 9
 # Below a frame's scratch, around what is pooled, and far above it.
@@ -123,12 +124,6 @@ class Node:
         self._server.close()
         self.leader.close()
         self.gateway.close()
-
-
-async def until(condition: Callable[[], object]) -> None:
-    """Within the test's time."""
-    while not condition():
-        await asyncio.sleep(0.002)
 
 
 async def produce(node: Node, producer: int, *, leaves: bool = False) -> list[int]:

@@ -10,6 +10,7 @@ import resource
 import socket
 import struct
 from collections.abc import Awaitable, Callable, Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -19,7 +20,7 @@ from logeion.actors.lanes.buffers import Pool, pool
 from logeion.actors.lanes.intake import FIRST_BYTES, Intake
 from logeion.actors.lanes.stream import Frame, FrameError, FrameStream
 from logeion.wire.buffers import FileRange
-from tests.harness import waiting_clock
+from tests.harness import async_polling, waiting_clock
 
 LIMIT = 100 * 1024 * 1024
 
@@ -92,11 +93,7 @@ def run(body: Callable[[], Awaitable[None]]) -> None:
     waiting_clock.run(body(), 20)
 
 
-async def until(condition: Callable[[], object], seconds: float = 5.0) -> None:
-    deadline = asyncio.get_running_loop().time() + seconds
-    while not condition():
-        assert asyncio.get_running_loop().time() < deadline, "not in time"
-        await asyncio.sleep(0.001)
+until = partial(async_polling.until, seconds=5)
 
 
 def framed(body: bytes) -> bytes:

@@ -14,6 +14,7 @@ from logeion.actors.lanes.lane import Lane, LaneError, LaneListener, dial, intro
 from logeion.actors.lanes.suspicion import Suspicion
 from logeion.actors.messages import AnyMessage, DescribeLog, Done, Hello, Message, Suspect, Watch
 from tests.harness import waiting_clock
+from tests.harness.async_polling import until
 
 Body = Callable[[Suspicion, Lane, list[Message], list[AnyMessage]], Awaitable[None]]
 
@@ -50,11 +51,6 @@ def with_peer(tmp_path: Path, answers: tuple[type[Message], ...], body: Body) ->
         listener.close()
 
     waiting_clock.run(run())
-
-
-async def until(condition: Callable[[], object]) -> None:
-    while not condition():
-        await asyncio.sleep(0.002)
 
 
 SUSPECT = Suspect(actor="partition/orders-0", incarnation=7)

@@ -19,6 +19,7 @@ from logeion.actors.settings.config import Config
 from logeion.actors.storage import openings
 from logeion.actors.storage.openings import Openings
 from tests.actors.partition.test_leader import batch
+from tests.harness.async_polling import until
 
 TOPIC = "a" * 32
 
@@ -103,12 +104,6 @@ def in_world(folder: Path, body: Callable[[World], Awaitable[None]]) -> None:
         await asyncio.wait_for(body(World(folder)), 200)
 
     asyncio.run(run())
-
-
-async def until(condition: Callable[[], object]) -> None:
-    """Within the test's time."""
-    while not condition():
-        await asyncio.sleep(0.002)
 
 
 def test_the_first_message_opens_the_log_and_all_are_answered_in_order(tmp_path: Path) -> None:

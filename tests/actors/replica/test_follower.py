@@ -15,15 +15,10 @@ from logeion.actors.settings.config import ReplicaSection
 from logeion.log.files import Files
 from logeion.wire.errors import StorageError
 from tests.actors.replica.replica_world import World, batch, running
+from tests.harness.async_polling import until
 
 # For the tests in which a follower must leave the ISR.
 IMPATIENT = ReplicaSection(lag_time_max_ms=400, fetch_max_bytes=200_000)
-
-
-async def until(condition: object) -> None:
-    assert callable(condition)
-    while not condition():
-        await asyncio.sleep(0.005)
 
 
 @running

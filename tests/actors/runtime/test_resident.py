@@ -9,8 +9,9 @@ import logging
 import os
 import socket
 import threading
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -34,6 +35,7 @@ from logeion.actors.storage.syncer import LogSyncer
 from logeion.log.log import Log
 from logeion.log.names import RECOVERY_POINT
 from logeion.wire.errors import StorageError
+from tests.harness import async_polling
 from tests.log.world import append, open_log
 
 
@@ -81,10 +83,7 @@ class House:
         self.ended.append((resident.spec.actor, status))
         self.changed.set()
 
-    async def until(self, condition: Callable[[], object]) -> None:
-        async with asyncio.timeout(60):
-            while not condition():
-                await asyncio.sleep(0.001)
+    until = staticmethod(partial(async_polling.until, seconds=60))
 
 
 @pytest.fixture

@@ -52,7 +52,7 @@ async def received(end: NodeEnd, heard: list[AnyMessage], count: int) -> None:
         await asyncio.sleep(0)
 
 
-async def until(heard: list[AnyMessage], count: int, end: NodeEnd) -> None:
+async def flush_until(heard: list[AnyMessage], count: int, end: NodeEnd) -> None:
     deadline = time.monotonic() + 10
     while len(heard) < count:
         assert time.monotonic() < deadline, len(heard)
@@ -72,7 +72,7 @@ def test_both_may_say_a_thousand_things_at_once_and_all_arrive_in_order(tmp_path
             end.tell(exited(number))
             node.tell(stop(number))
         await received(end, ours, 1001)
-        await until(theirs, 1000, end)
+        await flush_until(theirs, 1000, end)
         assert ours == [ListActors(number=1), *map(stop, range(1000))]
         assert theirs == [exited(number) for number in range(1000)]
 
@@ -117,7 +117,7 @@ def test_a_node_that_lost_its_lane_asks_who_runs(tmp_path: Path) -> None:
         await received(end, ours, 2)
         assert ours == [stop(1), ListActors()]
         end.tell(ActorsListed(actors=[]))
-        await until(theirs, 1, end)
+        await flush_until(theirs, 1, end)
 
     asyncio.run(body())
 
