@@ -21,9 +21,9 @@ from pathlib import Path
 from typing import Any
 
 from bench.harness import report
-from bench.harness.rawclient import RawClient, batch
 from bench.harness.systems import SYSTEMS, warm_volume
 from bench.loads.load import RECORD_BYTES, quantile
+from tests.harness.raw_client import RawClient, batch
 
 TOPIC = "catchup"
 

@@ -17,11 +17,11 @@ from pathlib import Path
 
 from bench.harness import report
 from bench.harness.processes import cpu_seconds, pss_bytes
-from bench.harness.rawclient import RawClient, first_ack
 from bench.harness.systems import SYSTEMS, System, other_checkout, warm_volume
 from bench.loads import load
 from bench.loads.load import RECORD_BYTES
 from tests.harness.peers import KAFKA_JVM, Peer
+from tests.harness.raw_client import RawClient, first_ack
 
 Figures = dict[str, float | None]
 

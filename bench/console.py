@@ -24,8 +24,8 @@ from bench.harness import report
 from bench.harness.processes import cpu_seconds
 from logeion.client.blocking.background import background
 from logeion.testing.clusters import Cluster
-from tests.console.browser import address, chromium, running
-from tests.console.traffic import commit
+from tests.harness.browser import address, chromium, running
+from tests.harness.group_offsets import commit
 
 SCRAPE_EVERY_S, SCRAPES, KILLS, WATCH_S, FLOOD_CLIENTS = 15, 15, 5, 4, 30
 # Coordinators end soon, so that they make room for those of the next groups.

@@ -17,9 +17,9 @@ from pathlib import Path
 
 from bench.harness import report
 from bench.harness.processes import cpu_seconds, tree
-from bench.harness.rawclient import RawClient, batch, first_ack
 from bench.harness.systems import SYSTEMS, System, kill_tree, warm_volume
 from tests.harness.peers import Peer
+from tests.harness.raw_client import RawClient, batch, first_ack
 
 RECORDS_A_BATCH = 900  # of 1 KB, for batches of about 1 MB as in the other benchmarks
 BATCH = batch(RECORDS_A_BATCH, bytes(1024))

@@ -22,8 +22,8 @@ from bench.harness.processes import pss_bytes
 from bench.loads.load import quantile
 from logeion.actors.settings.config import parse_address
 from logeion.host import raise_descriptor_limit
-from tests.authentication.secured import Secrets, SecuredClient, addresses_of, secured_broker
 from tests.harness.broker import Broker
+from tests.harness.secured import Secrets, SecuredClient, addresses_of, secured_broker
 
 MECHANISM = "SCRAM-SHA-256"
 # The handshakes stay open for the whole measurement, also on a slow machine.

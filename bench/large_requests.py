@@ -25,7 +25,6 @@ from pathlib import Path
 from typing import Any
 
 from bench.harness import report
-from bench.harness.rawclient import RawClient, batch
 from logeion.actors.gateway.access.changes import ITEMS_MAX
 from logeion.actors.gateway.core.requests import NAMED_MIN
 from logeion.actors.gateway.groups.membership import MOST_PROTOCOLS
@@ -35,8 +34,9 @@ from logeion.wire import apis
 from logeion.wire.codec import ELEMENTS_MAX, decode_response, encode_request
 from logeion.wire.decoding import STRING_MAX
 from tests.harness.broker import running_broker
+from tests.harness.large_messages import arrays, filled, version_of
+from tests.harness.raw_client import RawClient, batch
 from tests.harness.tools import ROOT
-from tests.wire.large import arrays, filled, version_of
 
 WAIT_MAX_MS = 100
 BY_NAME = {api.name: api for api in apis.APIS.values()}

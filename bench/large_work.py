@@ -20,7 +20,6 @@ from msgspec.structs import replace
 
 from bench.harness import report
 from bench.harness.processes import cpu_seconds
-from bench.harness.rawclient import RawClient, varint
 from bench.loads.load import quantile
 from bench.loads.numbered import Numbered
 from logeion.log import checkpoints, names
@@ -30,6 +29,7 @@ from logeion.wire.compression import GZIP, LZ4, ZSTD, compress
 from logeion.wire.records import Record, build_batch
 from tests.harness.broker import until
 from tests.harness.cluster import Cluster, running_cluster
+from tests.harness.raw_client import RawClient, varint
 
 WAIT_MS, MORE_MIB, WITHIN_S = 100, 256, 600.0
 LIMITS = LogConfig()

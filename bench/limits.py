@@ -23,7 +23,7 @@ from tests.cluster.test_kills import kill, whole
 from tests.harness.broker import gone, running_broker, until
 from tests.harness.cluster import FIXED, running_cluster
 from tests.harness.histories import create_topic
-from tests.interop.members.driver import MemberProcess, until_owned, until_told
+from tests.harness.members.driver import MemberProcess, until_owned, until_told
 from tests.soak import group_kills
 from tests.soak.fuzz_live import fuzzed_broker
 from tests.soak.fuzz_live import run as fuzz

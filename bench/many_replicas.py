@@ -23,9 +23,9 @@ from typing import Any
 
 from bench.harness import report
 from bench.harness.processes import cpu_seconds, pss_bytes, tree
-from bench.harness.rawclient import RawClient, batch
 from tests.harness.cluster import view_at
 from tests.harness.polling import until
+from tests.harness.raw_client import RawClient, batch
 from tests.harness.served import Served
 
 NODES = 3

@@ -19,13 +19,13 @@ from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, C
 
 from bench.catchup import drop_cache
 from bench.harness import report
-from bench.harness.rawclient import RawClient, batch
 from bench.loads.load import quantile
 from bench.loads.numbered import Numbered
 from logeion.log.names import RECOVERY_POINT
 from logeion.testing.inject import inject_actor_fault
 from tests.harness.broker import until
 from tests.harness.cluster import Cluster, running_cluster
+from tests.harness.raw_client import RawClient, batch
 
 WITHIN_S = 120.0
 KEYED = 300_000

@@ -24,9 +24,9 @@ from pathlib import Path
 
 from bench.harness import report
 from bench.harness.processes import cpu_seconds, pss_bytes, tree
-from bench.harness.rawclient import RawClient, connected_when_up
 from bench.harness.systems import SYSTEMS, System, kill_tree
 from tests.harness.peers import KAFKA_JVM, Peer
+from tests.harness.raw_client import RawClient, connected_when_up
 
 EACH = 10
 # How many topics one CreateTopics or DeleteTopics request names, and how many one Produce request.

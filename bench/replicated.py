@@ -24,14 +24,14 @@ from pathlib import Path
 
 from bench.harness import report
 from bench.harness.processes import cpu_seconds, pss_bytes
-from bench.harness.rawclient import RawClient
 from bench.harness.systems import SYNC_EACH, warm_volume
 from bench.loads import load
 from bench.loads.load import RECORD_BYTES
-from tests.authentication.secured import Secrets
-from tests.authentication.secured_kafka import keystore
 from tests.harness.cluster import running_cluster
 from tests.harness.peers import KAFKA_JVM, java, kafka_properties, kafka_version, running, wait_ready
+from tests.harness.raw_client import RawClient
+from tests.harness.secured import Secrets
+from tests.harness.secured_kafka import keystore
 from tests.harness.tools import ROOT
 
 Figures = dict[str, float | None]

@@ -20,10 +20,10 @@ from pathlib import Path
 
 from bench.harness import report
 from bench.harness.processes import cpu_seconds, machine_seconds
-from bench.harness.rawclient import RawClient
 from bench.harness.systems import SYSTEMS, System
 from bench.loads import small_load
 from tests.harness.peers import KAFKA_JVM
+from tests.harness.raw_client import RawClient
 
 PAIRS = {"os": ("logeion-os", "kafka"), "ack": ("logeion-ack", "kafka-sync")}
 FIGURES = ("p50 ms", "p99 ms", "CPU µs a request", "others' cores", "load average")

@@ -14,11 +14,11 @@ from pathlib import Path
 
 from bench.harness import report
 from bench.harness.processes import cpu_seconds
-from bench.harness.rawclient import RawClient
 from bench.harness.systems import warm_volume
 from bench.loads import load
-from tests.authentication.secured import Secrets, addresses_of, secured_broker
-from tests.authentication.secured_kafka import secured_kafka
+from tests.harness.raw_client import RawClient
+from tests.harness.secured import Secrets, addresses_of, secured_broker
+from tests.harness.secured_kafka import secured_kafka
 
 FIGURES = ("produce MB/s", "produce CPU-s/GB", "consume MB/s", "consume CPU-s/GB")
 

@@ -22,9 +22,9 @@ from pathlib import Path
 from bench import replicated
 from bench.harness import report, systems
 from bench.harness.processes import cpu_seconds
-from bench.harness.rawclient import RawClient
 from bench.small import PAIRS
 from tests.harness.peers import KAFKA_JVM, java_program, kafka_version
+from tests.harness.raw_client import RawClient
 
 TOPIC, PARTITIONS = "commits", 10
 # The records of a transaction, and the partitions.

@@ -23,7 +23,7 @@ from logeion.wire.apis import (
 )
 from logeion.wire.records import Record, build_batch
 from tests.harness.broker import ANSWER_S, until
-from tests.interop.wire_client import FETCH, PRODUCE, WireClient
+from tests.harness.wire_client import FETCH, PRODUCE, WireClient
 
 LOAD = load_named("2000")
 MEMBERS = 4

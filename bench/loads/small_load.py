@@ -17,8 +17,8 @@ import time
 from collections import deque
 from typing import Any
 
-from bench.harness.rawclient import RawClient, batch
 from bench.loads.load import quantile
+from tests.harness.raw_client import RawClient, batch
 
 TOPIC = "small"
 SEED = 20

@@ -26,7 +26,7 @@ from logeion.actors.rules.authorizer import Authorizer
 from logeion.actors.settings.config import AclsSection
 from logeion.client.acls import fields_of
 from tests.harness.broker import running_broker
-from tests.interop.wire_client import WireClient
+from tests.harness.wire_client import WireClient
 
 NAME, TURN = "team-7.orders", 100
 ACLS = [

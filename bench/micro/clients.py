@@ -22,8 +22,8 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
-from bench.harness.rawclient import RawClient
 from bench.harness.systems import logeion
+from tests.harness.raw_client import RawClient
 
 LINGER_MS, BATCH = 5, 65_536
 WARM = 5_000

@@ -41,7 +41,7 @@ from logeion.wire.apis import (
 )
 from tests.cluster.test_group_actors import fill
 from tests.harness.broker import Broker, running_broker
-from tests.interop.members.driver import MemberProcess, until_owned, until_told
+from tests.harness.members.driver import MemberProcess, until_owned, until_told
 
 JOIN, HEARTBEAT, SYNC, COMMIT = 11, 12, 14, 8
 MEMBER_ID_REQUIRED, REBALANCING, UNKNOWN_MEMBER = 79, 27, 25

@@ -33,7 +33,6 @@ from pathlib import Path
 from typing import Any
 
 from bench.harness import report
-from bench.harness.rawclient import batch
 from logeion.actors.runtime.shell import SWITCH_INTERVAL_S
 from logeion.actors.runtime.system import System
 from logeion.actors.storage.shared_syncs import SharedSyncs
@@ -43,6 +42,7 @@ from logeion.log.files import Files
 from logeion.log.log import Log
 from logeion.wire.batch import check_produced
 from logeion.wire.errors import StorageError
+from tests.harness.raw_client import batch
 
 RECORD = b"r" * 200
 BATCH = memoryview(batch(1, RECORD))

@@ -6,8 +6,8 @@ import struct
 from collections.abc import Iterator
 from typing import Any
 
-from bench.harness.rawclient import batch
 from logeion.wire import apis as a
+from tests.harness.raw_client import batch
 
 # The clients of the table have rights only on names that begin with "my-".
 MINE, OTHER, ABSENT, DOOMED = "my-topic", "other-topic", "my-absent", "my-doomed"

@@ -20,7 +20,7 @@ from logeion.wire.acls import CLUSTER_NAME, Operation, PatternType, Permission, 
 from tests.access import questions as q
 from tests.harness.broker import until
 from tests.harness.peers import kafka_broker, kafka_version
-from tests.interop.wire_client import WireClient
+from tests.harness.wire_client import WireClient
 
 RECORD = Path(__file__).with_name("kafka.json")
 API_OF = {api.request: api for api in a.APIS.values()}

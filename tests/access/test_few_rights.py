@@ -15,7 +15,7 @@ from tests.access.table import ask
 from tests.cli.test_usage import run
 from tests.client.transactions import committed
 from tests.harness.broker import Broker
-from tests.interop.wire_client import WireClient
+from tests.harness.wire_client import WireClient
 
 
 @pytest.fixture

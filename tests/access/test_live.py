@@ -14,13 +14,13 @@ import pytest
 from click.testing import CliRunner
 
 import logeion
-from bench.harness.rawclient import batch
 from logeion import Acl
 from logeion.cli.main import cli
 from logeion.wire import apis
 from tests.access.table import ask
 from tests.harness.broker import Broker, until
-from tests.interop.wire_client import WireClient
+from tests.harness.raw_client import batch
+from tests.harness.wire_client import WireClient
 
 
 @pytest.fixture

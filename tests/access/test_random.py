@@ -7,7 +7,7 @@ from random import Random
 import logeion
 from logeion.wire.apis import APIS
 from tests.harness.broker import Broker
-from tests.interop.wire_client import WireClient
+from tests.harness.wire_client import WireClient
 from tests.wire.samples import SLOTS, random_message
 
 ADMINISTRATION = {29, 30, 31, 48, 49, 50, 51}

@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.authentication.secured import Secrets
+from tests.harness.secured import Secrets
 
 
 @pytest.fixture(scope="module")

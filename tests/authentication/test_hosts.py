@@ -26,8 +26,8 @@ from logeion.certificates import files_of
 from logeion.cli.generate.generate import generate
 from logeion.wire.apis import MetadataRequest
 from tests.actors.lanes.lane_table_world import Actor, hello, until
-from tests.authentication.secured import Secrets, SecuredClient
 from tests.harness.ports import free_ports
+from tests.harness.secured import Secrets, SecuredClient
 from tests.harness.served import served
 
 SECRET = b"the secret of the cluster"

@@ -24,8 +24,8 @@ from logeion.wire.apis import (
     SaslHandshakeRequest,
 )
 from logeion.wire.codec import encode_request
-from tests.authentication.secured import MECHANISMS, PASSWORDS, Secrets, SecuredClient, addresses_of, secured_broker
 from tests.harness.broker import Broker, until
+from tests.harness.secured import MECHANISMS, PASSWORDS, Secrets, SecuredClient, addresses_of, secured_broker
 
 Connect = Callable[..., SecuredClient]
 REAUTH_MS, HANDSHAKES = 600_000, 20

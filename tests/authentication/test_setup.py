@@ -15,7 +15,7 @@ from logeion.actors.tree.secured import check_hosts, check_listeners
 from logeion.actors.tree.several_nodes import plan
 from logeion.cli.generate.generate import generate
 from logeion.wire.errors import ConfigError
-from tests.authentication.secured import Secrets
+from tests.harness.secured import Secrets
 
 SSL, SASL = 'listeners.protocol = "SSL"\n', 'listeners.protocol = "SASL_PLAINTEXT"\n'
 PAIR = 'cert_file = "node.pem"\nkey_file = "node.key"\n'

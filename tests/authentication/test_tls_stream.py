@@ -19,7 +19,7 @@ from logeion.actors.settings.config import ClusterSection, Config
 from logeion.certificates import files_of
 from logeion.wire.buffers import Buffer, FileRange
 from tests.actors.lanes.lane_table_world import until
-from tests.authentication.secured import Secrets
+from tests.harness.secured import Secrets
 
 
 async def secured_pair(port_context: ssl.SSLContext, peer_context: ssl.SSLContext) -> list[socket.socket]:

@@ -26,7 +26,7 @@ from logeion.actors.gateway.port.tokens import Tokens, key_id, parse_keys, verif
 from logeion.actors.settings.listeners import SaslSection
 from logeion.certificates import files_of
 from logeion.wire.errors import ConfigError, SaslAuthenticationFailedError
-from tests.authentication.secured import AUDIENCE, ISSUER, Secrets, Signer
+from tests.harness.secured import AUDIENCE, ISSUER, Secrets, Signer
 
 SIGNER = Signer()
 KEYS = parse_keys(SIGNER.jwks, "the keys")

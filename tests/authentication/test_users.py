@@ -14,7 +14,7 @@ from logeion.actors.gateway.port.passwords import Passwords, parse_users
 from logeion.actors.gateway.port.subjects import parse_rules, subject_of, user_of
 from logeion.wire import scram
 from logeion.wire.errors import ConfigError
-from tests.authentication.secured import PASSWORDS, Secrets
+from tests.harness.secured import PASSWORDS, Secrets
 
 # A subject, the rules, and the user that Apache Kafka 4.3.1 makes of them.
 USERS = [

@@ -14,7 +14,7 @@ import pytest
 import logeion as logeion_client
 from tests.cli.terminals import at_terminal
 from tests.harness.broker import running_broker, until
-from tests.interop.members.driver import PATIENCE_S, MemberProcess
+from tests.harness.members.driver import PATIENCE_S, MemberProcess
 
 
 @pytest.fixture(scope="module")

@@ -21,7 +21,7 @@ from logeion.log.log import Log
 from logeion.wire.batch import read_header
 from logeion.wire.records import build_batch
 from tests.harness.broker import Broker, running_broker, until
-from tests.interop.members.driver import MemberProcess, until_owned, until_told
+from tests.harness.members.driver import MemberProcess, until_owned, until_told
 
 Where = kafka.TopicPartition
 QUICK = """

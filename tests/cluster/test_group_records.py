@@ -19,9 +19,9 @@ from tests.actors.coordinator.test_machine import subscription
 from tests.deploy.commands import run
 from tests.harness.broker import Broker, running_broker, until
 from tests.harness.peers import java
+from tests.harness.wire_client import WireClient
 from tests.interop.conftest import need_java
 from tests.interop.pending_offsets import UNSTABLE, Committer, Position, answered
-from tests.interop.wire_client import WireClient
 
 UPGRADE, UNSAFE_DOWNGRADE = 1, 3
 SESSION_MS = 600_000

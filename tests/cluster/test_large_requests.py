@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from bench.harness.rawclient import RawClient, batch
 from bench.large_requests import BY_NAME, ask, framed
 from logeion.wire.codec import decode_response
 from tests.harness.broker import Broker, running_broker, until
-from tests.wire.large import filled, version_of
+from tests.harness.large_messages import filled, version_of
+from tests.harness.raw_client import RawClient, batch
 
 PARTITIONS = 300
 

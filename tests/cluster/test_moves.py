@@ -5,12 +5,12 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from bench.harness.rawclient import RawClient, batch
 from logeion.testing.inject import inject_actor_fault
 from tests.deploy.commands import run
 from tests.harness.broker import until
 from tests.harness.cluster import PATIENT, running_cluster
 from tests.harness.histories import create_topic
+from tests.harness.raw_client import RawClient, batch
 
 MOVES = 6
 BURST = 20

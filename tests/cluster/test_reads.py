@@ -15,7 +15,7 @@ import pytest
 from logeion.wire.apis import FetchPartition, FetchRequest, FetchTopic
 from logeion.wire.codec import encode_request
 from tests.harness.broker import STOP_S, Broker, running_broker, until
-from tests.interop.wire_client import FETCH, WireClient
+from tests.harness.wire_client import FETCH, WireClient
 
 TOPIC = "reads"
 GATEWAYS = 2

@@ -22,8 +22,8 @@ import httpx
 
 from logeion.cli.generate import grafana, prometheus
 from logeion.testing.clusters import Cluster
-from tests.console.browser import address, running
-from tests.console.traffic import commit
+from tests.harness.browser import address, running
+from tests.harness.group_offsets import commit
 from tests.harness.ports import free_ports
 from tests.harness.tools import require_tool
 

@@ -15,7 +15,7 @@ from playwright.sync_api import Page
 
 import logeion
 from logeion.testing.clusters import Cluster
-from tests.console.browser import PHONE, address, chromium, running, token
+from tests.harness.browser import PHONE, address, chromium, running, token
 
 DESK = {"width": 1100, "height": 626}
 PLACES = ["topics", "topic?name=orders", "records?topic=orders&limit=9", "groups", "group?name=billing"]

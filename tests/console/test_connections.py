@@ -20,7 +20,7 @@ from logeion.actors.node.http import routes as http_routes
 from logeion.actors.node.http.server import AdminPort
 from logeion.actors.settings.config import Config, HttpSection
 from tests.actors.lanes.lane_table_world import until
-from tests.authentication.secured import Secrets
+from tests.harness.secured import Secrets
 
 Send = Callable[[bytes], Awaitable[asyncio.StreamReader]]
 GET = b"GET /%s HTTP/1.1\r\nHost: localhost\r\n\r\n"

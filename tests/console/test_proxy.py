@@ -11,8 +11,8 @@ import httpx
 import pytest
 
 from logeion.console import probe, tokens
-from tests.console.browser import chromium
 from tests.harness.broker import running_broker
+from tests.harness.browser import chromium
 
 LOGIN = {"username": "staff", "password": "door"}
 # What the proxy puts in the place of a path's first part.

@@ -11,8 +11,8 @@ import logeion
 from logeion.cli.kit.admin_http import AdminNode
 from logeion.cli.kit.common import CliError
 from logeion.console import tokens
-from tests.authentication.secured import PASSWORDS, Secrets
 from tests.harness.broker import running_broker
+from tests.harness.secured import PASSWORDS, Secrets
 
 
 def test_each_token_opens_only_its_part(tmp_path: Path) -> None:

@@ -12,8 +12,8 @@ import pytest
 
 import logeion
 from logeion.cli.generate import prometheus
-from tests.authentication.secured import Secrets, SecuredClient, addresses_of, secured_broker
 from tests.harness.broker import until
+from tests.harness.secured import Secrets, SecuredClient, addresses_of, secured_broker
 from tests.harness.tools import require_tool
 
 EXPIRY = "logeion_certificate_expiry_timestamp_seconds"

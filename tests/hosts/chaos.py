@@ -28,6 +28,7 @@ from tests.checker.judge import judge_files
 from tests.checker.report import report
 from tests.harness.faults import FAULTS
 from tests.harness.histories import create_topic
+from tests.harness.loads.transaction_load import INPUT, OUTPUT
 from tests.harness.tools import ROOT
 from tests.hosts import results, sandbox
 from tests.hosts.cluster import HostCluster
@@ -35,7 +36,6 @@ from tests.hosts.faults import CARDS, HostFaults
 from tests.hosts.host import Rack
 from tests.hosts.load import HostRun
 from tests.soak.chaos import HEAL_S, Chaos
-from tests.soak.transaction_load import INPUT, OUTPUT
 
 DECK = dict.fromkeys(FAULTS, 1) | CARDS
 PARTITIONS = 3

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Any
 
 from logeion.wire.codec import decode_response, encode_request
-from tests.interop.raw import receive
+from tests.harness.stored_batches import receive
 
 # Loading, not available, and another node: a broker says so for a while after its start.
 NOT_YET = {14, 15, 16}

@@ -20,9 +20,9 @@ import pytest
 
 from tests.harness.peers import FLINK_LIBS, KAFKA_LIBS, QUICK_JVM, STREAMS_LIBS, java, java_program, stop
 from tests.harness.ports import free_ports
+from tests.harness.wire_client import WireClient
 from tests.interop.clients import Record
 from tests.interop.clients.confluent import Confluent
-from tests.interop.wire_client import WireClient
 
 pytestmark = pytest.mark.timeout(900)
 

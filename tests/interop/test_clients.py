@@ -8,7 +8,7 @@ from collections.abc import Callable
 import pytest
 
 from tests.harness.polling import until
-from tests.interop import raw
+from tests.harness.stored_batches import batches
 from tests.interop.clients import CODECS, Client, ProduceFailed, Record
 from tests.interop.conftest import CLIENTS
 
@@ -80,7 +80,7 @@ def test_every_codec_keeps_keys_values_headers_and_timestamps(
     topic = make_topic()
     sent, began = samples(), time.time()
     client.produce(topic, 0, sent, codec=codec)
-    stored = {batch.codec for batch in raw.batches(bootstrap, topic, 0)}
+    stored = {batch.codec for batch in batches(bootstrap, topic, 0)}
     assert codec in stored
     assert stored <= {codec, "none"}  # a client leaves a batch that would only grow as it is
     reader = client.read(topic, 0, "start")
@@ -113,7 +113,7 @@ def test_an_idempotent_producer_with_five_in_flight_keeps_order(
     topic = make_topic()
     values = [f"{i:06d}".encode() for i in range(400)]
     client.produce_in_flight(topic, 0, values)
-    stored = raw.batches(bootstrap, topic, 0)
+    stored = batches(bootstrap, topic, 0)
     assert len(stored) > 5
     assert all(batch.magic == 2 and batch.producer_id >= 0 for batch in stored)
     reader = client.read(topic, 0, "start")

@@ -11,7 +11,7 @@ import pytest
 
 from tests.harness.peers import KAFKA_LIBS
 from tests.harness.tools import require_file, require_tool
-from tests.interop.wire_client import WireClient
+from tests.harness.wire_client import WireClient
 
 UNKNOWN_TOPIC, SESSION_NOT_FOUND, INVALID_EPOCH, TOPIC_ID_ERROR = 3, 70, 71, 106
 

@@ -10,11 +10,11 @@ from typing import Any
 import pytest
 
 from tests.harness.broker import until
+from tests.harness.members.driver import PATIENCE_S, MemberProcess, until_owned, until_told
 from tests.harness.peers import NODE_MODULES, TOOLS, java_program
 from tests.harness.tools import EVERY_CASE, ROOT, require_file
 from tests.interop.clients import Record
 from tests.interop.conftest import need_java, need_kcat, need_node
-from tests.interop.members.driver import PATIENCE_S, MemberProcess, until_owned, until_told
 
 PARTITIONS = 4
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(6 * PATIENCE_S)]
@@ -65,7 +65,7 @@ def in_environment(name: str, errors: Path, **options: Any) -> MemberProcess:
     """A member whose client has an environment of its own."""
     python = require_file(TOOLS / name / "bin/python", "make tools")
     options["folder"] = str(errors.with_suffix(".state"))
-    command = [str(python), "-m", f"tests.interop.members.{name}_", json.dumps(options)]
+    command = [str(python), "-m", f"tests.harness.members.{name}_", json.dumps(options)]
     return MemberProcess(command, errors, {"PYTHONPATH": str(ROOT)})
 
 

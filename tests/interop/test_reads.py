@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 
-from tests.interop.wire_client import WireClient
+from tests.harness.wire_client import WireClient
 
 ROUNDS = 20
 

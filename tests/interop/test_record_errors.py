@@ -12,7 +12,7 @@ import pytest
 from logeion.wire.apis import PartitionProduceData, ProduceRequest, TopicProduceData
 from logeion.wire.codec import decode_response, encode_request
 from logeion.wire.records import Record, build_batch
-from tests.interop.raw import exchange
+from tests.harness.stored_batches import exchange
 
 MakeTopic = Callable[..., str]
 

@@ -17,11 +17,11 @@ import pytest
 from confluent_kafka.admin import AdminClient, ScramCredentialInfo, ScramMechanism, UserScramCredentialUpsertion
 
 from logeion.certificates import files_of
-from tests.authentication.secured import MECHANISMS, PASSWORDS, Secrets, Signer, addresses_of, secured_broker
-from tests.authentication.secured_kafka import PROTOCOLS, secured_kafka
+from tests.harness.secured import MECHANISMS, PASSWORDS, Secrets, Signer, addresses_of, secured_broker
+from tests.harness.secured_kafka import PROTOCOLS, secured_kafka
+from tests.harness.wire_client import WireClient
 from tests.interop.conftest import CLIENTS
 from tests.interop.logins import ATTEMPTS, Login
-from tests.interop.wire_client import WireClient
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 

@@ -8,13 +8,13 @@ from collections.abc import Callable
 import pytest
 
 from logeion.wire.apis import DeleteGroupsRequest
+from tests.harness.wire_client import WireClient
 from tests.interop.asking import ask
 from tests.interop.clients import Record
 from tests.interop.clients.confluent import Confluent
 from tests.interop.clients.transactions import RECORDS, STORIES
 from tests.interop.conftest import CLIENTS
 from tests.interop.pending_offsets import UNSTABLE, Committer, Position
-from tests.interop.wire_client import WireClient
 
 ILLEGAL_GENERATION, UNKNOWN_MEMBER, OLD_EPOCH, INVALID_STATE, UNKNOWN_ID, ABORTABLE = 22, 25, 47, 48, 49, 120
 

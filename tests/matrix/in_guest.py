@@ -17,9 +17,9 @@ from logeion import host
 from logeion.certificates import files_of
 from logeion.wire import apis
 from logeion.wire.codec import decode_response, encode_request
-from tests.authentication.secured import Secrets, SecuredClient, addresses_of, secured_broker
 from tests.authentication.test_tls_stream import secured_pair
 from tests.harness.broker import Broker
+from tests.harness.secured import Secrets, SecuredClient, addresses_of, secured_broker
 from tests.hosts.sandbox import run
 
 pytestmark = pytest.mark.timeout(300)

@@ -18,8 +18,8 @@ import pytest
 import logeion
 from logeion.testing import Kafka
 from logeion.wire.apis import MetadataRequest
-from tests.authentication.secured import MECHANISMS, Secrets, SecuredClient, addresses_of, secured_broker
 from tests.harness.broker import Broker, until
+from tests.harness.secured import MECHANISMS, Secrets, SecuredClient, addresses_of, secured_broker
 
 
 @pytest.fixture(scope="module")

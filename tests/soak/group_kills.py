@@ -22,7 +22,7 @@ from kafka.admin import KafkaAdminClient, NewTopic
 
 from tests.checker.groups import Assignment, Commit, Delivery, Verdict, judge
 from tests.harness.broker import Broker, running_broker, until
-from tests.interop.members.driver import MemberProcess, until_owned, until_told
+from tests.harness.members.driver import MemberProcess, until_owned, until_told
 
 # The new protocol's members beat and lapse as the broker says: as often as the others do here.
 SETTINGS = "[groups]\nconsumer_heartbeat_interval_ms = 300\nconsumer_session_timeout_ms = 6000\n"

@@ -17,11 +17,11 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
-from bench.harness.rawclient import RawClient, batch
 from bench.loads.load import quantile
 from tests.harness.broker import until
 from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.histories import create_topic
+from tests.harness.raw_client import RawClient, batch
 
 # Half a second above the default of replica.lag.time.max.ms.
 HELD_MAX_S = 2.0

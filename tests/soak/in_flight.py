@@ -26,7 +26,7 @@ from tests.harness.broker import until
 from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.histories import create_topic
 from tests.harness.peers import fetch_kafka
-from tests.interop import raw
+from tests.harness.stored_batches import batches
 from tests.interop.clients.bridge import Java
 
 # How many values a client is given at a time.
@@ -171,7 +171,7 @@ def judged(cluster: Cluster, name: str, topic: str, sent: list[bytes], kills: in
     assert not wrong, f"{name}: at {wrong[0][0]} {wrong[0][2]!r} instead of {wrong[0][1]!r}, {len(wrong)} such places"
     partition = cluster.partition(f"{topic}-0")
     assert partition is not None
-    found = raw.batches(cluster.listener(partition.leader), topic, 0)
+    found = batches(cluster.listener(partition.leader), topic, 0)
     expected: dict[int, int] = {}
     for batch in found:
         assert batch.producer_id >= 0, f"{name} does not send as an idempotent producer"

@@ -26,7 +26,7 @@ from logeion.testing.inject import inject_actor_fault
 from tests.checker.history import Op
 from tests.checker.judge import judge_files
 from tests.harness.cluster import ASK_S, Cluster, running_cluster
-from tests.soak.transaction_load import COPIERS, OUTPUT, Load
+from tests.harness.loads.transaction_load import COPIERS, OUTPUT, Load
 
 NODES = 3
 PROGRESS_S = 90.0

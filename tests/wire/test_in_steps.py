@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from logeion.wire import apis, codec
 from logeion.wire.errors import EncodeError, MalformedError, WireError
 from logeion.wire.varints import uvarint
-from tests.wire.large import arrays, filled, version_of
+from tests.harness.large_messages import arrays, filled, version_of
 
 
 def run(steps: Generator[None, None, Any]) -> tuple[Any, int]:

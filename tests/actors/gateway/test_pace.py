@@ -23,7 +23,7 @@ from logeion.wire.apis import APIS, Api, OffsetFetchRequest, OffsetFetchRequestT
 from logeion.wire.codec import RequestHeader
 from logeion.wire.errors import NotCoordinatorError
 from tests.actors.gateway.gateway_world import RECORDS, Client, World
-from tests.wire.large import arrays, filled, version_of
+from tests.harness.large_messages import arrays, filled, version_of
 
 ELEMENTS, STEP_LINES = 800, 200
 

@@ -13,8 +13,8 @@ import msgspec
 import logeion.aio
 from tests.checker.history import Op
 from tests.harness.loads.common import say
+from tests.harness.loads.transaction_load import Load
 from tests.soak.transaction_kills import all_commit
-from tests.soak.transaction_load import Load
 
 
 async def work(options: dict[str, Any], history: BinaryIO) -> None:

@@ -1,4 +1,4 @@
-// A member of a group with Apache Kafka's Java client: see tests/interop/members/__init__.py for what it says and hears.
+// A member of a group with Apache Kafka's Java client: see tests/harness/members/__init__.py for what it says and hears.
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;

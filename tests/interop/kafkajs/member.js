@@ -1,4 +1,4 @@
-// A member of a group with kafkajs: see tests/interop/members/__init__.py for what it says and hears.
+// A member of a group with kafkajs: see tests/harness/members/__init__.py for what it says and hears.
 'use strict'
 
 const readline = require('node:readline')

@@ -19,7 +19,7 @@ from logeion.certificates import LOOPBACK, Authority, files_of
 from logeion.wire import sasl, scram
 from logeion.wire.apis import SaslAuthenticateRequest, SaslHandshakeRequest
 from tests.harness.broker import Broker, running_broker
-from tests.interop.wire_client import WireClient
+from tests.harness.wire_client import WireClient
 
 MECHANISMS = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"]
 PASSWORDS = {"alice": "alices-password", "bob": "bobs-password"}

@@ -7,7 +7,6 @@ import struct
 import time
 from typing import Any
 
-from bench.harness.rawclient import batch
 from logeion.wire.apis import (
     CreatableTopic,
     CreateTopicsRequest,
@@ -27,6 +26,7 @@ from logeion.wire.apis import (
     TopicProduceData,
 )
 from logeion.wire.codec import decode_response, encode_request
+from tests.harness.raw_client import batch
 
 PRODUCE, FETCH, LIST_OFFSETS, METADATA, CREATE_TOPICS, DELETE_TOPICS = 0, 1, 2, 3, 19, 20
 LATEST = -1

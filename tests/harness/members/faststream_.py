@@ -7,7 +7,7 @@ from typing import Any
 
 from faststream.kafka import KafkaBroker, KafkaMessage
 
-from tests.interop.members.common import Ear, Owned, options, say
+from tests.harness.members.common import Ear, Owned, options, say
 
 
 async def main() -> None:

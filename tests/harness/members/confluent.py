@@ -7,7 +7,7 @@ from typing import Any
 
 from confluent_kafka import Consumer, KafkaException, TopicPartition
 
-from tests.interop.members.common import Ear, Options, Owned, options, say
+from tests.harness.members.common import Ear, Options, Owned, options, say
 
 
 class Member:

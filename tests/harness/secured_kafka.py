@@ -8,9 +8,9 @@ from collections.abc import Iterator, Mapping
 from unittest import mock
 
 from logeion.certificates import files_of
-from tests.authentication.secured import AUDIENCE, ISSUER, MECHANISMS, PASSWORDS, RULES, Secrets
 from tests.harness.peers import Peer, kafka_broker, wait_ready
 from tests.harness.ports import free_ports
+from tests.harness.secured import AUDIENCE, ISSUER, MECHANISMS, PASSWORDS, RULES, Secrets
 
 PROTOCOLS = {name: name for name in ("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")}
 PROTOCOLS |= {"EXPIRED": "SSL", "CONTROLLER": "PLAINTEXT"}

@@ -1,21 +1,25 @@
-"""A member with kafka-python."""
+"""A member with aiokafka."""
 
 from __future__ import annotations
 
+import asyncio
 import time
 from typing import Any
 
-import kafka
-from kafka.coordinator.assignors.cooperative_sticky import CooperativeStickyAssignor
+from aiokafka import AIOKafkaConsumer, ConsumerRebalanceListener
+from aiokafka.errors import KafkaError
 
-from tests.interop.members.common import Ear, Options, Owned, options, say
+from tests.harness.members.common import Ear, Options, Owned, options, say
 
 
-class Listener(kafka.ConsumerRebalanceListener):  # type: ignore[misc]
-    def on_partitions_revoked(self, revoked: Any) -> None:
-        """No commit here: this client cannot wait for an answer in a callback."""
+class Listener(ConsumerRebalanceListener):  # type: ignore[misc]
+    def __init__(self, member: Member) -> None:
+        self.member = member
 
-    def on_partitions_assigned(self, assigned: Any) -> None:
+    async def on_partitions_revoked(self, revoked: Any) -> None:
+        await self.member.commit()
+
+    async def on_partitions_assigned(self, assigned: Any) -> None:
         say("assigning", partitions=sorted([p.topic, p.partition] for p in assigned))
 
 
@@ -24,39 +28,38 @@ class Member:
         settings: dict[str, Any] = {"heartbeat_interval_ms": wanted.heartbeat_ms} if wanted.heartbeat_ms else {}
         if wanted.session_ms:
             settings["session_timeout_ms"] = wanted.session_ms
-        if wanted.strategy == "cooperative-sticky":
-            settings["partition_assignment_strategy"] = [CooperativeStickyAssignor]
         if wanted.instance:
             settings["group_instance_id"] = wanted.instance
+        if wanted.pattern:
+            settings["metadata_max_age_ms"] = 1000
         self.wanted = wanted
-        self.consumer = kafka.KafkaConsumer(
+        self.consumer = AIOKafkaConsumer(
             bootstrap_servers=wanted.bootstrap,
             group_id=wanted.group,
             auto_offset_reset="earliest",
             enable_auto_commit=False,
-            metadata_max_age_ms=1000 if wanted.pattern else 300_000,
             **settings,
         )
-        self.taken: dict[Any, int] = {}
         self.owned = Owned()
+        self.taken: dict[Any, int] = {}
         say("subscribing")
-        named: dict[str, Any] = {"pattern": wanted.pattern} if wanted.pattern else {"topics": list(wanted.topics)}
-        self.consumer.subscribe(listener=Listener(), **named)
+        if wanted.pattern:
+            self.consumer.subscribe(pattern=wanted.pattern, listener=Listener(self))
+        else:
+            self.consumer.subscribe(topics=list(wanted.topics), listener=Listener(self))
 
-    def run(self) -> None:
+    async def run(self) -> None:
         ear = Ear()
+        await self.consumer.start()
         while True:
             match ear.heard():
                 case "commit":
-                    self.commit()
+                    await self.commit()
                 case "close":
-                    self.consumer.close()
+                    await self.consumer.stop()
                     say("closed")
                     return
-            got = self.consumer.poll(timeout_ms=1000)
-            # If a poll ends during a join that new metadata has caused, this client (3.0.12) never finishes that join.
-            if self.consumer._coordinator.rejoining:
-                self.consumer._coordinator.request_rejoin()
+            got = await self.consumer.getmany(timeout_ms=50)
             self.owned.now((p.topic, p.partition) for p in self.consumer.assignment())
             for where, records in got.items():
                 for each in records:
@@ -65,30 +68,29 @@ class Member:
                         value = each.value.decode() if each.value is not None else None
                         say("record", topic=each.topic, partition=each.partition, offset=each.offset, value=value)
             if self.taken and self.wanted.commits:
-                self.commit()
+                await self.commit()
 
-    def commit(self) -> None:
-        """What was taken of what is still owned."""
+    async def commit(self) -> None:
         owned = self.consumer.assignment()
         offsets = {where: offset for where, offset in self.taken.items() if where in owned}
         self.taken.clear()
         if not offsets and self.wanted.commits:
             return
-        generation = self.consumer._coordinator.generation()
+        generation = getattr(self.consumer._coordinator, "generation", -1)
         asked = time.monotonic()
         cause = ""
-        try:
-            if offsets:
-                self.consumer.commit({w: kafka.OffsetAndMetadata(o, "", -1) for w, o in offsets.items()})
-        except kafka.errors.KafkaError as error:
-            cause = str(error)
+        if offsets:
+            try:
+                await self.consumer.commit(offsets)
+            except KafkaError as error:
+                cause = str(error)
         if cause:
             # Refused, say because it has not heard of a rebalance yet: the positions still stand.
             self.taken = {**offsets, **self.taken}
         say(
             "commit",
             offsets=sorted([w.topic, w.partition, o] for w, o in offsets.items()),
-            generation=generation.generation_id if generation is not None else -1,
+            generation=generation,
             ok=not cause,
             cause=cause,
             t=asked,
@@ -96,5 +98,9 @@ class Member:
         )
 
 
+async def main() -> None:
+    await Member(options()).run()
+
+
 if __name__ == "__main__":
-    Member(options()).run()
+    asyncio.run(main())

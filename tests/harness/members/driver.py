@@ -42,7 +42,7 @@ class MemberProcess:
 
     @classmethod
     def python(cls, module: str, errors: Path, **options: Any) -> MemberProcess:
-        return cls([sys.executable, "-m", f"tests.interop.members.{module}", json.dumps(options)], errors)
+        return cls([sys.executable, "-m", f"tests.harness.members.{module}", json.dumps(options)], errors)
 
     def _read(self) -> None:
         assert self.process.stdout is not None

@@ -8,7 +8,7 @@ import time
 from quixstreams import Application
 from quixstreams.context import message_context
 
-from tests.interop.members.common import Ear, Owned, options, say
+from tests.harness.members.common import Ear, Owned, options, say
 
 
 def main() -> None:
