@@ -55,10 +55,10 @@ SETTINGS = {
 
 def ask(bootstrap: str, frame: bytes) -> bytes:
     """The response's frame; empty if the broker closed the connection."""
-    with RawClient(bootstrap, 120) as client:
+    with RawClient(bootstrap, timeout_s=120) as client:
         try:
             client.socket.sendall(frame)
-            return client.exactly(int.from_bytes(client.exactly(4)))
+            return client.frame()
         except ConnectionError:
             return b""
 

@@ -127,7 +127,7 @@ def main() -> None:
     with (
         tempfile.TemporaryDirectory(prefix="logeion-bench-") as scratch,
         running_cluster(Path(scratch), 1, environment={"LOGEION_NODE__WORKERS": "1"}) as cluster,
-        RawClient(cluster.bootstrap, WITHIN_S) as client,
+        RawClient(cluster.bootstrap, timeout_s=WITHIN_S) as client,
     ):
         client.create_topic("quiet", 1, {"logeion.flush": "os"})
         worker = cluster.leader("quiet-0").pid

@@ -122,7 +122,7 @@ def answered(broker: Broker, request: Any, source: str = "") -> Any:
     try:
         with WireClient(broker.bootstrap, source) as client:
             return ask(client, request)
-    except (ConnectionError, AssertionError):
+    except ConnectionError:
         return None
 
 

@@ -35,10 +35,11 @@ from logeion.wire.apis import (
     TopicProduceData,
 )
 from logeion.wire.batch import pack_batch, read_header
-from logeion.wire.codec import decode_response, encode_request
 from logeion.wire.errors import TransactionalIdAuthorizationFailedError
 from logeion.wire.records import Record, build_batch
+from tests.harness import wire_client
 from tests.harness.broker import Broker, running_broker, until
+from tests.harness.raw_client import Connection
 from tests.soak.fuzz_live import Bystanders, actors, fuzzed_broker, gateway_bytes, run, same_processes, settle_topic
 
 KIB, MIB = 1 << 10, 1 << 20
@@ -94,22 +95,9 @@ def closed(sock: socket.socket, seconds: float = 30.0) -> bool:
         return True
 
 
-def receive(sock: socket.socket) -> bytes:
-    """One frame."""
-    head = sock.recv(4, socket.MSG_WAITALL)
-    assert len(head) == 4, "the connection was closed"
-    (size,) = struct.unpack(">i", head)
-    body = sock.recv(size, socket.MSG_WAITALL)
-    assert len(body) == size
-    return body
-
-
 def ask(broker: Broker, key: int, version: int, request: Struct) -> Any:
     """The decoded response."""
-    with connect(broker) as sock:
-        for piece in encode_request(key, version, 7, "bad", request):
-            sock.sendall(piece)
-        return decode_response(key, version, receive(sock))[1]
+    return wire_client.ask(broker.bootstrap, key, version, request, 60)
 
 
 def produced(broker: Broker, topic: str, records: bytes, *, acks: int = -1) -> int:
@@ -208,9 +196,9 @@ def test_a_client_that_is_too_old_is_named_in_the_log(broker: Broker) -> None:
 
 @pytest.mark.usefixtures("undisturbed")
 def test_an_unknown_version_of_api_versions_is_answered_in_the_oldest_form(broker: Broker) -> None:
-    with connect(broker) as sock:
-        sock.sendall(struct.pack(">ihhih", 10, 18, 99, 7, -1))
-        correlation, code = struct.unpack_from(">ih", receive(sock))
+    with Connection(broker.bootstrap, timeout_s=60) as client:
+        client.socket.sendall(struct.pack(">ihhih", 10, 18, 99, 7, -1))
+        correlation, code = struct.unpack_from(">ih", client.frame())
         assert (correlation, code) == (7, 35)
 
 

@@ -13,7 +13,8 @@ import pytest
 from logeion.wire.schema.topics import CreatableTopic, CreateTopicsRequest
 from tests.harness.actors import Actor
 from tests.harness.broker import until
-from tests.harness.cluster import Cluster, exchange, running_cluster
+from tests.harness.cluster import Cluster, running_cluster
+from tests.harness.wire_client import ask
 
 pytestmark = pytest.mark.slow
 
@@ -39,7 +40,7 @@ def creates(cluster: Cluster, node: int, topic: str) -> bool:
     wanted = CreatableTopic(name=topic, num_partitions=1, replication_factor=3)
     request = CreateTopicsRequest(topics=[wanted], timeout_ms=500)
     with contextlib.suppress(OSError):
-        answer = exchange(cluster.listener(node), CREATE_TOPICS, CREATE_TOPICS_VERSION, request, 0.7)
+        answer = ask(cluster.listener(node), CREATE_TOPICS, CREATE_TOPICS_VERSION, request, 0.7)
         return answer.topics[0].error_code in (0, 36)
     return False
 

@@ -39,7 +39,7 @@ def request(name: str, array: str, count: int, /, **given: Any) -> bytes:
 
 def response(client: RawClient, name: str) -> Any:
     api = BY_NAME[name]
-    return decode_response(api.key, version_of(api), client.exactly(int.from_bytes(client.exactly(4))))[1]
+    return decode_response(api.key, version_of(api), client.frame())[1]
 
 
 def test_ten_thousand_topics_are_described_and_too_many_are_refused(client: RawClient) -> None:

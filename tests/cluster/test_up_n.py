@@ -22,6 +22,7 @@ import psutil
 import pytest
 
 from tests.harness.broker import ANSWER_S, STOP_S, alive, gone, until
+from tests.harness.raw_client import serves
 
 NODES = 3
 READY_S = 50.0
@@ -109,16 +110,6 @@ def several(tmp_path: Path) -> Iterator[Several]:
         yield nodes
     finally:
         nodes.destroy()
-
-
-def serves(address: str) -> bool:
-    host, _, port = address.rpartition(":")
-    try:
-        with socket.create_connection((host.strip("[]"), int(port)), ANSWER_S) as sock:
-            sock.sendall(b"\x00\x00\x00\x0a\x00\x12\x00\x00\x00\x00\x00\x07\xff\xff")
-            return len(sock.recv(8)) == 8
-    except OSError:
-        return False
 
 
 def test_three_nodes_are_one_cluster_from_the_first_screen_on(several: Several) -> None:

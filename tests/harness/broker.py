@@ -6,8 +6,6 @@ import contextlib
 import json
 import os
 import signal
-import socket
-import struct
 import subprocess
 import sys
 import time
@@ -19,6 +17,7 @@ from typing import Any
 import psutil
 
 from tests.harness.polling import until
+from tests.harness.raw_client import serves
 
 # These deadlines only end a test that hangs. They say nothing about speed.
 READY_S = STOP_S = 60.0
@@ -120,14 +119,7 @@ class Broker:
 
     def serves(self) -> bool:
         """Whether the Kafka port answers a request now."""
-        host, _, port = self.bootstrap.rpartition(":")
-        try:
-            with socket.create_connection((host.strip("[]"), int(port)), ANSWER_S) as sock:
-                sock.sendall(struct.pack(">ihhih", 10, 18, 0, 7, -1))
-                answer = sock.recv(8)
-        except OSError:
-            return False
-        return len(answer) == 8 and struct.unpack(">i", answer[4:])[0] == 7
+        return serves(self.bootstrap, ANSWER_S)
 
     def stop(self, number: int = signal.SIGTERM) -> int:
         """Send the signal; the command's exit code. Fails if a process is left."""

@@ -7,10 +7,8 @@ import json
 import os
 import signal
 import socket
-import struct
 import subprocess
 import sys
-import time
 import urllib.request
 from collections.abc import Iterator
 from functools import partial
@@ -20,10 +18,9 @@ from typing import Any, NamedTuple
 from logeion.actors.runtime import signals
 from logeion.testing.inject import SHARED, inject_actor_fault
 from logeion.wire.apis import MetadataRequest
-from logeion.wire.codec import decode_response, encode_request
-from logeion.wire.fields import Struct
 from tests.harness.actors import Actor, Processes, lives
 from tests.harness.broker import ANSWER_S, READY_S, STOP_S, until
+from tests.harness.wire_client import ask
 
 # How long a node may take to answer a question of the tests; a stopped one never does.
 ASK_S = 2.0
@@ -68,25 +65,9 @@ class View(NamedTuple):
         )
 
 
-def exchange(address: str, key: int, version: int, request: Struct, timeout_s: float = ASK_S) -> Any:
-    """One request on a connection of its own; the decoded response. Raises OSError."""
-    host, _, port = address.rpartition(":")
-    deadline = time.monotonic() + timeout_s
-    with socket.create_connection((host.strip("[]"), int(port)), timeout_s) as sock:
-        for piece in encode_request(key, version, 7, "harness", request):
-            sock.sendall(piece)
-        data = bytearray()
-        while len(data) < 4 or len(data) < 4 + struct.unpack_from(">i", data)[0]:
-            sock.settimeout(max(0.001, deadline - time.monotonic()))
-            if not (chunk := sock.recv(1 << 16)):
-                raise ConnectionError(f"{address} closed the connection")
-            data += chunk
-    return decode_response(key, version, bytes(data[4:]))[1]
-
-
 def view_at(address: str, timeout_s: float = ASK_S) -> View:
     """The cluster as the gateway at this address shows it now. Raises OSError if it does not answer."""
-    answer = exchange(address, METADATA, METADATA_VERSION, MetadataRequest(topics=None), timeout_s)
+    answer = ask(address, METADATA, METADATA_VERSION, MetadataRequest(topics=None), timeout_s)
     partitions = {}
     for topic in answer.topics:
         for each in topic.partitions:

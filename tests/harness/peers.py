@@ -14,8 +14,6 @@ import os
 import re
 import shutil
 import signal
-import socket
-import struct
 import subprocess
 import sys
 import tempfile
@@ -28,6 +26,7 @@ from pathlib import Path
 
 from tests.harness.broker import running_broker
 from tests.harness.ports import free_ports
+from tests.harness.raw_client import serves
 from tests.harness.tools import ROOT, TOOLS
 
 KAFKA_POM = ROOT / "tests/interop/java/pom.xml"
@@ -175,21 +174,9 @@ FRAMEWORKS: dict[str, Callable[[], None]] = {
 }
 
 
-def answers(port: int) -> bool:
-    """Does a broker answer ApiVersions v0 on this port?"""
-    request = struct.pack(">hhih", 18, 0, 1, -1)
-    try:
-        with socket.create_connection(("127.0.0.1", port), timeout=1) as connection:
-            connection.sendall(struct.pack(">i", len(request)) + request)
-            header = connection.recv(8, socket.MSG_WAITALL)
-            return len(header) == 8 and struct.unpack(">i", header[4:])[0] == 1
-    except OSError:
-        return False
-
-
 def wait_ready(peer: Peer, port: int) -> None:
     deadline = time.monotonic() + READY_WITHIN_S
-    while not answers(port):
+    while not serves(f"127.0.0.1:{port}", 1.0):
         if peer.process.poll() is not None or time.monotonic() > deadline:
             tail = peer.log.read_text(errors="replace")[-3000:]
             raise RuntimeError(f"{peer.name} is not serving at {peer.bootstrap} (exit {peer.process.poll()}):\n{tail}")

@@ -1,6 +1,7 @@
 """A minimal client on one socket, which measures a broker without the cost of a full client.
 
-It sends prepared batches, so that the size and number of batches and requests are exactly known.
+It sends prepared batches, so that the size and number of batches and requests are exactly known. It uses nothing
+of the product. ``wire_client.py`` sends any request through the product's codec.
 """
 
 from __future__ import annotations
@@ -11,10 +12,12 @@ import struct
 import time
 from collections import deque
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from typing import Self
 
 from fastcrc import crc32
 
 PRODUCE, FETCH, LIST_OFFSETS, API_VERSIONS, CREATE_TOPICS, DELETE_TOPICS = 0, 1, 2, 18, 19, 20
+CORRELATION_ID = 1
 
 
 def varint(value: int) -> bytes:
@@ -49,30 +52,27 @@ def text_at(data: bytes, at: int) -> tuple[str, int]:
     return data[at + 2 : end].decode(), end
 
 
-class RawClient:
-    """One connection. Several requests may be sent before their answers, which arrive in order."""
+class Connection:
+    """One connection to a Kafka port. ``source`` is the address that it comes from. Raises OSError."""
 
-    def __init__(self, bootstrap: str, timeout_s: float = 30.0) -> None:
+    def __init__(self, bootstrap: str, source: str = "", *, timeout_s: float = 30.0) -> None:
         host, _, port = bootstrap.rpartition(":")
-        self.socket = socket.create_connection((host, int(port)), timeout=timeout_s)
+        self.socket = socket.create_connection(
+            (host.strip("[]"), int(port)), timeout_s, (source, 0) if source else None
+        )
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
-    def __enter__(self) -> RawClient:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
         self.socket.close()
 
-    def send(self, key: int, version: int, *body: bytes) -> None:
-        size = sum(map(len, body)) + 10
-        self.socket.sendall(b"".join((struct.pack(">ihhih", size, key, version, 1, -1), *body)))
+    def frame(self) -> bytes:
+        """The next answer, without its size."""
+        return self._exactly(int.from_bytes(self._exactly(4)))
 
-    def receive(self) -> bytes:
-        """The body of the next answer, after its correlation id."""
-        (size,) = struct.unpack(">i", self.exactly(4))
-        return self.exactly(size)[4:]
-
-    def exactly(self, size: int) -> bytes:
+    def _exactly(self, size: int) -> bytes:
         data = bytearray()
         while len(data) < size:
             chunk = self.socket.recv(size - len(data))
@@ -80,6 +80,20 @@ class RawClient:
                 raise ConnectionError("the broker closed the connection")
             data += chunk
         return bytes(data)
+
+
+class RawClient(Connection):
+    """Packs requests by hand. Several requests may be sent before their answers, which arrive in order."""
+
+    def send(self, key: int, version: int, *body: bytes) -> None:
+        size = sum(map(len, body)) + 10
+        self.socket.sendall(b"".join((struct.pack(">ihhih", size, key, version, CORRELATION_ID, -1), *body)))
+
+    def receive(self) -> bytes:
+        """The body of the next answer, after its correlation id."""
+        frame = self.frame()
+        assert int.from_bytes(frame[:4]) == CORRELATION_ID
+        return frame[4:]
 
     def create_topic(
         self,
@@ -214,7 +228,8 @@ class RawClient:
         self.send(FETCH, 4, body, struct.pack(">iiqi", 1, partition, offset, max_bytes))
         answer = self.receive()
         at = 4 + 4 + len(text(topic)) + 4
-        _, code, _, _, aborted = struct.unpack_from(">ihqqi", answer, at)
+        index, code, _, _, aborted = struct.unpack_from(">ihqqi", answer, at)
+        assert index == partition
         if code:
             raise RuntimeError(f"fetch of {topic}-{partition} at {offset}: error {code}")
         at += 26 + max(aborted, 0) * 16
@@ -251,6 +266,17 @@ class RawClient:
         code = self.produced(topic)
         if code:
             raise RuntimeError(f"produce to {topic}: error {code}")
+
+
+def serves(bootstrap: str, timeout_s: float = 20.0) -> bool:
+    """Whether a broker answers ApiVersions at this address now."""
+    try:
+        with RawClient(bootstrap, timeout_s=timeout_s) as client:
+            client.send(API_VERSIONS, 0)
+            client.receive()
+    except OSError:
+        return False
+    return True
 
 
 @contextlib.contextmanager

@@ -18,8 +18,9 @@ from logeion.actors.runtime import signals
 from logeion.wire.apis import MetadataRequest
 from tests.harness.actors import Processes, lives
 from tests.harness.broker import READY_S, STOP_S, until
-from tests.harness.cluster import METADATA, METADATA_VERSION, Partition, exchange
+from tests.harness.cluster import METADATA, METADATA_VERSION, Partition
 from tests.harness.ports import free_ports
+from tests.harness.wire_client import ask
 
 # This release as one that knows no level of metadata.version but the first.
 OLDER = (
@@ -137,7 +138,7 @@ class Served:
 
     def request(self, key: int, version: int, request: Any, node: int = 1) -> Any:
         """One request at a node's Kafka port."""
-        return exchange(f"127.0.0.1:{self.ports[node]}", key, version, request, READY_S)
+        return ask(self.listener(node), key, version, request, READY_S)
 
     def partition(self, topic: str, number: int = 0, node: int = 1) -> Partition:
         """One partition as this node sees it."""

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import socket
-import struct
 import time
 from typing import Any
 
@@ -26,49 +24,30 @@ from logeion.wire.apis import (
     TopicProduceData,
 )
 from logeion.wire.codec import decode_response, encode_request
-from tests.harness.raw_client import batch
+from tests.harness.raw_client import Connection, batch
 
 PRODUCE, FETCH, LIST_OFFSETS, METADATA, CREATE_TOPICS, DELETE_TOPICS = 0, 1, 2, 3, 19, 20
 LATEST = -1
 WITHIN_S = 30.0
 
 
-class WireClient:
+class WireClient(Connection):
     """Requests and answers, one after the other."""
 
-    def __init__(self, bootstrap: str, source: str = "") -> None:
-        host, _, port = bootstrap.rpartition(":")
-        self.socket = socket.create_connection((host, int(port)), WITHIN_S, (source, 0) if source else None)
-        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self._number = 0
-
-    def __enter__(self) -> WireClient:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.socket.close()
+    _number = 0
 
     def send(self, key: int, version: int, body: Struct) -> None:
         self._number += 1
         self.socket.sendall(b"".join(encode_request(key, version, self._number, "wire", body)))
 
     def receive(self, key: int, version: int) -> Any:
-        (size,) = struct.unpack(">i", self._exactly(4))
-        number, answer = decode_response(key, version, self._exactly(size))
+        number, answer = decode_response(key, version, self.frame())
         assert number == self._number
         return answer
 
     def ask(self, key: int, version: int, body: Struct) -> Any:
         self.send(key, version, body)
         return self.receive(key, version)
-
-    def _exactly(self, size: int) -> bytes:
-        data = bytearray()
-        while len(data) < size:
-            chunk = self.socket.recv(size - len(data))
-            assert chunk, "the broker closed the connection"
-            data += chunk
-        return bytes(data)
 
     # Topics
 
@@ -152,3 +131,9 @@ class WireClient:
             forgotten_topics_data=forgotten,
         )
         return self.ask(FETCH, version, body)
+
+
+def ask(bootstrap: str, key: int, version: int, request: Struct, timeout_s: float = WITHIN_S) -> Any:
+    """The answer to one request, on a connection of its own. Raises OSError."""
+    with WireClient(bootstrap, timeout_s=timeout_s) as client:
+        return client.ask(key, version, request)

@@ -8,7 +8,8 @@ from typing import Any
 
 from logeion.wire import apis
 from tests.harness.broker import until
-from tests.interop.asking import NOT_YET, ask
+from tests.harness.wire_client import ask
+from tests.interop.asking import NOT_YET
 
 CONCURRENT, UNSTABLE = 51, 88
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import socket
-import struct
 from functools import partial
 from typing import Any
 
@@ -21,9 +19,9 @@ from logeion.wire.apis import (
     IncrementalAlterConfigsResource,
     ListConfigResourcesRequest,
 )
-from logeion.wire.codec import decode_response, encode_request
 from logeion.wire.fields import Struct
 from tests.harness import polling
+from tests.harness.wire_client import ask
 
 TOPIC, BROKER, LOGGER, METRICS, GROUP = 2, 4, 8, 16, 32
 SET, DELETE, APPEND, SUBTRACT = range(4)
@@ -34,17 +32,12 @@ class Admin:
     """One request a connection, so that nothing between the test and the broker has an opinion."""
 
     def __init__(self, bootstrap: str) -> None:
-        host, _, port = bootstrap.rpartition(":")
-        self.address = host, int(port)
+        self.bootstrap = bootstrap
         self.broker = next(name for kind, name in self.listed([BROKER]) if kind == BROKER)
 
     def ask(self, key: int, body: Struct, version: int | None = None) -> Any:
         version = APIS[key].max_version if version is None else version
-        request = b"".join(bytes(part) for part in encode_request(key, version, 1, "settings", body))  # type: ignore[arg-type]
-        with socket.create_connection(self.address, timeout=30) as connection, connection.makefile("rb") as answers:
-            connection.sendall(request)
-            (size,) = struct.unpack(">i", answers.read(4))
-            return decode_response(key, version, answers.read(size))[1]
+        return ask(self.bootstrap, key, version, body)
 
     def create(self, name: str, configs: dict[str, str | None] | None = None) -> int:
         wanted = [CreatableTopicConfig(name=key, value=value) for key, value in (configs or {}).items()]

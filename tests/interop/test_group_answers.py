@@ -17,7 +17,8 @@ from logeion.wire.apis import (
     OffsetCommitRequestTopic,
 )
 from tests.harness.broker import until
-from tests.interop.asking import NOT_YET, ask, settled
+from tests.harness.wire_client import ask
+from tests.interop.asking import NOT_YET, settled
 
 MakeTopic = Callable[..., str]
 OFFSET_COMMIT, FIND_COORDINATOR, CONSUMER_HEARTBEAT = 8, 10, 68

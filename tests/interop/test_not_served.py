@@ -28,7 +28,7 @@ from logeion.wire.apis import (
 from logeion.wire.errors import UnknownSubscriptionIdError
 from tests.harness.broker import running_broker
 from tests.harness.peers import java
-from tests.interop.asking import ask
+from tests.harness.wire_client import ask
 from tests.interop.conftest import need_java
 
 SASL = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN"}

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import struct
 import time
 from collections.abc import Callable
 from typing import Any
@@ -10,9 +9,8 @@ from typing import Any
 import pytest
 
 from logeion.wire.apis import PartitionProduceData, ProduceRequest, TopicProduceData
-from logeion.wire.codec import decode_response, encode_request
 from logeion.wire.records import Record, build_batch
-from tests.harness.stored_batches import exchange
+from tests.harness.wire_client import ask
 
 MakeTopic = Callable[..., str]
 
@@ -36,13 +34,9 @@ def produced(bootstrap: str, topic: str, kinds: list[str], codec: int, *, stampe
     request = ProduceRequest(
         acks=-1, timeout_ms=10_000, topic_data=[TopicProduceData(name=topic, partition_data=[data])]
     )
-    frame = b"".join(bytes(part) for part in encode_request(PRODUCE, VERSION, 7, None, request))
     deadline = time.monotonic() + 20
     while True:
-        # behind the length, key, version, correlation id and absent client id
-        answer = exchange(bootstrap, PRODUCE, VERSION, frame[14:])
-        _, response = decode_response(PRODUCE, VERSION, struct.pack(">i", 7) + answer)
-        found = response.responses[0].partition_responses[0]  # type: ignore[attr-defined]
+        found = ask(bootstrap, PRODUCE, VERSION, request).responses[0].partition_responses[0]
         if found.error_code not in NO_LEADER_YET:
             return found
         assert time.monotonic() < deadline

@@ -282,7 +282,7 @@ def test_how_much_a_broker_logs_is_set_while_it_runs(admin: Admin) -> None:
 
 def run_tool(admin: Admin, main: str, *arguments: str) -> str:
     need_java()
-    command = java(main, "--bootstrap-server", "{}:{}".format(*admin.address), *arguments)
+    command = java(main, "--bootstrap-server", admin.bootstrap, *arguments)
     done = subprocess.run(command, capture_output=True, text=True, timeout=50)
     assert done.returncode == 0, f"{main} {' '.join(arguments)}: {done.stdout}{done.stderr}"
     return done.stdout

@@ -13,7 +13,8 @@ from confluent_kafka import Consumer, TopicPartition
 from logeion.actors.transactions import records, states
 from logeion.wire import apis
 from logeion.wire.records import Record, build_batch
-from tests.interop.asking import NOT_YET, ask, settled
+from tests.harness.wire_client import ask
+from tests.interop.asking import NOT_YET, settled
 
 CONCURRENT = 51
 # The versions of EndTxn before and with KIP-890.

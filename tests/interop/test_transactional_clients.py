@@ -8,8 +8,7 @@ from collections.abc import Callable
 import pytest
 
 from logeion.wire.apis import DeleteGroupsRequest
-from tests.harness.wire_client import WireClient
-from tests.interop.asking import ask
+from tests.harness.wire_client import WireClient, ask
 from tests.interop.clients import Record
 from tests.interop.clients.confluent import Confluent
 from tests.interop.clients.transactions import RECORDS, STORIES

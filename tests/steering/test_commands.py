@@ -1,7 +1,6 @@
 """``tree``, ``actor``, ``trace`` and ``chaos`` against three real nodes."""
 
 import json
-import socket
 import time
 from pathlib import Path
 
@@ -10,6 +9,7 @@ import pytest
 
 import logeion
 from logeion import host, testing
+from tests.harness.raw_client import API_VERSIONS, RawClient
 from tests.steering.conftest import Commands, eventually
 
 
@@ -111,14 +111,12 @@ def test_a_delay_slows_answers_and_ends_by_itself(cluster, run, send):
 
 
 def test_a_disconnected_node_drops_its_clients(cluster, run):
-    address, _, port = cluster.address(2).rpartition(":")
-    with socket.create_connection((address, int(port)), 20) as client:
+    with RawClient(cluster.address(2), timeout_s=20) as client:
         # An answer shows that the gateway has accepted the connection.
-        client.sendall(bytes.fromhex("0000000a 0012 0000 00000001 0000"))  # ApiVersions
-        with client.makefile("rb") as answer:
-            assert answer.read(int.from_bytes(answer.read(4)))
+        client.send(API_VERSIONS, 0)
+        assert client.receive()
         run("chaos disconnect 2 --yes")
-        assert client.recv(1) == b""
+        assert client.socket.recv(1) == b""
 
 
 @pytest.mark.parametrize(("verb", "state"), [("partition", "fenced"), ("pause", "paused"), ("kill", "down")])

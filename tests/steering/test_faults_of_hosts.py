@@ -2,7 +2,6 @@
 
 import asyncio
 import math
-import socket
 import time
 
 import pytest
@@ -12,6 +11,7 @@ from logeion.actors.lanes.network_faults import delay_s, stall_s
 from logeion.actors.messages import Hello
 from logeion.actors.runtime.host_faults import HostFaults
 from logeion.console.steering import Fault, Target
+from tests.harness.raw_client import serves
 from tests.steering.conftest import eventually
 
 
@@ -93,13 +93,7 @@ def test_records_get_the_time_of_a_clock_that_has_jumped_or_stands(cluster, run,
 
 def test_a_node_without_open_files_answers_no_new_client_until_heal(cluster):
     def answers():
-        host, port = cluster.address(2).rsplit(":", 1)
-        try:
-            with socket.create_connection((host, int(port)), 1.0) as client:
-                client.sendall(bytes.fromhex("0000000a 0012 0000 00000001 0000"))  # ApiVersions
-                return bool(client.recv(4))
-        except OSError:
-            return False
+        return serves(cluster.address(2), 1.0)
 
     cluster.inflict("no-files", 2)
     assert not answers()
