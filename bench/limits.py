@@ -19,9 +19,9 @@ from pathlib import Path
 
 from bench.harness import report
 from tests.cluster.test_failover import IN_SYNC, SLICES, under_faults
-from tests.cluster.test_kills import kill, whole
-from tests.harness.broker import gone, running_broker, until
-from tests.harness.cluster import FIXED, running_cluster
+from tests.harness.broker import FIXED, running_broker, until
+from tests.harness.cluster import running_cluster
+from tests.harness.command import gone
 from tests.harness.histories import create_topic
 from tests.harness.members.driver import MemberProcess, until_owned, until_told
 from tests.soak import group_kills
@@ -47,9 +47,9 @@ PAUSES = {
 def node(folder: Path) -> Figures:
     for what, names in {**{name: (name,) for name in FIXED}, "all processes": FIXED}.items():
         with running_broker(folder / what) as broker:
-            gone(kill(broker, *(f"logeion[1] {name}" for name in names)))
+            gone(broker.kill_processes(*(f"logeion[1] {name}" for name in names)))
             began = time.monotonic()
-            until(lambda: broker.serves() and whole(broker), PATIENCE_S)
+            until(lambda: broker.serves() and broker.whole(), PATIENCE_S)
             yield f"a node serves after kill -9 of: {what}", time.monotonic() - began, 1
     with running_broker(folder / "command") as broker:
         first, before, began = broker.took, broker.processes(), time.monotonic()

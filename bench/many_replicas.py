@@ -56,7 +56,7 @@ class Nodes(Served):
 
     def running(self, node: int, *kinds: str) -> int:
         """How many actors of these kinds run on this node."""
-        address = json.loads((self.folder / f"ready-{node}.json").read_text())["nodes"][0]["admin"][0]
+        address = self.commands[node].read_details()["nodes"][0]["admin"][0]
         with urllib.request.urlopen(f"http://{address}/api/actors", timeout=10) as answer:
             return sum(row["kind"] in kinds and row["state"] == "running" for row in json.load(answer))
 
@@ -88,11 +88,11 @@ class Nodes(Served):
 
     def total(self, measure: Callable[[int], float]) -> float:
         """The sum over the process trees of all nodes."""
-        return sum(measure(command.pid) for command in self._running.values())
+        return sum(measure(self.commands[node].pid) for node in self._running)
 
     def said(self, words: str, node: int) -> int:
         """How often this node's log has these words."""
-        return (self.folder / f"log-{node}").read_text(errors="replace").count(words)
+        return self.commands[node].log.read_text(errors="replace").count(words)
 
 
 def open_segments(root: int) -> int:

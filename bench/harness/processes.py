@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import contextlib
 import os
-import time
 from pathlib import Path
+
+from logeion.host import memory
+from tests.harness.actors import Processes
 
 TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 
@@ -17,17 +19,7 @@ def stat_fields(pid: int) -> list[str]:
 
 def tree(root: int) -> set[int]:
     """The process and all its descendants that run now."""
-    children: dict[int, list[int]] = {}
-    for entry in Path("/proc").iterdir():
-        if entry.name.isdigit():
-            with contextlib.suppress(OSError):
-                children.setdefault(int(stat_fields(int(entry.name))[1]), []).append(int(entry.name))
-    found = {root}
-    fresh = [root]
-    while fresh:
-        fresh = [child for parent in fresh for child in children.get(parent, [])]
-        found.update(fresh)
-    return found
+    return Processes().below(root)
 
 
 def cpu_seconds(root: int) -> float:
@@ -48,26 +40,4 @@ def machine_seconds() -> float:
 
 def pss_bytes(root: int) -> int:
     """The proportional set size of the tree: each shared page is divided among the processes that use it."""
-    total = 0
-    for pid in tree(root):
-        with contextlib.suppress(OSError):
-            for line in Path(f"/proc/{pid}/smaps_rollup").read_text().splitlines():
-                if line.startswith("Pss:"):
-                    total += int(line.split()[1]) * 1024
-    return total
-
-
-def wait_gone(pids: set[int], within_s: float) -> float:
-    """Waits until all processes have ended (zombies count as ended). Returns the seconds that it took."""
-    begin = time.monotonic()
-    while True:
-        left = set()
-        for pid in pids:
-            with contextlib.suppress(OSError):
-                if stat_fields(pid)[0] != "Z":
-                    left.add(pid)
-        if not left:
-            return time.monotonic() - begin
-        if time.monotonic() - begin > within_s:
-            raise TimeoutError(f"processes {sorted(left)} still live after {within_s} s")
-        time.sleep(0.002)
+    return memory(tree(root))

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-import os
-import sys
+import signal
 from collections.abc import Iterator
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
@@ -13,8 +12,11 @@ from importlib.metadata import version
 from pathlib import Path
 from typing import Protocol
 
-from bench.harness.processes import wait_gone
+from logeion.actors.runtime import signals
+from logeion.host import living
+from logeion.launcher import Launcher
 from tests.harness.peers import Peer, Ready, kafka_broker, running, tansu_broker, wait_ready
+from tests.harness.polling import until
 from tests.harness.ports import free_ports
 from tests.harness.tools import ROOT
 
@@ -40,8 +42,8 @@ def logeion(folder: Path, *, flush: str, code: Path = ROOT, ready: Ready = wait_
     """`logeion up` on loopback with its data in the folder. ``code`` is the checkout that runs."""
     port, admin_port = free_ports(2)
     folder.mkdir(parents=True, exist_ok=True)
-    command = ["env", f"LOGEION_STORAGE__FLUSH={flush}", f"PYTHONPATH={code}", sys.executable, "-Pm", "logeion", "up"]
-    command += ["--port", str(port), "--admin-port", str(admin_port), "--data", str(folder / "data")]
+    command = ["env", f"LOGEION_STORAGE__FLUSH={flush}", f"PYTHONPATH={code}", "PYTHONSAFEPATH=1"]
+    command += Launcher(folder).up("--port", str(port), "--admin-port", str(admin_port))
     with running("Logeion", version("logeion"), command, port, folder / "logeion.log", ready) as peer:
         yield peer
 
@@ -74,12 +76,10 @@ def other_checkout(code: Path) -> list[System]:
     ]
 
 
-def kill_tree(pids: set[int]) -> float:
-    """Kills processes that this benchmark started with SIGKILL. Returns the seconds until all have ended."""
-    for pid in pids:
-        with contextlib.suppress(ProcessLookupError):
-            os.kill(pid, 9)
-    return wait_gone(pids, 10.0)
+def kill_tree(pids: set[int]) -> None:
+    """Kills processes that this benchmark started with SIGKILL. Returns when all have ended."""
+    signals.send(pids, signal.SIGKILL)
+    until(lambda: not living(pids), 10.0, lambda: f"the end of {living(pids)}")
 
 
 def warm_volume(folder: Path, size: int) -> None:

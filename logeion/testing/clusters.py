@@ -27,7 +27,7 @@ from logeion.wire.apis import MetadataRequest, MetadataResponse
 from logeion.wire.errors import KafkaError
 
 from .kafka import CLIENT_ID
-from .running import READY_S, BrokerError, Running, actors_at, temporary_folder
+from .running import BrokerError, Running, actors_at, temporary_folder
 
 NODES = 3
 METADATA = 3
@@ -75,7 +75,7 @@ class Cluster(Running):
         """Starts the cluster. Returns when every node serves clients. Raises BrokerError."""
         try:
             self._launch("-n", str(self.count), "--no-restart")
-            self._await_ready(clock.now() + READY_S)
+            self._await_ready()
         except BaseException:
             self.stop()
             raise
@@ -249,7 +249,7 @@ class Cluster(Running):
             os.write(self._tie, bytes([number]))
 
         def away() -> list[int]:
-            self.details = self._told()
+            self.details = self._launcher.read_details()
             return [number for number, pid in before.items() if int(self._node(number)["pid"]) == pid]
 
         _until(lambda: not away(), timeout_s, lambda: f"nodes {away()} to start again; the log:\n{self.log_text()}")
@@ -259,11 +259,9 @@ class Cluster(Running):
         """Restarts a cluster of one node, which is the ``logeion up`` process itself, on the same ports."""
         ports = [str(self._node(1)[kind][0]).rpartition(":")[2] for kind in ("listeners", "admin")]
         self._end_up()
-        for file in (self._ready, self._ready.with_name("ready.json")):
-            file.unlink(missing_ok=True)
         self._launch("--port", ports[0], "--admin-port", ports[1])
         try:
-            self._await_ready(clock.now() + timeout_s)
+            self._await_ready(timeout_s)
         except BrokerError as error:
             raise AssertionError(str(error)) from error
         self._killed.clear()

@@ -7,26 +7,22 @@ import contextlib
 import json
 import os
 import shutil
-import signal
 import socket
 import subprocess
 import sys
 import tempfile
-import time
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from logeion.client import clock
 from logeion.console import http_client, tokens
-from logeion.host import descendants, living
+from logeion.launcher import Launcher, await_end, spawn
 from logeion.wire.errors import LogeionError
 
 from .faults import Control, Faults
 from .kafka import CLIENT_ID, Kafka
 
 READY_S, STOP_S = 30.0, 5.0
-POLL_S = 0.003
 LOG_SHOWN = 20_000
 # Test data need not survive a crash of the machine, so no write waits for the disk. Groups need no setting: they have
 # no rebalance delay by default.
@@ -48,10 +44,9 @@ class Running(Kafka, abc.ABC):
     def __init__(self, folder: Path, settings: Mapping[str, str] | None = None) -> None:
         super().__init__("")
         self.folder = folder
-        self.log: Path = folder / "broker.log"
+        self._launcher = Launcher(folder, log="broker.log")
+        self.log: Path = self._launcher.log
         self._settings = dict(settings or {})
-        self._ready = folder / "ready"
-        self._up: subprocess.Popen[bytes] | None = None
         self._tie = -1
         self.details: dict[str, Any] = {}
 
@@ -65,14 +60,12 @@ class Running(Kafka, abc.ABC):
         self._end_up()
 
     def _end_up(self) -> None:
-        tree = _tree(self._up)
-        if self._up is not None:
-            self._up.terminate()
+        tree = self._launcher.terminate()
         if self._tie >= 0:
             os.close(self._tie)
             self._tie = -1
-        self._await_end(self._up, tree)
-        self._up = None
+        await_end(self._launcher.process, STOP_S, tree)
+        self._launcher.process = None
 
     def log_text(self, since: int = 0) -> str:
         """The broker's log from byte ``since`` on, or only its end if it is long."""
@@ -93,67 +86,23 @@ class Running(Kafka, abc.ABC):
 
     def _launch(self, *arguments: str) -> None:
         """Starts ``logeion up`` with these arguments and the common ones."""
-        self.folder.mkdir(parents=True, exist_ok=True)
         tied, self._tie = os.pipe()
         try:
-            command = ["logeion", "up", "--port", "0", "--admin-port", "0", "--bind", "127.0.0.1", *arguments]
-            command += ["--data", str(self.folder / "data"), "--ready-file", str(self._ready)]
-            self._up = self._spawn([*command, "--tied-to-fd", str(tied)], tied)
+            command = self._launcher.up("--bind", "127.0.0.1", *arguments, "--tied-to-fd", str(tied))
+            self._launcher.launch(command, **self._options(tied))
         finally:
             os.close(tied)
 
-    def _spawn(self, arguments: list[str], *inherited: int) -> subprocess.Popen[bytes]:
-        environment = dict(os.environ) | PROFILE
-        for name, value in self._settings.items():
-            environment["LOGEION_" + name.upper().replace(".", "__")] = value
-        with self.log.open("ab") as log:
-            # A session of its own keeps Ctrl-C from the broker: the tests receive it and shut the broker down.
-            return subprocess.Popen(
-                [sys.executable, "-m", *arguments],
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=subprocess.STDOUT,
-                env=environment,
-                pass_fds=inherited,
-                start_new_session=True,
-            )
+    def _options(self, *inherited: int) -> dict[str, Any]:
+        """How a child process is started that inherits these descriptors."""
+        settings = {"LOGEION_" + name.upper().replace(".", "__"): value for name, value in self._settings.items()}
+        # A session of its own keeps Ctrl-C from the broker: the tests receive it and shut the broker down.
+        return {"env": os.environ | PROFILE | settings, "pass_fds": inherited, "start_new_session": True}
 
-    def _await_ready(self, deadline: float) -> None:
-        assert self._up is not None
-        while not self._ready.exists():
-            if self._up.poll() is not None or clock.now() > deadline:
-                raise BrokerError(f"the broker did not become ready; its log:\n{self.log_text()}")
-            time.sleep(POLL_S)
-        self.details = self._told()
-
-    def _told(self) -> dict[str, Any]:
-        """The current details of the nodes, from the file that ``logeion up`` writes."""
-        details: dict[str, Any] = json.loads(self._ready.with_name("ready.json").read_text())
-        return details
-
-    def _await_end(self, process: subprocess.Popen[bytes] | None, tree: Iterable[int] = ()) -> None:
-        """Waits for the end of this process and of those in ``tree``. Kills what still runs after STOP_S."""
-        if process is None:
-            return
-        left, kill_at = set(tree), clock.now() + STOP_S
-        try:
-            process.wait(STOP_S)
-        except subprocess.TimeoutExpired:
-            left |= _tree(process)
-            process.kill()
-            process.wait()
-        # A killed process still finishes the write that it is in, so it is waited for, too.
-        while (left := living(left)) and clock.now() < kill_at + READY_S:
-            if clock.now() >= kill_at:
-                for pid in left:
-                    with contextlib.suppress(ProcessLookupError):
-                        os.kill(pid, signal.SIGKILL)
-            time.sleep(POLL_S)
-
-
-def _tree(process: subprocess.Popen[bytes] | None) -> set[int]:
-    """This process and all below it. They can only be found while it runs."""
-    return set() if process is None or process.poll() is not None else set(descendants([process.pid]))
+    def _await_ready(self, seconds: float = READY_S) -> None:
+        if not self._launcher.await_ready(seconds):
+            raise BrokerError(f"the broker did not become ready; its log:\n{self.log_text()}")
+        self.details = self._launcher.read_details()
 
 
 class Broker(Running):
@@ -178,13 +127,11 @@ class Broker(Running):
         self._control = Control(ours)
         try:
             self._launch("--advertise", self.bootstrap)
-            self._proxy = self._spawn(
-                ["logeion.testing.proxy", str(listener.fileno()), str(theirs.fileno()), CLIENT_ID],
-                listener.fileno(),
-                theirs.fileno(),
-            )
-            self._await_ready(clock.now() + READY_S)
-            host, _, port = self._ready.read_text().split()[0].rpartition(":")
+            inherited = listener.fileno(), theirs.fileno()
+            proxy = [sys.executable, "-m", "logeion.testing.proxy", *map(str, inherited), CLIENT_ID]
+            self._proxy = spawn(proxy, self.log, **self._options(*inherited))
+            self._await_ready()
+            host, _, port = self._launcher.listeners()[0].rpartition(":")
             self._control.tell(do="target", host=host, port=int(port))
         except BaseException:
             self.stop()
@@ -199,7 +146,7 @@ class Broker(Running):
         if self._control is not None:
             self._control.close()
             self._control = None
-        self._await_end(self._proxy)
+        await_end(self._proxy, STOP_S)
         self._proxy = None
 
     def actors(self) -> list[dict[str, Any]]:

@@ -9,11 +9,10 @@ from pathlib import Path
 from typing import Any
 
 from logeion.certificates import LOOPBACK, Authority
-from logeion.client import clock
 from logeion.client.blocking.client import connect
 from logeion.client.security import security_of
 
-from .running import READY_S, Running, actors_at, temporary_folder
+from .running import Running, actors_at, temporary_folder
 
 ADMIN, MECHANISM = "admin", "SCRAM-SHA-512"
 
@@ -70,11 +69,11 @@ class SecuredBroker(Running):
         """Starts the broker. Returns when clients can be served. Raises BrokerError."""
         try:
             self._launch()
-            self._await_ready(clock.now() + READY_S)
+            self._await_ready()
         except BaseException:
             self.stop()
             raise
-        self.bootstrap: str = self._ready.read_text().split()[0]
+        self.bootstrap: str = self._launcher.listeners()[0]
 
     def actors(self) -> list[dict[str, Any]]:
         """The actors as the admin HTTP API lists them. Raises OSError."""

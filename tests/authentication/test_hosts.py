@@ -150,7 +150,7 @@ def test_a_running_cluster_changes_from_the_secret_to_certificates(tmp_path: Pat
             )
             cluster.stop(node)
             cluster.start(node)
-            cluster.healthy()
+            cluster.wait_healthy()
             with SecuredClient(f"127.0.0.1:{ports[node]}", context) as client:
                 told = client.ask(3, 12, MetadataRequest(topics=None))
             listed = {broker.node_id for broker in told.brokers}
@@ -177,7 +177,7 @@ def test_a_running_cluster_changes_from_the_secret_to_certificates(tmp_path: Pat
             )
         assert not producer.flush(30) and errors == [None] * 20
         del producer
-        cluster.healthy()
+        cluster.wait_healthy()
     one, other = (sorted(tmp_path.glob(f"data-{node}/orders-*/*.log")) for node in cluster.nodes)
     assert one and [file.read_bytes() for file in one] == [file.read_bytes() for file in other]
 

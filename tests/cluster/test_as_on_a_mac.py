@@ -15,8 +15,9 @@ import psutil
 import pytest
 
 from logeion.testing import Kafka
-from tests.harness.broker import READY_S, until
+from tests.harness.broker import until
 from tests.harness.cluster import running_cluster
+from tests.harness.command import READY_S
 from tests.harness.histories import Run, create_topic
 from tests.harness.tools import AS_ON_A_MAC
 from tests.soak.chaos import Chaos

@@ -12,7 +12,8 @@ import pytest
 import logeion
 from logeion.actors.tree.worker import MANY
 from logeion.log import checkpoints, names
-from tests.harness.broker import ANSWER_S, gone, running_broker, until
+from tests.harness.broker import running_broker, until
+from tests.harness.command import ANSWER_S, gone
 
 PARTITIONS, ROUNDS = 4, 12
 

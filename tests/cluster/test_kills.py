@@ -14,7 +14,8 @@ from pathlib import Path
 import psutil
 import pytest
 
-from tests.harness.broker import READY_S, STOP_S, Broker, gone, running_broker, until
+from tests.harness.broker import FIXED, Broker, running_broker, until
+from tests.harness.command import READY_S, STOP_S, gone
 
 
 @pytest.fixture
@@ -23,38 +24,18 @@ def broker(tmp_path: Path) -> Iterator[Broker]:
         yield running
 
 
-def kill(broker: Broker, *names: str) -> dict[int, str]:
-    """kill -9 all of these at once; returns what they were."""
-    processes = broker.processes()
-    victims = {pid: title for pid, title in processes.items() for name in names if name in title and pid != broker.pid}
-    assert len(victims) >= len(names), processes
-    for pid in victims:
-        # The death of an earlier victim may have taken this one along.
-        with contextlib.suppress(ProcessLookupError):
-            os.kill(pid, signal.SIGKILL)
-    return victims
-
-
-def whole(broker: Broker) -> bool:
-    """Whether every fixed process is there, once."""
-    return all(len(broker.pids(f"logeion[1] {name}")) == 1 for name in FIXED)
-
-
-FIXED = ("admin", "logger", "supervisor", "controller", "node", "gateway")
-
-
 @pytest.mark.parametrize("name", FIXED)
 def test_serves_again_after_the_death_of_any_process(broker: Broker, name: str) -> None:
-    victims = kill(broker, f"logeion[1] {name}")
+    victims = broker.kill_processes(f"logeion[1] {name}")
     gone(victims)
-    until(lambda: broker.serves() and whole(broker), READY_S, f"serving after the end of {name}\n{broker.tail()}")
+    until(lambda: broker.serves() and broker.whole(), READY_S, f"serving after the end of {name}\n{broker.tail()}")
     assert broker.process is not None and broker.process.poll() is None
 
 
 def test_serves_again_after_the_death_of_all_processes_at_once(broker: Broker) -> None:
-    victims = kill(broker, *(f"logeion[1] {name}" for name in FIXED))
+    victims = broker.kill_processes(*(f"logeion[1] {name}" for name in FIXED))
     gone(victims)
-    until(lambda: broker.serves() and whole(broker), READY_S, f"serving\n{broker.tail()}")
+    until(lambda: broker.serves() and broker.whole(), READY_S, f"serving\n{broker.tail()}")
 
 
 def test_the_death_of_the_command_takes_all_along_and_a_second_one_starts_at_once(broker: Broker) -> None:
@@ -79,7 +60,7 @@ def test_a_real_fault_ends_a_process_instead_of_repeating_for_ever(broker: Broke
     title = broker.processes()[pid]
     os.kill(pid, signal.SIGSEGV)
     gone({pid: title})
-    until(lambda: broker.serves() and whole(broker), READY_S, f"serving after the fault of {name}\n{broker.tail()}")
+    until(lambda: broker.serves() and broker.whole(), READY_S, f"serving after the fault of {name}\n{broker.tail()}")
 
 
 @pytest.mark.parametrize("name", ["controller", "node", "logger"])

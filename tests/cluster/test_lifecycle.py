@@ -48,10 +48,6 @@ class Secured(Served):
                 f"sasl.mechanism=PLAIN\nsasl.username={user}\nsasl.password=password-of-{user}\n"
             )
 
-    def edit(self, node: int, old: str, new: str) -> None:
-        file = self.folder / f"node-{node}.toml"
-        file.write_text(file.read_text().replace(old, new))
-
     def profile(self, user: str = "admin") -> str:
         return f"--profile={self.folder}/{user}.properties"
 

@@ -129,7 +129,7 @@ def test_the_last_two_of_the_isr_lead_again_together_and_the_preferred_one_takes
     cluster.start(2)
     # controller.rebalance_ms moves it back; nobody has asked.
     leads(cluster, "elr", 2)
-    cluster.healthy()
+    cluster.wait_healthy()
     assert values(cluster, "elr") == [*sent, b"without 4"]
 
 
@@ -152,7 +152,7 @@ def test_an_unclean_election_saves_what_is_left_when_the_only_copy_in_sync_is_lo
     cluster.start(3)
     in_sync(cluster, "unclean", 3, 4)
     assert "unclean-0 may have lost" in cluster.ask("cluster", "losses", "--acknowledge")
-    cluster.healthy()
+    cluster.wait_healthy()
     assert values(cluster, "unclean") == [b"both"] * 10 + [b"after"]
 
 
@@ -184,7 +184,7 @@ def test_an_upgrade_of_one_node_after_another_is_finalised_at_its_end(cluster: S
         cluster.stop(node)
         cluster.older.discard(node)
         cluster.start(node)
-    cluster.healthy()
+    cluster.wait_healthy()
     assert level() == 1, "nothing is finalised by itself"
     cluster.ask("cluster", "features", "--set", "metadata.version=2")
     assert level() == 2

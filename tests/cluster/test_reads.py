@@ -14,7 +14,8 @@ import pytest
 
 from logeion.wire.apis import FetchPartition, FetchRequest, FetchTopic
 from logeion.wire.codec import encode_request
-from tests.harness.broker import STOP_S, Broker, running_broker, until
+from tests.harness.broker import Broker, running_broker, until
+from tests.harness.command import STOP_S
 from tests.harness.wire_client import FETCH, WireClient
 
 TOPIC = "reads"

@@ -17,7 +17,8 @@ import pytest
 from confluent_kafka import Producer
 
 from logeion.actors.tree.ports import Ports
-from tests.harness.broker import READY_S, STOP_S, Broker, gone, running_broker, until
+from tests.harness.broker import Broker, running_broker, until
+from tests.harness.command import READY_S, STOP_S, Command, gone
 from tests.harness.tools import require_root, require_tool
 from tests.soak.fuzz_live import settle_topic
 
@@ -30,12 +31,7 @@ class Piped(Broker):
         os.mkfifo(self.pipe)
         self.reader = os.open(self.pipe, os.O_RDONLY | os.O_NONBLOCK)
         with open(self.pipe, "wb") as log:
-            self.process = subprocess.Popen(
-                [sys.executable, "-m", "logeion", "up", "--port", "0", "--admin-port", "0", "--data", str(self.data),
-                 "--ready-file", str(self.ready_file), *self.flags],
-                stdin=subprocess.DEVNULL, stdout=log, stderr=log,
-            )  # fmt: skip
-        until(self.ready_file.exists, READY_S, "ready")
+            super().start(stdout=log)
 
     def read(self) -> bytes:
         """What has been printed since."""
@@ -94,11 +90,9 @@ def test_a_node_does_not_wait_for_a_reader_that_does_not_read(piped: Piped) -> N
 @pytest.mark.parametrize("streams", [">&- 2>&-", ">/dev/full 2>&1"])
 def test_a_node_runs_without_streams(tmp_path: Path, streams: str) -> None:
     broker = Broker(tmp_path)
-    command = [sys.executable, "-m", "logeion", "up", "--port", "0", "--admin-port", "0", "--data", str(broker.data)]
-    command += ["--ready-file", str(broker.ready_file)]
-    broker.process = subprocess.Popen(["bash", "-c", f'exec "$@" <&- {streams}', "bash", *command])
+    broker.launch(["bash", "-c", f'exec "$@" <&- {streams}', "bash", *broker.up()])
     try:
-        until(broker.ready_file.exists, READY_S, "ready")
+        broker.must_get_ready()
         assert broker.serves()
     finally:
         assert broker.stop() == 0
@@ -109,11 +103,8 @@ class SlowDisk(Broker):
 
     def start(self) -> None:
         self.gate = self.data.parent / "gate"
-        command = [sys.executable, "-m", "tests.harness.slow_disk", str(self.gate), "up", "--port", "0"]
-        command += ["--admin-port", "0", "--data", str(self.data), "--ready-file", str(self.ready_file), *self.flags]
-        with self.log.open("ab") as log:
-            self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-        until(self.ready_file.exists, READY_S, "ready")
+        self.program = [sys.executable, "-m", "tests.harness.slow_disk", str(self.gate)]
+        super().start()
 
 
 @pytest.mark.parametrize("flush", ["ack", "os"])
@@ -235,17 +226,14 @@ def test_a_node_that_waits_for_its_voters_stops_without_a_word_of_errors(tmp_pat
         f'[node]\nid = 1\ndata_dir = "{tmp_path}/data"\n[listeners]\nport = 0\n[http]\nport = 0\n'
         f'[cluster]\nvoters = {json.dumps(voters)}\nsecret_file = "{tmp_path}/secret"\n'
     )
-    with (tmp_path / "log").open("wb") as log:
-        command = [sys.executable, "-m", "logeion", "serve", "--config", str(tmp_path / "node.toml")]
-        process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+    node = Command(tmp_path)
+    node.launch(node.serve(tmp_path / "node.toml"))
     try:
-        until(lambda: "controller serves" in (tmp_path / "log").read_text(), READY_S, "it waits for its voters")
-        process.terminate()
-        assert process.wait(STOP_S) == 0
+        until(lambda: "controller serves" in node.log.read_text(), READY_S, "it waits for its voters")
+        assert node.stop() == 0
     finally:
-        process.kill()
-        process.wait()
-    said = (tmp_path / "log").read_text()
+        node.destroy()
+    said = node.log.read_text()
     assert "Traceback" not in said and "CRITICAL" not in said and "status=70" not in said, said
 
 

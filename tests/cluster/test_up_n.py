@@ -21,7 +21,8 @@ from typing import Any
 import psutil
 import pytest
 
-from tests.harness.broker import ANSWER_S, STOP_S, alive, gone, until
+from tests.harness.broker import until
+from tests.harness.command import ANSWER_S, STOP_S, Command, gone
 from tests.harness.raw_client import serves
 
 NODES = 3
@@ -29,78 +30,19 @@ READY_S = 50.0
 SAID = re.compile(r"^logeion \S+ +(\d+) nodes ready in ([\d.]+) s", re.MULTILINE)
 
 
-class Several:
+class Several(Command):
     """One ``logeion up -n``."""
 
-    def __init__(self, folder: Path, *flags: str, nodes: int = NODES) -> None:
-        self.data = folder / "data"
-        self.ready = folder / "ready"
-        self.log = folder / "log"
-        self.arguments = ["up", "-n", str(nodes), "--data", str(self.data), "--ready-file", str(self.ready), *flags]
-        if "--port" not in flags:
-            self.arguments += ["--port", "0", "--admin-port", "0"]
-        self.process: subprocess.Popen[bytes] | None = None
-        self.seen: dict[int, str] = {}
-
-    def start(self, **options: Any) -> None:
-        self.launch(**options)
-        process = self.process
-        assert process is not None
-        until(lambda: self.ready.exists() or process.poll() is not None, READY_S, "ready")
-        assert process.poll() is None, self.said()
-        self.processes()
-
-    def launch(self, **options: Any) -> None:
-        self.ready.unlink(missing_ok=True)
-        with self.log.open("ab") as log:
-            self.process = subprocess.Popen(
-                [sys.executable, "-m", "logeion", *self.arguments],
-                stdin=subprocess.DEVNULL, stdout=log, stderr=subprocess.STDOUT, **options,
-            )  # fmt: skip
-
-    @property
-    def pid(self) -> int:
-        assert self.process is not None
-        return self.process.pid
+    def __init__(self, folder: Path, *flags: str) -> None:
+        super().__init__(folder, "-n", str(NODES), *flags)
 
     def said(self) -> str:
         return self.log.read_text(errors="replace")
 
     def details(self) -> list[dict[str, Any]]:
-        told = json.loads(self.ready.with_name("ready.json").read_text())
-        assert told["pid"] == self.pid and told["cluster_id"]
-        nodes: list[dict[str, Any]] = told["nodes"]
-        return nodes
-
-    def processes(self) -> dict[int, str]:
-        """All that run now: the command and everything below it."""
-        command = psutil.Process(self.pid)
-        found = {}
-        for process in [command, *command.children(recursive=True)]:
-            try:
-                if process.status() != psutil.STATUS_ZOMBIE:
-                    found[process.pid] = " ".join(process.cmdline()).strip()
-            except psutil.NoSuchProcess:
-                continue
-        self.seen |= found
-        return found
-
-    def stop(self, number: int = signal.SIGTERM) -> int:
-        assert self.process is not None
-        before = self.processes()
-        self.process.send_signal(number)
-        code = self.process.wait(STOP_S)
-        gone(before)
-        return code
-
-    def destroy(self) -> None:
-        if self.process is not None and self.process.poll() is None:
-            self.processes()
-            self.process.kill()
-            self.process.wait()
-        for pid, title in self.seen.items():
-            if alive(pid, title):
-                os.kill(pid, signal.SIGKILL)
+        details = self.read_details()
+        assert details["pid"] == self.pid and details["cluster_id"]
+        return details["nodes"]
 
 
 @pytest.fixture
@@ -118,7 +60,7 @@ def test_three_nodes_are_one_cluster_from_the_first_screen_on(several: Several) 
     assert [node["node"] for node in nodes] == [1, 2, 3]
     ports = [int(node["listeners"][0].rpartition(":")[2]) for node in nodes]
     assert ports == list(range(ports[0], ports[0] + NODES)), "a row"
-    assert several.ready.read_text().split() == [address for node in nodes for address in node["listeners"]]
+    assert several.listeners() == [address for node in nodes for address in node["listeners"]]
     for node in nodes:
         assert all(map(serves, node["listeners"]))
         assert psutil.Process(node["pid"]).ppid() == several.pid
@@ -134,7 +76,7 @@ def test_three_nodes_are_one_cluster_from_the_first_screen_on(several: Several) 
         assert (int(number), role, address) == (node["node"], "controller,broker", node["listeners"][0])
         assert (int(leads), int(actors)) == (node["leads"], len(node["actors"]))
         assert unit == "MiB" and 10 < int(size) < 500
-    again = f"logeion up -n 3 --port 0 --admin-port 0 --data {several.data} --ready-file {several.ready} --fresh"
+    again = f"logeion up -n 3 --port 0 --admin-port 0 --data {several.data} --ready-file {several.ready_file} --fresh"
     for flag in ("-b", nodes[0]["listeners"][0], "http://" + nodes[0]["admin"][0], str(several.data), again):
         assert flag in screen
     secret = several.data / "cluster.secret"
@@ -144,10 +86,7 @@ def test_three_nodes_are_one_cluster_from_the_first_screen_on(several: Several) 
 
 def test_ctrl_c_at_a_terminal_reaches_all_processes_and_ends_in_order(several: Several) -> None:
     terminal, theirs = pty.openpty()
-    command = [sys.executable, "-m", "logeion", *several.arguments]
-    several.process = subprocess.Popen(
-        command, stdin=theirs, stdout=theirs, stderr=theirs, preexec_fn=lambda: os.login_tty(theirs)
-    )
+    several.launch(several.up(*several.flags), stdin=theirs, stdout=theirs, preexec_fn=lambda: os.login_tty(theirs))
     os.close(theirs)
     screen = read_until(terminal, b"topic describe")
     assert b"3 nodes ready" in screen
@@ -189,14 +128,14 @@ def test_a_signal_stops_all_nodes_in_order(several: Several, number: signal.Sign
 
 def test_kill_9_of_the_command_leaves_nothing_and_another_one_starts_at_once(several: Several) -> None:
     several.start()
-    cluster = json.loads(several.ready.with_name("ready.json").read_text())["cluster_id"]
+    cluster = several.read_details()["cluster_id"]
     before = several.processes()
     assert several.process is not None
     several.process.kill()
     several.process.wait()
     several.start()
     gone({pid: title for pid, title in before.items() if pid != several.pid})
-    assert json.loads(several.ready.with_name("ready.json").read_text())["cluster_id"] == cluster
+    assert several.read_details()["cluster_id"] == cluster
     assert several.stop() == 0
 
 
@@ -212,7 +151,7 @@ def test_kill_9_of_the_command_ends_all_in_time(several: Several) -> None:
 def test_the_end_of_the_tie_stops_all_nodes(several: Several) -> None:
     tied, tie = os.pipe()
     try:
-        several.arguments += ["--tied-to-fd", str(tied)]
+        several.flags += ("--tied-to-fd", str(tied))
         several.start(pass_fds=(tied,))
     finally:
         os.close(tied)
@@ -288,7 +227,7 @@ def test_all_ports_are_on_loopback_and_the_cluster_ports_let_no_stranger_in(seve
     assert [node["pid"] for node in several.details()] == [node["pid"] for node in nodes.values()]
     assert all(serves(node["listeners"][0]) for node in nodes.values()) and "Traceback" not in several.said()
     secret = (several.data / "cluster.secret").read_text().strip()
-    assert secret not in several.said() + several.ready.with_name("ready.json").read_text()
+    assert secret not in several.said() + several.ready_file.with_name("ready.json").read_text()
     for pid, title in several.processes().items():
         assert secret not in title and secret not in str(psutil.Process(pid).environ())
     assert several.stop() == 0
@@ -341,7 +280,7 @@ def test_fresh_erases_what_several_nodes_left(several: Several) -> None:
     several.start()
     assert several.stop() == 0
     (several.data / "node-1" / "witness").touch()
-    several.arguments += ["--fresh"]
+    several.flags += ("--fresh",)
     several.start()
     assert not (several.data / "node-1" / "witness").exists()
     assert several.stop() == 0

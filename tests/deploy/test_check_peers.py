@@ -72,7 +72,7 @@ def test_forked_metadata_is_refused_and_the_cluster_records_no_loss(
     seen = msgspec.msgpack.encode((0, Seen(History(1_000_000, ((1, 1),)))))
     (tmp_path / history_file.NAME).write_bytes(zlib.crc32(seen).to_bytes(4) + seen)
     assert "other metadata" in check(2, 3)
-    cluster.healthy()
+    cluster.wait_healthy()
     assert "other metadata" not in (cluster.folder / "log-1").read_text()
 
 

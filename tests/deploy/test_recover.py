@@ -45,8 +45,7 @@ class Site(Served):
 
     def next_generation(self, *nodes: int) -> None:
         for node in nodes:
-            path = self.folder / f"node-{node}.toml"
-            path.write_text(path.read_text().replace("[cluster]\n", "[cluster]\ngeneration = 1\n"))
+            self.edit(node, "[cluster]\n", "[cluster]\ngeneration = 1\n")
 
     def send(self, topic: str, value: bytes, node: int = 1) -> None:
         with connect(self.listener(node)) as client:
@@ -59,8 +58,8 @@ class Site(Served):
             producer.send("payments", value)
             producer.commit_transaction()
 
-    def healthy(self) -> None:
-        said = run("cluster", "health", "--wait", "60", "-b", self.bootstrap)
+    def wait_healthy(self, seconds: float = 60.0) -> None:
+        said = run("cluster", "health", "--wait", str(seconds), "-b", self.bootstrap)
         assert "unhealthy" not in said, said
 
     def logs(self, topic: str) -> set[bytes]:
@@ -93,7 +92,7 @@ def test_one_survivor_with_old_metadata_and_two_empty_hosts_become_a_whole_clust
     old = shutil.copytree(metadata, site.folder / "old")
     # The old metadata sees none of these leader epochs, producer ids and topics.
     site.start(1, 2, 3)
-    site.healthy()
+    site.wait_healthy()
     site.send("orders", b"before")
     site.send("late", b"before")
     until(lambda: len(site.logs("orders")) == len(site.logs("late")) == 1, 30)
@@ -114,13 +113,13 @@ def test_one_survivor_with_old_metadata_and_two_empty_hosts_become_a_whole_clust
     until(lambda: all((site.folder / f"data-{node}/run/controller.sock").exists() for node in (2, 3)), 30)
     assert not (site.folder / "data-2" / DIRECTORY).exists(), "the empty hosts found a cluster"
     site.start(1)
-    site.healthy()
+    site.wait_healthy()
     for node in (2, 3):
         run("cluster", "voters", "--add", node, "-b", site.bootstrap)
     site.send("orders", b"after")
     site.transact(b"after")
     assert values(site.bootstrap, "late") == [b"before"]
-    site.healthy()
+    site.wait_healthy()
     site.kill(1)
     site.send("orders", b"without the survivor", 2)
     assert values(site.bootstrap, "orders") == [b"before", b"after", b"without the survivor"]
@@ -135,7 +134,7 @@ def health(site: Site, node: int) -> str:
 
 
 def test_health_names_the_awaited_node_and_then_the_loss_until_it_is_acknowledged(site: Site) -> None:
-    site.healthy()
+    site.wait_healthy()
     site.stop(3)
     site.send("orders", b"on two nodes")
     site.stop(1, 2)
@@ -145,13 +144,13 @@ def test_health_names_the_awaited_node_and_then_the_loss_until_it_is_acknowledge
     site.start(2)
     until(lambda: "orders-0 may have lost acknowledged records: node 1" in health(site, 1), 30)
     assert "acknowledged: orders-0" in run("cluster", "losses", "--acknowledge", "-b", site.bootstrap)
-    site.healthy()
+    site.wait_healthy()
     assert "no loss" in run("cluster", "losses", "-b", site.bootstrap)
     assert values(site.bootstrap, "orders") == [b"on two nodes"]
 
 
 def test_the_node_that_a_rolled_back_majority_has_left_out_can_be_the_survivor(site: Site) -> None:
-    site.healthy()
+    site.wait_healthy()
     site.stop(1, 2, 3)
     data = site.folder / "data-2"
     old = shutil.copytree(data, site.folder / "old", ignore=shutil.ignore_patterns("run", "reserve.*"))
@@ -190,7 +189,8 @@ def test_lost_voters_that_return_stay_out_until_they_rejoin(site: Site) -> None:
     site.kill(3)
     site.next_generation(2, 3)
     site.launch(2)
-    assert site._running.pop(2).wait(30) == 1 and "logeion recover rejoin" in site.tail(2)
+    site.ended(2, code=1)
+    assert "logeion recover rejoin" in site.tail(2)
     for node in (2, 3):
         refusal = site.recover("rejoin", node, "-y", "-b", site.bootstrap, code=1)
         assert "orders-0: offsets" in refusal and "quiet" not in refusal
@@ -200,7 +200,7 @@ def test_lost_voters_that_return_stay_out_until_they_rejoin(site: Site) -> None:
     site.start(2, 3)
     until(lambda: (site.folder / "data-2/orders-0.cut").exists(), 30)
     assert "orders-0 has lost the committed" in run("cluster", "losses", "--acknowledge", "-b", site.listener(2))
-    site.healthy()
+    site.wait_healthy()
     site.send("orders", b"after")
     assert values(site.bootstrap, "orders") == [b"before", b"after"]
     until(lambda: len(site.logs("orders")) == 1, 30)

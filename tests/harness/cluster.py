@@ -4,11 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import json
-import os
 import signal
 import socket
-import subprocess
-import sys
 import urllib.request
 from collections.abc import Iterator
 from functools import partial
@@ -19,14 +16,14 @@ from logeion.actors.runtime import signals
 from logeion.testing.inject import SHARED, inject_actor_fault
 from logeion.wire.apis import MetadataRequest
 from tests.harness.actors import Actor, Processes, lives
-from tests.harness.broker import ANSWER_S, READY_S, STOP_S, until
+from tests.harness.broker import FIXED
+from tests.harness.command import ANSWER_S, READY_S, STOP_S, Command
+from tests.harness.polling import until
 from tests.harness.wire_client import ask
 
 # How long a node may take to answer a question of the tests; a stopped one never does.
 ASK_S = 2.0
 METADATA, METADATA_VERSION = 3, 12
-# What every node runs, whatever it holds.
-FIXED = ("admin", "logger", "supervisor", "controller", "node", "gateway")
 # For tests that are not about these time-outs: a node or a follower that a busy machine holds up stays where it is.
 LONG_SESSION = {"LOGEION_CONTROLLER__SESSION_MS": "4000"}
 PATIENT = LONG_SESSION | {"LOGEION_REPLICA__LAG_TIME_MAX_MS": "600000"}
@@ -92,88 +89,38 @@ def _refuses(address: str) -> bool:
         return bool(sock.connect_ex((host.strip("[]"), int(port))))
 
 
-class Cluster:
-    """``logeion up -n nodes``. ``flags`` are appended to the command, ``environment`` to what it gets of this one."""
+class Cluster(Command):
+    """``logeion up -n nodes``."""
 
     def __init__(self, folder: Path, nodes: int, *flags: str, environment: dict[str, str] | None = None) -> None:
-        folder.mkdir(parents=True, exist_ok=True)
-        self.folder = folder
+        super().__init__(folder, "-n", str(nodes), *flags, environment=environment)
         self.count = nodes
-        self.flags = flags
-        self.environment = environment or {}
-        self.data = folder / "data"
-        self.ready_file = folder / "ready"
-        self.log = folder / "log"
-        self.process: subprocess.Popen[bytes] | None = None
         self.details: dict[int, dict[str, Any]] = {}
-        self._seen: dict[int, int] = {}
         self._stopped: dict[int, int] = {}
         # Actors that stand still while others of their process run.
         self._held: list[Actor] = []
 
     # The command
 
-    def start(self, seconds: float = READY_S) -> None:
-        """Start, and return when the command says that it is ready."""
-        self.ready_file.unlink(missing_ok=True)
-        command = [sys.executable, "-m", "logeion", "up", "-n", str(self.count), "--port", "0", "--admin-port", "0"]
-        command += ["--data", str(self.data), "--ready-file", str(self.ready_file), *self.flags]
-        with self.log.open("ab") as log:
-            process = subprocess.Popen(
-                command,
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=subprocess.STDOUT,
-                env=os.environ | self.environment,
-            )
-        self.process = process
-        until(lambda: self.ready_file.exists() or process.poll() is not None, seconds, f"ready\n{self.tail()}")
-        assert process.poll() is None, f"up ended with {process.returncode}:\n{self.tail()}"
-        self.details = self._told()
+    def start(self, seconds: float = READY_S, **options: Any) -> None:
+        super().start(seconds, **options)
+        self.details = self._details_now()
         assert len(self.details) == self.count, self.details
-        self.actors()
 
-    def _told(self) -> dict[int, dict[str, Any]]:
-        """What FILE.json says of each node now; it is written again when a node has come back."""
-        told = json.loads(self.ready_file.with_name(self.ready_file.name + ".json").read_text())
-        return {each["node"]: each for each in told["nodes"]}
+    def _details_now(self) -> dict[int, dict[str, Any]]:
+        return {each["node"]: each for each in self.read_details()["nodes"]}
 
     def stop(self, number: int = signal.SIGTERM) -> int:
-        """Send the signal; the command's exit code. Fails if a process, a port or a socket is left."""
-        assert self.process is not None
         self.resume_all()
-        self.actors()
-        if self.process.poll() is None:
-            self.process.send_signal(number)
-        code = self.process.wait(STOP_S)
-        self.must_be_gone()
-        return code
+        return super().stop(number)
 
     def must_be_gone(self, seconds: float = ANSWER_S) -> None:
         """Fails unless all that ever ran here has ended, and nobody listens where it did."""
-        until(lambda: not self.remains(), seconds, f"nothing left, but there is {self.remains()}")
+        super().must_be_gone(seconds)
         for node, details in self.details.items():
             for address in (*details["listeners"], *details["admin"]):
                 # A process is a zombie once its first thread has ended. Its sockets close with its last thread.
                 until(partial(_refuses, address), seconds, f"node {node} no longer listens at {address}")
-
-    def remains(self) -> list[int]:
-        """The processes of this cluster that still live."""
-        return [pid for pid, started in self._seen.items() if lives(pid, started)]
-
-    def destroy(self) -> None:
-        """kill -9 of all that is left; for when ``stop`` has failed."""
-        if self.process is not None and self.process.poll() is None:
-            with contextlib.suppress(OSError):
-                self.actors()
-        for pid in self.remains():
-            signals.send([pid], signal.SIGKILL)
-        if self.process is not None:
-            self.process.wait(STOP_S)
-
-    def tail(self, lines: int = 60) -> str:
-        """The end of what the command and its actors wrote."""
-        return "\n".join(self.log.read_text(errors="replace").splitlines()[-lines:])
 
     # What runs
 
@@ -212,15 +159,12 @@ class Cluster:
 
     def root(self) -> int:
         """The process of which all nodes are descendants."""
-        assert self.process is not None
-        return self.process.pid
+        return self.pid
 
     def actors(self, kind: str = "", *, node: int = 0, name: str = "") -> list[Actor]:
         """The actors that live now, of this kind, node and name where given."""
         processes = Processes()
-        pids = processes.below(self.root())
-        self._seen |= {pid: processes.started(pid) for pid in pids}
-        found = processes.actors(pids)
+        found = processes.actors(set(self.below(self.root(), processes)))
         if kind in ("", *SHARED):
             for worker in [actor for actor in found if actor.kind == "worker" and node in (0, actor.node)]:
                 found += self._residents(worker)
@@ -263,15 +207,11 @@ class Cluster:
 
     def command(self, node: int) -> int:
         """The pid of the node's own command, of which all its processes are descendants."""
-        return int(self._told()[node]["pid"])
+        return int(self._details_now()[node]["pid"])
 
     def tree(self, node: int) -> dict[int, int]:
         """The node's command and all below it: pid and when it started."""
-        processes = Processes()
-        pids = processes.below(self.command(node))
-        found = {pid: processes.started(pid) for pid in pids}
-        self._seen |= found
-        return found
+        return self.below(self.command(node), Processes())
 
     def leader(self, key: str, seconds: float = READY_S) -> Actor:
         """The Partition process of the newest epoch of ``topic-number``."""

@@ -24,6 +24,7 @@ from tests.checker.judge import Judgement, judge_files
 from tests.harness.cluster import Cluster
 from tests.harness.epochs import Batch, Tail, leaders
 from tests.harness.loads.common import History, begun, read_value
+from tests.harness.served import Served
 from tests.harness.tools import ROOT
 
 # Base offset, length, leader epoch, magic, CRC, attributes, last offset delta: the head of a batch.
@@ -126,7 +127,7 @@ class Load:
 class Run:
     """A cluster's topic under load, and the history of it: ``start``, faults, ``finish``, then the verdict."""
 
-    def __init__(self, cluster: Cluster, folder: Path, topic: str, partitions: int, *, config: Mapping[str, Any] = {}):
+    def __init__(self, cluster: Cluster | Served, folder: Path, topic: str, partitions: int) -> None:
         self.cluster = cluster
         self.folder = folder
         self.topic = topic
@@ -144,7 +145,7 @@ class Run:
         self._closed = False
         self.history = History(folder / "run.jsonl", OWN_PROCESSES)
         self.proc = self.history.process()
-        self.history.write("config", "ok", self.proc, time.monotonic(), dict(config))
+        self.history.write("config", "ok", self.proc, time.monotonic(), {})
 
     @property
     def keys(self) -> list[str]:

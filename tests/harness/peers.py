@@ -24,6 +24,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+from logeion.launcher import spawn
 from tests.harness.broker import running_broker
 from tests.harness.ports import free_ports
 from tests.harness.raw_client import serves
@@ -281,11 +282,8 @@ def running(
     name: str, version: str, command: list[str], port: int, log: Path, ready: Ready = wait_ready
 ) -> Iterator[Peer]:
     """A broker's process, handed over when `ready` returns; its output goes to the log file."""
-    with log.open("ab") as output:
-        started = time.monotonic()
-        process = subprocess.Popen(
-            command, stdin=subprocess.DEVNULL, stdout=output, stderr=subprocess.STDOUT, start_new_session=True, cwd=ROOT
-        )
+    started = time.monotonic()
+    process = spawn(command, log, start_new_session=True, cwd=ROOT)
     peer = Peer(name, version, f"127.0.0.1:{port}", process, started, log)
     try:
         ready(peer, port)

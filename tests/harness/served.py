@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import json
-import os
 import secrets
 import shutil
 import signal
@@ -14,11 +13,9 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
-from logeion.actors.runtime import signals
-from logeion.wire.apis import MetadataRequest
-from tests.harness.actors import Processes, lives
-from tests.harness.broker import READY_S, STOP_S, until
-from tests.harness.cluster import METADATA, METADATA_VERSION, Partition
+from logeion.launcher import PROGRAM
+from tests.harness.cluster import Partition, View, view_at
+from tests.harness.command import READY_S, Command
 from tests.harness.ports import free_ports
 from tests.harness.wire_client import ask
 
@@ -27,6 +24,13 @@ OLDER = (
     "from logeion.actors.controller.features import SUPPORTED; SUPPORTED['metadata.version'][1] = 1; "
     "from logeion.cli.main import main; main()"
 )
+
+
+def new_secret(path: Path) -> Path:
+    """A file with a new cluster secret."""
+    path.touch(0o600)
+    path.write_text(secrets.token_hex(32))
+    return path
 
 
 class Served:
@@ -41,77 +45,80 @@ class Served:
         self.older: set[int] = set(self.nodes) if older else set()
         ports = free_ports(2 * len(racks))
         self.ports = dict(zip(self.nodes, ports[: len(racks)], strict=True))
-        self._running: dict[int, subprocess.Popen[bytes]] = {}
+        self.commands = {node: Command(folder, log=f"log-{node}", ready=f"ready-{node}") for node in self.nodes}
+        self._running: list[int] = []
         # The checkout from which a node starts, if not from this one.
         self.sources: dict[int, Path] = {}
-        quorum = [f"{node}@127.0.0.1:{ports[len(racks) + node - 1]}" for node in self.nodes[:voters]]
-        secret = folder / "secret"
-        secret.touch(0o600)
-        secret.write_text(secrets.token_hex(32))
+        quorum = [f"{node}@{self.address(node)}:{ports[len(racks) + node - 1]}" for node in self.nodes[:voters]]
+        secret = new_secret(folder / "secret")
         for node, rack, port in zip(self.nodes, racks, ports[len(racks) :], strict=True):
-            (folder / f"node-{node}.toml").write_text(
-                f'[node]\nid = {node}\nrack = "{rack}"\ndata_dir = "{folder}/data-{node}"\n'
-                f'[listeners]\nbind = ["127.0.0.1"]\nport = {self.ports[node]}\n[http]\nport = 0\n'
+            self.config(node).write_text(
+                f'[node]\nid = {node}\nrack = "{rack}"\ndata_dir = "{self.folder_of(node)}"\n'
+                f'[listeners]\nbind = ["{self.address(node)}"]\nport = {self.ports[node]}\n[http]\nport = 0\n'
                 f'[cluster]\nvoters = {json.dumps(quorum)}\nport = {port}\nsecret_file = "{secret}"\n'
                 f"{settings}"
             )
 
-    @property
-    def bootstrap(self) -> str:
-        """The Kafka listeners of the nodes that run."""
-        return ",".join(f"127.0.0.1:{self.ports[node]}" for node in self._running)
+    def config(self, node: int) -> Path:
+        return self.folder / f"node-{node}.toml"
+
+    def edit(self, node: int, old: str, new: str) -> None:
+        """Changes the node's settings, for its next start."""
+        self.config(node).write_text(self.config(node).read_text().replace(old, new))
+
+    def folder_of(self, node: int, key: str = "") -> Path:
+        """The node's data directory, or that of its replica of a partition."""
+        return self.folder / f"data-{node}" / key
+
+    def address(self, node: int) -> str:
+        return "127.0.0.1"
 
     def listener(self, node: int) -> str:
         """``host:port`` of the node's Kafka listener."""
-        return f"127.0.0.1:{self.ports[node]}"
+        return f"{self.address(node)}:{self.ports[node]}"
+
+    @property
+    def bootstrap(self) -> str:
+        """The Kafka listeners of the nodes that run."""
+        return ",".join(map(self.listener, self._running))
+
+    def program(self, node: int) -> Sequence[str]:
+        """What stands for ``logeion`` in the node's command line."""
+        return (sys.executable, "-c", OLDER) if node in self.older else PROGRAM
 
     def start(self, *nodes: int) -> None:
         """Start these, and return when they are ready."""
         for node in nodes:
             self.launch(node)
         for node in nodes:
-            until((self.folder / f"ready-{node}").exists, READY_S, f"node {node} ready\n{self.tail(node)}")
+            self.commands[node].must_get_ready()
 
-    def launch(self, node: int, *options: str) -> None:
+    def launch(self, node: int, *flags: str) -> None:
         """Start it, whatever becomes of it."""
-        ready = self.folder / f"ready-{node}"
-        ready.unlink(missing_ok=True)
-        start = [sys.executable, *(("-c", OLDER) if node in self.older else ("-m", "logeion"))]
-        command = [*start, "serve", "--config", str(self.folder / f"node-{node}.toml"), "--ready-file", str(ready)]
-        with (self.folder / f"log-{node}").open("ab") as log:
-            self._running[node] = subprocess.Popen(
-                [*command, *options],
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=subprocess.STDOUT,
-                cwd=self.sources.get(node),
-            )
+        command = self.commands[node]
+        command.program = self.program(node)
+        command.launch(command.serve(self.config(node), *flags), cwd=self.sources.get(node))
+        if node not in self._running:
+            self._running.append(node)
 
     def kill(self, node: int, *, lose: bool = False) -> None:
         """kill -9 of the whole tree; ``lose`` its disk, too."""
-        command = self._running.pop(node)
-        # Else the Supervisor could fork a process that is not in the list, and that writes on.
-        signals.freeze(command.pid)
-        processes = Processes()
-        tree = {pid: processes.started(pid) for pid in processes.below(command.pid)}
-        for pid in tree:
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(pid, signal.SIGKILL)
-        command.wait(STOP_S)
-        until(lambda: not any(lives(*process) for process in tree.items()), STOP_S, f"the end of node {node}")
+        self._running.remove(node)
+        self.commands[node].destroy()
         if lose:
-            shutil.rmtree(self.folder / f"data-{node}")
+            shutil.rmtree(self.folder_of(node))
 
     def stop(self, *nodes: int) -> None:
         """In order, as an operator would."""
         for node in nodes:
-            self._running[node].send_signal(signal.SIGTERM)
+            self.commands[node].send_signal(signal.SIGTERM)
         self.ended(*nodes)
 
-    def ended(self, *nodes: int) -> None:
-        """Wait until these nodes have ended with exit code 0."""
+    def ended(self, *nodes: int, code: int = 0) -> None:
+        """Wait until these nodes have ended with this exit code."""
         for node in nodes:
-            assert self._running.pop(node).wait(STOP_S) == 0, self.tail(node)
+            assert self.commands[node].wait() == code, self.tail(node)
+            self._running.remove(node)
 
     def destroy(self) -> None:
         """kill -9 of all that is left."""
@@ -120,14 +127,13 @@ class Served:
 
     def tail(self, node: int) -> str:
         """The end of what this node wrote."""
-        path = self.folder / f"log-{node}"
-        return path.read_text(errors="replace")[-3000:] if path.exists() else ""
+        return self.commands[node].tail()
 
     # What the cluster says
 
     def ask(self, *arguments: str, code: int = 0) -> str:
         """The output of ``logeion``, with its error where it must fail."""
-        command = [sys.executable, "-m", "logeion", *arguments, "-b", self.bootstrap]
+        command = [*PROGRAM, *arguments, "-b", self.bootstrap]
         done = subprocess.run(command, capture_output=True, text=True, timeout=60, stdin=subprocess.DEVNULL)
         assert done.returncode == code, (arguments, done.returncode, done.stdout, done.stderr)
         return done.stdout if code == 0 else done.stdout + done.stderr
@@ -140,22 +146,17 @@ class Served:
         """One request at a node's Kafka port."""
         return ask(self.listener(node), key, version, request, READY_S)
 
+    def view(self, node: int) -> View:
+        """The cluster as this node's gateway shows it now."""
+        return view_at(self.listener(node), READY_S)
+
     def partition(self, topic: str, number: int = 0, node: int = 1) -> Partition:
         """One partition as this node sees it."""
-        answer = self.request(METADATA, METADATA_VERSION, MetadataRequest(topics=None), node)
-        [found] = [
-            Partition(
-                topic, each.partition_index, each.leader_id, each.leader_epoch,
-                tuple(each.replica_nodes), tuple(each.isr_nodes), tuple(each.offline_replicas), each.error_code,
-            )
-            for listed in answer.topics if listed.name == topic
-            for each in listed.partitions if each.partition_index == number
-        ]  # fmt: skip
-        return found
+        return self.view(node).partitions[f"{topic}-{number}"]
 
-    def healthy(self) -> None:
+    def wait_healthy(self, seconds: float = 30.0) -> None:
         """Return once ``cluster health`` says so."""
-        self.ask("cluster", "health", "--wait", "30")
+        self.ask("cluster", "health", "--wait", str(seconds))
 
 
 @contextlib.contextmanager

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import secrets
-import sys
 import time
 from datetime import timedelta
 from pathlib import Path
@@ -13,9 +11,11 @@ from typing import Any
 from unittest import mock
 
 from logeion import certificates
+from logeion.launcher import PROGRAM
 from tests.harness.actors import Processes
-from tests.harness.broker import until
-from tests.harness.cluster import ASK_S, FIXED, Cluster
+from tests.harness.broker import FIXED, until
+from tests.harness.cluster import ASK_S, Cluster
+from tests.harness.served import new_secret
 from tests.hosts.host import Rack, proc_number
 
 # All time-outs are the defaults. The scrubber comes every few seconds instead of every day.
@@ -46,9 +46,7 @@ class HostCluster(Cluster):
     def __init__(self, rack: Rack, *, plain: bool) -> None:
         super().__init__(rack.folder, len(rack.hosts))
         self.rack = rack
-        secret = rack.folder / "secret"
-        secret.touch(0o600)
-        secret.write_text(secrets.token_hex(32))
+        secret = new_secret(rack.folder / "secret")
         voters = json.dumps([f"{number}@{host.address}:9645" for number, host in rack.hosts.items()])
         self.ca_file, for_clients = _certificates(rack, "clients")
         hosts_ca, for_hosts = _certificates(rack, "hosts")
@@ -60,7 +58,7 @@ class HostCluster(Cluster):
             config.write_text(
                 CONFIG.format(host=host, voters=voters, secret=secret, mine=for_clients[number], between=between)
             )
-            host.service = [sys.executable, "-m", "logeion", "serve", "--config", str(config)]
+            host.service = [*PROGRAM, "serve", "--config", str(config)]
             self.details[number] = {"listeners": [f"{host.address}:9092"], "admin": [f"{host.address}:9644"]}
 
     def start(self, seconds: float = 60.0) -> None:

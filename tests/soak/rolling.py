@@ -18,19 +18,19 @@ import tempfile
 import time
 from collections import Counter
 from pathlib import Path
-from typing import Any, cast
+from typing import Any
 
 from bench.harness.report import commit, machine
-from tests.harness.cluster import Cluster
 from tests.harness.histories import Run, create_topic
+from tests.harness.served import Served
 from tests.harness.tools import ROOT
-from tests.soak.upgrade import FIRST_RELEASE, PARTITIONS, TOPIC, Mixed, check_out
+from tests.soak.upgrade import FIRST_RELEASE, PARTITIONS, TOPIC, check_out
 
 RESULTS = ROOT / "bench/results/rolling.jsonl"
 PER_SECOND = 600.0
 
 
-def roll(cluster: Mixed, run: Run, *arguments: str) -> None:
+def roll(cluster: Served, run: Run, *arguments: str) -> None:
     """Runs the command. Meanwhile, this function upgrades each node for which a file ``upgrade-N`` appears."""
     began = time.monotonic()
     line = [sys.executable, "-m", "logeion", "cluster", *arguments, "--yes", "--wait", "5m", "-b", cluster.bootstrap]
@@ -61,9 +61,9 @@ def client_errors(run: Run) -> Counter[str]:
 
 
 def measure(folder: Path, earlier: str, restarts: int) -> dict[str, Any]:
-    cluster = Mixed(folder, "abc", voters=3)
+    cluster = Served(folder, "abc", voters=3)
     cluster.sources = dict.fromkeys(cluster.nodes, check_out(earlier, folder / "earlier"))
-    run = Run(cast(Cluster, cluster), folder, TOPIC, PARTITIONS)
+    run = Run(cluster, folder, TOPIC, PARTITIONS)
     try:
         cluster.start(*cluster.nodes)
         create_topic(cluster.bootstrap, TOPIC, PARTITIONS, 3, {"min.insync.replicas": "2"})

@@ -16,14 +16,12 @@ import sys
 import tempfile
 import time
 from pathlib import Path
-from typing import cast
 
 import msgspec
 
 from logeion.actors.metadata.features import SUPPORTED
 from tests.checker.report import report
 from tests.harness.broker import until
-from tests.harness.cluster import Cluster, View, view_at
 from tests.harness.histories import Run, create_topic
 from tests.harness.served import Served
 from tests.harness.tools import ROOT
@@ -34,19 +32,6 @@ TOPIC, PARTITIONS = "load", 6
 PROGRESS = 300
 # Parked fetches end soon, so both releases meet the other one's idle partitions.
 SETTINGS = "[replica]\nfetch_wait_ms = 200\n"
-
-
-class Mixed(Served):
-    """Nodes with what a ``Run`` asks of its cluster."""
-
-    def folder_of(self, node: int, key: str = "") -> Path:
-        return self.folder / f"data-{node}" / key
-
-    def view(self, node: int) -> View:
-        return view_at(self.listener(node))
-
-    def wait_healthy(self, seconds: float = 30.0) -> None:
-        self.ask("cluster", "health", "--wait", str(seconds))
 
 
 def check_out(commit: str, folder: Path) -> Path:
@@ -60,7 +45,7 @@ def check_out(commit: str, folder: Path) -> Path:
     return folder
 
 
-def restart(cluster: Mixed, run: Run, node: int, *, kill: bool) -> None:
+def restart(cluster: Served, run: Run, node: int, *, kill: bool) -> None:
     """Start this node again, and wait until it leads and the clients go on."""
     began = time.monotonic()
     (cluster.kill if kill else cluster.stop)(node)
@@ -76,9 +61,9 @@ def restart(cluster: Mixed, run: Run, node: int, *, kill: bool) -> None:
 
 def upgrade(folder: Path, commit: str) -> bool:
     """Whether the checker finds the history valid."""
-    cluster = Mixed(folder, ["a", "b", "c"], SETTINGS, voters=3)
+    cluster = Served(folder, ["a", "b", "c"], SETTINGS, voters=3)
     cluster.sources = dict.fromkeys(cluster.nodes, check_out(commit, folder / "earlier"))
-    run = Run(cast(Cluster, cluster), folder, TOPIC, PARTITIONS)
+    run = Run(cluster, folder, TOPIC, PARTITIONS)
     try:
         cluster.start(*cluster.nodes)
         create_topic(cluster.bootstrap, TOPIC, PARTITIONS, 3, {"min.insync.replicas": "2"})

@@ -85,9 +85,8 @@ def test_a_stop_that_has_to_kill_returns_when_the_children_have_ended_too(
     broker = Broker(tmp_path)
     # In place of ``logeion up``: a process that does not shut down, with a child that outlives it.
     script = "trap '' TERM; sleep 60 & echo $!; wait"
-    with subprocess.Popen(["sh", "-c", script], stdout=subprocess.PIPE) as broker._up:
-        assert broker._up.stdout is not None
-        child = int(broker._up.stdout.readline())
+    with subprocess.Popen(["sh", "-c", script], stdout=subprocess.PIPE) as broker._launcher.process:
+        child = int(broker._launcher.process.stdout.readline())
         broker.stop()
     for pid in (alive := living({child})):
         os.kill(pid, signal.SIGKILL)

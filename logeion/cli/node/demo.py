@@ -8,6 +8,7 @@ Then all records are read back and compared.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import itertools
 import os
 import signal
@@ -22,7 +23,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from logeion.cli.kit.common import CliError, as_cli_error
-from logeion.cli.node.broker_process import running_up
+from logeion.launcher import Launcher, await_end
 
 if TYPE_CHECKING:
     from types import FrameType
@@ -31,6 +32,7 @@ if TYPE_CHECKING:
 
 TOPIC = "standard-library"
 NODES = 3
+READY_S, STOP_S = 30.0, 15.0
 PARTITIONS = 12
 MODULES_AT_ONCE = 64
 LINES_AT_ONCE = 256
@@ -54,9 +56,9 @@ def demo(lines: int | None, flush: str, kill: str) -> None:
 
     library = read_library(lines)
     with tempfile.TemporaryDirectory(prefix="logeion-demo-") as folder:
-        with running_up(Path(folder), "-n", str(NODES)) as cluster:
-            nodes = {node["node"]: node["pid"] for node in cluster.details["nodes"]}
-            bootstrap = ",".join(node["listeners"][0] for node in cluster.details["nodes"])
+        with running_nodes(Path(folder)) as details:
+            nodes = {node["node"]: node["pid"] for node in details}
+            bootstrap = ",".join(node["listeners"][0] for node in details)
             click.echo(f"{NODES} nodes ready at {bootstrap}, data in {folder}")
             try:
                 report = asyncio.run(Demo(library, bootstrap, flush, nodes if kill == "node" else {}).run())
@@ -66,6 +68,21 @@ def demo(lines: int | None, flush: str, kill: str) -> None:
         click.echo(line)
     if report.lost or report.doubled or report.misplaced:
         raise CliError("records were lost, doubled or out of order", "please report this with the output above")
+
+
+@contextlib.contextmanager
+def running_nodes(folder: Path) -> Iterator[list[dict[str, Any]]]:
+    """Runs ``logeion up`` in a child process. Yields the details of each node. Raises CliError."""
+    launcher = Launcher(folder, log="up.log")
+    # A session of its own keeps Ctrl-C from the nodes: this process receives it and shuts them down.
+    launcher.launch(launcher.up("-n", str(NODES)), start_new_session=True)
+    try:
+        if not launcher.await_ready(READY_S):
+            last = " | ".join(launcher.tail(3).splitlines())
+            raise CliError(f"the broker did not become ready: {last}", f"see {launcher.log}")
+        yield launcher.read_details()["nodes"]
+    finally:
+        await_end(launcher.process, STOP_S, launcher.terminate())
 
 
 def _interrupt(number: int, frame: FrameType | None) -> None:
