@@ -18,16 +18,16 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from bench.harness import report
-from tests.cluster.test_failover import IN_SYNC, SLICES, under_faults
+from tests.harness import group_kills
 from tests.harness.broker import FIXED, running_broker, until
+from tests.harness.chaos import SLICES, under_faults
 from tests.harness.cluster import running_cluster
 from tests.harness.command import gone
-from tests.harness.histories import create_topic
+from tests.harness.histories import create_replicated, create_topic
+from tests.harness.hung_follower import HELD_MAX_S, hang
 from tests.harness.members.driver import MemberProcess, until_owned, until_told
-from tests.soak import group_kills
 from tests.soak.fuzz_live import fuzzed_broker
 from tests.soak.fuzz_live import run as fuzz
-from tests.soak.hung_follower import HELD_MAX_S, hang
 
 # What was measured, its seconds, and its limit.
 Figures = Iterator[tuple[str, float, float]]
@@ -75,14 +75,13 @@ def node(folder: Path) -> Figures:
 
 def cluster(folder: Path) -> Figures:
     with running_cluster(folder) as running:
-        create_topic(running.bootstrap, "hung", 1, 3, IN_SYNC)
-        running.wait_healthy()
+        create_replicated(running, "hung", 1)
         waits = hang(running, "hung-0")
         yield "acks=all while a follower hangs", waits.acks_all_ms / 1000, HELD_MAX_S
         yield "p99 of acks=1 and of fetches meanwhile", max(waits.acks_1_p99_ms, waits.fetch_p99_ms) / 1000, 0.5
         for name, faults in SLICES.items():
             (folder / name).mkdir()
-            gaps = under_faults(running, folder / name, name).gaps
+            gaps = under_faults(running, folder / name, f"faults-of-{name}", faults, len(name), per_second=500).gaps
             for fault in faults:
                 yield f"a producer's pause at {fault}", max(gaps[fault]) / 1000, PAUSES.get(fault, 5)
         began = time.monotonic()

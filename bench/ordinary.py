@@ -41,7 +41,7 @@ from tests.harness.cluster import view_at
 from tests.harness.command import ANSWER_S, READY_S
 from tests.harness.peers import KAFKA_JVM, kafka_version
 from tests.harness.secured import Secrets
-from tests.soak.upgrade import check_out
+from tests.harness.served import check_out
 
 Start = Callable[..., AbstractContextManager[Trio]]
 Round = dict[str, Any]

@@ -29,8 +29,8 @@ from tests.harness.broker import until
 from tests.harness.cluster import PATIENT, Cluster, running_cluster
 from tests.harness.command import ANSWER_S
 from tests.harness.histories import create_topic
+from tests.harness.served import check_out
 from tests.harness.tools import ROOT
-from tests.soak.upgrade import check_out
 
 # By the kind of process, and the name of what was called.
 Counts = dict[str, Counter[str]]

@@ -16,11 +16,10 @@ import pytest
 
 from logeion.testing import Kafka
 from tests.harness.broker import until
+from tests.harness.chaos import under_faults
 from tests.harness.cluster import running_cluster
 from tests.harness.command import READY_S
-from tests.harness.histories import Run, create_topic
 from tests.harness.tools import AS_ON_A_MAC
-from tests.soak.chaos import Chaos
 
 pytestmark = pytest.mark.slow
 
@@ -71,17 +70,6 @@ def test_one_node_keeps_every_record_whatever_is_killed(tmp_path: Path) -> None:
 
 def test_three_nodes_keep_every_record_whatever_is_killed(tmp_path: Path) -> None:
     with running_cluster(tmp_path / "cluster", environment=AS_ON_A_MAC) as cluster:
-        create_topic(cluster.bootstrap, "kept", 2, 3, {"min.insync.replicas": "2"})
-        cluster.wait_healthy()
-        run = Run(cluster, tmp_path, "kept", 2)
-        chaos = Chaos(cluster, run, seed=1)
-        try:
-            run.start(per_second=300)
-            for fault, count in {"leader_kill": 2, "controller_kill": 1, "node_kill": 1}.items():
-                chaos.inject([fault], count=count)
-            run.finish()
-        finally:
-            run.end()
-        outcome, judgement = chaos.judge()
-        assert outcome.valid is True, (outcome, judgement.findings.kept[:5], cluster.tail())
+        faults = {"leader_kill": 2, "controller_kill": 1, "node_kill": 1}
+        outcome = under_faults(cluster, tmp_path, "kept", faults, seed=1, per_second=300)
         assert outcome.acked > 100, outcome

@@ -9,16 +9,16 @@ import pytest
 
 from tests.deploy import commands
 from tests.harness.broker import until
+from tests.harness.chaos import SLICES, under_faults
 from tests.harness.cluster import LONG_SESSION, PATIENT, Cluster, running_cluster
-from tests.harness.histories import Run, batches, create_topic
+from tests.harness.histories import Run, batches, create_replicated
+from tests.harness.hung_follower import hang
 from tests.harness.peers import KAFKA_LIBS
+from tests.harness.soak import soak
 from tests.soak import in_flight
-from tests.soak.chaos import Chaos, Outcome
-from tests.soak.hung_follower import hang
 
 pytestmark = pytest.mark.slow
 
-IN_SYNC = {"min.insync.replicas": "2"}
 # Processes of a node that are no actors of its Supervisor.
 UNLISTED = ("command", "admin", "logger", "spare")
 
@@ -30,8 +30,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 
 def test_every_node_lists_the_processes_that_run(cluster: Cluster) -> None:
-    create_topic(cluster.bootstrap, "listed", 3, 3, IN_SYNC)
-    cluster.wait_healthy()
+    create_replicated(cluster, "listed", 3)
 
     def listed_as_they_run() -> list[tuple[int, int, str]] | None:
         """A spare that was forked a moment ago goes by its Supervisor's title still."""
@@ -50,45 +49,9 @@ def test_every_node_lists_the_processes_that_run(cluster: Cluster) -> None:
     assert len([1 for _, _, kind in running if kind == "partition"]) >= 3
 
 
-# What strikes, and how often. The load, its last read and the judgement cost more than the faults, so one run has
-# several. bench/limits.py checks the pauses.
-SLICES = {
-    "processes": {
-        "leader_kill": 6,
-        "worker_kill": 2,
-        "replica_kill": 1,
-        "coordinator_kill": 1,
-        "gateway_kill": 1,
-        "controller_kill": 2,
-        "leader_stop": 1,
-        "replica_stop": 1,
-    },
-    "nodes": {"node_kill": 1, "node_stop": 1, "all_kill": 1},
-}
-
-
-def under_faults(cluster: Cluster, folder: Path, of: str) -> Outcome:
-    """One slice of faults under load. Fails unless the checker finds the history valid."""
-    topic = f"faults-of-{of}"
-    create_topic(cluster.bootstrap, topic, 2, 3, IN_SYNC)
-    cluster.wait_healthy()
-    run = Run(cluster, folder, topic, 2)
-    chaos = Chaos(cluster, run, seed=len(of))
-    try:
-        run.start(per_second=500)
-        for name, count in SLICES[of].items():
-            chaos.inject([name], count=count)
-        run.finish()
-    finally:
-        run.end()
-    outcome, judgement = chaos.judge()
-    assert outcome.valid is True, (outcome, judgement.findings.kept[:5], cluster.tail())
-    return outcome
-
-
 @pytest.mark.parametrize("of", SLICES)
 def test_what_was_acknowledged_survives_faults(cluster: Cluster, tmp_path: Path, of: str) -> None:
-    outcome = under_faults(cluster, tmp_path, of)
+    outcome = under_faults(cluster, tmp_path, f"faults-of-{of}", SLICES[of], seed=len(of), per_second=500)
     assert outcome.acked > 200 and outcome.batches > 100, outcome
     assert outcome.counts == SLICES[of]
 
@@ -105,8 +68,7 @@ def test_a_hung_follower_holds_back_acks_all_alone_and_only_for_a_while(tmp_path
     """The lag that is allowed here is longer than a busy machine's pauses, and no answer waits for its disk."""
     settings = LONG_SESSION | {"LOGEION_REPLICA__LAG_TIME_MAX_MS": "5000", "LOGEION_STORAGE__FLUSH": "os"}
     with running_cluster(tmp_path, environment=settings) as cluster:
-        create_topic(cluster.bootstrap, "hung", 1, 3, IN_SYNC)
-        cluster.wait_healthy()
+        create_replicated(cluster, "hung", 1)
         waits = hang(cluster, "hung-0")
         assert waits.answered_meanwhile > 1, waits
         cluster.wait_healthy()
@@ -121,11 +83,10 @@ def patient(tmp_path: Path) -> Iterator[Cluster]:
 def test_the_judge_sees_what_acks_1_loses(patient: Cluster, tmp_path: Path) -> None:
     """The positive control: the leader's node dies with records that its stopped followers never got."""
     cluster = patient
-    create_topic(cluster.bootstrap, "loses", 1, 3, IN_SYNC)
-    cluster.wait_healthy()
+    create_replicated(cluster, "loses", 1)
     run = Run(cluster, tmp_path, "loses", 1)
-    try:
-        run.start(per_second=300, acks="1", members=0)
+
+    def kill_a_leader_that_is_ahead() -> None:
         leader = cluster.leader("loses-0")
         followers = [node for node in cluster.nodes if node != leader.node]
 
@@ -139,12 +100,10 @@ def test_the_judge_sees_what_acks_1_loses(patient: Cluster, tmp_path: Path) -> N
         until(lambda: run.acked() > copied() + 100, 60, "acknowledged records that only the leader has")
         cluster.kill_node(leader.node)
         commands.run("chaos", "heal", "-b", cluster.listener(followers[0]))
-        run.finish()
-    finally:
-        run.end()
-    judgement = run.judge()
+
+    judgement = soak(run, [kill_a_leader_that_is_ahead], per_second=300, acks="1", members=0)
     found = judgement.findings.strict
     assert found["unseen"] or found["lost-write"], found
     # What the dead leader alone had was seen to go, and it is known in which epoch it was acknowledged.
-    told = judgement.keys["loses-0"]
-    assert run.gone and told["epochs_known"] == told["leaders_known"] == told["acked"], (run.gone, told)
+    figures = judgement.keys["loses-0"]
+    assert run.gone and figures["epochs_known"] == figures["leaders_known"] == figures["acked"], (run.gone, figures)

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.group_kills import group_broker, run
 from tests.harness.tools import pairs
-from tests.soak.group_kills import group_broker, run
 
 # Each way to die by one protocol; by both with LOGEION_EVERY_CASE=1.
 DEATHS = pairs(["alone", "with members"], ["classic", "consumer"])

@@ -16,9 +16,9 @@ from tests.checker.history import Op
 from tests.checker.judge import judge_ops
 from tests.harness import epochs
 from tests.harness.actors import Processes, lives
+from tests.harness.chaos import Chaos
 from tests.harness.histories import Load, Run, batches
 from tests.harness.loads.common import History, Value, begun, read_value
-from tests.soak.chaos import Chaos
 
 
 def replica(folder: Path, parts: list[bytes]) -> Path:

@@ -25,6 +25,7 @@ from tests.harness.cluster import Cluster
 from tests.harness.epochs import Batch, Tail, leaders
 from tests.harness.loads.common import History, begun, read_value
 from tests.harness.served import Served
+from tests.harness.soak import Workload
 from tests.harness.tools import ROOT
 
 # Base offset, length, leader epoch, magic, CRC, attributes, last offset delta: the head of a batch.
@@ -47,6 +48,13 @@ def create_topic(
     admin = AdminClient({"bootstrap.servers": bootstrap, "log_level": 3})
     wanted = NewTopic(topic, partitions, factor, config=dict(configs or {}))
     admin.create_topics([wanted], operation_timeout=30)[topic].result(60)
+
+
+def create_replicated(cluster: Cluster | Served, topic: str, partitions: int) -> None:
+    """A topic with three replicas of which two must be in sync, or fewer on fewer nodes. Returns when all run."""
+    factor = min(3, len(cluster.nodes))
+    create_topic(cluster.bootstrap, topic, partitions, factor, {"min.insync.replicas": str(min(2, factor))})
+    cluster.wait_healthy()
 
 
 class Load:
@@ -124,7 +132,7 @@ class Load:
         return values
 
 
-class Run:
+class Run(Workload):
     """A cluster's topic under load, and the history of it: ``start``, faults, ``finish``, then the verdict."""
 
     def __init__(self, cluster: Cluster | Served, folder: Path, topic: str, partitions: int) -> None:
@@ -160,15 +168,19 @@ class Run:
         followers: int = 1,
         ends: float = 4.0,
         acks: str = "all",
+        **tuning: Any,
     ) -> None:
-        """Both kinds of clients, each half of the load with a group of its own; returns when all of them work."""
+        """Both kinds of clients, each half of the load with a group of its own; returns when all of them work.
+
+        ``tuning`` are further ``Options`` of loads/common.py.
+        """
         options = {"bootstrap": self.cluster.bootstrap, "topic": self.topic, "partitions": self.partitions}
         options |= {"per_second": per_second / 2, "members": members, "followers": followers, "acks": acks}
         options |= {"refused_per_second": REFUSED_PER_SECOND, "churn_s": CHURN_S}
         more = {"producers": 2, "request_ms": REQUEST_MS, "group": f"{self.topic}-confluent", "ends_per_second": ends}
         self.tail.start()
-        self.loads.append(self._load("confluent", options | more))
-        self.loads.append(self._load("aiokafka_", options | {"group": f"{self.topic}-aiokafka"}))
+        self.loads.append(self._load("confluent", options | more | tuning))
+        self.loads.append(self._load("aiokafka_", options | {"group": f"{self.topic}-aiokafka"} | tuning))
         for load in self.loads:
             load.until("running", 60.0)
 
@@ -245,7 +257,6 @@ class Run:
             self.paths.append(self.folder / "run.jsonl")
 
     def end(self) -> None:
-        """Whatever happened, no process and no thread of it is left."""
         for load in self.loads:
             load.end()
         self.tail.end()

@@ -17,6 +17,7 @@ from logeion.launcher import PROGRAM
 from tests.harness.cluster import Partition, View, view_at
 from tests.harness.command import READY_S, Command
 from tests.harness.ports import free_ports
+from tests.harness.tools import ROOT
 from tests.harness.wire_client import ask
 
 # This release as one that knows no level of metadata.version but the first.
@@ -24,6 +25,17 @@ OLDER = (
     "from logeion.actors.controller.features import SUPPORTED; SUPPORTED['metadata.version'][1] = 1; "
     "from logeion.cli.main import main; main()"
 )
+
+
+def check_out(commit: str, folder: Path) -> Path:
+    """The files of this commit. A Python that starts in their folder imports them, not the installed package."""
+    folder.mkdir()
+    archive = subprocess.check_output(["git", "archive", commit, "logeion", "actors", "client"], cwd=ROOT)
+    subprocess.run(["tar", "-x"], input=archive, cwd=folder, check=True)
+    where = "import logeion.actors as it; print(it.__file__)"
+    imported = subprocess.check_output([sys.executable, "-c", where], cwd=folder, text=True)
+    assert imported.startswith(str(folder)), f"the earlier release would import {imported}"
+    return folder
 
 
 def new_secret(path: Path) -> Path:
@@ -35,10 +47,17 @@ def new_secret(path: Path) -> Path:
 
 class Served:
     """The first ``voters`` nodes vote, by default node 1 alone. ``racks`` are theirs in order; those in ``older``
-    run the older release whenever they are started."""
+    run the older release whenever they are started. With ``commit``, the nodes start from that commit at first."""
 
     def __init__(
-        self, folder: Path, racks: Sequence[str], settings: str = "", *, older: bool = False, voters: int = 1
+        self,
+        folder: Path,
+        racks: Sequence[str],
+        settings: str = "",
+        *,
+        older: bool = False,
+        voters: int = 1,
+        commit: str = "",
     ) -> None:
         self.folder = folder
         self.nodes = list(range(1, len(racks) + 1))
@@ -48,7 +67,7 @@ class Served:
         self.commands = {node: Command(folder, log=f"log-{node}", ready=f"ready-{node}") for node in self.nodes}
         self._running: list[int] = []
         # The checkout from which a node starts, if not from this one.
-        self.sources: dict[int, Path] = {}
+        self.sources = dict.fromkeys(self.nodes, check_out(commit, folder / "earlier")) if commit else {}
         quorum = [f"{node}@{self.address(node)}:{ports[len(racks) + node - 1]}" for node in self.nodes[:voters]]
         secret = new_secret(folder / "secret")
         for node, rack, port in zip(self.nodes, racks, ports[len(racks) :], strict=True):
@@ -160,9 +179,9 @@ class Served:
 
 
 @contextlib.contextmanager
-def served(folder: Path, racks: Sequence[str], settings: str = "", *, older: bool = False) -> Iterator[Served]:
+def served(folder: Path, racks: Sequence[str], settings: str = "", **options: Any) -> Iterator[Served]:
     """All nodes started; nothing of them is left at the end."""
-    cluster = Served(folder, racks, settings, older=older)
+    cluster = Served(folder, racks, settings, **options)
     try:
         cluster.start(*cluster.nodes)
         yield cluster

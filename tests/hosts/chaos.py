@@ -19,6 +19,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -26,16 +27,17 @@ from confluent_kafka.admin import AdminClient
 
 from tests.checker.judge import judge_files
 from tests.checker.report import report
+from tests.harness.chaos import HEAL_S, Chaos
 from tests.harness.faults import FAULTS
 from tests.harness.histories import create_topic
 from tests.harness.loads.transaction_load import INPUT, OUTPUT
+from tests.harness.soak import soak
 from tests.harness.tools import ROOT
 from tests.hosts import results, sandbox
 from tests.hosts.cluster import HostCluster
 from tests.hosts.faults import CARDS, HostFaults
 from tests.hosts.host import Rack
-from tests.hosts.load import HostRun
-from tests.soak.chaos import HEAL_S, Chaos
+from tests.hosts.load import OPTIONS, HostRun
 
 DECK = dict.fromkeys(FAULTS, 1) | CARDS
 PARTITIONS = 3
@@ -65,18 +67,18 @@ class Round(Chaos):
         """Inject these faults for at most so long, and judge. The result is ``outcome``."""
         try:
             create_topic(self.cluster.bootstrap, self.run.topic, PARTITIONS, 3, TOPIC)
-            self.run.start(per_second=per_second, members=1, followers=0, ends=1.0)
-            self.run.start_transactions(self.outcome.seed, ANY_CLOCK)
-            self.cluster.wait_healthy(HEAL_S)
-            self._inject(names, seconds)
-            self.run.finish()
-            verdict = report(self.judge()[1], self.run.paths, self.outcome.seconds)
+            steps = [
+                partial(self.run.start_transactions, self.outcome.seed, ANY_CLOCK),
+                partial(self.cluster.wait_healthy, HEAL_S),
+                partial(self._inject, names, seconds),
+            ]
+            judgement = soak(self.run, steps, per_second=per_second, members=1, followers=0, ends=1.0, **OPTIONS)
+            verdict = report(judgement, self.run.paths, self.sum_up(judgement).seconds)
             (self.run.folder / "verdict.json").write_bytes(msgspec.json.encode(verdict))
             self.outcome.notes.clear()
             self._judge_transactions()
         except (Exception, KeyboardInterrupt) as error:
             self.interrupted = isinstance(error, KeyboardInterrupt)
-            self.run.end()
             del self.failed(error).notes[1:]
         if broken := +self.faults.broken:
             self.outcome.anomalies |= broken
@@ -94,7 +96,7 @@ class Round(Chaos):
         began = time.monotonic()
         for name in names:
             self.cluster.note(name)
-            self.one(name)
+            self.inject_one(name)
             # The pause is the longest of all partitions, also of those that the victim only followed.
             self.keys[-1] = (name, None)
             if time.monotonic() > began + seconds:

@@ -1,4 +1,4 @@
-"""The clients of the test hosts: those of tests/cluster, with less work for each record."""
+"""The clients of the test hosts: those of tests/harness/histories.py, with less work for each record."""
 
 from __future__ import annotations
 
@@ -68,10 +68,9 @@ class HostRun(Run):
         self.tail = HostTail(cluster, self.keys)
 
     def _load(self, module: str, options: Mapping[str, Any]) -> Load:
-        options = {**options, **OPTIONS}
         if module == "confluent":
             tls = {"security.protocol": "SSL", "ssl.ca.location": self.cluster.ca_file}
-            options |= {"bootstrap": self.cluster.tls_bootstrap, "librdkafka": options["librdkafka"] | tls}
+            options = {**options, "bootstrap": self.cluster.tls_bootstrap, "librdkafka": options["librdkafka"] | tls}
         return super()._load(module, options)
 
     def start_transactions(self, seed: int, topic: Mapping[str, str]) -> None:

@@ -17,8 +17,8 @@ import msgspec
 
 from bench.harness.report import commit, machine, table
 from tests.checker.gaps import percentiles
+from tests.harness.chaos import Outcome
 from tests.harness.tools import ROOT
-from tests.soak.chaos import Outcome
 
 FILE = ROOT / "bench/results/hosts.jsonl"
 WARM_UP_S, SAMPLES_MIN = 600, 20

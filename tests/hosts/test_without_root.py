@@ -7,8 +7,8 @@ import sys
 
 import pytest
 
+from tests.harness.chaos import Outcome
 from tests.hosts import chaos, plants, results
-from tests.soak.chaos import Outcome
 
 
 @pytest.mark.parametrize("name", plants.PLANTS)
@@ -38,5 +38,5 @@ def test_without_root_the_run_says_why_and_can_fall_back_to_processes(monkeypatc
     with pytest.raises(SystemExit, match="need root"):
         chaos.main()
     sys.argv.append("--or-processes")
-    with pytest.raises(SystemExit, match=r"-m tests\.cluster\.chaos .*--nodes=5"):
+    with pytest.raises(SystemExit, match=r"-m tests\.soak\.chaos .*--nodes=5"):
         chaos.main()

@@ -10,13 +10,13 @@ batch headers must follow each other.
 from __future__ import annotations
 
 import argparse
+import itertools
 import random
-import sys
-import tempfile
 import threading
 import time
 from collections.abc import Callable, Sequence
-from pathlib import Path
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from typing import Any, NamedTuple
 
 import kafka
@@ -24,8 +24,9 @@ from confluent_kafka import Producer
 
 from tests.harness.broker import until
 from tests.harness.cluster import Cluster, running_cluster
-from tests.harness.histories import create_topic
+from tests.harness.histories import create_replicated
 from tests.harness.peers import fetch_kafka
+from tests.harness.soak import Workload, run_folder, soak
 from tests.harness.stored_batches import batches
 from tests.interop.clients.bridge import Java
 
@@ -95,105 +96,95 @@ def java(bootstrap: str, topic: str, rounds: Callable[[], Sequence[bytes] | None
 CLIENTS = {"librdkafka": librdkafka, "java": java, "kafka-python": kafka_python}
 
 
+class Sending(Workload):
+    """One client that sends numbers to a topic of one partition, in a thread."""
+
+    def __init__(self, cluster: Cluster, name: str, seed: int) -> None:
+        self.cluster, self.name = cluster, name
+        self.topic = f"in-flight-{name}-{seed}"
+        self.chance = random.Random(seed)
+        self.sent: list[bytes] = []
+        self.kills = 0
+        self._over = threading.Event()
+        self._thread = ThreadPoolExecutor(1)
+
+    def _next_values(self) -> list[bytes] | None:
+        if self._over.is_set():
+            return None
+        self.sent += [b"%d" % number for number in range(len(self.sent), len(self.sent) + VALUES)]
+        return self.sent[-VALUES:]
+
+    def start(self) -> None:
+        create_replicated(self.cluster, self.topic, 1)
+        self._client = self._thread.submit(CLIENTS[self.name], self.cluster.bootstrap, self.topic, self._next_values)
+        until(lambda: self._client.done() or self._end_offset() > 0, 30, f"the first record of {self.name}")
+
+    def kill_leader(self) -> None:
+        cluster, key = self.cluster, f"{self.topic}-0"
+        if self._client.done():
+            return  # ``finish`` raises the client's error
+        leader = cluster.leader(key)
+        cluster.kill(leader)
+        self.kills += 1
+        until(lambda: cluster.leader(key).epoch > leader.epoch, 30, cluster.tail)
+        time.sleep(self.chance.uniform(*BETWEEN_S))
+        if self.kills % 4 == 0:
+            cluster.wait_healthy()
+
+    def finish(self) -> None:
+        self._over.set()
+        until(self._client.done, 90, lambda: f"the end of {self.name}\n{self.cluster.tail()}")
+        self._client.result()
+        self.cluster.wait_healthy()
+
+    def end(self) -> None:
+        self._over.set()
+        self._thread.shutdown()
+
+    def _consumer(self, **settings: Any) -> closing[kafka.KafkaConsumer]:
+        return closing(kafka.KafkaConsumer(bootstrap_servers=self.cluster.bootstrap.split(","), **settings))
+
+    def _end_offset(self) -> int:
+        where = kafka.TopicPartition(self.topic, 0)
+        with self._consumer() as consumer:
+            return int(consumer.end_offsets([where])[where])
+
+    def judge(self) -> Outcome:
+        """Everything that was sent stands there once, in order, and each producer's sequences are without a gap."""
+        name, sent = self.name, self.sent
+        with self._consumer(auto_offset_reset="earliest", consumer_timeout_ms=15_000) as consumer:
+            consumer.assign([kafka.TopicPartition(self.topic, 0)])
+            read = [record.value for record in itertools.islice(consumer, len(sent))]
+        assert self._end_offset() == len(sent), f"{name}: {len(sent)} sent, the log ends at {self._end_offset()}"
+        wrong = [(at, mine, theirs) for at, (mine, theirs) in enumerate(zip(sent, read, strict=True)) if mine != theirs]
+        assert not wrong, f"{name}: at {wrong[0][0]} {wrong[0][2]!r} instead of {wrong[0][1]!r}, {len(wrong)} places"
+        found = batches(self.cluster.listener(self.cluster.partition(f"{self.topic}-0").leader), self.topic, 0)
+        expected: dict[int, int] = {}
+        for batch in found:
+            assert batch.producer_id >= 0, f"{name} does not send as an idempotent producer"
+            assert batch.base_sequence == expected.get(batch.producer_id, 0), f"{name}: {batch}, not {expected}"
+            expected[batch.producer_id] = (batch.base_sequence + batch.count) % SEQUENCES
+        assert sum(batch.count for batch in found) == len(sent)
+        return Outcome(name, self.kills, len(sent), len(found), len(expected))
+
+
 def run(cluster: Cluster, name: str, *, kills: int, seed: int) -> Outcome:
     """Kill the leader so many times while the client sends; AssertionError if anything is lost, doubled or moved."""
-    chance = random.Random(seed)
-    topic = f"in-flight-{name}-{seed}"
-    create_topic(
-        cluster.bootstrap, topic, 1, min(3, cluster.count), {"min.insync.replicas": str(min(2, cluster.count))}
-    )
-    cluster.wait_healthy()
-    sent: list[bytes] = []
-    over = threading.Event()
-
-    def next_values() -> list[bytes] | None:
-        if over.is_set():
-            return None
-        values = [b"%d" % number for number in range(len(sent), len(sent) + VALUES)]
-        sent.extend(values)
-        return values
-
-    failures: list[BaseException] = []
-
-    def send() -> None:
-        try:
-            CLIENTS[name](cluster.bootstrap, topic, next_values)
-        except BaseException as error:
-            failures.append(error)
-
-    sending = threading.Thread(target=send)
-    sending.start()
-    done = 0
-    try:
-        until(lambda: failures or end(cluster, topic) > 0, 30, f"the first record of {name}")
-        while done < kills and not failures:
-            leader = cluster.leader(f"{topic}-0")
-            cluster.kill(leader)
-            done += 1
-            until(lambda leader=leader: cluster.leader(f"{topic}-0").epoch > leader.epoch, 30, cluster.tail())
-            time.sleep(chance.uniform(*BETWEEN_S))
-            if done % 4 == 0:
-                cluster.wait_healthy()
-    finally:
-        over.set()
-        sending.join(90)
-    assert not sending.is_alive(), f"{name} does not end\n{cluster.tail()}"
-    if failures:
-        raise failures[0]
-    cluster.wait_healthy()
-    return judged(cluster, name, topic, sent, done)
+    sending = Sending(cluster, name, seed)
+    return soak(sending, [sending.kill_leader] * kills)
 
 
-def end(cluster: Cluster, topic: str) -> int:
-    """The end that a consumer is told, 0 where nobody tells one."""
-    consumer = kafka.KafkaConsumer(bootstrap_servers=cluster.bootstrap.split(","))
-    try:
-        where = kafka.TopicPartition(topic, 0)
-        return int(consumer.end_offsets([where])[where])
-    finally:
-        consumer.close()
-
-
-def judged(cluster: Cluster, name: str, topic: str, sent: list[bytes], kills: int) -> Outcome:
-    """Everything that was sent stands there once, in order, and each producer's sequences are without a gap."""
-    consumer = kafka.KafkaConsumer(
-        bootstrap_servers=cluster.bootstrap.split(","), auto_offset_reset="earliest", consumer_timeout_ms=15_000
-    )
-    consumer.assign([kafka.TopicPartition(topic, 0)])
-    read = []
-    for record in consumer:
-        read.append(record.value)
-        if len(read) == len(sent):
-            break
-    consumer.close()
-    assert end(cluster, topic) == len(sent), f"{name}: {len(sent)} sent, the log ends at {end(cluster, topic)}"
-    wrong = [(at, mine, theirs) for at, (mine, theirs) in enumerate(zip(sent, read, strict=True)) if mine != theirs]
-    assert not wrong, f"{name}: at {wrong[0][0]} {wrong[0][2]!r} instead of {wrong[0][1]!r}, {len(wrong)} such places"
-    partition = cluster.partition(f"{topic}-0")
-    assert partition is not None
-    found = batches(cluster.listener(partition.leader), topic, 0)
-    expected: dict[int, int] = {}
-    for batch in found:
-        assert batch.producer_id >= 0, f"{name} does not send as an idempotent producer"
-        assert batch.base_sequence == expected.get(batch.producer_id, 0), f"{name}: {batch}, not {expected}"
-        expected[batch.producer_id] = (batch.base_sequence + batch.count) % SEQUENCES
-    assert sum(batch.count for batch in found) == len(sent)
-    return Outcome(name, kills, len(sent), len(found), len(expected))
-
-
-def main() -> int:
+def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--kills", type=int, default=50)
     parser.add_argument("--clients", default=",".join(CLIENTS))
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--nodes", type=int, default=3)
     wanted = parser.parse_args()
-    with tempfile.TemporaryDirectory(prefix="logeion-flight-") as folder:
-        with running_cluster(Path(folder), wanted.nodes) as cluster:
-            for name in wanted.clients.split(","):
-                print(run(cluster, name, kills=wanted.kills, seed=wanted.seed), flush=True)
-    return 0
+    with run_folder() as folder, running_cluster(folder, wanted.nodes) as cluster:
+        for name in wanted.clients.split(","):
+            print(run(cluster, name, kills=wanted.kills, seed=wanted.seed), flush=True)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

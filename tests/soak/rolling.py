@@ -11,20 +11,20 @@ import argparse
 import json
 import os
 import re
-import shutil
 import subprocess
 import sys
-import tempfile
 import time
 from collections import Counter
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 from bench.harness.report import commit, machine
-from tests.harness.histories import Run, create_topic
-from tests.harness.served import Served
+from tests.harness.histories import Run, create_replicated
+from tests.harness.served import Served, served
+from tests.harness.soak import run_folder, soak
 from tests.harness.tools import ROOT
-from tests.soak.upgrade import FIRST_RELEASE, PARTITIONS, TOPIC, check_out
+from tests.soak.upgrade import FIRST_RELEASE, PARTITIONS, TOPIC
 
 RESULTS = ROOT / "bench/results/rolling.jsonl"
 PER_SECOND = 600.0
@@ -60,29 +60,19 @@ def client_errors(run: Run) -> Counter[str]:
     return found
 
 
+def upgrade(cluster: Served, run: Run) -> None:
+    roll(cluster, run, "upgrade", "--run", f"touch '{cluster.folder}/upgrade-{{node}}'", "--finalise")
+    assert not cluster.sources
+    assert all(feature["level"] == feature["highest"] for feature in cluster.json("cluster", "features"))
+
+
 def measure(folder: Path, earlier: str, restarts: int) -> dict[str, Any]:
-    cluster = Served(folder, "abc", voters=3)
-    cluster.sources = dict.fromkeys(cluster.nodes, check_out(earlier, folder / "earlier"))
-    run = Run(cluster, folder, TOPIC, PARTITIONS)
-    try:
-        cluster.start(*cluster.nodes)
-        create_topic(cluster.bootstrap, TOPIC, PARTITIONS, 3, {"min.insync.replicas": "2"})
-        cluster.wait_healthy()
+    with served(folder, "abc", voters=3, commit=earlier) as cluster:
+        create_replicated(cluster, TOPIC, PARTITIONS)
+        run = Run(cluster, folder, TOPIC, PARTITIONS)
+        rolls = [partial(upgrade, cluster, run)] + [partial(roll, cluster, run, "restart")] * restarts
         # With more members the load forces rebalances, which refuse commits without any restart.
-        run.start(per_second=PER_SECOND, members=1, ends=0.0)
-        began = time.monotonic()
-        roll(cluster, run, "upgrade", "--run", f"touch '{folder}/upgrade-{{node}}'", "--finalise")
-        assert not cluster.sources and all(
-            feature["level"] == feature["highest"] for feature in cluster.json("cluster", "features")
-        )
-        for _ in range(restarts):
-            roll(cluster, run, "restart")
-        seconds = time.monotonic() - began
-        run.finish()
-    finally:
-        run.end()
-        cluster.destroy()
-    judgement = run.judge()
+        judgement = soak(run, rolls, per_second=PER_SECOND, members=1, ends=0.0)
     return {
         "commit": commit(),
         "machine": machine(),
@@ -90,9 +80,9 @@ def measure(folder: Path, earlier: str, restarts: int) -> dict[str, Any]:
         "upgraded_from": earlier,
         "rolling_restarts": restarts,
         "node_starts": sum(
-            (folder / f"log-{node}").read_text().count(f"node {node} ready in") for node in cluster.nodes
+            cluster.commands[node].log.read_text().count(f"node {node} ready in") for node in cluster.nodes
         ),
-        "seconds": round(seconds),
+        "seconds": round(judgement.faults[-1].until - judgement.faults[0].t),
         "acknowledged": run.acked(),
         "commits": run.counted("commit ok"),
         "longest_pauses_ms": [round(max(gaps.values(), default=0.0)) for gaps in judgement.fault_gaps],
@@ -102,24 +92,20 @@ def measure(folder: Path, earlier: str, restarts: int) -> dict[str, Any]:
     }
 
 
-def main() -> int:
+def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--commit", default=FIRST_RELEASE)
     parser.add_argument("--restarts", type=int, default=10)
     parser.add_argument("--keep", type=Path, help="a new folder for data, logs and histories, which then stay")
     wanted = parser.parse_args()
-    folder = (wanted.keep or Path(tempfile.mkdtemp(prefix="logeion-rolling-"))).resolve()
-    folder.mkdir(parents=True, exist_ok=True)
-    print(f"data and logs stay in {folder} if the run fails", flush=True)
-    result = measure(folder, wanted.commit, wanted.restarts)
-    print(json.dumps(result, indent=1))
-    with RESULTS.open("a") as results:
-        results.write(json.dumps(result) + "\n")
-    passed = result["valid"] is True and not result["client_errors"]
-    if passed and wanted.keep is None:
-        shutil.rmtree(folder)
-    return 0 if passed else 1
+    with run_folder(wanted.keep) as folder:
+        result = measure(folder, wanted.commit, wanted.restarts)
+        print(json.dumps(result, indent=1))
+        with RESULTS.open("a") as results:
+            results.write(json.dumps(result) + "\n")
+        if result["valid"] is not True or result["client_errors"]:
+            sys.exit(1)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

@@ -6,10 +6,9 @@ may fail, be lost or be stored twice, and no consumer may see an error. Closed c
 
 from __future__ import annotations
 
-import tempfile
 import threading
 import time
-from pathlib import Path
+from functools import partial
 from typing import Any
 
 import confluent_kafka as rdkafka
@@ -20,9 +19,11 @@ from logeion import Acl, errors
 from tests.harness.broker import until
 from tests.harness.ports import free_ports
 from tests.harness.secured import PASSWORDS, Secrets
-from tests.harness.served import Served
+from tests.harness.served import Served, served
+from tests.harness.soak import Workload, run_folder, soak
 
 TOPIC = "orders"
+TWO_IN_SYNC = '[topics]\nconfigs = { "min.insync.replicas" = "2" }\n'
 RECONNECTS = (rdkafka.KafkaError._TRANSPORT, rdkafka.KafkaError._ALL_BROKERS_DOWN)
 
 
@@ -74,16 +75,6 @@ class Application(threading.Thread):
         assert not self.errors and sorted(self.read.values()) == sorted(self.sent)
 
 
-def roll(cluster: Served, settings: dict[int, str], application: Application) -> None:
-    """Restart one node after the other with these settings."""
-    for node, text in settings.items():
-        application.go_on()
-        cluster.stop(node)
-        (cluster.folder / f"node-{node}.toml").write_text(text)
-        cluster.start(node)
-        until(lambda: _in_sync(application), 90, "all replicas in sync")
-
-
 def _in_sync(application: Application) -> bool:
     topics = application.producer.list_topics(TOPIC, timeout=30).topics
     return [len(partition.isrs) for partition in topics[TOPIC].partitions.values()] == [3, 3, 3]
@@ -93,7 +84,7 @@ def _settings(cluster: Served, files: Secrets, ports: list[int]) -> tuple[dict[i
     """Each node's file with both listeners, and with only the secure listener."""
     both, secure = {}, {}
     for node, port in zip(cluster.nodes, ports, strict=True):
-        text = (cluster.folder / f"node-{node}.toml").read_text()
+        text = cluster.config(node).read_text()
         text += f'[tls]\n{files.pair("node")}[sasl]\nusers_file = "{files.folder}/users"\n[acls]\nenabled = true\n'
         new = f'protocol = "SASL_SSL"\nport = {port}\n'
         both[node] = (
@@ -103,52 +94,69 @@ def _settings(cluster: Served, files: Secrets, ports: list[int]) -> tuple[dict[i
     return both, secure
 
 
-def secure_while_running(cluster: Served, files: Secrets) -> None:
-    ports = free_ports(3)
-    both, secure = _settings(cluster, files, ports)
+class Shop(Workload):
+    """One application at the open listener, and later one at the secure listener."""
 
-    def login(user: str, password: str) -> dict[str, Any]:
+    def __init__(self, cluster: Served, files: Secrets) -> None:
+        self.cluster, self.files, self.ports = cluster, files, free_ports(3)
+        self.applications: list[Application] = []
+
+    def login(self, user: str, password: str) -> dict[str, Any]:
         return {
-            "bootstrap.servers": ",".join(f"127.0.0.1:{port}" for port in ports),
+            "bootstrap.servers": ",".join(f"127.0.0.1:{port}" for port in self.ports),
             "security.protocol": "SASL_SSL",
-            "ssl.ca.location": str(files.authority.cert_file),
+            "ssl.ca.location": str(self.files.authority.cert_file),
             "sasl.mechanism": "SCRAM-SHA-512",
             "sasl.username": user,
             "sasl.password": password,
         }
 
-    cluster.ask("topic", "create", TOPIC, "-p", "3", "-r", "3")
-    old = Application("open", {"bootstrap.servers": cluster.bootstrap})
-    roll(cluster, both, old)
-    with logeion.Admin(config=login("alice", PASSWORDS["alice"])) as admin:
-        admin.set_user("shop", "shops-password")
-        rights = [("write", "topic", TOPIC), ("read", "topic", TOPIC), ("read", "group", "secure")]
-        admin.create_acls(Acl("shop", *right) for right in rights)
-    old.go_on()
-    new = Application("secure", login("shop", "shops-password"))
-    old.finish()
-    roll(cluster, secure, new)
-    new.finish()
-    cluster.ask("topic", "ls", "--timeout", "1", code=5)
-    with pytest.raises(errors.SaslAuthenticationFailedError):
-        logeion.Admin(config=login("shop", "wrong"))
-    with logeion.Admin(config=login("shop", "shops-password")) as shop:
-        with pytest.raises(errors.TopicAuthorizationFailedError):
-            shop.delete_topic(TOPIC)
+    def start(self) -> None:
+        self.cluster.ask("topic", "create", TOPIC, "-p", "3", "-r", "3")
+        self.applications.append(Application("open", {"bootstrap.servers": self.cluster.bootstrap}))
+
+    def roll(self, settings: dict[int, str]) -> None:
+        """Restart one node after the other with these settings."""
+        for node, text in settings.items():
+            self.applications[-1].go_on()
+            self.cluster.stop(node)
+            self.cluster.config(node).write_text(text)
+            self.cluster.start(node)
+            until(lambda: _in_sync(self.applications[-1]), 90, "all replicas in sync")
+
+    def move_to_the_secure_listener(self) -> None:
+        with logeion.Admin(config=self.login("alice", PASSWORDS["alice"])) as admin:
+            admin.set_user("shop", "shops-password")
+            rights = [("write", "topic", TOPIC), ("read", "topic", TOPIC), ("read", "group", "secure")]
+            admin.create_acls(Acl("shop", *right) for right in rights)
+        self.applications[0].go_on()
+        self.applications.append(Application("secure", self.login("shop", "shops-password")))
+        self.applications[0].finish()
+
+    def finish(self) -> None:
+        self.applications[-1].finish()
+
+    def end(self) -> None:
+        for application in self.applications:
+            application.reading = False
+
+    def judge(self) -> str:
+        self.cluster.ask("topic", "ls", "--timeout", "1", code=5)
+        with pytest.raises(errors.SaslAuthenticationFailedError):
+            logeion.Admin(config=self.login("shop", "wrong"))
+        with logeion.Admin(config=self.login("shop", "shops-password")) as shop:
+            with pytest.raises(errors.TopicAuthorizationFailedError):
+                shop.delete_topic(TOPIC)
+        return "the old port, a wrong password and a missing right are refused"
 
 
 def main() -> None:
     began = time.monotonic()
-    with tempfile.TemporaryDirectory() as folder:
-        cluster = Served(Path(folder), "abc", '[topics]\nconfigs = { "min.insync.replicas" = "2" }\n', voters=3)
-        try:
-            cluster.start(*cluster.nodes)
-            secure_while_running(cluster, Secrets(Path(folder)))
-        finally:
-            cluster.destroy()
-    print(
-        f"secured in {time.monotonic() - began:.0f} s; the old port, a wrong password and a missing right are refused"
-    )
+    with run_folder() as folder, served(folder, "abc", TWO_IN_SYNC, voters=3) as cluster:
+        shop = Shop(cluster, Secrets(folder))
+        both, secure = _settings(cluster, shop.files, shop.ports)
+        verdict = soak(shop, [partial(shop.roll, both), shop.move_to_the_secure_listener, partial(shop.roll, secure)])
+    print(f"secured in {time.monotonic() - began:.0f} s; {verdict}")
 
 
 if __name__ == "__main__":

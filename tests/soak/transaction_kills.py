@@ -6,27 +6,26 @@ The next kill comes as soon as a few transactions have committed, or at once; it
 from __future__ import annotations
 
 import argparse
-import asyncio
 import itertools
 import json
 import random
-import shutil
 import sys
 import tempfile
 import time
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
-import msgspec
-
-import logeion.aio
 from logeion.testing.inject import inject_actor_fault
-from tests.checker.history import Op
 from tests.checker.judge import judge_files
 from tests.harness.cluster import ASK_S, Cluster, running_cluster
-from tests.harness.loads.transaction_load import COPIERS, OUTPUT, Load
+from tests.harness.histories import Load
+from tests.harness.loads.common import History
+from tests.harness.loads.transaction_load import COPIERS, OUTPUT
+from tests.harness.polling import until
+from tests.harness.soak import Workload, run_folder, soak
 
 NODES = 3
 PROGRESS_S = 90.0
@@ -68,66 +67,57 @@ def kill(cluster: Cluster, victim: str, chance: random.Random) -> bool:
     return True
 
 
-async def wait_for(condition: Callable[[], bool], what: str, every_s: float = 0.02) -> None:
-    deadline = time.monotonic() + PROGRESS_S
-    while not await asyncio.to_thread(condition):
-        assert time.monotonic() < deadline, f"not within {PROGRESS_S:g} s: {what}"
-        await asyncio.sleep(every_s)
+class Transactions(Workload):
+    """The process of the transactional load, and the kills that its history is judged with."""
 
+    def __init__(self, cluster: Cluster, folder: Path, seed: int) -> None:
+        self.cluster, self.seed = cluster, seed
+        self.chance = random.Random(seed)
+        self.kills = History(folder / "kills.jsonl", 1)
+        self.load = Load("transactions", folder, first=1, bootstrap=cluster.bootstrap, seed=seed)
 
-async def all_commit(load: Load) -> None:
-    before = load.commits.copy()
-    await wait_for(lambda: all(load.commits[group] > before[group] for group in load.groups), "a commit of each group")
+    def start(self) -> None:
+        self.load.until("running")
 
+    def inject(self, victim: str) -> None:
+        until(lambda: kill(self.cluster, victim, self.chance), PROGRESS_S, f"a running {victim}", pause_s=0.2)
+        self.kills.write("fault", "ok", 0, time.monotonic(), f"kill of a {victim}")
+        self.load.tell(str(self.chance.choice((0, 4, 8, 12))))
+        self.load.until("committed")
 
-async def inject(cluster: Cluster, load: Load, victim: str, chance: random.Random) -> None:
-    await wait_for(lambda: kill(cluster, victim, chance), f"a running {victim}", 0.2)
-    load.note(Op("fault", t_inv=time.monotonic(), value=f"kill of a {victim}"))
-    wanted = load.commits.total() + chance.choice((0, 4, 8, 12))
-    await wait_for(lambda: load.commits.total() >= wanted, f"commits after the kill of a {victim}")
+    def finish(self) -> None:
+        self.cluster.wait_healthy(PROGRESS_S)
+        self.load.tell("stop")
+        self.figures = self.load.until("figures", 2 * PROGRESS_S)
+        self.load.until("ended")
 
+    def end(self) -> None:
+        self.load.end()
+        self.kills.close()
 
-async def under_load(cluster: Cluster, victims: Sequence[str], seed: int, record: Callable[[Op], object]) -> Load:
-    chance = random.Random(seed)
-    async with logeion.aio.connect(cluster.bootstrap) as client, asyncio.TaskGroup() as tasks:
-        load = Load(client, seed, record)
-        running = tasks.create_task(load.run(NODES))
-        await all_commit(load)
-        for victim in victims:
-            await inject(cluster, load, victim, chance)
-        await wait_for(cluster.healthy, "a healthy cluster", 0.2)
-        await all_commit(load)
-        load.stopping = True
-        await wait_for(running.done, "the end of all transactions, and the final read")
-        assert await client.admin.hanging_transactions(older_than_s=0) == []
-    return load
+    def judge(self) -> dict[str, Any]:
+        judgement = judge_files([self.load.history, self.load.history.with_name("kills.jsonl")])
+        return {
+            "valid": judgement.valid,
+            "anomalies": dict(judgement.findings.strict),
+            "seed": self.seed,
+            "transactions": dict(sorted(self.load.counts.items())),
+            "commits": self.figures["commits"],
+            "fatal_errors": self.figures["fatal_errors"],
+            "records_read": sum(key["read"] for key in judgement.keys.values()),
+        }
 
 
 def run(folder: Path, victims: Sequence[str], seed: int) -> dict[str, Any]:
     """The figures and the verdict of one run. The folder gets the data, the nodes' log and the history."""
-    path, began = folder / "history.jsonl", time.monotonic()
-    with running_cluster(folder / "cluster", NODES, environment=ENVIRONMENT) as cluster, path.open("wb") as file:
-
-        def record(op: Op) -> None:
-            file.write(msgspec.json.encode(op) + b"\n")
-
-        record(Op("config", value={"transactions": True}))
-        load = asyncio.run(under_load(cluster, victims, seed, record))
-    judgement = judge_files([path])
-    return {
-        "valid": judgement.valid,
-        "anomalies": dict(judgement.findings.strict),
-        "seed": seed,
-        "seconds": round(time.monotonic() - began),
-        "kills": Counter(victims),
-        "transactions": dict(sorted(load.outcomes.items())),
-        "commits": load.commits,
-        "fatal_errors": dict(sorted(load.fatal.items())),
-        "records_read": sum(key["read"] for key in judgement.keys.values()),
-    }
+    began = time.monotonic()
+    with running_cluster(folder / "cluster", NODES, environment=ENVIRONMENT) as cluster:
+        load = Transactions(cluster, folder, seed)
+        result = soak(load, [partial(load.inject, victim) for victim in victims])
+    return result | {"seconds": round(time.monotonic() - began), "kills": Counter(victims)}
 
 
-def main() -> int:
+def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--kills", type=int, default=500)
     parser.add_argument("--seed", type=int, default=0)
@@ -136,14 +126,12 @@ def main() -> int:
     shares = [victim for victim, (share, _, _) in VICTIMS.items() for _ in range(share)]
     victims = list(itertools.islice(itertools.cycle(shares), wanted.kills))
     random.Random(wanted.seed).shuffle(victims)
-    folder = Path(tempfile.mkdtemp(prefix="logeion-transactions-"))
-    print(f"data, log and history, kept after a failure: {folder}", file=sys.stderr)
-    result = run(folder, victims, wanted.seed)
-    print(json.dumps(result, indent=1))
-    if result["valid"] and not wanted.keep:
-        shutil.rmtree(folder)
-    return 0 if result["valid"] else 1
+    with run_folder(Path(tempfile.mkdtemp(prefix="logeion-soak-")) if wanted.keep else None) as folder:
+        result = run(folder, victims, wanted.seed)
+        print(json.dumps(result, indent=1))
+        if not result["valid"]:
+            sys.exit(1)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

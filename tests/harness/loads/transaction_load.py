@@ -20,7 +20,6 @@ from logeion import TopicPartition, TransactionFailedError, TransactionFatalErro
 from logeion.client.admin.groups import Groups
 from logeion.client.consumer.consumer import LATEST
 from tests.checker.history import Op
-from tests.client.transactions import member
 
 OUTPUT, INPUT, COPIERS = "output", "input", "copiers"
 PARTITIONS, WRITERS, INPUT_RECORDS = 3, 4, 30_000
@@ -169,8 +168,9 @@ class Load:
     async def _copy(self, writer: Writer) -> None:
         await writer.start()
         settings = {"session_timeout_ms": 6000, "heartbeat_interval_ms": 500, "max_partition_fetch_bytes": 1000}
+        settings |= {"enable_auto_commit": False, "isolation_level": "read_committed", "auto_offset_reset": "earliest"}
         while not self.stopping:
-            async with member(self.client, self.input, self.copiers, **settings) as consumer:
+            async with self.client.consume(self.input, group=self.copiers, **settings) as consumer:
                 while not self.stopping and await self._copy_one(writer, consumer):
                     await asyncio.sleep(self.chance.uniform(0, self.pause_s))
 
