@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import json
 import os
 import signal
 import subprocess
@@ -26,8 +27,7 @@ from tests.harness.command import gone
 from tests.harness.histories import create_replicated, create_topic
 from tests.harness.hung_follower import HELD_MAX_S, hang
 from tests.harness.members.driver import MemberProcess, until_owned, until_told
-from tests.soak.fuzz_live import fuzzed_broker
-from tests.soak.fuzz_live import run as fuzz
+from tests.harness.tools import ROOT
 
 # What was measured, its seconds, and its limit.
 Figures = Iterator[tuple[str, float, float]]
@@ -69,8 +69,10 @@ def node(folder: Path) -> Figures:
         began = time.monotonic()
         broker.stop()
         yield "a second signal ends such a stop", time.monotonic() - began, 1
-    with fuzzed_broker(folder) as broker:
-        yield "p99 of a client beside damaged frames", fuzz(broker, 6_000, seed=2)["bystanders"]["p99_ms"] / 1000, 2
+    results = folder / "fuzz.jsonl"
+    fuzz = [sys.executable, "-m", "tests.soak.fuzz_live", "--frames=6000", "--seed=2", f"--results={results}"]
+    subprocess.run(fuzz, cwd=ROOT, check=True, stdout=subprocess.DEVNULL)
+    yield "p99 of a client beside damaged frames", json.loads(results.read_text())["bystanders"]["p99_ms"] / 1000, 2
 
 
 def cluster(folder: Path) -> Figures:

@@ -7,6 +7,7 @@ import re
 import subprocess
 import sys
 from functools import cache
+from importlib.util import resolve_name
 from pathlib import Path
 
 import pytest
@@ -141,6 +142,40 @@ def test_only_the_node_state_assigns_its_fields() -> None:
         for node in nodes(path)
         if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store)
         if re.search(r"(state|machine)$", ast.unparse(node.value))
+    ]
+    assert foreign == []
+
+
+def imports_of(path: Path) -> set[str]:
+    """The dotted names that this file imports."""
+    found = set()
+    for node in nodes(path):
+        if isinstance(node, ast.Import):
+            found |= {alias.name for alias in node.names}
+        elif isinstance(node, ast.ImportFrom):
+            module = resolve_name("." * node.level + (node.module or ""), ".".join(path.parent.parts))
+            found |= {f"{module}.{alias.name}" for alias in node.names}
+    return found
+
+
+@pytest.mark.parametrize(
+    ("folder", "allowed"),
+    [
+        ("tests/harness", "tests.harness tests.checker"),
+        ("bench", "tests.harness bench"),
+        ("bench/harness", "tests.harness bench.harness"),
+        ("bench/loads", "tests.harness bench.harness bench.loads"),
+        ("bench/micro", "tests.harness bench.harness bench.loads bench.micro"),
+    ],
+)
+def test_benchmarks_and_the_harness_import_only_what_lies_below_them(folder: str, allowed: str) -> None:
+    below = tuple(f"{package}." for package in allowed.split())
+    foreign = [
+        f"{path}: {name}"
+        for path in sources()
+        if path.is_relative_to(folder)
+        for name in imports_of(path)
+        if name.startswith(("tests.", "bench.")) and not name.startswith(below)
     ]
     assert foreign == []
 

@@ -16,13 +16,12 @@ from pathlib import Path
 
 from logeion.actors.gateway.records.fetch import fetch
 from logeion.actors.gateway.state import GatewayState
-from logeion.actors.metadata.image import TopicCreated
+from logeion.actors.metadata.image import BrokerChanged, BrokerRegistered, PartitionChanged, TopicCreated
 from logeion.actors.settings.config import Config
 from logeion.actors.storage.leader_state import StateFile
 from logeion.log.files import Files
 from logeion.wire.apis import FetchPartition, FetchRequest, FetchTopic
-from tests.actors.gateway.gateway_world import RECORDS, partition
-from tests.actors.gateway.test_fetch import Exchange, Leader, state
+from tests.harness.fetch_fakes import Exchange, Leader, state
 
 TOPIC, END = "c" * 32, 5
 FETCHES = 200
@@ -39,8 +38,13 @@ def open_session(gateway: GatewayState, request: FetchRequest) -> int:
 async def measure(folder: Path, partitions: int, rounds: int) -> dict[str, float]:
     """The CPU time in microseconds for each kind of fetch."""
     gateway = GatewayState(node=1, config=Config(), data_dir=folder, loop=asyncio.get_running_loop())
-    records = [*RECORDS, TopicCreated(topic_id=TOPIC, name="many")]
-    records += [partition(TOPIC, number) for number in range(partitions)]
+    records = [
+        BrokerRegistered(node=1, incarnation="i", directory_id="d", host="127.0.0.1", port=1, broker_epoch=1),
+        BrokerChanged(node=1, broker_epoch=1, fenced=False),
+        TopicCreated(topic_id=TOPIC, name="many"),
+    ]
+    led = {"topic_id": TOPIC, "replicas": [1], "isr": [1], "leader": 1, "leader_epoch": 3, "partition_epoch": 1}
+    records += [PartitionChanged(partition=number, **led) for number in range(partitions)]
     gateway.apply(0, len(records), records, False)
     topic = gateway.image.topic_by_id(TOPIC)
     assert topic is not None

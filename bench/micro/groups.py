@@ -39,8 +39,8 @@ from logeion.wire.apis import (
     SyncGroupRequestAssignment,
     SyncGroupResponse,
 )
-from tests.cluster.test_group_actors import fill
 from tests.harness.broker import Broker, running_broker
+from tests.harness.group_offsets import fill
 from tests.harness.members.driver import MemberProcess, until_owned, until_told
 
 JOIN, HEARTBEAT, SYNC, COMMIT = 11, 12, 14, 8

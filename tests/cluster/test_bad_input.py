@@ -40,7 +40,7 @@ from logeion.wire.records import Record, build_batch
 from tests.harness import wire_client
 from tests.harness.broker import Broker, running_broker, until
 from tests.harness.raw_client import Connection
-from tests.soak.fuzz_live import Bystanders, actors, fuzzed_broker, gateway_bytes, run, same_processes, settle_topic
+from tests.soak.fuzz_live import Bystanders, fuzzed_broker, gateway_bytes, run, same_processes, settle_topic
 
 KIB, MIB = 1 << 10, 1 << 20
 DAY_MS = 24 * 3600 * 1000
@@ -66,7 +66,7 @@ def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Broker]:
 
 def there(broker: Broker) -> dict[str, Any] | None:
     """The actors, once each has a process."""
-    found = actors(broker)
+    found = broker.actors()
     return found if all(row["pid"] for row in found.values()) else None
 
 
@@ -204,7 +204,7 @@ def test_an_unknown_version_of_api_versions_is_answered_in_the_oldest_form(broke
 
 @pytest.mark.usefixtures("undisturbed")
 def test_a_client_that_leaves_in_the_middle_of_a_frame_is_forgotten(broker: Broker) -> None:
-    gateway = psutil.Process(next(row["pid"] for row in actors(broker).values() if row["kind"] == "gateway"))
+    gateway = psutil.Process(next(row["pid"] for row in broker.actors().values() if row["kind"] == "gateway"))
     before = gateway.num_fds()
     for size in (0, 3, 4, 20, 70_000):
         for _ in range(20):
@@ -293,7 +293,7 @@ def test_acks_and_topics_that_there_are_not(broker: Broker) -> None:
 def test_a_batch_that_nobody_can_read_does_not_end_the_partition_that_stored_it(broker: Broker) -> None:
     settle_topic(broker.bootstrap, "opaque", 1)
     until(lambda: produced(broker, "opaque", good()) == NONE, 30, "opaque")
-    before = actors(broker)
+    before = broker.actors()
     late = now_ms() + 60_000
     for count, body in ((3, b"no gzip at all"), (9_000_000, zipped(b"\x0c\0\0\0\1\1\0" * 9_000_000, 1))):
         batch = with_header(with_body(body, count, 1), base_timestamp=late, max_timestamp=late)
@@ -342,7 +342,7 @@ def bombs() -> dict[str, bytes]:
 @pytest.mark.parametrize("topic", ["compacted", "forced", "fresh"])
 @pytest.mark.usefixtures("undisturbed")
 def test_a_decompression_bomb_is_refused_and_takes_bounded_memory(broker: Broker, topic: str) -> None:
-    pid = actors(broker)[f"partition/{topic}-0"]["pid"]
+    pid = broker.actors()[f"partition/{topic}-0"]["pid"]
     Path(f"/proc/{pid}/clear_refs").write_text("5")
     begin = memory_peak(pid)
     codes = {name: produced(broker, topic, bomb) for name, bomb in bombs().items()}
@@ -357,7 +357,7 @@ def test_a_decompression_bomb_is_refused_and_takes_bounded_memory(broker: Broker
 
 @pytest.mark.usefixtures("undisturbed")
 def test_a_bomb_for_a_topic_that_stores_batches_as_they_come_is_not_opened(broker: Broker) -> None:
-    pid = actors(broker)["partition/stamped-0"]["pid"]
+    pid = broker.actors()["partition/stamped-0"]["pid"]
     Path(f"/proc/{pid}/clear_refs").write_text("5")
     begin = memory_peak(pid)
     assert produced(broker, "stamped", bombs()["gzip"]) == NONE
@@ -396,7 +396,7 @@ MANY = 500
 @pytest.mark.usefixtures("undisturbed")
 def test_a_connection_without_a_whole_frame_pins_a_few_kib(broker: Broker) -> None:
     claim = struct.pack(">ihhih", 100_000_000, 0, 9, 7, -1) + bytes(64 * KIB)
-    gateway = psutil.Process(next(row["pid"] for row in actors(broker).values() if row["kind"] == "gateway"))
+    gateway = psutil.Process(next(row["pid"] for row in broker.actors().values() if row["kind"] == "gateway"))
     descriptors, before = gateway.num_fds(), 0
     for allowed in (8, 12):
         with contextlib.ExitStack() as stack:

@@ -21,7 +21,7 @@ from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 
 from tests.harness.broker import Broker, running_broker, until
 from tests.harness.tools import require_root, require_tool
-from tests.soak.fuzz_live import actors, same_processes, settle_topic
+from tests.soak.fuzz_live import same_processes, settle_topic
 
 SICK, WELL = "sick", "well"
 ATTACH_S = 30.0
@@ -40,7 +40,7 @@ def directory(broker: Broker, topic: str = SICK) -> Path:
 
 
 def row(broker: Broker, topic: str = SICK) -> dict[str, Any]:
-    return actors(broker)[f"partition/{topic}-0"]
+    return broker.actors()[f"partition/{topic}-0"]
 
 
 def produce(
@@ -133,7 +133,7 @@ class Steady:
 def injected(broker: Broker, call: str, path: Path, report: Path) -> Iterator[None]:
     """This system call on this file ends in EIO while this lasts, whichever process of the partition calls it."""
     strace = require_tool("strace", "apt-get install strace")
-    pid, parent = row(broker)["pid"], actors(broker)["supervisor/1"]["pid"]
+    pid, parent = row(broker)["pid"], broker.actors()["supervisor/1"]["pid"]
     command = [strace, "-f", "-qq", "-o", str(report), "-P", str(path), "-e", f"trace={call}"]
     command += ["-e", f"inject={call}:error=EIO", "-p", str(pid), "-p", str(parent)]
     tracer = subprocess.Popen(command, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE)
@@ -196,7 +196,7 @@ def test_a_full_disk_refuses_loses_nothing_and_is_used_again_once_there_is_room(
     assert os.path.ismount(directory(broker)), "the node works on the small file system"
     until(lambda: fine(broker, SICK), 30, SICK)
     with Steady(broker):
-        before = actors(broker)
+        before = broker.actors()
         values = [b"%06d" % number + os.urandom(20_000) for number in range(300)]
         outcome = produce(broker, SICK, values, seconds=3.0)
         refused = [error for error in outcome if error is not None]
@@ -370,7 +370,7 @@ def test_a_directory_of_another_partition_is_named(stopped: tuple[Broker, list[b
 
 def test_the_node_is_made_of_processes_that_are_gone_at_the_end(broker: Broker) -> None:
     until(
-        lambda: all(actor["pid"] and psutil.pid_exists(actor["pid"]) for actor in actors(broker).values()),
+        lambda: all(actor["pid"] and psutil.pid_exists(actor["pid"]) for actor in broker.actors().values()),
         30,
         "all run",
     )

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 import signal
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -13,14 +12,8 @@ import kafka
 import pytest
 from kafka.admin import KafkaAdminClient, NewTopic
 
-from logeion.actors.coordinator.records import GroupRecord, OffsetKey, OffsetValue
-from logeion.actors.coordinator.stored import GroupStore
-from logeion.log.config import LogConfig
-from logeion.log.files import Files
-from logeion.log.log import Log
-from logeion.wire.batch import read_header
-from logeion.wire.records import build_batch
 from tests.harness.broker import Broker, running_broker, until
+from tests.harness.group_offsets import fill
 from tests.harness.members.driver import MemberProcess, until_owned, until_told
 
 Where = kafka.TopicPartition
@@ -159,31 +152,6 @@ def test_positions_in_a_deleted_topic_go_with_it(broker: Broker, admin: Any) -> 
     until(lambda: committed(admin, "idle") == {("kept", 0): 5}, 30, "so does an idle one")
     admin.create_topics([NewTopic("t", 1, 1)])
     assert committed(admin, "running") == {}
-
-
-def fill(directory: Path, groups: int, topic_id: str = "") -> None:
-    """Positions of so many groups, written as their Coordinators would have, into the log of a stopped broker."""
-    log = Log.open(directory, LogConfig.from_topic({"cleanup.policy": "compact"}), files=Files(), now_ms=0)
-    log.become_leader(1)
-    now = time.time_ns() // 1_000_000
-    store = GroupStore()
-    store.migrate()
-    for begin in range(0, groups, 500):
-        stored = [
-            store.write(
-                GroupRecord(
-                    OffsetKey(f"g{number}", "t", partition),
-                    OffsetValue(offset=number, commit_time_ms=now, topic_id=topic_id),
-                )
-            )[0]
-            for number in range(begin, begin + 500)
-            for partition in range(3)
-        ]
-        batch = memoryview(build_batch([stored_record.record(at, now) for at, stored_record in enumerate(stored)]))
-        log.append(batch, read_header(batch), epoch=1, now_ms=now)
-    log.sync()
-    log.advance_high_watermark(log.end_offset)
-    log.close(clean=True)
 
 
 def test_ten_thousand_groups_are_known_without_a_coordinator(broker: Broker) -> None:

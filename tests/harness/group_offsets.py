@@ -1,12 +1,21 @@
-"""Groups for the console to show."""
+"""Many groups with committed offsets, made without members."""
 
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Iterable
+from pathlib import Path
 
 import logeion.aio
+from logeion.actors.coordinator.records import GroupRecord, OffsetKey, OffsetValue
+from logeion.actors.coordinator.stored import GroupStore
 from logeion.client.blocking.background import background
+from logeion.log.config import LogConfig
+from logeion.log.files import Files
+from logeion.log.log import Log
+from logeion.wire.batch import read_header
+from logeion.wire.records import build_batch
 
 AT_ONCE = 50
 
@@ -25,3 +34,28 @@ def commit(bootstrap: str, positions: Iterable[tuple[str, str, int]]) -> None:
 
     # Playwright has an event loop in the main thread.
     background().run(run(), 600)
+
+
+def fill(directory: Path, groups: int, topic_id: str = "") -> None:
+    """Positions of so many groups, written as their Coordinators would have, into the log of a stopped broker."""
+    log = Log.open(directory, LogConfig.from_topic({"cleanup.policy": "compact"}), files=Files(), now_ms=0)
+    log.become_leader(1)
+    now = time.time_ns() // 1_000_000
+    store = GroupStore()
+    store.migrate()
+    for begin in range(0, groups, 500):
+        stored = [
+            store.write(
+                GroupRecord(
+                    OffsetKey(f"g{number}", "t", partition),
+                    OffsetValue(offset=number, commit_time_ms=now, topic_id=topic_id),
+                )
+            )[0]
+            for number in range(begin, begin + 500)
+            for partition in range(3)
+        ]
+        batch = memoryview(build_batch([stored_record.record(at, now) for at, stored_record in enumerate(stored)]))
+        log.append(batch, read_header(batch), epoch=1, now_ms=now)
+    log.sync()
+    log.advance_high_watermark(log.end_offset)
+    log.close(clean=True)

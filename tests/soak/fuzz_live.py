@@ -24,7 +24,6 @@ import sys
 import tempfile
 import threading
 import time
-import urllib.request
 from collections import Counter
 from collections.abc import Iterator
 from itertools import count
@@ -66,15 +65,9 @@ BROKEN = re.compile(r"Traceback|actor ends|actor exited .* (status=[1-9]|signal=
 SETTINGS = "[limits]\npartitions = 24\n"
 
 
-def actors(broker: Broker) -> dict[str, dict[str, Any]]:
-    """All actors of the node by id, as its admin HTTP shows them."""
-    with urllib.request.urlopen(f"http://{broker.admin}/api/actors", timeout=30) as answer:
-        return {row["id"]: row for row in json.load(answer)}
-
-
 def same_processes(before: dict[str, dict[str, Any]], broker: Broker) -> list[str]:
     """What ended or was started again since ``before``; empty if nothing was. Coordinators of no member may go."""
-    after, changes = actors(broker), broken(broker)
+    after, changes = broker.actors(), broken(broker)
     for name, row in before.items():
         now = after.get(name)
         if row["kind"] == "coordinator":
@@ -93,7 +86,7 @@ def broken(broker: Broker) -> list[str]:
 
 def gateway_bytes(broker: Broker) -> int:
     """Private memory of the gateway (what it does not share with the process it was forked from)."""
-    pid = next(row["pid"] for row in actors(broker).values() if row["kind"] == "gateway")
+    pid = next(row["pid"] for row in broker.actors().values() if row["kind"] == "gateway")
     return int(psutil.Process(pid).memory_full_info().uss)
 
 
@@ -340,7 +333,7 @@ def run(broker: Broker, frames: int, seed: int, connections: int = 16) -> dict[s
         start_bytes = 0
         for part in (warm, frames - warm):
             start_bytes = gateway_bytes(broker)
-            before = before or actors(broker)
+            before = before or broker.actors()
             sender = Sender((host, int(port)), stream, part)
             sender.run(connections)
             outcomes += sender.outcomes
