@@ -150,10 +150,14 @@ class Served:
 
     # What the cluster says
 
+    def attempt(self, *arguments: str) -> subprocess.CompletedProcess[str]:
+        """``logeion`` as a client of these nodes."""
+        command = [*PROGRAM, *arguments, "-b", self.bootstrap]
+        return subprocess.run(command, capture_output=True, text=True, timeout=60, stdin=subprocess.DEVNULL)
+
     def ask(self, *arguments: str, code: int = 0) -> str:
         """The output of ``logeion``, with its error where it must fail."""
-        command = [*PROGRAM, *arguments, "-b", self.bootstrap]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=60, stdin=subprocess.DEVNULL)
+        done = self.attempt(*arguments)
         assert done.returncode == code, (arguments, done.returncode, done.stdout, done.stderr)
         return done.stdout if code == 0 else done.stdout + done.stderr
 

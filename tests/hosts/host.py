@@ -147,7 +147,8 @@ class Rack:
 
     def __init__(self, folder: Path, count: int, seed: int) -> None:
         self.folder = folder
-        self.network = Network(seed)
+        self.network = Network()
+        self.network.add_relay(seed)
         self.hosts = {n: Host(n, folder / f"host-{n}", self.network, seed) for n in range(1, count + 1)}
         for host in self.hosts.values():
             host.disk.format()

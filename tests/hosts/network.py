@@ -70,16 +70,20 @@ class Relay(threading.Thread):
 
 
 class Network:
-    def __init__(self, seed: int) -> None:
+    def __init__(self) -> None:
         assert inside(), "the machine's own network must not change"
         for name, value in SYSCTL.items():
             Path("/proc/sys/net/ipv4", name).write_text(value)
-        self._relay = Relay(seed)
         self._rules: list[str] = []
         _ip("link set lo up", f"addr add {ROUTER}/32 dev lo")
-        _ip("link set relay up", f"route add default dev relay table {RELAY_TABLE}")
         # Packets for a host without power vanish. An "unreachable" would tell the sender at once.
-        _ip("tuntap add void mode tun", "link set void up", f"route add {PREFIX}.0/24 dev void")
+        _ip("link add void up arp off type veth peer name sink", "link set sink up")
+        _ip(f"route add {PREFIX}.0/24 dev void")
+
+    def add_relay(self, seed: int) -> None:
+        """Only ``worsen`` needs the relay, and only the relay needs TUN."""
+        self._relay = Relay(seed)
+        _ip("link set relay up", f"route add default dev relay table {RELAY_TABLE}")
         self._relay.start()
 
     def connect(self, number: int, pid: int) -> None:

@@ -19,7 +19,7 @@ from tests.harness.tools import ROOT
 from tests.hosts.clock import library
 
 UNSHARE = ("unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc")
-PACKAGES = {"ip": "iproute2", "mkfs.ext4": "e2fsprogs", "unshare": "util-linux", "setpriv": "util-linux"}
+PACKAGES = {"ip": "iproute2", "unshare": "util-linux", "nsenter": "util-linux", "setpriv": "util-linux"}
 DEVICES = ("/dev/fuse", "/dev/net/tun", "/dev/loop-control")
 # The variable that names the sandbox's folder. Every process of the sandbox inherits it.
 FOLDER = "TEST_HOSTS_FOLDER"
@@ -33,20 +33,22 @@ def run(*command: str | Path, text: str = "", keep: tuple[int, ...] = ()) -> str
     return done.stdout
 
 
-def obstacle() -> str:
-    """Why this machine cannot make test hosts; empty if it can."""
+def obstacle(*, only_network: bool = False) -> str:
+    """Why this machine cannot make test hosts, or hosts that have only a network of their own. Empty if it can."""
     if sys.platform != "linux" or os.geteuid() != 0:
         return "test hosts need root on Linux"
-    for command, package in PACKAGES.items():
+    for command, package in (PACKAGES if only_network else PACKAGES | {"mkfs.ext4": "e2fsprogs"}).items():
         if not shutil.which(command):
             return f"test hosts need {command}; try: apt-get install {package}"
-    if library() is None:
+    if not only_network and library() is None:
         return "test hosts need libfaketime; try: apt-get install libfaketime"
     try:
-        for device in DEVICES:
-            os.close(os.open(device, os.O_RDWR))
-        Path(run("losetup", "--find").strip()).stat()
-        run(*UNSHARE, "ip", "-batch", "-", text="link add one type veth peer name two\nrule add iif one blackhole\n")
+        run(*UNSHARE, "ip", "link", "add", "one", "type", "veth", "peer", "name", "two")
+        if not only_network:
+            for device in DEVICES:
+                os.close(os.open(device, os.O_RDWR))
+            Path(run("losetup", "--find").strip()).stat()
+            run(*UNSHARE, "ip", "rule", "add", "iif", "lo", "blackhole")
     except (OSError, AssertionError) as error:
         return f"test hosts need namespaces, veth, routing rules, TUN, FUSE and loop devices: {error}"
     return ""
