@@ -27,8 +27,8 @@ from logeion.log.config import LogConfig
 from logeion.wire.batch import HEADER_SIZE, pack_batch, read_header
 from logeion.wire.compression import GZIP, LZ4, ZSTD, compress
 from logeion.wire.records import Record, build_batch
-from tests.harness.broker import until
 from tests.harness.cluster import Cluster, running_cluster
+from tests.harness.polling import until
 from tests.harness.raw_client import RawClient, varint
 
 WAIT_MS, MORE_MIB, WITHIN_S = 100, 256, 600.0

@@ -20,13 +20,14 @@ from pathlib import Path
 
 from bench.harness import report
 from tests.harness import group_kills
-from tests.harness.broker import FIXED, running_broker, until
+from tests.harness.broker import FIXED, running_broker
 from tests.harness.chaos import SLICES, under_faults
 from tests.harness.cluster import running_cluster
 from tests.harness.command import gone
 from tests.harness.histories import create_replicated, create_topic
 from tests.harness.hung_follower import HELD_MAX_S, hang
 from tests.harness.members.driver import MemberProcess, until_owned, until_told
+from tests.harness.polling import until
 from tests.harness.tools import ROOT
 
 # What was measured, its seconds, and its limit.

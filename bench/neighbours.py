@@ -23,8 +23,8 @@ from bench.loads.load import quantile
 from bench.loads.numbered import Numbered
 from logeion.log.names import RECOVERY_POINT
 from logeion.testing.inject import inject_actor_fault
-from tests.harness.broker import until
 from tests.harness.cluster import Cluster, running_cluster
+from tests.harness.polling import until
 from tests.harness.raw_client import RawClient, batch
 
 WITHIN_S = 120.0

@@ -36,10 +36,10 @@ from bench.harness.systems import SYNC_EACH, kill_tree
 from bench.loads.ordinary_load import ClientError, Load, flaw, go_program, load_named, ready_clients
 from bench.replicated import Trio, kafka_trio, logeion_trio
 from logeion.actors.runtime import signals
-from tests.harness.broker import until
 from tests.harness.cluster import view_at
 from tests.harness.command import ANSWER_S, READY_S
 from tests.harness.peers import KAFKA_JVM, kafka_version
+from tests.harness.polling import until
 from tests.harness.secured import Secrets
 from tests.harness.served import check_out
 

@@ -25,10 +25,10 @@ from bench.harness import report
 from bench.loads.ordinary_load import Load, flaw, load_named, ready_clients
 from bench.loads.ordinary_steps import ready_steps
 from tests.harness.actors import Processes
-from tests.harness.broker import until
 from tests.harness.cluster import PATIENT, Cluster, running_cluster
 from tests.harness.command import ANSWER_S
 from tests.harness.histories import create_topic
+from tests.harness.polling import until
 from tests.harness.served import check_out
 from tests.harness.tools import ROOT
 

@@ -19,9 +19,9 @@ from bench.harness import report
 from bench.loads.load import quantile
 from bench.loads.numbered import Numbered
 from logeion.testing.inject import inject_actor_fault
-from tests.harness.broker import until
 from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.histories import create_topic
+from tests.harness.polling import until
 
 TOPIC = "pauses"
 RATE = 600

@@ -9,7 +9,7 @@ from functools import partial
 
 from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartition
 
-from tests.harness.broker import until
+from tests.harness.polling import until
 
 WITHIN_S = 120.0
 

@@ -22,8 +22,8 @@ from logeion.wire.apis import (
     TopicProduceData,
 )
 from logeion.wire.records import Record, build_batch
-from tests.harness.broker import until
 from tests.harness.command import ANSWER_S
+from tests.harness.polling import until
 from tests.harness.wire_client import FETCH, PRODUCE, WireClient
 
 LOAD = load_named("2000")

@@ -18,8 +18,8 @@ import msgspec
 from logeion.wire import apis as a
 from logeion.wire.acls import CLUSTER_NAME, Operation, PatternType, Permission, ResourceType
 from tests.access import questions as q
-from tests.harness.broker import until
 from tests.harness.peers import kafka_broker, kafka_version
+from tests.harness.polling import until
 from tests.harness.wire_client import WireClient
 
 RECORD = Path(__file__).with_name("kafka.json")

@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.broker import until
 from tests.harness.peers import stop
+from tests.harness.polling import until
 from tests.harness.tools import ROOT
 
 

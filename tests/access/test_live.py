@@ -18,7 +18,8 @@ from logeion import Acl
 from logeion.cli.main import cli
 from logeion.wire import apis
 from tests.access.table import ask
-from tests.harness.broker import Broker, until
+from tests.harness.broker import Broker
+from tests.harness.polling import until
 from tests.harness.raw_client import batch
 from tests.harness.wire_client import WireClient
 

@@ -25,7 +25,7 @@ from logeion.console.access import Guard, Need, host_in
 from logeion.wire.errors import ConfigError
 from tests.authentication.company import CLIENT, SERVER, Signed
 from tests.authentication.test_setup import certs, checked
-from tests.harness.broker import until
+from tests.harness.polling import until
 
 HOST = "127.0.0.1"
 SETTINGS = """

@@ -24,7 +24,8 @@ from logeion.wire.apis import (
     SaslHandshakeRequest,
 )
 from logeion.wire.codec import encode_request
-from tests.harness.broker import Broker, until
+from tests.harness.broker import Broker
+from tests.harness.polling import until
 from tests.harness.secured import MECHANISMS, PASSWORDS, Secrets, SecuredClient, addresses_of, secured_broker
 
 Connect = Callable[..., SecuredClient]

@@ -11,7 +11,7 @@ import sys
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
-from tests.harness.broker import until
+from tests.harness.polling import until
 
 
 class Session:

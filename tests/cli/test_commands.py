@@ -15,7 +15,8 @@ from typing import Any
 import psutil
 import pytest
 
-from tests.harness.broker import running_broker, until
+from tests.harness.broker import running_broker
+from tests.harness.polling import until
 
 
 @pytest.fixture(scope="module")

@@ -13,8 +13,9 @@ import pytest
 
 import logeion as logeion_client
 from tests.cli.terminals import at_terminal
-from tests.harness.broker import running_broker, until
+from tests.harness.broker import running_broker
 from tests.harness.members.driver import PATIENCE_S, MemberProcess
+from tests.harness.polling import until
 
 
 @pytest.fixture(scope="module")

@@ -19,7 +19,8 @@ from confluent_kafka import Producer
 
 from tests.cli.terminals import at_terminal
 from tests.cli.test_commands import hears_ctrl_c, logeion
-from tests.harness.broker import running_broker, until
+from tests.harness.broker import running_broker
+from tests.harness.polling import until
 
 
 @pytest.fixture(scope="module")

@@ -17,7 +17,8 @@ from logeion.client.net.addresses import Address
 from logeion.client.net.backoff import FORGOTTEN_S, OVER_S, Backoff, Troubles
 from logeion.client.net.cluster import Cluster
 from tests.harness import waiting_clock
-from tests.harness.broker import running_broker, until
+from tests.harness.broker import running_broker
+from tests.harness.polling import until
 from tests.harness.ports import free_ports
 
 from .traffic import PARTITIONS, traffic

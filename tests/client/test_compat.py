@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from tests.client.brokers import some_broker
-from tests.harness.broker import until
+from tests.harness.polling import until
 
 
 @pytest.fixture(scope="module")

@@ -16,7 +16,7 @@ from logeion import aio
 from logeion.client.errors import ClosedError
 from logeion.errors import LogeionError
 from logeion.testing import Broker, Faults, TopicFactory
-from tests.harness.broker import until
+from tests.harness.polling import until
 
 
 @pytest.mark.parametrize("kind", [SystemExit, KeyboardInterrupt, ValueError])

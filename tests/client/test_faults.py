@@ -21,7 +21,8 @@ from logeion.client.errors import ClosedError, ConnectError, ConnectionLostError
 from logeion.errors import LogeionError, TopicAuthorizationFailedError
 from logeion.testing import Broker, Cluster, Fault, Faults, TopicFactory
 from tests.client.traffic import PARTITIONS, READERS, WITHIN_S, traffic
-from tests.harness.broker import running_broker, until
+from tests.harness.broker import running_broker
+from tests.harness.polling import until
 from tests.harness.ports import free_ports
 from tests.harness.tools import pairs
 

@@ -8,7 +8,7 @@ import sys
 
 import logeion
 from logeion.testing import Broker, Faults, TopicFactory
-from tests.harness.broker import until
+from tests.harness.polling import until
 
 MIB = 1 << 20
 # The defaults: 32 MiB of records that are not acknowledged, 32 MiB that were fetched ahead.

@@ -19,7 +19,7 @@ from logeion.client.settings import ClientSettings, checked
 from logeion.compat import kafka
 from logeion.testing import secured_broker
 from logeion.wire.apis import MetadataRequest
-from tests.harness.broker import until
+from tests.harness.polling import until
 
 
 @pytest.fixture(scope="module")

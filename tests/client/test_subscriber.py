@@ -18,7 +18,7 @@ from logeion.client import Client
 from logeion.client.topics import DecodeError
 from tests.client.brokers import some_broker
 from tests.harness import async_polling
-from tests.harness.broker import until
+from tests.harness.polling import until
 
 
 class Order(msgspec.Struct):

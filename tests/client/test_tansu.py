@@ -14,8 +14,8 @@ import pytest
 from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, OffsetAndMetadata, TopicPartition
 from kafka.errors import IncompatibleBrokerVersion, KafkaError
 
-from tests.harness.broker import until
 from tests.harness.peers import TANSU_VENV, tansu_broker
+from tests.harness.polling import until
 from tests.harness.tools import ROOT, require_file
 
 FILES = ("test_broker", "test_sync", "test_subscriber", "test_compat", "test_guide")

@@ -15,7 +15,7 @@ import logeion
 from logeion import TopicPartition, TransactionFailedError, TransactionFatalError, TransactionStateError, errors
 from logeion.client.producer.transaction_state import TransactionState
 from tests.client.transactions import committed, member
-from tests.harness.broker import until
+from tests.harness.polling import until
 
 pytestmark = pytest.mark.not_on_tansu("transactions are not tried there")
 

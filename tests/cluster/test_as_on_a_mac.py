@@ -15,10 +15,10 @@ import psutil
 import pytest
 
 from logeion.testing import Kafka
-from tests.harness.broker import until
 from tests.harness.chaos import under_faults
 from tests.harness.cluster import running_cluster
 from tests.harness.command import READY_S
+from tests.harness.polling import until
 from tests.harness.tools import AS_ON_A_MAC
 
 pytestmark = pytest.mark.slow

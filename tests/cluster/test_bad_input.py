@@ -38,7 +38,8 @@ from logeion.wire.batch import pack_batch, read_header
 from logeion.wire.errors import TransactionalIdAuthorizationFailedError
 from logeion.wire.records import Record, build_batch
 from tests.harness import wire_client
-from tests.harness.broker import Broker, running_broker, until
+from tests.harness.broker import Broker, running_broker
+from tests.harness.polling import until
 from tests.harness.raw_client import Connection
 from tests.soak.fuzz_live import Bystanders, fuzzed_broker, gateway_bytes, run, same_processes, settle_topic
 

@@ -15,10 +15,10 @@ import pytest
 from confluent_kafka import Consumer, Message, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
-from tests.harness.broker import until
 from tests.harness.cluster import PATIENT, Cluster, running_cluster
 from tests.harness.histories import create_topic
 from tests.harness.peers import java
+from tests.harness.polling import until
 from tests.interop.conftest import need_java
 
 pytestmark = pytest.mark.slow

@@ -15,8 +15,8 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from logeion.log.verify import verify
-from tests.harness.broker import until
 from tests.harness.cluster import LONG_SESSION, Cluster, running_cluster
+from tests.harness.polling import until
 
 KEY = "orders-0"
 VALUES = [b"%04d" % number * 5_000 for number in range(200)]

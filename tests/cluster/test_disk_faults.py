@@ -19,7 +19,8 @@ import psutil
 import pytest
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 
-from tests.harness.broker import Broker, running_broker, until
+from tests.harness.broker import Broker, running_broker
+from tests.harness.polling import until
 from tests.harness.tools import require_root, require_tool
 from tests.soak.fuzz_live import same_processes, settle_topic
 

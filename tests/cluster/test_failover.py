@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 
 from tests.deploy import commands
-from tests.harness.broker import until
 from tests.harness.chaos import SLICES, under_faults
 from tests.harness.cluster import LONG_SESSION, PATIENT, Cluster, running_cluster
 from tests.harness.histories import Run, batches, create_replicated
 from tests.harness.hung_follower import hang
 from tests.harness.peers import KAFKA_LIBS
+from tests.harness.polling import until
 from tests.harness.soak import soak
 from tests.soak import in_flight
 

@@ -15,9 +15,10 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 
 from logeion.actors.runtime import reserve
-from tests.harness.broker import running_broker, until
+from tests.harness.broker import running_broker
 from tests.harness.cluster import running_cluster
 from tests.harness.histories import create_topic
+from tests.harness.polling import until
 from tests.harness.tools import missing, require_root, require_tool
 
 MIB = 1 << 20

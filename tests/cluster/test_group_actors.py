@@ -12,9 +12,10 @@ import kafka
 import pytest
 from kafka.admin import KafkaAdminClient, NewTopic
 
-from tests.harness.broker import Broker, running_broker, until
+from tests.harness.broker import Broker, running_broker
 from tests.harness.group_offsets import fill
 from tests.harness.members.driver import MemberProcess, until_owned, until_told
+from tests.harness.polling import until
 
 Where = kafka.TopicPartition
 QUICK = """

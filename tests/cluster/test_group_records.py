@@ -17,8 +17,9 @@ from logeion.wire import apis, errors
 from logeion.wire.records import Record, read_records
 from tests.actors.coordinator.test_machine import subscription
 from tests.deploy.commands import run
-from tests.harness.broker import Broker, running_broker, until
+from tests.harness.broker import Broker, running_broker
 from tests.harness.peers import java
+from tests.harness.polling import until
 from tests.harness.wire_client import WireClient
 from tests.interop.conftest import need_java
 from tests.interop.pending_offsets import UNSTABLE, Committer, Position, answered

@@ -12,8 +12,8 @@ import pytest
 
 from logeion.wire.schema.topics import CreatableTopic, CreateTopicsRequest
 from tests.harness.actors import Actor
-from tests.harness.broker import until
 from tests.harness.cluster import Cluster, running_cluster
+from tests.harness.polling import until
 from tests.harness.wire_client import ask
 
 pytestmark = pytest.mark.slow

@@ -12,8 +12,9 @@ import pytest
 import logeion
 from logeion.actors.tree.worker import MANY
 from logeion.log import checkpoints, names
-from tests.harness.broker import running_broker, until
+from tests.harness.broker import running_broker
 from tests.harness.command import ANSWER_S, gone
+from tests.harness.polling import until
 
 PARTITIONS, ROUNDS = 4, 12
 

@@ -14,8 +14,9 @@ from pathlib import Path
 import psutil
 import pytest
 
-from tests.harness.broker import FIXED, Broker, running_broker, until
+from tests.harness.broker import FIXED, Broker, running_broker
 from tests.harness.command import READY_S, STOP_S, gone
+from tests.harness.polling import until
 
 
 @pytest.fixture

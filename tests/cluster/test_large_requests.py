@@ -9,8 +9,9 @@ import pytest
 
 from bench.large_requests import BY_NAME, ask, framed
 from logeion.wire.codec import decode_response
-from tests.harness.broker import Broker, running_broker, until
+from tests.harness.broker import Broker, running_broker
 from tests.harness.large_messages import filled, version_of
+from tests.harness.polling import until
 from tests.harness.raw_client import RawClient, batch
 
 PARTITIONS = 300

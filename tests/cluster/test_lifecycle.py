@@ -16,8 +16,8 @@ from click.testing import CliRunner
 from logeion.actors.storage import identity
 from logeion.certificates import LOOPBACK, Authority
 from logeion.cli.main import cli
-from tests.harness.broker import until
 from tests.harness.cluster import running_cluster
+from tests.harness.polling import until
 from tests.harness.served import Served
 
 RECORDS = sorted(f"{number:04}{'x' * 500}" for number in range(400))

@@ -11,8 +11,9 @@ from confluent_kafka.admin import AdminClient
 from logeion.actors.node.disk import clean_shutdown
 from logeion.actors.tree.worker import MANY
 from logeion.log.names import CLEAN_SHUTDOWN
-from tests.harness.broker import running_broker, until
+from tests.harness.broker import running_broker
 from tests.harness.histories import create_topic
+from tests.harness.polling import until
 
 COUNT = MANY + 20
 

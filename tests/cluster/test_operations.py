@@ -18,7 +18,7 @@ from logeion.wire.schema.topics import (
     CreatableTopicConfig,
     CreateTopicsRequest,
 )
-from tests.harness.broker import until
+from tests.harness.polling import until
 from tests.harness.served import Served, served
 
 pytestmark = pytest.mark.slow

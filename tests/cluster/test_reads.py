@@ -14,8 +14,9 @@ import pytest
 
 from logeion.wire.apis import FetchPartition, FetchRequest, FetchTopic
 from logeion.wire.codec import encode_request
-from tests.harness.broker import Broker, running_broker, until
+from tests.harness.broker import Broker, running_broker
 from tests.harness.command import STOP_S
+from tests.harness.polling import until
 from tests.harness.wire_client import FETCH, WireClient
 
 TOPIC = "reads"

@@ -14,7 +14,8 @@ import psutil
 import pytest
 from confluent_kafka import Producer
 
-from tests.harness.broker import Broker, running_broker, until
+from tests.harness.broker import Broker, running_broker
+from tests.harness.polling import until
 from tests.interop.settings import BROKER, DELETE, GROUP, LOGGER, SET, TOPIC, Admin
 
 GATEWAY = "logeion.actors.gateway"

@@ -8,9 +8,9 @@ from pathlib import Path
 from confluent_kafka import Producer
 
 from tests.harness.actors import Actor
-from tests.harness.broker import until
 from tests.harness.cluster import PATIENT, Cluster, running_cluster
 from tests.harness.histories import create_topic
+from tests.harness.polling import until
 
 SOON_S = 30.0
 

@@ -17,8 +17,9 @@ import pytest
 from confluent_kafka import Producer
 
 from logeion.actors.tree.ports import Ports
-from tests.harness.broker import Broker, running_broker, until
+from tests.harness.broker import Broker, running_broker
 from tests.harness.command import READY_S, STOP_S, Command, gone
+from tests.harness.polling import until
 from tests.harness.tools import require_root, require_tool
 from tests.soak.fuzz_live import settle_topic
 

@@ -7,8 +7,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.harness.broker import until
 from tests.harness.cluster import Cluster, running_cluster
+from tests.harness.polling import until
 
 UNHEALTHY = 10
 

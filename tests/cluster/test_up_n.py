@@ -21,8 +21,8 @@ from typing import Any
 import psutil
 import pytest
 
-from tests.harness.broker import until
 from tests.harness.command import ANSWER_S, STOP_S, Command, gone
+from tests.harness.polling import until
 from tests.harness.raw_client import serves
 
 NODES = 3

@@ -19,9 +19,9 @@ import logeion
 from logeion.cli.generate import grafana, prometheus
 from logeion.testing.clusters import Cluster
 from tests.console import dashboards
-from tests.harness.broker import until
 from tests.harness.browser import PHONE, address, chromium, running, token
 from tests.harness.group_offsets import commit
+from tests.harness.polling import until
 from tests.harness.tools import ROOT, require_tool
 
 expect.set_options(timeout=30_000)

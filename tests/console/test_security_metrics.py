@@ -12,7 +12,7 @@ import pytest
 
 import logeion
 from logeion.cli.generate import prometheus
-from tests.harness.broker import until
+from tests.harness.polling import until
 from tests.harness.secured import Secrets, SecuredClient, addresses_of, secured_broker
 from tests.harness.tools import require_tool
 

@@ -33,7 +33,7 @@ from logeion.testing.secured import SecuredBroker, secured_broker
 from logeion.wire.batch import HEADER_SIZE, pack_batch, read_header
 from logeion.wire.records import Record, build_batch
 from tests.deploy.commands import records, run, values
-from tests.harness.broker import until
+from tests.harness.polling import until
 
 
 class Case:

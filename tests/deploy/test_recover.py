@@ -18,7 +18,7 @@ from logeion.cli.main import cli
 from logeion.errors import ConfigError
 from tests.client.transactions import committed
 from tests.deploy.commands import run, values
-from tests.harness.broker import until
+from tests.harness.polling import until
 from tests.harness.served import Served
 
 LOST = ("--lost=2", "--lost=3")

@@ -21,7 +21,7 @@ import psutil
 import pytest
 
 from tests.deploy.commands import run
-from tests.harness.broker import until
+from tests.harness.polling import until
 from tests.harness.tools import ROOT, require_root, require_tool
 
 pytestmark = pytest.mark.timeout(3600)

@@ -16,8 +16,8 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from logeion.console.steering import Order, Verb
 from logeion.testing.inject import inject_actor_fault, steer
 from tests.harness.actors import Actor
-from tests.harness.broker import until
 from tests.harness.cluster import Cluster
+from tests.harness.polling import until
 
 # How long something is stopped, in seconds: from shorter than anything notices to longer than any session.
 STOP_MIN_S, STOP_MAX_S = 0.05, 10.0

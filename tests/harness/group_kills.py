@@ -15,8 +15,9 @@ import kafka
 from kafka.admin import KafkaAdminClient, NewTopic
 
 from tests.checker.groups import Assignment, Commit, Delivery, Verdict, judge
-from tests.harness.broker import Broker, running_broker, until
+from tests.harness.broker import Broker, running_broker
 from tests.harness.members.driver import MemberProcess, until_owned, until_told
+from tests.harness.polling import until
 from tests.harness.soak import Workload, soak
 
 # The new protocol's members beat and lapse as the broker says: as often as the others do here.

@@ -11,8 +11,8 @@ import time
 from collections.abc import Callable
 from typing import NamedTuple
 
-from tests.harness.broker import until
 from tests.harness.cluster import Cluster
+from tests.harness.polling import until
 from tests.harness.raw_client import RawClient, batch
 
 # Half a second above the default of replica.lag.time.max.ms.

@@ -13,8 +13,9 @@ from unittest import mock
 from logeion import certificates
 from logeion.launcher import PROGRAM
 from tests.harness.actors import Processes
-from tests.harness.broker import FIXED, until
+from tests.harness.broker import FIXED
 from tests.harness.cluster import ASK_S, Cluster
+from tests.harness.polling import until
 from tests.harness.served import new_secret
 from tests.hosts.host import Rack, proc_number
 

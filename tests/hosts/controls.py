@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 
-from tests.harness.broker import until
+from tests.harness.polling import until
 from tests.hosts import faults, probe, sandbox
 from tests.hosts.disk import cut_short, flip_bit
 from tests.hosts.host import Rack

@@ -12,7 +12,7 @@ import sys
 import threading
 from pathlib import Path
 
-from tests.harness.broker import until
+from tests.harness.polling import until
 from tests.hosts import drive
 from tests.hosts.sandbox import loop_devices, run
 

@@ -13,8 +13,8 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import pairwise
 from pathlib import Path
 
-from tests.harness.broker import until
 from tests.harness.faults import Faults, Injected
+from tests.harness.polling import until
 from tests.hosts import copies, sandbox
 from tests.hosts.clock import NOTICED_S
 from tests.hosts.cluster import HostCluster

@@ -17,7 +17,7 @@ from pathlib import Path
 
 from logeion.actors.runtime import signals
 from logeion.host.linux import children, descendants
-from tests.harness.broker import until
+from tests.harness.polling import until
 from tests.harness.tools import ROOT
 from tests.hosts.clock import Clock
 from tests.hosts.disk import Disk

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.broker import until
+from tests.harness.polling import until
 from tests.harness.tools import ROOT
 from tests.hosts import chaos, controls, results, sandbox
 

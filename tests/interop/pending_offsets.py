@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 from logeion.wire import apis
-from tests.harness.broker import until
+from tests.harness.polling import until
 from tests.harness.wire_client import ask
 from tests.interop.asking import NOT_YET
 

@@ -16,7 +16,7 @@ from logeion.wire.apis import (
     OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,
 )
-from tests.harness.broker import until
+from tests.harness.polling import until
 from tests.harness.wire_client import ask
 from tests.interop.asking import NOT_YET, settled
 

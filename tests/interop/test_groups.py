@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from tests.harness.broker import until
 from tests.harness.members.driver import PATIENCE_S, MemberProcess, until_owned, until_told
 from tests.harness.peers import NODE_MODULES, TOOLS, java_program
+from tests.harness.polling import until
 from tests.harness.tools import EVERY_CASE, ROOT, require_file
 from tests.interop.clients import Record
 from tests.interop.conftest import need_java, need_kcat, need_node

@@ -18,7 +18,8 @@ import pytest
 import logeion
 from logeion.testing import Kafka
 from logeion.wire.apis import MetadataRequest
-from tests.harness.broker import Broker, until
+from tests.harness.broker import Broker
+from tests.harness.polling import until
 from tests.harness.secured import MECHANISMS, Secrets, SecuredClient, addresses_of, secured_broker
 
 

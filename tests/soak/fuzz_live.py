@@ -45,7 +45,8 @@ from logeion.wire.apis import (
 from logeion.wire.codec import decode_request, encode_request, parse_header
 from logeion.wire.errors import LogeionError
 from logeion.wire.records import Record, build_batch
-from tests.harness.broker import Broker, running_broker, until
+from tests.harness.broker import Broker, running_broker
+from tests.harness.polling import until
 from tests.wire import fuzz
 from tests.wire.samples import SLOTS, frame, message_class, random_message
 

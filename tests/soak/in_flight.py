@@ -22,10 +22,10 @@ from typing import Any, NamedTuple
 import kafka
 from confluent_kafka import Producer
 
-from tests.harness.broker import until
 from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.histories import create_replicated
 from tests.harness.peers import fetch_kafka
+from tests.harness.polling import until
 from tests.harness.soak import Workload, run_folder, soak
 from tests.harness.stored_batches import batches
 from tests.interop.clients.bridge import Java

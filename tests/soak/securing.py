@@ -16,7 +16,7 @@ import pytest
 
 import logeion
 from logeion import Acl, errors
-from tests.harness.broker import until
+from tests.harness.polling import until
 from tests.harness.ports import free_ports
 from tests.harness.secured import PASSWORDS, Secrets
 from tests.harness.served import Served, served

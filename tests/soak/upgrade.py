@@ -19,8 +19,8 @@ import msgspec
 
 from logeion.actors.metadata.features import SUPPORTED
 from tests.checker.report import report
-from tests.harness.broker import until
 from tests.harness.histories import Run, create_replicated, create_topic
+from tests.harness.polling import until
 from tests.harness.served import Served, served
 from tests.harness.soak import run_folder, soak
 

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from tests.harness.broker import until
+from tests.harness.polling import until
 from tests.harness.tools import ROOT
 
 Partition = tuple[str, int]
