@@ -88,7 +88,7 @@ def append(name: str, parameters: dict[str, Any], result: Any) -> Path:
     entry = {
         "date": datetime.datetime.now(datetime.UTC).isoformat(timespec="seconds"),
         "commit": commit(),
-        "command": " ".join(["python -m", f"bench.{name}", *sys.argv[1:]]),
+        "command": " ".join(["python -m", getattr(sys.modules["__main__"].__spec__, "name", name), *sys.argv[1:]]),
         "machine": machine(),
         "parameters": parameters,
         "result": result,

@@ -179,10 +179,10 @@ def test_another_socket_is_not_taken_for_the_journal(monkeypatch: pytest.MonkeyP
 PROGRAM = """
 import os, sys
 from types import SimpleNamespace
-from logeion.actors.runtime import outlets
+from logeion.actors.runtime import stdio
 from logeion.actors.runtime.thespian_traps import own_logging
 import logging
-outlets.install()
+stdio.install()
 opened = os.open("/dev/null", os.O_RDONLY)
 own_logging(SimpleNamespace(level="info", format=sys.argv[1]), "me")
 print("to stdout \\u03bb")

@@ -1,6 +1,6 @@
 <?xml version="1.0" encoding="UTF-8"?>
 <!-- What the interop suite and bench/ need of Apache Kafka: the broker they are first tried against, the Java client
-     and the console tools. tests/interop/kafka_peer.py copies the jars into .tools/kafka/. -->
+     and the console tools. tests/harness/peers.py copies the jars into .tools/kafka/. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>logeion.tests</groupId>
