@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from logeion.actors.settings.log_levels import LOGGERS
 from tests.harness.broker import ANSWER_S, running_broker, until
 from tests.interop.settings import LOGGER, SET, Admin
 
@@ -71,3 +72,18 @@ def test_a_new_kind_is_listed_logged_restarted_and_counted(
         }
         until(lambda: counted <= set(metrics()), ANSWER_S, "the failure and the restart are counted")
         assert broker.stop() == 0
+
+
+def test_the_loggers_keep_their_names_which_the_metadata_log_stores() -> None:
+    parts = [
+        "controller",
+        "coordinator",
+        "gateway",
+        "node",
+        "partition",
+        "replica",
+        "supervisor",
+        "transactions",
+        "tree.worker",
+    ]
+    assert set(LOGGERS) == {"root", *(f"logeion.actors.{part}" for part in parts)}

@@ -74,6 +74,7 @@ class Host:
         # Starts of an actor whose directory another one holds.
         self.collisions: list[Start] = []
         # The incarnations that a dead Node's late order has started while the living Node had its own start out.
+        # That Node stops them, but keeps no record of them.
         self.overtaking: set[int] = set()
         self.asked: list[m.Message] = []
         self.registering = False
@@ -94,6 +95,7 @@ class Host:
 
     def boot(self) -> None:
         """A fresh Node: what its predecessor had asked of others may still be under way."""
+        self.overtaking.clear()
         self.node = NodeMachine(
             1,
             starts_max=self.starts_max,
@@ -123,6 +125,7 @@ class Host:
             self.run(actor)
 
     def step(self, event: AnyEvent) -> None:
+        self.overtaking -= {process.incarnation for process in self.node.state.processes.values()}
         for effect in self.node.step(event, self.now):
             match effect:
                 case Start():
