@@ -49,6 +49,8 @@ class Durability:
         self.recovery_point: int = synced
         self.doubt: tuple[int, int] | None = (certain, end) if certain < end else None
         self.told_end: int = told_end
+        # The records below this offset were on the device at the start. Their indexes may still need a sync.
+        self._found_end = certain
         self.failed: StorageError | None = None
         # The topic id and partition of a replicated log, and whether the log has its note (see ``held``).
         self.replica: tuple[str, int] | None = None
@@ -147,6 +149,7 @@ class Durability:
         self.synced_end = min(self.synced_end, end)
         self.stored_end = min(self.stored_end, end)
         self.recovery_point = min(self.recovery_point, end)
+        self._found_end = min(self._found_end, end)
         if self.doubt is not None:
             self.doubt = (self.doubt[0], min(self.doubt[1], end)) if self.doubt[0] < end else None
         self.lower_told_end(end)
@@ -226,12 +229,16 @@ class Durability:
         if is_out_of_files(error):
             self.fail(error)
             return
+        # Until the first sync after a start, ``synced_end`` is only the recovery point.
+        end = max(self.synced_end, self._found_end)
         self.failed = StorageError(
-            f"{error}; the log takes no more records, and only those before offset {self.synced_end} are surely on the "
+            f"{error}; the log takes no more records, and only those before offset {end} are surely on the "
             "device: replace this replica, or use `logeion log accept-cut`",
             error.path,
         )
-        marker = checkpoints.Failure(cause=str(error), synced_end=self.synced_end, boot_id=self._boot_id)
+        if self._store.files.exists(self._store.path(names.FAILED)):
+            return  # the sync of an accept-cut has failed; the next attempt must keep as much as this one
+        marker = checkpoints.Failure(cause=str(error), synced_end=end, boot_id=self._boot_id)
         try:
             self._store.replace(names.FAILED, checkpoints.encode_json(marker), durable=False)
             self._store.sync_names()

@@ -8,7 +8,7 @@ from logeion.wire.batch import CONTROL, iter_headers, verify_crc
 from logeion.wire.errors import CorruptMessageError, StorageError
 from logeion.wire.markers import Marker, read_marker
 
-from . import gaps, truncation
+from . import gaps
 from .files import Data
 from .run import MAX_RELATIVE, Run, must_roll
 
@@ -27,7 +27,7 @@ def append_fetched(log: Log, view: Data, now_ms: int) -> int:
     if headers and not log.size and headers[0][1].base_offset < start <= headers[0][1].last_offset:
         # An empty log may start in the middle of a batch. The leader sends the whole batch; the records before the log
         # start stay deleted.
-        truncation.reset(log, headers[0][1].base_offset)
+        log.reset(headers[0][1].base_offset)
         run = Run(0, log.end_offset)
     expected, gaps_end = log.end_offset, 0
     markers: dict[int, Marker | None] = {}

@@ -113,6 +113,36 @@ def test_a_failed_sync_fences_the_log_for_good_and_the_directory_says_so(disk: M
     assert records_of(open_log(disk)) == {0: b"first"}
 
 
+def test_an_accept_cut_whose_own_sync_fails_costs_no_further_record(disk: MemoryDisk, log: Log) -> None:
+    append(log, b"second")
+    disk.fail("sync", LOG_FILE, errno.EIO, times=2)
+    with pytest.raises(StorageError):
+        log.sync()
+    disk.crash_process()
+    with pytest.raises(StorageError, match="cannot sync"):
+        Log.open(DIRECTORY, log.config, files=disk, now_ms=0, accept_cut=True)
+    assert records_of(Log.open(DIRECTORY, log.config, files=disk, now_ms=0, accept_cut=True)) == {0: b"first"}
+
+
+def test_accept_cut_keeps_what_the_device_had_if_the_first_sync_after_a_power_cut_fails(
+    disk: MemoryDisk, log: Log
+) -> None:
+    disk.crash_host("lost", "lost")
+    disk.fail("sync", LOG_FILE, errno.EIO)
+    with pytest.raises(StorageError, match="cannot sync"):
+        open_log(disk)
+    assert records_of(Log.open(DIRECTORY, log.config, files=disk, now_ms=0, accept_cut=True)) == {0: b"first"}
+
+
+def test_a_follower_that_fails_to_begin_in_the_middle_of_a_batch_is_fenced(disk: MemoryDisk) -> None:
+    follower = open_log(disk)
+    follower.reset(1)
+    disk.fail("write", "log-start", errno.ENOSPC)
+    with pytest.raises(StorageError):
+        follower.append_fetched(batch(b"deleted", b"kept")[0], now_ms=0)
+    assert follower.failed is not None
+
+
 def test_a_sync_that_fails_in_another_thread_fences_the_log_too(disk: MemoryDisk, log: Log) -> None:
     append(log, b"second")
     handle = log.sync_handle()
