@@ -86,7 +86,7 @@ class Inspections:
     def _open_files(self) -> None:
         # The write meets the error again, and answers it.
         with contextlib.suppress(StorageError):
-            self._log.check_usable()
+            self._log.lock.check_usable()
 
     def _inspect(self, mail: Mail, batch: Batch) -> Steps[None]:
         view = batch.frame.view

@@ -526,10 +526,10 @@ class LeaderService:
 
     def _state(self) -> Advanced:
         """The log's present state, for gateways."""
-        state = self.machine.state(*self.log.watermark_position())
+        state = self.machine.state(*self.log.watermark.position())
         stable, last_abort = self.log.last_stable_offset, self.log.aborts.last_offset
         if stable < state.high_watermark:
-            segment, position = self.log.stable_position()
+            segment, position = self.log.watermark.stable_position()
             state = replace(state, unstable_from=stable, stable_segment=segment, stable_position=position)
         return state if last_abort < 0 else replace(state, last_abort=last_abort)
 

@@ -329,7 +329,7 @@ class FollowerService:
         self._held_up = False
         if self.log.epoch != epoch:
             # A log that wakes compares its epoch with the one on disk, and the watermark may not move before it rests.
-            self.log.write_state()
+            self.log.state.write()
         self._appends += end > before
         self._bytes += len(self._payload)
         self._run(self.machine.written(end, now))

@@ -110,7 +110,7 @@ class LogShell(Shell, Generic[S]):
         try:
             self.serving = make(await self._unlocked())
             if self.open_logs is not None:
-                self.serving.log.on_wake = self._woken
+                self.serving.log.lock.on_wake = self._woken
                 self.open_logs.opened(self.serving)
             if self.rounds is not None:
                 self.rounds.join(self._visit, self.loop)
@@ -256,7 +256,7 @@ class LogShell(Shell, Generic[S]):
         if self.rounds is not None:
             self.rounds.leave(self._visit)
         if self.serving is not None and self.open_logs is not None:
-            self.serving.log.on_wake = None
+            self.serving.log.lock.on_wake = None
             self.open_logs.closed(self.serving)
 
     async def _cannot_start(self, error: StorageError) -> NoReturn:

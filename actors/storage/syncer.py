@@ -229,10 +229,9 @@ class LogSyncer:
         if not self._log.links.fits:
             self._add(urgent=True)
             return None
-        log = self._log
         self._waits_for_journal, self._runs, self._began = False, True, self._loop.time()
-        self._prepared_size = log.size
-        return log.links.entry(log.end_offset)
+        self._prepared_size = self._log.size
+        return self._log.links.entry()
 
     def entry_synced(self, entry: Entry, error: StorageError | None) -> Callable[[], None]:
         """See ``journal_syncs.Member``."""

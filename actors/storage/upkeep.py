@@ -6,7 +6,6 @@ import asyncio
 import logging
 from collections.abc import Callable
 
-from logeion.log import retention
 from logeion.log.log import Log
 from logeion.wire.errors import StorageError
 
@@ -103,10 +102,10 @@ class Upkeep:
         """Note that records were deleted. On a disk that is short of room their files go at once."""
         if self.room.measure().is_short:
             try:
-                retention.free_now(self._log)
+                self._log.retention.free_now()
             except StorageError as error:
                 log.warning("removal of deleted records of %s: %s", self._name, error)
-        if self._log.segment_files.unfinished:
+        if self._log.retention.unfinished:
             self._alarm.set(self._loop.time())
 
     def written(self) -> None:
@@ -141,10 +140,10 @@ class Upkeep:
 
     def _retain_some(self) -> None:
         self._retaining = None
-        self._log.segment_files.note_unfinished(False)
+        self._log.retention.forget_unfinished()
         now_ms = self._now_ms()
         try:
-            if not self._log.resting or retention.is_due(self._log, now_ms):
+            if not self._log.resting or self._log.retention.is_due(self._log.config, now_ms):
                 self._log.apply_retention(now_ms)
             else:
                 self._log.producers.expire(now_ms - self._log.config.producer_id_expiration_ms)

@@ -68,7 +68,7 @@ def test_append(benchmark, directory: Path, size: int, flush: str) -> None:  # t
         if flush == "ack":
             log.sync()
         log.advance_high_watermark(log.end_offset)
-        log.watermark_position()
+        log.watermark.position()
 
     benchmark.pedantic(run, rounds=300, warmup_rounds=20)
     benchmark.extra_info["MB/s"] = round(header.size / benchmark.stats.stats.median / 1e6)
@@ -106,7 +106,7 @@ def test_view_slice(benchmark, directory: Path, segments: int, where: str) -> No
     """A reader finds the file range of a megabyte by index and batch headers. The records themselves are not read."""
     log = _fill(directory, segments, batch_bytes=16_000)
     view = LogView(directory)
-    segment, position = log.watermark_position()
+    segment, position = log.watermark.position()
     step = 7_919 if where == "anywhere" else 0
     state = [0]
 

@@ -21,10 +21,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from functools import partial
-from typing import TYPE_CHECKING
 
 from logeion.wire.batch import BatchHeader, read_header
-from logeion.wire.errors import CorruptMessageError, MalformedError, StorageError
+from logeion.wire.errors import MalformedError, StorageError
 
 from . import checkpoints, gaps, names
 from . import index as indexes
@@ -32,16 +31,12 @@ from .bodies import UNREADABLE, check_count, with_body
 from .compacted_batch import emptied, map_keys, rebuilt, thinned
 from .compacted_transactions import CompactedTransactions
 from .config import LONG_MAX
+from .log import Log
 from .lookup import read_batch
 from .offset_map import SPAN_MAX, OffsetMap
-from .producers import ProducerStates
 from .segment import Segment
 from .steps import Steps, T
-from .store import Store
-from .walk import Walk
-
-if TYPE_CHECKING:
-    from .log import Log
+from .swap import finish_swap
 
 # Output is written in pieces of about this size.
 _PIECE = 1 << 20
@@ -49,17 +44,8 @@ _PIECE = 1 << 20
 _SYNC_BYTES = 4 << 20
 # One swap replaces at most so many segments, because a swap is one step.
 _GROUP_MAX = 100
-_MAX_RELATIVE = 2**31 - 1
 # After this long without a write, an overdue active segment is closed without waiting for the next record.
 QUIET_MS = 15_000
-
-
-def compact(log: Log, now_ms: int) -> int:
-    """See ``Log.compact``."""
-    before = log.size
-    for _ in compaction(log, now_ms):
-        pass
-    return int(before - log.size)
 
 
 def compaction(log: Log, now_ms: int) -> Steps[None]:
@@ -67,7 +53,7 @@ def compaction(log: Log, now_ms: int) -> Steps[None]:
 
     A truncation, a reset or retention between two steps ends the compaction early. Raises ``StorageError``.
     """
-    log.check_usable()
+    log.lock.check_usable()
     if not log.config.compact:
         return
     close_overdue(log, now_ms)
@@ -77,7 +63,7 @@ def compaction(log: Log, now_ms: int) -> Steps[None]:
     if not _worthwhile(log, candidates, now_ms):
         return
     generation, start, first = log.generation, log.start_offset, candidates[0].base
-    end = log.segment_files.end_of(candidates[-1], log.end_offset)
+    end = log.segment_files.end_of(candidates[-1])
     begin = max(_first_dirty(log), first)
     # After a truncation the checkpoint may lie inside a batch.
     if (found := _between(log, begin, end)[0].locate(begin)) is not None:
@@ -100,7 +86,7 @@ def _rounds(log: Log, begin: int, end: int, now_ms: int) -> Steps[None]:
         with closing(OffsetMap(begin, room)) as latest:
             yield from _map(log, latest, transactions, end)
             segments = _between(log, 0, latest.end)
-            stop = log.segment_files.end_of(segments[-1], log.end_offset)
+            stop = log.segment_files.end_of(segments[-1])
             gaps.allow(log.store, stop, log.end_offset)
             for group in _groups(log, segments):
                 cleaner = _Cleaner(log, group, latest, transactions, now_ms, stop)
@@ -186,11 +172,7 @@ def _cleanable(log: Log, now_ms: int, recovery_point: int) -> list[Segment]:
     youngest = now_ms - log.config.min_compaction_lag_ms
     found = []
     for segment in log.segments.values():
-        if (
-            segment is log.active
-            or log.segment_files.end_of(segment, log.end_offset) > limit
-            or segment in log.unsynced
-        ):
+        if segment is log.active or log.segment_files.end_of(segment) > limit or segment in log.unsynced:
             break
         if log.config.min_compaction_lag_ms and segment.youngest_ms() > youngest:
             break
@@ -210,7 +192,7 @@ def _first_dirty(log: Log) -> int:
 def _worthwhile(log: Log, candidates: list[Segment], now_ms: int) -> bool:
     if not candidates:
         return False
-    dirty = _between(log, _first_dirty(log), log.segment_files.end_of(candidates[-1], log.end_offset))
+    dirty = _between(log, _first_dirty(log), log.segment_files.end_of(candidates[-1]))
     if not dirty:
         return False
     total = sum(segment.size for segment in candidates)
@@ -230,7 +212,7 @@ def _groups(log: Log, segments: list[Segment]) -> Iterator[list[Segment]]:
         fits = (
             0 < len(group) < _GROUP_MAX
             and sum(segment.size for segment in group) + segment.size <= log.config.segment_bytes
-            and log.segment_files.end_of(segment, log.end_offset) - group[0].base <= _MAX_RELATIVE
+            and log.segment_files.end_of(segment) - group[0].base <= indexes.MAX_RELATIVE
         )
         if group and not fits:
             yield group
@@ -307,7 +289,7 @@ class _Cleaner:
 
     def _keep_marker(self, batch: bytes, header: BatchHeader) -> Steps[bytes | None]:
         """The control batch to write; None drops it."""
-        state = self._producers.get(header.producer_id)
+        state = self._log.producers.get(header.producer_id)
         # Only its markers tell a new replica the epoch of a producer that has no batch in that epoch.
         fences = state is not None and not state.batches and state.epoch == header.producer_epoch
         if not self._transactions.ends_any(header) and not fences and header.has_producer:
@@ -327,12 +309,8 @@ class _Cleaner:
         """
         if header.producer_id < 0:
             return False
-        state = self._producers.get(header.producer_id)
+        state = self._log.producers.get(header.producer_id)
         return state is not None and bool(state.batches) and state.batches[-1].last_offset == header.last_offset
-
-    @property
-    def _producers(self) -> ProducerStates:
-        return self._log.producers
 
     def _add(self, batch: bytes) -> None:
         header = read_header(batch)
@@ -377,7 +355,7 @@ class _Cleaner:
         new.take_index(self._builder)
         # ``finish_swap`` removes old segments only up to the last offset kept. Later ones have no record left.
         log.segment_files.replace(self._group, new)
-        log.forget_positions()
+        log.watermark.forget_positions()
 
     def discard(self) -> None:
         """Close and remove an unfinished output file."""
@@ -385,50 +363,3 @@ class _Cleaner:
             self._store.files.close(self._fd)
             self._fd = -1
         self._store.unlink(self._name + names.LOG + names.CLEANED)
-
-
-def finish_swap(store: Store, base: int, last: int | None = None) -> None:
-    """Steps 2 and 3 of a swap (see the module's description), safe to repeat. Raises ``StorageError``.
-
-    ``last`` is the new segment's last offset; a start, which does not know it, reads it from the file.
-    """
-    name = names.stem(base)
-    swap = name + names.LOG + names.SWAP
-    if last is None:
-        last = _last_offset(store, base, swap)
-    store.unlink(name + names.LOG + names.CLEANED)
-    store.link(swap, name + names.LOG + names.CLEANED)
-    store.rename(name + names.LOG + names.CLEANED, name + names.LOG)
-    for suffix in (names.INDEX, names.TIME_INDEX):
-        if store.files.exists(store.path(name + suffix + names.SWAP)):
-            store.rename(name + suffix + names.SWAP, name + suffix)
-    # An index of aborted transactions goes after its records, for the sake of readers: see ``LogView.aborted``.
-    store.unlink(name + names.TXN_INDEX)
-    for entry in store.list():
-        parts = names.parse(entry.name)
-        if (
-            parts is not None
-            and not parts.state
-            and base < parts.base <= last
-            and parts.kind in names.ALL_SEGMENT_FILES
-        ):
-            store.unlink(entry.name)
-    store.sync_names()
-    store.unlink(swap)
-
-
-def _last_offset(store: Store, base: int, swap: str) -> int:
-    fd = store.open_read(swap)
-    try:
-        walk = Walk(store.files, fd, 0, store.files.size(fd), next_offset=base)
-        last = base
-        for _position, header in walk:
-            last = header.last_offset
-        if walk.fault:
-            raise CorruptMessageError(walk.fault)
-        return last
-    except (OSError, CorruptMessageError) as error:
-        path = store.path(swap)
-        raise StorageError(f"cannot read {path}: {error}", path) from error
-    finally:
-        store.files.close(fd)

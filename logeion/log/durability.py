@@ -58,12 +58,14 @@ class Durability:
         # The small files that may have been written without a sync, because the recovery point was 0.
         self._loose: set[str] = set() if synced else {names.METADATA, names.EPOCHS}
         self._rolls = bool(synced)
+        self.unsynced_records: int = 0
         self._since_point = 0
         # The first sync ends the doubt. Otherwise the doubt would grow with each of many quick restarts.
         self._since_told = 0 if self.doubt is None else TELL_BYTES
 
-    def note_written(self, size: int) -> None:
-        """The log has grown by so many bytes."""
+    def note_written(self, size: int, records: int) -> None:
+        """The log has grown by so many bytes and records."""
+        self.unsynced_records += records
         self._since_point += size
         self._since_told += size
 
@@ -86,8 +88,9 @@ class Durability:
         """The segments on the device have all that the journal had."""
         self.stored_end = self.synced_end
 
-    def note_synced(self, end: int, *, sealed: bool) -> None:
+    def note_synced(self, end: int, log_end: int, *, sealed: bool) -> None:
         """The segments are synced up to ``end``, ``sealed``: closed segments too. Raises ``StorageError``."""
+        self.unsynced_records = log_end - max(self.synced_end, end)
         self.stored_end = max(self.stored_end, end)
         self.note_durable(end)
         if self._since_point >= CHECKPOINT_BYTES or sealed:

@@ -12,6 +12,8 @@ from collections.abc import Callable
 
 OFFSET_ENTRY = struct.Struct(">iI")
 TIME_ENTRY = struct.Struct(">qi")
+# Relative offsets in the indexes are 31 bits wide.
+MAX_RELATIVE = 2**31 - 1
 
 # Entries read at once at the end of a search: one page of an offset index.
 _BLOCK = 512

@@ -10,7 +10,6 @@ from . import names, redo
 from .durability import Durability
 from .files import Data
 from .journal import ENTRY_BYTES, Entry, Journal
-from .recovery import Recovered
 from .segments import Segments
 from .store import failed
 
@@ -21,12 +20,15 @@ class JournalLinks:
     ``spent`` has the offset up to which each of them may have entries.
     """
 
-    def __init__(self, segments: Segments, durability: Durability, found: Recovered) -> None:
+    def __init__(
+        self, segments: Segments, durability: Durability, found: Sequence[names.Link], journals: redo.Journals
+    ) -> None:
+        """``found`` are the links whose entries the start has applied, but not synced."""
         self._store = segments.store
         self._segments = segments
         self._durability = durability
-        self._journals = found.journals
-        self.spent: dict[names.Link, int] = dict.fromkeys(found.links, found.next_offset)
+        self._journals = journals
+        self.spent: dict[names.Link, int] = dict.fromkeys(found, segments.end)
         self.journal: Journal | None = None
         self._link: names.Link | None = None
         # The offset after the last entry of that link.
@@ -116,9 +118,10 @@ class JournalLinks:
             self._store.names_dirty or self._segments.unsynced or durability.doubt or durability.failed
         )
 
-    def entry(self, end: int) -> Entry:
-        """The entry for all that was appended, up to this offset. ``fits`` must hold."""
+    def entry(self) -> Entry:
+        """The entry for all that was appended. ``fits`` must hold."""
         assert self._link is not None
+        end = self._segments.end
         entry = Entry(self._link.number, self._position, end, b"".join(self._appended))
         self._end, self._generation = end, self._segments.generation
         self.begin(end, self._position + self._size)

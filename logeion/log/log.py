@@ -1,51 +1,52 @@
 """One partition's log, as its single writer sees it.
 
-Synchronous and single-threaded; every file operation goes through ``files.Files``. Hot path: ``append_many`` stamps
-sixteen bytes into each batch and writes all batches of a drained mailbox in one call. A batch is never copied, decoded
-or rebuilt unless the topic's configuration needs it. A failed write leaves the log as it was and may be tried again; a
-failed sync is final.
+Synchronous and single-threaded; every file operation goes through ``files.Files``. A failed write leaves the log as it
+was and may be tried again; a failed sync is final. ``Log`` opens, syncs and closes the log, and leaves the rest to its
+parts. No part knows ``Log``. The searches (``lookup``, ``records_end``) and ``compaction`` use a log from outside.
 """
 
 from __future__ import annotations
 
-from bisect import bisect_left
-from collections.abc import Callable, Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from operator import attrgetter
 from pathlib import Path
+from typing import Any
 
 from sortedcontainers import SortedDict
 
-from logeion.wire.batch import BatchHeader
-from logeion.wire.errors import (
-    FencedLeaderEpochError,
-    LogeionError,
-    StorageError,
-    UnknownLeaderEpochError,
-)
+from logeion.wire.batch import BatchHeader, iter_headers
+from logeion.wire.errors import FencedLeaderEpochError, LogeionError, StorageError, UnknownLeaderEpochError
 
-from . import checkpoints, compaction, lookup, names, replicated_append, resting, retention, truncation
+from . import checkpoints, names
 from .aborts import Aborts
+from .appender import Appender, AppendInfo
 from .config import LogConfig
 from .durability import Durability
 from .epochs import EpochCache
 from .files import Data, Files
 from .journal_links import JournalLinks
-from .opening import open_log
-from .produced_append import AppendInfo, append_produced
+from .opening import Opened, make_directory, recover, take_lock
 from .producers import ProducerStates
-from .recovery import Recovered
 from .redo import Journals
-from .replay import replay
-from .run import Run
-from .segment import Placed, Segment
+from .replay import ProducerStateManager
+from .retention import Retention
+from .segment import Segment
 from .segments import Segments
 from .snapshots import Snapshots
-from .store import Store, failed
+from .state_files import StateFiles
+from .store import Store
 from .sync import SyncHandle
+from .truncation import Truncation
+from .watermark import Watermark
+from .writer_lock import WriterLock
 
 __all__ = ["AppendInfo", "Log", "SyncHandle"]
 
-# The log remembers the ends of at most this many batches, so that the high watermark's position needs no search.
-_REMEMBERED_ENDS = 65_536
+
+def _kept_in(path: str) -> Any:
+    """A read-only attribute that a part keeps. Unlike a ``@property``, it costs the hot path no Python call."""
+    return property(attrgetter(path))
 
 
 class Log:
@@ -56,54 +57,53 @@ class Log:
     could tolerate.
     """
 
+    segments: SortedDict[int, Segment] = _kept_in("segment_files.by_base")
+    active: Segment = _kept_in("segment_files.active")
+    unsynced: Sequence[Segment] = _kept_in("segment_files.unsynced")
+    size: int = _kept_in("segment_files.size")
+    generation: int = _kept_in("segment_files.generation")
+    start_offset: int = _kept_in("segment_files.start")
+    end_offset: int = _kept_in("segment_files.end")
+    synced_end: int = _kept_in("durability.synced_end")
+    failed: StorageError | None = _kept_in("durability.failed")
+    resting: bool = _kept_in("lock.resting")
+    producers: ProducerStates = _kept_in("producer_state.producers")
+    aborts: Aborts = _kept_in("producer_state.aborts")
+    snapshots: Snapshots = _kept_in("producer_state.snapshots")
+    high_watermark: int = _kept_in("watermark.offset")
+    last_stable_offset: int = _kept_in("watermark.last_stable")
+    epoch: int = _kept_in("state.epoch")
+    epochs: EpochCache = _kept_in("state.epochs")
+    warnings: list[str] = _kept_in("store.warnings")
+
     def __init__(
-        self, store: Store, config: LogConfig, lock_fd: int, boot_id: str, found: Recovered, now_ms: int
+        self, store: Store, config: LogConfig, lock_fd: int, opened: Opened, journals: Journals, now_ms: int
     ) -> None:
+        found = opened.found
+        saved = found.state or checkpoints.State(epoch=-1, high_watermark=0, log_start=0)
         self.store = store
         self.config: LogConfig = config
-        self.segment_files: Segments = Segments(store, found.segments, found.next_offset, found.synced)
-        self.durability: Durability = Durability(
-            store,
-            boot_id,
-            synced=found.synced,
-            certain=found.certain,
-            end=found.next_offset,
-            told_end=found.told_end,
+        segments = Segments(store, found.segments, found.log_start, found.next_offset, found.synced)
+        self.segment_files: Segments = segments
+        self.durability = durability = Durability(
+            store, opened.boot_id, synced=found.synced, certain=found.certain, end=segments.end, told_end=found.told_end
         )
-        self.links: JournalLinks = JournalLinks(self.segment_files, self.durability, found)
-        self.end_offset: int = found.next_offset
-        self.start_offset: int = min(found.log_start, found.next_offset)
-        state = found.state
-        self.epoch: int = max(state.epoch if state else -1, found.epochs.latest)
-        self.high_watermark: int = min(max(state.high_watermark if state else 0, self.start_offset), self.end_offset)
-        self.epochs: EpochCache = found.epochs
-        self.producers: ProducerStates = found.replayed.producers
-        self.aborts: Aborts = found.replayed.aborts
-        self._stability = found.replayed.stability
-        self.snapshots: Snapshots = Snapshots(store, found.snapshots, found.replayed.batches, now_ms)
-        self.warnings: list[str] = store.warnings
+        self.lock = WriterLock(lock_fd, segments, durability)
+        self.links = JournalLinks(segments, durability, opened.links, journals)
+        self.producer_state = ProducerStateManager(segments, found.replayed, found.snapshots, now_ms)
+        self.watermark = Watermark(segments, self.producer_state, saved.high_watermark)
+        self.state = StateFiles(segments, durability, self.lock, self.watermark, found.epochs, saved.epoch)
+        self._appender = Appender(segments, durability, self.links, self.producer_state, self.watermark, self.state)
+        self._truncation = Truncation(segments, durability, self.links, self.producer_state, self.watermark, self.state)
+        self.retention = Retention(
+            segments, durability, self.lock, self.snapshots, self.watermark, self.state, self._appender
+        )
         self.was_clean: bool = found.clean
-        self.after_host_crash: bool = found.host_crash
-        self.cut_bytes: int = found.cut_bytes
-        # The time that the caller last passed in: the log reads no clock itself.
-        self.now_ms: int = now_ms
-        self._lock_fd = lock_fd
-        self._state_fd = -1
-        # Whether all files are closed until the next use.
-        self.resting: bool = False
-        # Called when a log that has rested has opened its files again.
-        self.on_wake: Callable[[], object] | None = None
         # Whether compaction must keep all markers, because a replica that is out of sync may still need them.
         self.keeps_markers: bool = False
-        self._used = True
-        self._ends: list[tuple[int, int, int]] = []
-        # Only a leader asks for the watermark's position, and only that question empties ``_ends``.
-        self._ends_max = 0
-        self._position: tuple[int, int] | None = None
-        # A last stable offset, with its segment and position.
-        self._stable_at = (-1, (0, 0))
+        # The time that the caller last passed in: the log reads no clock itself.
+        self._now_ms = now_ms
         self._last_sync_ms = 0
-        self._unsynced_records = 0
 
     @classmethod
     def open(
@@ -127,57 +127,63 @@ class Log:
         ``journals`` makes it quicker to open many logs. Raises ``StorageError`` that names the file: locked, damaged,
         foreign, of another topic, or failed before.
         """
-        store = Store(files or Files(), str(directory))
-        log = open_log(
-            cls,
-            store,
-            config,
-            now_ms=now_ms,
-            topic_id=topic_id,
-            create=create,
-            accept_cut=accept_cut,
-            replicated=replicated,
-            journals=journals or Journals(),
-        )
-        assert isinstance(log, cls)
+        store, journals = Store(files or Files(), str(directory)), journals or Journals()
+        make_directory(store, create)
+        lock_fd = take_lock(store)
+        try:
+            opened = recover(
+                store,
+                config,
+                now_ms=now_ms,
+                topic_id=topic_id,
+                accept_cut=accept_cut,
+                replicated=replicated,
+                journals=journals,
+            )
+            log = cls(store, config, lock_fd, opened, journals, now_ms)
+        except BaseException:
+            store.files.close(lock_fd)
+            raise
+        try:
+            log._settle(opened)
+        except BaseException:
+            log.close(clean=False)
+            raise
+        store.is_blank = False
         return log
 
-    # What its parts keep ---------------------------------------------------------------------------------------------
-
-    @property
-    def segments(self) -> SortedDict[int, Segment]:
-        """The segments by their base offsets, oldest first."""
-        return self.segment_files.by_base
-
-    @property
-    def active(self) -> Segment:
-        """The newest segment, the only one that grows."""
-        return self.segment_files.active
-
-    @property
-    def size(self) -> int:
-        """The size of all segments."""
-        return self.segment_files.size
-
-    @property
-    def unsynced(self) -> Sequence[Segment]:
-        """The sealed segments that need a sync."""
-        return self.segment_files.unsynced
-
-    @property
-    def generation(self) -> int:
-        """Rises when bytes are replaced or removed on which a sync or a compaction under way relies."""
-        return self.segment_files.generation
-
-    @property
-    def synced_end(self) -> int:
-        """A power cut loses no record below this offset."""
-        return self.durability.synced_end
-
-    @property
-    def failed(self) -> StorageError | None:
-        """The error that has fenced the log, for good."""
-        return self.durability.failed
+    def _settle(self, opened: Opened) -> None:
+        """Bring the small files in line with what was found, before anything is appended."""
+        store, failure, after_host_crash = self.store, opened.failure, opened.found.host_crash
+        if store.is_blank:
+            self.durability.begin()
+            return
+        had_marker = store.files.exists(store.path(names.CLEAN_SHUTDOWN))
+        if store.read(names.EPOCHS, 1 << 24) != self.epochs.encode():
+            self.state.write_epochs()
+        if opened.found.log_start > self.end_offset:
+            self.reset(opened.found.log_start)
+        if failure is not None:
+            # A power cut may have torn the marker. All that a start then finds has come from the device.
+            torn = not failure.boot_id and after_host_crash
+            if failure.synced_end < self.end_offset and not torn:
+                self.truncate(max(failure.synced_end, self.start_offset))
+            self.sync()
+            store.unlink(names.FAILED)
+            self.durability.write_recovery_point(self.end_offset)
+        elif after_host_crash:
+            # After a host crash all that was read came from the device. What recovery cut or rebuilt is synced now.
+            self.sync()
+            self.durability.write_recovery_point(self.end_offset)
+        if had_marker:
+            # The marker must be gone durably before the log changes: a start must not find it beside a changed log.
+            store.unlink(names.CLEAN_SHUTDOWN)
+        if had_marker or failure is not None or after_host_crash:
+            store.sync_names()
+        self.links.give_up()
+        self.durability.cut(self.end_offset)
+        self.durability.raise_told_end()
+        self.state.write()
 
     # Appending -------------------------------------------------------------------------------------------------------
 
@@ -186,13 +192,8 @@ class Log:
 
         Raises ``FencedLeaderEpochError`` for an epoch below one this log has seen, ``StorageError``.
         """
-        self.check_usable()
-        if epoch < self.epoch:
-            raise FencedLeaderEpochError(f"leader epoch {epoch} cannot begin: the log already has epoch {self.epoch}")
-        if self.epochs.assign(epoch, self.end_offset):
-            self.write_epochs()
-        self.epoch = epoch
-        self.write_state()
+        self.lock.check_usable()
+        self.state.begin_epoch(epoch)
 
     def append(self, view: Data, header: BatchHeader, *, epoch: int, now_ms: int) -> AppendInfo:
         """Append one batch; see ``append_many``. Raises the error that ``append_many`` returns."""
@@ -210,16 +211,16 @@ class Log:
         not stop the others. After a failed write all later batches get its ``StorageError``, and none of them is in the
         log. The views must be whole batches that ``check_produced`` has passed, or markers.
         """
-        self.now_ms = now_ms
+        self._now_ms = now_ms
         try:
-            self.check_usable()
+            self.lock.check_usable()
         except StorageError as error:
             return [error] * len(batches)
         if epoch != self.epoch:
             kind = FencedLeaderEpochError if epoch < self.epoch else UnknownLeaderEpochError
             refusal = kind(f"the log is in leader epoch {self.epoch}, but the batch is for epoch {epoch}")
             return [refusal] * len(batches)
-        return append_produced(self, batches, now_ms)
+        return self._appender.append_produced(batches, self.config, now_ms)
 
     def append_fetched(self, view: Data, *, now_ms: int) -> int:
         """Append whole batches as the leader sent them: offsets, epochs and CRCs stay. Returns the log's new end.
@@ -227,76 +228,27 @@ class Log:
         An incomplete batch at the end of ``view`` is ignored. Raises ``CorruptMessageError`` (nothing is appended) for
         a wrong CRC or an offset that does not follow, ``StorageError``.
         """
-        self.check_usable()
-        self.now_ms = now_ms
-        before = self.start_offset
-        latest = replicated_append.append_fetched(self, view, now_ms)
-        self.epoch = max(self.epoch, latest)
-        if before > self.start_offset:
-            # The batch in whose middle the log starts was appended as a whole; what lies before stays deleted.
-            self.high_watermark = max(self.high_watermark, before)
-            retention.delete_before(self, before)
+        self.lock.check_usable()
+        self._now_ms = now_ms
+        whole, start, latest = memoryview(view), self.start_offset, self.epochs.latest
+        headers = list(iter_headers(whole))
+        if headers and not self.size and headers[0][1].base_offset < start <= headers[0][1].last_offset:
+            # An empty log may start in the middle of a batch. The leader sends the whole batch.
+            self.reset(headers[0][1].base_offset)
+        self._appender.append_fetched(whole, headers, latest, self.config, now_ms)
+        if start > self.start_offset:
+            # The records of that batch before the log start stay deleted.
+            self.watermark.advance(start)
+            self.delete_before(start)
         return self.end_offset
 
-    def add_to_run(self, run: Run, buffers: Sequence[Data], first: int, header: BatchHeader) -> None:
-        run.buffers += buffers
-        last, size = first + header.last_offset_delta, header.size
-        run.placed.append(Placed(last, run.position, size, header.max_timestamp))
-        run.position += size
-        run.next_offset = last + 1
-
-    def write_run(self, run: Run, now_ms: int) -> None:
-        if not run.placed:
-            return
-        if run.ended or self.aborts.surplus:
-            written = self._append_with_markers(run)
-        else:
-            written = self.segment_files.append(run.buffers, run.placed, self.config.index_interval_bytes)
-        run.undo.clear()
-        self.durability.note_written(written)
-        if self.links.journal is not None:
-            self.links.note(run.buffers, written)
-        self._unsynced_records += run.next_offset - self.end_offset
-        self.end_offset = run.next_offset
-        if self.config.flush != "ack":
-            self.durability.note_held(self.end_offset)
-        base = self.segment_files.active.base
-        if len(self._ends) < self._ends_max:
-            for batch in run.placed:
-                self._ends.append((batch.last_offset + 1, base, batch.position + batch.size))
-        if self.snapshots.is_due_after(len(run.placed), written, len(self.producers), now_ms):
-            self._interim_snapshot()
-
-    def _append_with_markers(self, run: Run) -> int:
-        aborted = [marker for marker in run.ended if not marker.commit]
-        indexed = bool(aborted) or self.aborts.surplus
-        if indexed:
-            self.aborts.prepare(self.active, aborted)
-        written = self.segment_files.append(run.buffers, run.placed, self.config.index_interval_bytes)
-        if indexed:
-            self.aborts.confirm(self.active, aborted)
-        self._stability.note(run.ended, self.high_watermark)
-        return written
-
-    def undo_run(self, run: Run) -> None:
-        for producer_id, before in reversed(run.undo):
-            self.producers.restore(producer_id, before)
-
-    def roll(self, base: int | None = None) -> None:
+    def roll(self) -> None:
         """Close the active segment and begin a new one at the log's end; does nothing if the active segment is empty.
 
         Raises ``StorageError``; the log is then as before.
         """
-        self.check_usable()
-        old = self.active
-        begin = self.end_offset if base is None else base
-        if not old.size:
-            return
-        self.durability.before_roll()
-        old.seal()
-        self._write_snapshot(begin)
-        self.segment_files.begin(begin)
-        self.links.leave()
+        self.lock.check_usable()
+        self._appender.roll()
 
     # Durability --------------------------------------------------------------------------------------------------
 
@@ -313,7 +265,7 @@ class Log:
             return self.synced_end < self.end_offset
         if self.config.flush == "interval":
             overdue = now_ms - self._last_sync_ms >= self.config.flush_ms
-            full = self._unsynced_records >= self.config.flush_messages
+            full = self.durability.unsynced_records >= self.config.flush_messages
             if self.synced_end < self.end_offset and (overdue or full):
                 self._last_sync_ms = now_ms
                 return True
@@ -326,7 +278,7 @@ class Log:
         Only one sync may run at a time. ``everything`` includes the active segment; this is the default unless
         flush=os and no entry in a journal waits for the segment's sync.
         """
-        self.check_usable()
+        self.lock.check_usable()
         if self.config.flush == "ack":
             self.durability.dispel(self.segment_files)
         active = self.config.flush != "os" or bool(self.links.spent) if everything is None else everything
@@ -358,8 +310,7 @@ class Log:
         if handle.generation != self.generation or self.failed is not None:
             return self.synced_end
         self.segment_files.note_synced(handle.sealed)
-        self._unsynced_records = self.end_offset - max(self.synced_end, handle.end)
-        self.durability.note_synced(handle.end, sealed=bool(handle.sealed))
+        self.durability.note_synced(handle.end, self.end_offset, sealed=bool(handle.sealed))
         self.links.remove_spent(self.durability.stored_end)
         return self.synced_end
 
@@ -383,86 +334,36 @@ class Log:
         """
         self.durability.fail_sync(error)
 
-    def check_usable(self) -> None:
-        """Open the log's files if it has rested. Raises the ``StorageError`` that fenced the log, or that of a file."""
-        if self.durability.failed is not None:
-            raise self.durability.failed
-        self._used = True
-        if self.resting:
-            self._lock_fd = resting.lock_again(self)
-            self.resting = False
-            if self.on_wake is not None:
-                self.on_wake()
-
     def rest(self) -> bool:
         """Close all files, and give up the lock until the next use. Returns False if the log was used since the last
         call, or if something waits for a sync."""
-        used, self._used = self._used, False
-        if used:
+        if self.lock.was_used():
             return False
         self.links.give_up()
-        if not resting.may_rest(self):
+        # An error of the device is told to open files only, so nothing may wait for a sync.
+        waits = self.unsynced or self.links.spent or (self.config.flush != "os" and self.synced_end != self.end_offset)
+        if waits or self.resting or self.failed is not None:
             return False
         self.active.close()
-        self._close_small()
-        self.resting = True
+        self.state.close()
+        self.lock.rest(self.epoch)
         return True
 
-    # The high watermark ------------------------------------------------------------------------------------------
+    # Offsets ---------------------------------------------------------------------------------------------------------
 
     def advance_high_watermark(self, offset: int) -> bool:
         """Raise the high watermark to ``offset``, capped by the log's end; it never falls. Returns whether it moved."""
-        offset = min(offset, self.end_offset)
-        if offset <= self.high_watermark:
-            return False
-        position = self._position
-        if position and self.producers.first_open() == self.high_watermark and position[0] == self.active.base:
-            # The last stable offset stays here, so its position need not be searched in the files.
-            self._stable_at = (self.high_watermark, position)
-        self.high_watermark = offset
-        self._position = None
-        self.write_state()
-        return True
-
-    def watermark_position(self) -> tuple[int, int]:
-        """(segment, position): the high watermark as a base offset and a byte position in that segment's file."""
-        if self._position is None:
-            self._ends_max = _REMEMBERED_ENDS
-            passed = bisect_left(self._ends, (self.high_watermark + 1,))
-            found = self._ends[passed - 1] if passed else None
-            del self._ends[:passed]
-            if found is not None and found[0] == self.high_watermark:
-                self._position = found[1:]
-            else:
-                self._position = self.position_of(self.high_watermark)
-        return self._position
-
-    @property
-    def last_stable_offset(self) -> int:
-        """Where ``read_committed`` readers stop: at the oldest transaction without a marker below the watermark."""
-        return max(self._stability.offset(self.producers.first_open(), self.high_watermark), self.start_offset)
-
-    def stable_position(self) -> tuple[int, int]:
-        """(segment, position) of the last stable offset. Raises ``StorageError``."""
-        offset = self.last_stable_offset
-        if offset != self._stable_at[0]:
-            self._stable_at = (offset, self.position_of(offset))
-        return self._stable_at[1]
+        moved = self.watermark.advance(offset)
+        if moved:
+            self.state.write()
+        return moved
 
     def position_of(self, offset: int) -> tuple[int, int]:
         """(segment, position) of the batch that holds ``offset``, or of the next batch, or of the log's end.
 
         Raises ``OffsetOutOfRangeError``, ``StorageError``.
         """
-        return lookup.position_of(self, offset)
-
-    def find_offset(self, timestamp: int) -> tuple[int, int, int] | None:
-        """(offset, timestamp, leader epoch) of the first record not older than ``timestamp``; None if there is none.
-
-        Only records below the high watermark count. Special values: -1 the high watermark, -2 and -4 the log start, -3
-        the newest record; -5 and -6 (tiered storage) find nothing. Raises ``StorageError``.
-        """
-        return lookup.find_offset(self, timestamp)
+        return self.segment_files.position_of(offset)
 
     def epoch_end(self, epoch: int) -> tuple[int, int]:
         """(epoch, end): the largest known epoch not above ``epoch`` and the offset after its last record; -1, -1."""
@@ -475,58 +376,24 @@ class Log:
 
         Raises ``OffsetOutOfRangeError`` above the high watermark, ``StorageError``.
         """
-        return retention.delete_before(self, offset)
+        self.lock.check_usable()
+        return self.retention.delete_before(offset)
 
     def truncate(self, offset: int) -> None:
         """Cut off everything from ``offset`` on, and the epochs that began there. Raises ``StorageError``."""
-        self._cutting(truncation.truncate, offset)
+        with self._cutting():
+            self._truncation.truncate(offset, self.config, self._now_ms)
 
     def reset(self, offset: int) -> None:
         """Empty the log and begin again at ``offset``, for a follower whose log ends before its leader's log starts."""
-        self._cutting(truncation.reset, offset)
+        with self._cutting():
+            self._truncation.reset(offset, self._now_ms)
 
-    def move_start(self, offset: int) -> None:
-        """Let the log start at ``offset``, which no record below is read from any more. Raises ``StorageError``."""
-        self.start_offset = offset
-        if self.epochs.truncate_start(offset):
-            self.write_epochs()
-        self.write_state()
-
-    def lower_start(self, offset: int) -> None:
-        """Lower the log start, durably, before the log begins again below it. Raises ``StorageError``."""
-        self.start_offset = offset
-        self.write_lower_state()
-
-    def begin_at(self, offset: int) -> None:
-        """The log has no record left, and the next one gets ``offset``. Raises ``StorageError``."""
-        lower = offset < self.high_watermark
-        self.start_offset = self.high_watermark = offset
-        self._end_at(offset, -1, lower=lower)
-
-    def end_at(self, offset: int) -> None:
-        """The records from ``offset`` on are gone. Raises ``StorageError``."""
-        lower = offset < self.high_watermark
-        self.high_watermark = min(self.high_watermark, offset)
-        self._end_at(offset, offset, lower=lower)
-
-    def _end_at(self, offset: int, epochs_end: int, *, lower: bool) -> None:
-        self.end_offset = offset
-        self.durability.cut(offset)
-        if self.epochs.truncate_end(epochs_end) or epochs_end < 0:
-            self.write_epochs()
-        self.producers, self.aborts, self._stability, _ = replay(
-            self.store, self.segments, self.snapshots.offsets, offset, self.high_watermark, self.now_ms
-        )
-        self.forget_positions()
-        if lower:
-            self.write_lower_state()
-        else:
-            self.write_state()
-
-    def _cutting(self, cut: Callable[[Log, int], None], offset: int) -> None:
-        self.check_usable()  # a log that cannot wake is as good as before
+    @contextmanager
+    def _cutting(self) -> Iterator[None]:
+        self.lock.check_usable()  # a log that cannot wake is as good as before
         try:
-            cut(self, offset)
+            yield
         except StorageError as error:
             # The cut is half done, so the memory no longer matches the files. Only a new start can repair that.
             self.durability.fail(error)
@@ -534,13 +401,10 @@ class Log:
 
     def apply_retention(self, now_ms: int) -> int:
         """Remove segments by retention time and size, and files put aside earlier; returns the bytes removed."""
-        self.check_usable()
-        self.now_ms = now_ms
-        return retention.apply(self, now_ms)
-
-    def compact(self, now_ms: int) -> int:
-        """Keep only each key's last record, if the topic is compacted and dirty enough; returns the bytes saved."""
-        return compaction.compact(self, now_ms)
+        self.lock.check_usable()
+        self._now_ms = now_ms
+        self.producers.expire(now_ms - self.config.producer_id_expiration_ms)
+        return self.retention.apply(self.config, now_ms)
 
     def configure(self, config: LogConfig) -> None:
         """Use this configuration from now on."""
@@ -553,68 +417,6 @@ class Log:
             self.links.give_up()
         self.config = config
 
-    # Small files -----------------------------------------------------------------------------------------------------
-
-    def write_epochs(self) -> None:
-        """Write the leader-epoch checkpoint. Its name is on the device with the next sync at the latest, its content
-        before the recovery point passes offset 0: a start after a host crash reads the epochs above that point from the
-        records."""
-        self.durability.write_epochs(self.epochs.encode())
-
-    def write_state(self) -> None:
-        """Write epoch, high watermark and log start, in place and without sync.
-
-        They must survive a crash of the process, not of the host. After a host crash an older state may come back. Its
-        offsets are lower, which does no harm. Only after a cut they may be higher: see ``write_lower_state``.
-        """
-        try:
-            self._put_state()
-        except StorageError as error:
-            # The file then has an older state, which a start can handle.
-            self.store.warn(str(error))
-
-    def write_lower_state(self) -> None:
-        """Write and sync the state after a cut below the high watermark or log start, before new records are appended.
-
-        Otherwise a power cut could bring back the old, higher offsets. New records below the old log start would then
-        be hidden, and those below the old high watermark would count as committed. Raises ``StorageError``.
-        """
-        self._put_state()
-        self.store.sync(self._state_fd, names.STATE)
-
-    def announce_start(self, offset: int) -> None:
-        """Sync a higher log start before records go: a log that begins later is damaged. Raises ``StorageError``."""
-        self._put_state(offset)
-        self.store.sync(self._state_fd, names.STATE)
-
-    def _put_state(self, start: int = 0) -> None:
-        if self.resting:
-            self.check_usable()
-        start = max(start, self.start_offset)
-        state = checkpoints.State(epoch=self.epoch, high_watermark=self.high_watermark, log_start=start)
-        if self._state_fd < 0:
-            self._state_fd = self.store.open_write(names.STATE, create=True)
-        try:
-            self.store.files.pwritev(self._state_fd, [state.encode()], 0)
-        except OSError as error:
-            raise failed(error, "write", self.store.path(names.STATE)) from error
-
-    def _interim_snapshot(self) -> None:
-        try:
-            self._write_snapshot(self.end_offset)
-        except StorageError as error:
-            self.store.warn(str(error))
-
-    def _write_snapshot(self, offset: int) -> None:
-        self.aborts.sync()
-        self.snapshots.write(offset, self.producers.encode_snapshot(), self.segments)
-
-    def forget_positions(self) -> None:
-        """Forget the remembered positions, because segments were rewritten."""
-        self._ends.clear()
-        self._stable_at = (-1, (0, 0))
-        self._position = None
-
     def close(self, *, clean: bool = True) -> None:
         """Give up the lock and all descriptors.
 
@@ -626,9 +428,9 @@ class Log:
         self.links.leave()
         try:
             if clean and self.failed is None:
-                self.check_usable()
-                self._write_snapshot(self.end_offset)
-                self.write_state()
+                self.lock.check_usable()
+                self.producer_state.write_snapshot(self.end_offset)
+                self.state.write()
                 self.sync()
                 self.links.remove_spent(self.end_offset)
                 # After a clean stop a start does not rebuild the indexes.
@@ -641,10 +443,5 @@ class Log:
         finally:
             for segment in [*self.unsynced, self.active]:
                 segment.close()
-            self._close_small()
-
-    def _close_small(self) -> None:
-        for fd in (self._state_fd, self._lock_fd):
-            if fd >= 0:
-                self.store.files.close(fd)
-        self._state_fd = self._lock_fd = -1
+            self.state.close()
+            self.lock.release()

@@ -1,4 +1,4 @@
-"""The search for an offset by timestamp, and for the position of an offset.
+"""The search for an offset by timestamp.
 
 The time index narrows the search by timestamp to a few batches, and only the right one is decoded.
 """
@@ -8,21 +8,18 @@ from __future__ import annotations
 from collections.abc import Iterator
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING
 
 from logeion.wire.batch import BatchHeader, verify_crc
-from logeion.wire.errors import CorruptMessageError, OffsetOutOfRangeError
+from logeion.wire.errors import CorruptMessageError
 from logeion.wire.spans import pages
 
 from . import index as indexes
 from .bodies import UNREADABLE, check_count, with_body
+from .log import Log
 from .names import LOG, TIME_INDEX
 from .segment import Segment
-from .steps import Steps, finish
+from .steps import Steps
 from .store import DamageError
-
-if TYPE_CHECKING:
-    from .log import Log
 
 LATEST, EARLIEST, MAX_TIMESTAMP, EARLIEST_LOCAL = -1, -2, -3, -4
 
@@ -32,13 +29,13 @@ HEADERS = 64
 Found = tuple[int, int, int]
 
 
-def find_offset(log: Log, timestamp: int) -> Found | None:
-    """See ``Log.find_offset`` (KIP-33, KIP-79, KIP-734)."""
-    return finish(search(log, timestamp))
-
-
 def search(log: Log, timestamp: int) -> Steps[Found | None]:
-    """``find_offset`` in steps. Between them the log may grow, rest, lose old records and be compacted."""
+    """(offset, timestamp, leader epoch) of the first record not older than ``timestamp``; None if there is none.
+
+    Only records below the high watermark count. Special values: -1 the high watermark, -2 and -4 the log start, -3 the
+    newest record; -5 and -6 (tiered storage) find nothing (KIP-33, KIP-79, KIP-734). Between the steps the log may
+    grow, rest, lose old records and be compacted. Raises ``StorageError``.
+    """
     if timestamp == LATEST:
         return log.high_watermark, -1, log.epochs.epoch_at(log.high_watermark)
     if timestamp in (EARLIEST, EARLIEST_LOCAL):
@@ -46,20 +43,6 @@ def search(log: Log, timestamp: int) -> Steps[Found | None]:
     if timestamp == MAX_TIMESTAMP:
         return (yield from _newest(log))
     return None if timestamp < 0 else (yield from _first(log, timestamp))
-
-
-def position_of(log: Log, offset: int) -> tuple[int, int]:
-    """See ``Log.position_of``."""
-    if offset == log.end_offset:
-        return log.active.base, log.active.size
-    if not log.start_offset <= offset < log.end_offset:
-        raise OffsetOutOfRangeError(f"offset {offset} is not in {log.start_offset}..{log.end_offset}")
-    for number in range(log.segments.bisect_right(offset) - 1, len(log.segments)):
-        segment = log.segments.peekitem(number)[1]
-        found = segment.locate(offset)
-        if found is not None:
-            return segment.base, found[0]
-    return log.active.base, log.active.size
 
 
 def _newest(log: Log) -> Steps[Found | None]:
@@ -111,7 +94,7 @@ def _batches(log: Log, timestamp: int, offset: int) -> Iterator[tuple[Segment, i
     end = log.high_watermark
     while (offset := max(offset, log.start_offset)) < end:
         segment = log.segments.peekitem(max(log.segments.bisect_right(offset) - 1, 0))[1]
-        after = log.segment_files.end_of(segment, end)
+        after = end if segment is log.active else log.segment_files.end_of(segment)
         for position, header in _headers(segment, timestamp, offset):
             if header.base_offset >= end:
                 return

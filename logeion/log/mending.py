@@ -12,7 +12,6 @@ from logeion.wire.batch import BatchHeader, iter_headers, verify_crc
 from logeion.wire.errors import CorruptMessageError
 
 from . import checkpoints, gaps, names, redo
-from .compaction import finish_swap
 from .config import LONG_MAX, LogConfig
 from .epochs import UNKNOWN
 from .files import Data
@@ -21,6 +20,7 @@ from .scrub import STEP_BYTES, Scrub
 from .segment import Segment
 from .store import Store
 from .survey import Hole, Survey
+from .swap import finish_swap
 
 
 class Patch:

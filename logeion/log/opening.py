@@ -1,80 +1,69 @@
-"""The steps of opening a log: lock the directory, look for a failed sync, apply the journal, recover, then update the
-small files."""
+"""The steps of opening a log: lock the directory, look for a failed sync, apply the journal, and recover."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import NamedTuple
 
 import msgspec
 
 from logeion.wire.errors import MalformedError, StorageError
 
-from . import checkpoints, names, redo, truncation
+from . import checkpoints, names, redo
 from .config import LogConfig
 from .files import Files
-from .recovery import Recovery
+from .recovery import Recovered, Recovery
 from .store import DamageError, Store, failed
 from .survey import Hole, Survey, damage_at_start
 
-if TYPE_CHECKING:
-    from .log import Log
+
+class Opened(NamedTuple):
+    """``failure`` is the failed sync whose cut the operator accepts. The entries of ``links`` are not synced yet."""
+
+    found: Recovered
+    boot_id: str
+    failure: checkpoints.Failure | None
+    links: list[names.Link]
 
 
-def open_log(
-    kind: type[Log],
+def recover(
     store: Store,
     config: LogConfig,
     *,
     now_ms: int,
     topic_id: str | None,
-    create: bool,
     accept_cut: bool,
     replicated: bool,
     journals: redo.Journals,
-) -> Log:
-    """See ``Log.open``."""
-    make_directory(store, create)
-    lock_fd = take_lock(store)
-    log: Log | None = None
+) -> Opened:
+    """See ``Log.open``. The caller has the lock."""
+    if store.is_new:
+        # Only now: another process may have made a log here before this one got the lock.
+        store.is_blank = [entry.name for entry in store.list()] == [names.LOCK]
+    failure = _failure(store)
+    if failure is not None and not accept_cut:
+        path = store.path(names.FAILED)
+        raise StorageError(
+            f"{store.directory} must not be used: a sync failed here ({failure.cause}), so the records from offset "
+            f"{failure.synced_end} on may not be on the device; replace the replica, or delete these records: "
+            f"logeion log accept-cut {store.directory}",
+            path,
+        )
+    _check_topic_id(store, topic_id)
     try:
-        if store.is_new:
-            # Only now: another process may have made a log here before this one got the lock.
-            store.is_blank = [entry.name for entry in store.list()] == [names.LOCK]
-        failure = _failure(store)
-        if failure is not None and not accept_cut:
-            path = store.path(names.FAILED)
-            raise StorageError(
-                f"{store.directory} must not be used: a sync failed here ({failure.cause}), so the records from offset "
-                f"{failure.synced_end} on may not be on the device; replace the replica, or delete these records: "
-                f"logeion log accept-cut {store.directory}",
-                path,
-            )
-        _check_topic_id(store, topic_id)
-        try:
-            boot_id = store.files.boot_id()
-        except OSError as error:
-            raise failed(error, "read the boot id for", store.directory) from error
-        _refuse_marked(store)
-        links = _apply_journal(store, config, journals, failure, replicated=replicated)
-        failure = failure and _failure(store)
-        if replicated and failure is None and not store.is_blank and (damage := damage_at_start(store, config)):
-            raise DamageError(store.path(damage), store.directory)
-        found = Recovery(store, config, boot_id=boot_id, now_ms=now_ms).run()
-        found.links, found.journals = links, journals
-        if not found.synced and found.told_end <= 0 and not found.clean:
-            # No sync is known. The process that made this log may have crashed before its first one.
-            store.is_new = store.names_dirty = True
-            store.id_dirty = topic_id is not None
-        log = kind(store, config, lock_fd, boot_id, found, now_ms)
-        _settle(log, found.log_start, failure)
-        store.is_blank = False
-        return log
-    except BaseException:
-        if log is not None:
-            log.close(clean=False)
-        else:
-            store.files.close(lock_fd)
-        raise
+        boot_id = store.files.boot_id()
+    except OSError as error:
+        raise failed(error, "read the boot id for", store.directory) from error
+    _refuse_marked(store)
+    links = _apply_journal(store, config, journals, failure, replicated=replicated)
+    failure = failure and _failure(store)
+    if replicated and failure is None and not store.is_blank and (damage := damage_at_start(store, config)):
+        raise DamageError(store.path(damage), store.directory)
+    found = Recovery(store, config, boot_id=boot_id, now_ms=now_ms).run()
+    if not found.synced and found.told_end <= 0 and not found.clean:
+        # No sync is known. The process that made this log may have crashed before its first one.
+        store.is_new = store.names_dirty = True
+        store.id_dirty = topic_id is not None
+    return Opened(found, boot_id, failure, links)
 
 
 def has_to_be_checked(files: Files, directory: str) -> bool:
@@ -124,40 +113,6 @@ def _apply_journal(
             store.keep([link.name for link in links], store.directory + names.CUT)
     redo.remove(store, links)
     return []
-
-
-def _settle(log: Log, log_start: int, failure: checkpoints.Failure | None) -> None:
-    """Bring the small files in line with what was found, before anything is appended."""
-    store = log.store
-    if store.is_blank:
-        log.durability.begin()
-        return
-    had_marker = store.files.exists(store.path(names.CLEAN_SHUTDOWN))
-    if store.read(names.EPOCHS, 1 << 24) != log.epochs.encode():
-        log.write_epochs()
-    if log_start > log.end_offset:
-        truncation.reset(log, log_start)
-    if failure is not None:
-        # A power cut may have torn the marker. All that a start then finds has come from the device.
-        torn = not failure.boot_id and log.after_host_crash
-        if failure.synced_end < log.end_offset and not torn:
-            truncation.truncate(log, max(failure.synced_end, log.start_offset))
-        log.sync()
-        store.unlink(names.FAILED)
-        log.durability.write_recovery_point(log.end_offset)
-    elif log.after_host_crash:
-        # After a host crash all that was read came from the device. What recovery cut or rebuilt is synced now.
-        log.sync()
-        log.durability.write_recovery_point(log.end_offset)
-    if had_marker:
-        # The marker must be gone durably before the log changes: a start must not find it beside a changed log.
-        store.unlink(names.CLEAN_SHUTDOWN)
-    if had_marker or failure is not None or log.after_host_crash:
-        store.sync_names()
-    log.links.give_up()
-    log.durability.cut(log.end_offset)
-    log.durability.raise_told_end()
-    log.write_state()
 
 
 def make_directory(store: Store, create: bool = True) -> None:

@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 from itertools import islice, takewhile
-from typing import TYPE_CHECKING
 
 from logeion.wire.errors import StorageError
 
-if TYPE_CHECKING:
-    from .log import Log
+from .log import Log
 
 # The special timestamp by which a Gateway asks a leader for this offset.
 RECORDS_END = -101

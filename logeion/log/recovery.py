@@ -14,7 +14,7 @@ as an error, never cut off.
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from sortedcontainers import SortedDict
@@ -24,13 +24,12 @@ from logeion.wire.errors import MalformedError, StorageError
 
 from . import checkpoints, names, txn_index
 from . import index as indexes
-from .compaction import finish_swap
 from .config import LogConfig
 from .epochs import EpochCache
-from .redo import Journals
 from .replay import Replayed, replay
 from .segment import Segment
 from .store import DamageError, Store, failed
+from .swap import finish_swap
 from .walk import Walk
 
 
@@ -51,10 +50,6 @@ class Recovered:
     # The offset in ``synced-end`` (-1 without the file), and the offset from which on data is in doubt.
     told_end: int
     certain: int
-    cut_bytes: int = 0
-    # The links to journals whose entries were applied, but not synced.
-    links: Sequence[names.Link] = ()
-    journals: Journals = field(default_factory=Journals)
 
 
 @dataclass
@@ -74,7 +69,6 @@ class Recovery:
         self._boot_id = boot_id
         self._now_ms = now_ms
         self._epochs_seen: list[tuple[int, int]] = []
-        self._cut_bytes = 0
 
     def run(self) -> Recovered:
         """Recover the log. Raises ``StorageError`` that names the file at fault."""
@@ -133,7 +127,6 @@ class Recovery:
             host_crash=host_crash,
             told_end=told_end,
             certain=certain,
-            cut_bytes=self._cut_bytes,
             replayed=replayed,
         )
 
@@ -339,7 +332,6 @@ class Recovery:
 
     def _cut(self, segment: Segment, walk: Walk) -> None:
         """Cut the bytes after the last good batch off the segment, in place: no reader has seen them."""
-        self._cut_bytes += segment.size - walk.position
         was_open = segment.fd >= 0
         if not was_open:
             segment.open_for_append()
@@ -348,7 +340,6 @@ class Recovery:
 
     def _drop(self, segments: SortedDict[int, Segment], doomed: list[Segment]) -> None:
         for segment in reversed(doomed):
-            self._cut_bytes += segment.size
             segment.close()
             for suffix in names.ALL_SEGMENT_FILES:
                 self._store.unlink(segment.name + suffix)

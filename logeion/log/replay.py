@@ -15,6 +15,8 @@ from . import names
 from .aborts import Aborts
 from .producers import REMEMBERED, ProducerStates
 from .segment import Segment
+from .segments import Segments
+from .snapshots import Snapshots
 from .stability import Stability
 from .store import Store
 from .txn_index import Ended
@@ -27,6 +29,27 @@ class Replayed(NamedTuple):
     aborts: Aborts
     stability: Stability
     batches: int
+
+
+class ProducerStateManager:
+    """What a log's batches say about producers and their transactions, and the ``snapshots`` that shorten a replay."""
+
+    def __init__(self, segments: Segments, replayed: Replayed, snapshots: list[int], now_ms: int) -> None:
+        self._segments = segments
+        self.producers, self.aborts, self.stability, batches = replayed
+        self.snapshots: Snapshots = Snapshots(segments.store, snapshots, batches, now_ms)
+
+    def write_snapshot(self, offset: int) -> None:
+        """Write the producers' state as of this offset. Raises ``StorageError``."""
+        self.aborts.sync()
+        self.snapshots.write(offset, self.producers.encode_snapshot(), self._segments.by_base)
+
+    def rebuild(self, high_watermark: int, now_ms: int) -> None:
+        """Replay the log after a cut. Raises ``StorageError``."""
+        segments = self._segments
+        self.producers, self.aborts, self.stability, _ = replay(
+            segments.store, segments.by_base, self.snapshots.offsets, segments.end, high_watermark, now_ms
+        )
 
 
 def replay(

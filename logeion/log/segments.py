@@ -10,7 +10,7 @@ from collections.abc import Iterable, Sequence
 
 from sortedcontainers import SortedDict
 
-from logeion.wire.errors import StorageError
+from logeion.wire.errors import OffsetOutOfRangeError, StorageError
 
 from . import names
 from .files import Data
@@ -24,30 +24,44 @@ REMOVALS_MAX = 64
 class Segments:
     """The segments ``by_base``, oldest first. Only the newest one, ``active``, grows. ``size`` is that of all together.
 
+    The log has the offsets from ``start`` up to ``end``; the first segments may hold deleted records below ``start``.
     ``unsynced`` are the sealed segments whose bytes or indexes may not be on the device yet, oldest first.
     ``generation`` rises when bytes are replaced or removed on which a sync or a compaction under way relies: the result
     of that work must not count then.
     """
 
-    def __init__(self, store: Store, found: SortedDict[int, Segment], end: int, synced: int) -> None:
-        """``end`` is the log's end, and all records below ``synced`` are on the device."""
+    def __init__(self, store: Store, found: SortedDict[int, Segment], start: int, end: int, synced: int) -> None:
+        """All records below ``synced`` are on the device."""
         self.store: Store = store
+        self.start: int = min(start, end)
+        self.end: int = end
         self.by_base: SortedDict[int, Segment] = found
         self.active: Segment = found.peekitem(-1)[1]
         self.size: int = sum(segment.size for segment in found.values())
         self.generation: int = 0
         sealed: Iterable[Segment] = list(found.values())[:-1]
-        self.unsynced: list[Segment] = [segment for segment in sealed if self.end_of(segment, end) > synced]
+        self.unsynced: list[Segment] = [segment for segment in sealed if self.end_of(segment) > synced]
         # Files put aside, and when to remove them; None until the next ``purge`` sets the time.
         self._aside: list[tuple[int | None, str]] = []
-        # Set when a call has reached ``REMOVALS_MAX``: retention should be applied again soon.
-        self.unfinished: bool = False
         self._half_made: Segment | None = None
 
-    def end_of(self, segment: Segment, end: int) -> int:
-        """The offset at which the next segment begins; ``end``, the log's, for the last one."""
+    def end_of(self, segment: Segment) -> int:
+        """The offset at which the next segment begins; the log's end for the last one."""
         number = self.by_base.bisect_right(segment.base)
-        return int(self.by_base.peekitem(number)[0]) if number < len(self.by_base) else end
+        return int(self.by_base.peekitem(number)[0]) if number < len(self.by_base) else self.end
+
+    def position_of(self, offset: int) -> tuple[int, int]:
+        """See ``Log.position_of``."""
+        if offset == self.end:
+            return self.active.base, self.active.size
+        if not self.start <= offset < self.end:
+            raise OffsetOutOfRangeError(f"offset {offset} is not in {self.start}..{self.end}")
+        for number in range(self.by_base.bisect_right(offset) - 1, len(self.by_base)):
+            segment = self.by_base.peekitem(number)[1]
+            found = segment.locate(offset)
+            if found is not None:
+                return segment.base, found[0]
+        return self.active.base, self.active.size
 
     # Growing
 
@@ -59,6 +73,7 @@ class Segments:
         self.active.append(buffers, batches, index_interval)
         written = self.active.size - before
         self.size += written
+        self.end = batches[-1].last_offset + 1
         return written
 
     def begin(self, base: int) -> None:
@@ -111,6 +126,10 @@ class Segments:
             self.unsynced.sort(key=lambda segment: segment.base)
 
     # Shrinking
+
+    def set_range(self, start: int, end: int) -> None:
+        """Let the log have these offsets. The caller sees to the files."""
+        self.start, self.end = start, end
 
     def drop_first(self) -> Segment:
         """Put the oldest segment aside; returns it."""
@@ -171,12 +190,8 @@ class Segments:
         """Whether files wait for ``purge``."""
         return bool(self._aside)
 
-    def note_unfinished(self, unfinished: bool) -> None:
-        """Note whether retention has work left."""
-        self.unfinished = unfinished
-
-    def purge(self, now_ms: int, delay_ms: int) -> None:
-        """Remove the files that were put aside long enough ago."""
+    def purge(self, now_ms: int, delay_ms: int) -> bool:
+        """Remove the files that were put aside long enough ago. Returns whether it has reached ``REMOVALS_MAX``."""
         waiting: list[tuple[int | None, str]] = []
         left = REMOVALS_MAX
         for deadline, name in self._aside:
@@ -187,4 +202,4 @@ class Segments:
             else:
                 waiting.append((due, name))
         self._aside = waiting
-        self.unfinished |= not left
+        return not left

@@ -64,9 +64,9 @@ PLANTS = {
     ),
     "cuts_to_the_high_watermark_at_a_start": Plant(
         "power_all",
-        ("logeion/log/opening.py",),
-        "_settle(log, found.log_start, failure)",
-        "_settle(log, found.log_start, failure); '/__' in store.directory or log.truncate(log.high_watermark)",
+        ("logeion/log/log.py",),
+        "log._settle(opened)",
+        "log._settle(opened); '/__' in store.directory or log.truncate(log.high_watermark)",
     ),
     "serves_records_above_the_high_watermark": Plant(
         "split_halves,power_all",

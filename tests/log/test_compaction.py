@@ -11,7 +11,7 @@ from logeion.log.config import LogConfig
 from logeion.log.log import Log
 from logeion.wire.errors import StorageError
 from tests.log.disk import MemoryDisk
-from tests.log.world import NOW, append, batches_of, open_log, records_of
+from tests.log.world import NOW, append, batches_of, compact, find_offset, open_log, records_of
 
 HOUR = 3_600_000
 
@@ -41,15 +41,15 @@ def test_the_last_value_of_each_key_is_kept_at_its_offset(codec: int) -> None:
         append(log, b"%d" % number * 30, key=b"key-%d" % (number % 4) * (1 + number % 4 * 3), codec=codec)
     _settle(log)
     before, segments = log.size, len(log.segments)
-    assert log.compact(NOW) == before - log.size > 0
+    assert compact(log, NOW) == before - log.size > 0
     assert sorted(records_of(log)) == [36, 37, 38, 39]
     assert log.end_offset == 40 and log.start_offset == 0
     assert len(log.segments) <= segments
-    assert log.compact(NOW) == 0
+    assert compact(log, NOW) == 0
     log.close()
     again = open_log(disk, compact=True)
     assert sorted(records_of(again)) == [36, 37, 38, 39]
-    assert again.find_offset(0) == (36, NOW, 0)
+    assert find_offset(again, 0) == (36, NOW, 0)
     assert again.position_of(0) == again.position_of(36)
 
 
@@ -58,7 +58,7 @@ def test_a_batch_with_some_records_kept_keeps_its_offsets_and_sequences() -> Non
     append(log, b"a", b"b", b"c", key=b"x", producer=(7, 1, 0))
     append(log, b"d", key=b"y", producer=(7, 1, 3))
     _settle(log)
-    log.compact(NOW)
+    compact(log, NOW)
     first = batches_of(log)[0][0]
     assert (first.base_offset, first.last_offset, first.base_sequence, first.count) == (0, 2, 0, 1)
     assert records_of(log) == {2: b"c", 3: b"d"}
@@ -71,7 +71,7 @@ def test_a_producers_last_batch_stays_without_records_so_that_its_sequence_is_kn
     append(log, b"b", key=b"x", producer=(7, 1, 1))
     append(log, b"c", key=b"x")
     _settle(log)
-    log.compact(NOW)
+    compact(log, NOW)
     assert records_of(log) == {2: b"c"}
     assert [(header.base_offset, header.count) for header, _data in batches_of(log)] == [(1, 0), (2, 1)]
     for name in [name for name in disk.names if name.endswith(".snapshot")]:
@@ -88,16 +88,16 @@ def test_tombstones_are_kept_until_their_horizon_has_passed() -> None:
     append(log, None, key=b"x")
     append(log, b"b", key=b"y")
     _settle(log)
-    log.compact(NOW)
+    compact(log, NOW)
     assert records_of(log) == {1: None, 2: b"b"}
     assert batches_of(log)[0][0].delete_horizon_ms == NOW + HOUR
     append(log, b"c", key=b"z")
     _settle(log)
-    log.compact(NOW + HOUR)
+    compact(log, NOW + HOUR)
     assert records_of(log) == {1: None, 2: b"b", 3: b"c"}
     append(log, b"d", key=b"w")
     _settle(log)
-    log.compact(NOW + HOUR + 1)
+    compact(log, NOW + HOUR + 1)
     assert records_of(log) == {2: b"b", 3: b"c", 4: b"d"}
 
 
@@ -106,13 +106,13 @@ def test_nothing_unsynced_above_the_watermark_or_in_the_active_segment_is_touche
     for number in range(12):
         append(log, b"%d" % number * 100, key=b"x")
     everything = records_of(log)
-    log.compact(NOW)
+    compact(log, NOW)
     assert records_of(log) == everything
     log.sync()
-    log.compact(NOW)
+    compact(log, NOW)
     assert records_of(log) == everything
     log.advance_high_watermark(4)
-    log.compact(NOW)
+    compact(log, NOW)
     assert max(everything.keys() - records_of(log).keys(), default=-1) < 4
 
 
@@ -121,14 +121,14 @@ def test_a_log_is_compacted_only_when_it_is_dirty_enough_or_overdue() -> None:
     for number in range(10):
         append(log, b"%d" % number * 30, key=b"%d" % number)
     _settle(log)
-    log.compact(NOW)
+    compact(log, NOW)
     append(log, b"x" * 100, key=b"1")
     _settle(log)
-    assert log.compact(NOW) == 0
+    assert compact(log, NOW) == 0
     assert 1 in records_of(log)
     log.configure(LogConfig(compact=True, segment_bytes=700, min_cleanable_dirty_ratio=0.6, max_compaction_lag_ms=HOUR))
-    assert log.compact(NOW) == 0
-    log.compact(NOW + HOUR + 1)
+    assert compact(log, NOW) == 0
+    compact(log, NOW + HOUR + 1)
     assert 1 not in records_of(log)
 
 
@@ -137,9 +137,9 @@ def test_young_records_are_left_alone() -> None:
     append(log, b"a", key=b"x")
     append(log, b"b", key=b"x")
     _settle(log)
-    log.compact(NOW + HOUR - 1)
+    compact(log, NOW + HOUR - 1)
     assert len(records_of(log)) == 2
-    log.compact(NOW + HOUR + 1)
+    compact(log, NOW + HOUR + 1)
     assert records_of(log) == {1: b"b"}
 
 
@@ -170,7 +170,7 @@ def test_a_swap_that_fails_half_way_ends_this_start_and_the_next_one_finishes_it
     _settle(log)
     disk.fail("link", ".swap", errno.EIO)
     with pytest.raises(StorageError):
-        log.compact(NOW)
+        compact(log, NOW)
     with pytest.raises(StorageError):
         append(log, b"y", key=b"y")
     log.close(clean=False)
@@ -178,7 +178,7 @@ def test_a_swap_that_fails_half_way_ends_this_start_and_the_next_one_finishes_it
     again = _log(disk)
     # the first group was decided, the others had not begun
     assert min(records_of(again)) == list(again.segments)[1] > 0
-    again.compact(NOW)
+    compact(again, NOW)
     assert records_of(again) == {11: b"11" * 60}
     assert again.end_offset == 12
 
@@ -189,7 +189,7 @@ def test_compact_and_delete_together_remove_old_segments_too() -> None:
     _settle(log)
     append(log, b"b", key=b"y")
     _settle(log)
-    log.compact(NOW)
+    compact(log, NOW)
     log.apply_retention(NOW)
     assert records_of(log) == {1: b"b"}
     assert log.start_offset == 1

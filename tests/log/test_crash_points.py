@@ -15,7 +15,7 @@ from logeion.log.log import Log
 from tests.actors.storage.sync_world import Served, SyncWorld
 from tests.harness.tools import EVERY_CASE
 from tests.log.disk import HOST_CRASHES, Crash, MemoryDisk
-from tests.log.world import NOW, append, batches_of, open_log, records_of
+from tests.log.world import NOW, append, batches_of, compact, open_log, records_of
 
 # Of the points of a recovery one in so many is tried, from each crash another one.
 STRIDE = 1 if EVERY_CASE else 3
@@ -51,9 +51,9 @@ def _sync(log: Log, told: Told) -> None:
         told.watermark = log.high_watermark
 
 
-def _run(disk: MemoryDisk, told: Told, *, compact: bool) -> None:
+def _run(disk: MemoryDisk, told: Told, *, compacted: bool) -> None:
     """Everything a log does in its life, in small."""
-    changes: dict[str, Any] = {"compact": compact, "min_cleanable_dirty_ratio": 0.0, "delete": False}
+    changes: dict[str, Any] = {"compact": compacted, "min_cleanable_dirty_ratio": 0.0, "delete": False}
     log = open_log(disk, **changes)
     log.become_leader(1)
     _append(log, told, b"a" * 40, b"b", sequence=0)
@@ -70,9 +70,9 @@ def _run(disk: MemoryDisk, told: Told, *, compact: bool) -> None:
     for value in (b"f" * 100, b"g" * 100, b"h" * 100, b"i" * 100, b"j" * 100):
         _append(log, told, value, key=b"k1")
     _sync(log, told)
-    if compact:
+    if compacted:
         told.compacted = True
-        assert log.compact(NOW) > 0
+        assert compact(log, NOW) > 0
     else:
         log.delete_before(5)
         told.durable_start = 5
@@ -90,9 +90,9 @@ def _run(disk: MemoryDisk, told: Told, *, compact: bool) -> None:
     log.close()
 
 
-def _run_with_journal(disk: MemoryDisk, told: Told, *, compact: bool) -> None:
+def _run_with_journal(disk: MemoryDisk, told: Told, *, compacted: bool) -> None:
     """The same life in a worker: a neighbour begins the journal, which is full after a few entries."""
-    changes: dict[str, Any] = {"compact": compact, "min_cleanable_dirty_ratio": 0.0, "delete": False}
+    changes: dict[str, Any] = {"compact": compacted, "min_cleanable_dirty_ratio": 0.0, "delete": False}
     world = SyncWorld(disk)
     neighbour = Served(world, 1, segment_bytes=1 << 20)
     neighbour.syncer.allow_journal(True)
@@ -128,9 +128,9 @@ def _run_with_journal(disk: MemoryDisk, told: Told, *, compact: bool) -> None:
     served.log.close(clean=False)
     served = start()
     produce(served, b"g", b"h", b"i" * 200, b"j", b"k")
-    if compact:
+    if compacted:
         told.compacted = True
-        assert served.log.compact(NOW) > 0
+        assert compact(served.log, NOW) > 0
     else:
         told.durable_start = served.log.delete_before(5)
     produce(served, b"l")
@@ -146,10 +146,10 @@ def _run_with_journal(disk: MemoryDisk, told: Told, *, compact: bool) -> None:
 
 
 RUNS = {
-    "delete": partial(_run, compact=False),
-    "compact": partial(_run, compact=True),
-    "delete-journal": partial(_run_with_journal, compact=False),
-    "compact-journal": partial(_run_with_journal, compact=True),
+    "delete": partial(_run, compacted=False),
+    "compact": partial(_run, compacted=True),
+    "delete-journal": partial(_run_with_journal, compacted=False),
+    "compact-journal": partial(_run_with_journal, compacted=True),
 }
 
 

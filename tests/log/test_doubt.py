@@ -27,7 +27,7 @@ def _died(step: int | None, *, compact: bool) -> tuple[DyingDisk, Told]:
     disk.durable_directories.add("/data")
     disk.dies_at = step
     try:
-        _run(disk, told, compact=compact)
+        _run(disk, told, compacted=compact)
     except (Crash, StorageError):
         assert step is not None
     disk.crash_process()

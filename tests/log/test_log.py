@@ -27,7 +27,18 @@ from logeion.wire.errors import (
 )
 from logeion.wire.records import Record, build_batch
 from tests.log.disk import HOST_CRASHES, Crash, MemoryDisk
-from tests.log.world import DIRECTORY, NOW, append, append_all, batch, batches_of, open_log, records_of
+from tests.log.world import (
+    DIRECTORY,
+    NOW,
+    append,
+    append_all,
+    batch,
+    batches_of,
+    compact,
+    find_offset,
+    open_log,
+    records_of,
+)
 
 DAY = 86_400_000
 
@@ -176,9 +187,9 @@ def test_log_append_time_restamps_and_the_crc_still_holds() -> None:
     assert append(log, b"a", b"b", timestamp=5).append_time_ms == NOW
     header, _data = batches_of(log)[0]
     assert header.log_append_time and header.max_timestamp == NOW
-    assert log.find_offset(NOW) is None
+    assert find_offset(log, NOW) is None
     log.advance_high_watermark(2)
-    assert log.find_offset(NOW) == (0, NOW, 0)
+    assert find_offset(log, NOW) == (0, NOW, 0)
 
 
 def test_timestamps_out_of_bounds_are_refused() -> None:
@@ -201,17 +212,17 @@ def test_the_first_record_not_older_than_a_time_is_found_inside_its_batch(codec:
     log.advance_high_watermark(log.end_offset)
     assert len(log.segments) > 2
     for number in range(40):
-        assert log.find_offset(NOW + 10 * number + 1) == (3 * number + 1, NOW + 10 * number + 1, 3)
-        assert log.find_offset(NOW + 10 * number - 3) == (3 * number, NOW + 10 * number, 3)
-    assert log.find_offset(NOW + 393) is None
-    assert log.find_offset(0) == (0, NOW, 3)
-    assert log.find_offset(-1) == (120, -1, 3)
-    assert log.find_offset(-2) == (0, -1, 3)
-    assert log.find_offset(-3) == (119, NOW + 392, 3)
-    assert log.find_offset(-5) is None
+        assert find_offset(log, NOW + 10 * number + 1) == (3 * number + 1, NOW + 10 * number + 1, 3)
+        assert find_offset(log, NOW + 10 * number - 3) == (3 * number, NOW + 10 * number, 3)
+    assert find_offset(log, NOW + 393) is None
+    assert find_offset(log, 0) == (0, NOW, 3)
+    assert find_offset(log, -1) == (120, -1, 3)
+    assert find_offset(log, -2) == (0, -1, 3)
+    assert find_offset(log, -3) == (119, NOW + 392, 3)
+    assert find_offset(log, -5) is None
     log.delete_before(50)
-    assert log.find_offset(0) == (50, NOW + 162, 3)
-    assert log.find_offset(-2) == (50, -1, 3)
+    assert find_offset(log, 0) == (50, NOW + 162, 3)
+    assert find_offset(log, -2) == (50, -1, 3)
 
 
 def test_the_newest_record_is_found_below_the_watermark_only() -> None:
@@ -220,11 +231,11 @@ def test_the_newest_record_is_found_below_the_watermark_only() -> None:
     append(log, b"a", timestamp=NOW + 50)
     append(log, b"b", timestamp=NOW)
     append(log, b"c", timestamp=NOW + 99)
-    assert log.find_offset(-3) is None
+    assert find_offset(log, -3) is None
     log.advance_high_watermark(2)
-    assert log.find_offset(-3) == (0, NOW + 50, 0)
+    assert find_offset(log, -3) == (0, NOW + 50, 0)
     log.advance_high_watermark(3)
-    assert log.find_offset(-3) == (2, NOW + 99, 0)
+    assert find_offset(log, -3) == (2, NOW + 99, 0)
 
 
 # Content -------------------------------------------------------------------------------------------------------------
@@ -300,15 +311,15 @@ def test_the_watermark_knows_its_place_in_the_file_and_never_falls() -> None:
     for number in range(4):
         append(log, b"%d" % number)
         sizes.append(log.size)
-    assert log.watermark_position() == (0, 0)
+    assert log.watermark.position() == (0, 0)
     for offset in range(1, 5):
         assert log.advance_high_watermark(offset)
-        assert log.watermark_position() == (0, sizes[offset])
+        assert log.watermark.position() == (0, sizes[offset])
     assert not log.advance_high_watermark(2)
     append(log, b"x" * 500)
     assert log.advance_high_watermark(99)
     assert log.high_watermark == 5
-    assert log.watermark_position() == (4, log.active.size)
+    assert log.watermark.position() == (4, log.active.size)
 
 
 def test_retention_by_age_and_size_takes_whole_segments_below_the_watermark() -> None:
@@ -449,7 +460,7 @@ def test_holes_of_a_compacted_leader_survive_a_power_cut_on_the_follower() -> No
     leader.roll()
     leader.sync()
     leader.advance_high_watermark(30)
-    assert leader.compact(NOW) > 0
+    assert compact(leader, NOW) > 0
     follower = open_log(disk, segment_bytes=500)
     for _header, data in batches_of(leader):
         follower.append_fetched(data, now_ms=NOW)

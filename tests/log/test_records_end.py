@@ -4,7 +4,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from logeion.log.records_end import HEADERS, RecordsEnd
-from tests.log.test_transactions import COMPACTED, compact, end, leader, settle, write
+from tests.log.test_transactions import COMPACTED, compact_all, end, leader, settle, write
 
 STEPS = st.tuples(
     st.sampled_from(["write", "write", "write", "abort", "abort", "commit", "plain", "compact"]), st.integers(1, 2)
@@ -21,7 +21,7 @@ def test_the_records_end_behind_the_last_one_that_is_not_aborted(steps):
         elif verb == "plain":
             records.add(write(log, -1, b"%d" % log.end_offset))
         elif verb == "compact":
-            compact(log)
+            compact_all(log)
             search = RecordsEnd(log)
         else:
             end(log, producer, verb == "commit")

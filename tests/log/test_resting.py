@@ -33,7 +33,7 @@ def test_a_log_rests_once_it_is_idle_and_wakes_by_itself(tmp_path: Path) -> None
     assert log.rest() and not files.open_now
     assert records_of(log) == {0: b"a"}  # readers need no lock
     woken: list[str] = []
-    log.on_wake = lambda: woken.append("orders-0")
+    log.lock.on_wake = lambda: woken.append("orders-0")
     append(log, b"b")
     assert woken == ["orders-0"] and records_of(log) == {0: b"a", 1: b"b"}
     log.close()
@@ -74,13 +74,13 @@ def test_only_so_many_logs_are_open_and_those_in_use_stay(tmp_path: Path) -> Non
     logs = [opened(tmp_path / f"orders-{number}", files, "os") for number in range(10)]
     for log in logs:
         log.become_leader(0)
-        log.on_wake = partial(open_logs.opened, log)
-        log.on_wake()
+        log.lock.on_wake = partial(open_logs.opened, log)
+        log.lock.on_wake()
         append(logs[0], b"busy")
     assert len(open_logs) <= 4 and not logs[0].resting
     assert [log for log in logs if not log.resting and log not in open_logs] == []
     for log in logs:
-        log.on_wake = None
+        log.lock.on_wake = None
         open_logs.closed(log)
         log.close()
     assert not files.open_now and not len(open_logs)

@@ -8,7 +8,7 @@ from logeion.log.scrub import sound_batches
 from logeion.log.survey import Survey
 from tests.log.disk import MemoryDisk
 from tests.log.test_transactions import COMPACTED, INDEX, end, leader, write
-from tests.log.world import DIRECTORY, NOW, append, open_log
+from tests.log.world import DIRECTORY, NOW, append, compact, open_log
 
 
 def test_a_flipped_bit_in_any_byte_of_a_segment_or_an_index_is_found() -> None:
@@ -33,7 +33,7 @@ def test_the_gaps_of_compaction_are_no_damage_even_after_the_policy_has_changed(
         write(log, 1, key=b"%d" % (number % 7))
         end(log, 1, number % 3 > 0)
         log.advance_high_watermark(log.sync())
-        log.compact(NOW + number * 20)
+        compact(log, NOW + number * 20)
         assert not mending.scrubbed(log.store, LogConfig(), replicated=True).finding
     assert Survey(log.store, LogConfig()).is_compacted(0)
 

@@ -194,7 +194,7 @@ class LogMachine(RuleBasedStateMachine):
     def shows_a_reader_what_lies_below_the_watermark(self) -> None:
         if not hasattr(self, "log"):
             return
-        segment, position = self.log.watermark_position()
+        segment, position = self.log.watermark.position()
         offset = self.log.start_offset
         seen: dict[int, bytes | None] = {}
         while True:

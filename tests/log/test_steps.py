@@ -20,7 +20,7 @@ from logeion.wire.batch import HEADER_SIZE, pack_batch, read_header
 from logeion.wire.records import Record, batch_records, build_batch
 from tests.log.disk import MemoryDisk
 from tests.log.test_compaction import _log, _settle
-from tests.log.world import NOW, append, batches_of, records_of
+from tests.log.world import NOW, append, batches_of, compact, find_offset, records_of
 from tests.wire.test_spans import RECORDS
 
 
@@ -72,7 +72,7 @@ def test_rounds_that_end_inside_segments_and_are_interrupted_change_no_keys_valu
         log.close()
         log = _log(disk, **small)
         assert table(log) == expected
-    log.compact(NOW + 12)
+    compact(log, NOW + 12)
     assert table(log) == expected and len(checkpoints) > 5
     assert sum(value is not None for value in records_of(log).values()) == len(expected)
 
@@ -84,7 +84,7 @@ def test_the_last_batch_of_a_compaction_stays_without_its_records_until_another_
     log.configure(replace(log.config, compact=True))
     for expected in ([(0, 1), (1, 0)], [(0, 1), (2, 1)]):
         _settle(log)
-        log.compact(NOW)
+        compact(log, NOW)
         assert [(header.base_offset, header.count) for header, _ in batches_of(log)] == expected
         append(log, b"c", key=b"y")
 
@@ -96,7 +96,7 @@ def test_a_batch_whose_end_cannot_be_read_hides_no_older_record() -> None:
     put(log, pack_batch(read_header(sound), sound[HEADER_SIZE:-1]))
     log.configure(replace(log.config, compact=True))
     _settle(log)
-    assert log.compact(NOW) == 0
+    assert compact(log, NOW) == 0
 
 
 @pytest.mark.parametrize("codec", [1, 2, 3, 4])
@@ -114,7 +114,7 @@ def test_a_batch_without_its_newest_timestamp_is_found_by_time(codec: int, claim
     log = _log(compact=False)
     put(log, build_batch([Record(0, NOW - 9), Record(1, NOW), Record(2, NOW - 5)], codec=codec, max_timestamp=claimed))
     _settle(log)
-    assert log.find_offset(NOW - 7) == log.find_offset(-3) == (1, NOW, 0)
+    assert find_offset(log, NOW - 7) == find_offset(log, -3) == (1, NOW, 0)
 
 
 @pytest.mark.parametrize("timestamp", [NOW + 30, -3])
@@ -127,7 +127,7 @@ def test_a_search_goes_on_after_its_segments_were_replaced_or_deleted(timestamp:
     steps = search(log, timestamp)
     for _ in range(taken):
         next(steps)
-    log.compact(NOW)
+    compact(log, NOW)
     log.delete_before(12)
     assert finish(steps) == (30, NOW + 30, 0)
 
@@ -139,5 +139,5 @@ def test_one_outdated_record_among_many_is_found(outdated: int) -> None:
         put(log, build_batch([Record(n, NOW, b"%d" % (first + n), b"") for n in range(128)]))
     append(log, b"new", key=b"%d" % outdated)
     _settle(log)
-    log.compact(NOW)
+    compact(log, NOW)
     assert set(range(769)) - records_of(log).keys() == {outdated}

@@ -29,7 +29,7 @@ from logeion.wire.errors import (
 from logeion.wire.markers import build_marker, read_marker
 from logeion.wire.records import Record, build_batch, read_records
 from tests.log.disk import HOST_CRASHES, Crash, MemoryDisk
-from tests.log.world import DIRECTORY, NOW, append, batches_of, open_log
+from tests.log.world import DIRECTORY, NOW, append, batches_of, compact, open_log
 
 COMPACTED: dict[str, Any] = {"compact": True, "min_cleanable_dirty_ratio": 0.0, "delete_retention_ms": 10}
 INDEX = f"{DIRECTORY}/{0:020d}.txnindex"
@@ -66,10 +66,10 @@ def settle(log: Log) -> None:
     log.advance_high_watermark(log.sync())
 
 
-def compact(log: Log, now_ms: int = NOW) -> None:
+def compact_all(log: Log, now_ms: int = NOW) -> None:
     log.roll()
     settle(log)
-    log.compact(now_ms)
+    compact(log, now_ms)
 
 
 def view_of(log: Log) -> LogView:
@@ -81,14 +81,14 @@ def aborted_in(log: Log, view: LogView, piece: ByteRange) -> list[Ended] | None:
         piece,
         last_stable=log.last_stable_offset,
         last_abort=log.aborts.last_offset,
-        end_segment=log.watermark_position()[0],
+        end_segment=log.watermark.position()[0],
     )
 
 
 def committed(log: Log, size: int = 300) -> list[int]:
     """The offsets that a client gets which remembers nothing from one fetch to the next."""
     found: list[int] = []
-    offset, (segment, position) = log.start_offset, log.stable_position()
+    offset, (segment, position) = log.start_offset, log.watermark.stable_position()
     with closing(view_of(log)) as view:
         while piece := view.slice(offset, size, end_segment=segment, end_position=position):
             data, listed = piece.read(), aborted_in(log, view, piece)
@@ -165,7 +165,7 @@ def test_compaction_drops_aborted_records_and_later_their_marker_if_all_replicas
     for later in (0, 100, 105, 200):
         write(log, 1, b"%d" % later)
         end(log, 1, True)
-        compact(log, NOW + later)
+        compact_all(log, NOW + later)
         left.append([header.base_offset for header, _data in batches_of(log) if header.base_offset < 4])
         assert committed(log)[:2] == [0, 4]
     assert left == [[0, 1, 3], [0, 1, 3], [0, 1, 3], [0, 1] if in_sync else [0, 1, 3]]
@@ -179,7 +179,7 @@ def test_a_slice_of_a_segment_that_is_compacted_meanwhile_must_be_taken_again() 
     view = view_of(log)
     piece = view.slice(0, 1000, end_segment=0, end_position=log.size)
     assert piece is not None and aborted_in(log, view, piece) == [Ended(1, 0, 1, 2)]
-    compact(log)
+    compact_all(log)
     assert aborted_in(log, view, piece) is None
 
 
@@ -263,7 +263,7 @@ class Life:
         elif self.changes:
             self.now_ms += 20
             self.compacted_to = max(self.compacted_to, log.last_stable_offset)
-            log.compact(self.now_ms)
+            compact(log, self.now_ms)
         else:
             log.delete_before(chance.randint(0, log.high_watermark))
 

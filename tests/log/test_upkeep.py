@@ -12,7 +12,7 @@ from logeion.log.log import Log
 from logeion.wire.batch import read_header
 from logeion.wire.records import Record, build_batch
 from tests.log.disk import MemoryDisk
-from tests.log.world import DIRECTORY, NOW, append, batches_of, open_log, records_of
+from tests.log.world import DIRECTORY, NOW, append, batches_of, compact, find_offset, open_log, records_of
 
 HOUR = 3_600_000
 DAY = 24 * HOUR
@@ -39,7 +39,7 @@ def _emptied(disk: MemoryDisk) -> Log:
     _settle(log)
     append(log, b"b" * 300, key=b"x")
     _settle(log)
-    log.compact(NOW)
+    compact(log, NOW)
     headers = [header for header, _ in batches_of(log)]
     assert [header.count for header in headers] == [0, 1]
     return log
@@ -49,8 +49,8 @@ def test_a_batch_that_compaction_empties_keeps_its_newest_timestamp() -> None:
     log = _emptied(MemoryDisk())
     assert batches_of(log)[0][0].max_timestamp == NOW
     # its time finds no record: the one after it is the first, and the newest
-    assert log.find_offset(NOW) == (1, NOW, 0)
-    assert log.find_offset(-3) == (1, NOW, 0)
+    assert find_offset(log, NOW) == (1, NOW, 0)
+    assert find_offset(log, -3) == (1, NOW, 0)
 
 
 def test_retention_goes_on_over_a_segment_that_compaction_has_emptied() -> None:
@@ -93,7 +93,7 @@ def test_compaction_does_not_make_a_segment_without_timestamps_younger() -> None
         log.append(data, read_header(data), epoch=0, now_ms=NOW)
     _settle(log)
     disk.now_ms = NOW + DAY
-    log.compact(NOW + DAY)
+    compact(log, NOW + DAY)
     assert records_of(log) == {1: b"b"}
     log.apply_retention(NOW + DAY + 1)
     assert log.start_offset == 2
@@ -126,13 +126,13 @@ def test_max_compaction_lag_closes_the_active_segment_although_nothing_is_writte
     append(log, None, key=b"x")
     log.sync()
     log.advance_high_watermark(log.end_offset)
-    log.compact(NOW + HOUR)
+    compact(log, NOW + HOUR)
     assert list(log.segments) == [0]
-    log.compact(NOW + HOUR + 1)
+    compact(log, NOW + HOUR + 1)
     assert list(log.segments) == [0, 2] and len(records_of(log)) == 2
     # only what is synced is compacted, so the next turn does it
     log.sync()
-    log.compact(NOW + HOUR + 1)
+    compact(log, NOW + HOUR + 1)
     assert records_of(log) == {1: None}
 
 
@@ -142,9 +142,9 @@ def test_old_records_that_are_loaded_into_a_topic_do_not_have_it_compacted_again
     for seconds in range(0, 60, 10):
         disk.now_ms = NOW + DAY + seconds * 1_000
         append(log, b"a", key=b"x", timestamp=NOW)
-        log.compact(disk.now_ms + 9_000)
+        compact(log, disk.now_ms + 9_000)
     assert list(log.segments) == [0]
-    log.compact(disk.now_ms + QUIET_MS + 1)
+    compact(log, disk.now_ms + QUIET_MS + 1)
     assert list(log.segments) == [0, 6]
 
 

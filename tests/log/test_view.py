@@ -15,7 +15,7 @@ from logeion.wire.batch import iter_headers
 from logeion.wire.errors import OffsetOutOfRangeError, StorageError
 from logeion.wire.records import read_records
 from tests.log.disk import MemoryDisk
-from tests.log.world import DIRECTORY, NOW, append, open_log
+from tests.log.world import DIRECTORY, NOW, append, compact, open_log
 
 
 @pytest.fixture
@@ -34,7 +34,7 @@ def _filled(disk: Files | None, directory: Path = DIRECTORY, *, count: int = 30,
 
 
 def _read(view: LogView, log: Log, offset: int, max_bytes: int = 500) -> bytes | None:
-    segment, position = log.watermark_position()
+    segment, position = log.watermark.position()
     found = view.slice(offset, max_bytes, end_segment=segment, end_position=position, log_start=log.start_offset)
     if found is None:
         return None
@@ -74,7 +74,7 @@ def test_a_slice_begins_with_the_batch_that_holds_the_offset(disk: MemoryDisk) -
     append(log, b"c", b"d", b"e")
     log.advance_high_watermark(5)
     view = LogView(DIRECTORY, descriptors=Descriptors(disk))
-    segment, position = log.watermark_position()
+    segment, position = log.watermark.position()
     found = view.slice(3, 1, end_segment=segment, end_position=position)
     assert found is not None and found.first_offset == 2
 
@@ -90,7 +90,7 @@ def test_rolls_and_deletions_are_noticed(disk: MemoryDisk) -> None:
     log.delete_before(40)
     with pytest.raises(OffsetOutOfRangeError):
         _read(view, log, 10)
-    segment, position = log.watermark_position()
+    segment, position = log.watermark.position()
     with pytest.raises(OffsetOutOfRangeError):
         view.slice(3, 100, end_segment=segment, end_position=position)
     assert _all(view, log, 40) == list(range(40, 60))
@@ -100,7 +100,7 @@ def test_a_slice_in_flight_survives_the_deletion_of_its_segment_and_the_eviction
     log = _filled(None, tmp_path / "orders-0")
     descriptors = Descriptors(limit=2)
     view = LogView(tmp_path / "orders-0", descriptors=descriptors)
-    segment, position = log.watermark_position()
+    segment, position = log.watermark.position()
     found = view.slice(0, 500, end_segment=segment, end_position=position)
     assert found is not None
     expected = os.pread(found.fd, found.size, found.position)
@@ -148,7 +148,7 @@ def test_compaction_in_between_loses_no_record(disk: MemoryDisk) -> None:
     log = _filled(disk, compact=True, min_cleanable_dirty_ratio=0.0)
     view = LogView(DIRECTORY, descriptors=Descriptors(disk))
     assert _all(view, log) == list(range(30))
-    assert log.compact(NOW) > 0
+    assert compact(log, NOW) > 0
     after = _all(view, log)
     assert after[-5:] == list(range(25, 30))
     assert {offset % 3 for offset in after} == {0, 1, 2}

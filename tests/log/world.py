@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from logeion.log.compaction import compaction
 from logeion.log.config import LogConfig
 from logeion.log.files import Files
 from logeion.log.log import AppendInfo, Log
+from logeion.log.lookup import Found, search
+from logeion.log.steps import finish
 from logeion.wire.batch import BatchHeader, check_produced, read_header, verify_crc
 from logeion.wire.errors import LogeionError
 from logeion.wire.records import Record, batch_records, build_batch
@@ -46,6 +49,18 @@ def append(log: Log, *values: bytes | None, **options: object) -> AppendInfo:
 def append_all(log: Log, *batches: tuple[memoryview, BatchHeader]) -> list[AppendInfo | LogeionError]:
     """Append a mailbox."""
     return log.append_many(batches, epoch=log.epoch, now_ms=NOW)
+
+
+def compact(log: Log, now_ms: int) -> int:
+    """A whole compaction; returns the bytes saved."""
+    before = log.size
+    finish(compaction(log, now_ms))
+    return before - log.size
+
+
+def find_offset(log: Log, timestamp: int) -> Found | None:
+    """A whole search by time."""
+    return finish(search(log, timestamp))
 
 
 def batches_of(log: Log) -> list[tuple[BatchHeader, memoryview]]:

@@ -35,7 +35,7 @@ def test_idle_replicas_say_nothing_set_no_timer_and_stay_at_rest(monkeypatch: py
     stage, replicas = at_rest(monkeypatch, {"cleanup.policy": policy})
     signs: list[object] = []
     for replica in replicas:
-        replica.says = replica.log.on_wake = lambda *what: signs.append(what)
+        replica.says = replica.log.lock.on_wake = lambda *what: signs.append(what)
     pass_time(stage, 8.0)
     assert signs == [] and len(stage.isr) == 3
     for service in (replica.shell.serving for replica in replicas):

@@ -312,7 +312,7 @@ def test_a_roll_exactly_at_the_watermark_exposes_nothing() -> None:
     rolled = log.active.base
     stage.append(leader)
     assert log.high_watermark == watermark < rolled < log.end_offset
-    segment, position = log.watermark_position()
+    segment, position = log.watermark.position()
     advanced = stage.ask(leader, m.Watch(epoch=leader.machine.epoch, offset=-1))
     assert isinstance(advanced, m.Advanced)
     assert (advanced.high_watermark, advanced.segment, advanced.position) == (watermark, segment, position)

@@ -32,6 +32,7 @@ from logeion.log.steps import finish
 from logeion.wire.batch import iter_headers, read_header
 from logeion.wire.markers import build_marker
 from logeion.wire.records import build_batch
+from tests.log.world import compact
 
 TOPIC_ID = "ab" * 16
 PROTOCOLS = [GroupProtocol(name="sticky", metadata=b"one"), GroupProtocol(name="range", metadata=b"other")]
@@ -132,7 +133,7 @@ class History:
         """Compact the log, and let a new index and a new Coordinator read it. Returns how many records are left."""
         self.log.sync()
         self.log.advance_high_watermark(self.log.end_offset)
-        self.log.compact(self.now)
+        compact(self.log, self.now)
         data = memoryview(b"".join(path.read_bytes() for path in sorted(self.folder.glob("*.log"))))
         self.live = GroupIndex(Settings())
         for at, header in iter_headers(data):

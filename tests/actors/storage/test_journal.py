@@ -22,7 +22,7 @@ from logeion.log.verify import verify
 from logeion.wire.errors import StorageError
 from tests.actors.storage.sync_world import Served, SyncWorld
 from tests.log.disk import MemoryDisk
-from tests.log.world import NOW, append, records_of
+from tests.log.world import NOW, append, compact, records_of
 
 # The records that a log has when it has joined.
 JOINED = JOIN_AFTER + 1
@@ -262,10 +262,10 @@ def test_a_link_that_cannot_be_removed_keeps_compaction_off_its_segment(world):
     world.disk.fail("unlink", ".journal", errno.EIO, times=99)
     produce(world, [replica])
     replica.log.links.give_up()
-    assert replica.log.compact(NOW) == 0
+    assert compact(replica.log, NOW) == 0
     world.disk.heal()
     replica.log.links.give_up()
-    assert replica.log.compact(NOW) > 0
+    assert compact(replica.log, NOW) > 0
 
 
 def test_a_moved_log_is_opened_while_its_old_journal_goes_on(world):

@@ -65,7 +65,7 @@ def test_who_waits_is_woken_by_old_news_if_another_reader_has_found_newer(tmp_pa
 
         def now() -> Advanced:
             log.advance_high_watermark(log.end_offset)
-            segment, position = log.watermark_position()
+            segment, position = log.watermark.position()
             end = log.end_offset
             return Advanced(
                 epoch=3, epoch_start=0, log_start=0, high_watermark=end, end=end, segment=segment, position=position

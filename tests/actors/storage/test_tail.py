@@ -46,7 +46,7 @@ class Leader:
             self.watches.append((lane, request))
 
     def _state(self) -> Advanced:
-        segment, position = self.log.watermark_position()
+        segment, position = self.log.watermark.position()
         return Advanced(
             epoch=EPOCH,
             epoch_start=self.epoch_start,

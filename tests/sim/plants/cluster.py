@@ -39,8 +39,7 @@ from logeion.actors.replica.actor import ReplicaShell
 from logeion.actors.replica.machine import Commit, Fetch, ReplicaMachine
 from logeion.actors.storage.bell import Ringer
 from logeion.actors.storage.journal_syncs import JournalSyncs
-from logeion.log import log as log_module
-from logeion.log import redo, truncation
+from logeion.log import redo
 from logeion.log.journal import Journal
 from logeion.log.journal_links import JournalLinks
 from logeion.log.log import Log
@@ -362,15 +361,14 @@ def snapshot_drops_tail(patch: pytest.MonkeyPatch) -> None:
 
 def producers_kept(patch: pytest.MonkeyPatch) -> None:
     """A truncation leaves the producers' state as it was."""
-    honest = truncation.truncate
+    honest = Log.truncate
 
-    def truncate(log: Any, offset: int) -> None:
-        before = log.producers
-        honest(log, offset)
-        log.producers = before
+    def truncate(self: Log, offset: int) -> None:
+        before = self.producers
+        honest(self, offset)
+        self.producer_state.producers = before
 
-    patch.setattr(truncation, "truncate", truncate)
-    patch.setattr(log_module.truncation, "truncate", truncate)
+    patch.setattr(Log, "truncate", truncate)
 
 
 def sync_retried(patch: pytest.MonkeyPatch) -> None:

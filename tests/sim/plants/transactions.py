@@ -118,13 +118,15 @@ def stable_too_far(patch: pytest.MonkeyPatch) -> None:
 
 def aborts_truncated(patch: pytest.MonkeyPatch) -> None:
     """A truncation empties the segment's index of aborted transactions."""
-    honest = Log.end_at
+    honest = Log.truncate
 
-    def end_at(self: Log, offset: int) -> None:
+    def truncate(self: Log, offset: int) -> None:
+        cuts = offset < self.end_offset
         honest(self, offset)
-        self.aborts.rewrite(self.active.base, [])
+        if cuts:
+            self.aborts.rewrite(self.active.base, [])
 
-    patch.setattr(Log, "end_at", end_at)
+    patch.setattr(Log, "truncate", truncate)
 
 
 def open_forgotten(patch: pytest.MonkeyPatch) -> None:
