@@ -364,7 +364,7 @@ class LeaderService:
             synced_end=self.log.synced_end,
             producers=len(self.log.producers),
             isr=sorted(self.machine.isr),
-            followers=self.machine.described(self.loop.time()),
+            followers=self.machine.progress.described(self.loop.time()),
             last_stable=self.log.last_stable_offset,
             open_transactions=len(idle_ms),
             transaction_idle_ms=max([0, *idle_ms]),
@@ -382,7 +382,7 @@ class LeaderService:
             offset = min(machine.latest(), end)
             return OffsetFound(offset=offset, leader_epoch=self._epoch_at(offset))
         if timestamp in (EARLIEST, EARLIEST_LOCAL):
-            return OffsetFound(offset=machine.log_start, leader_epoch=self._epoch_at(machine.log_start))
+            return OffsetFound(offset=machine.offsets.log_start, leader_epoch=self._epoch_at(machine.offsets.log_start))
         return OffsetFound(offset=-1)  # the other values ask for tiered storage
 
     def _slow_line(self, epoch: int) -> Line:
@@ -404,7 +404,7 @@ class LeaderService:
         except (KafkaError, StorageError) as error:
             self._fail(ticket, error)
         else:
-            _reply(ticket, LogTrimmed(low_watermark=self.machine.log_start))
+            _reply(ticket, LogTrimmed(low_watermark=self.machine.offsets.log_start))
 
     def _search(self, ticket: Ticket, message: FindOffset) -> Steps[None]:
         try:
@@ -555,7 +555,7 @@ class LeaderService:
 
     def _trimmed(self, start: int) -> None:
         """The log begins later now: gateways that read its files must know."""
-        if start <= self.machine.log_start:
+        if start <= self.machine.offsets.log_start:
             return
         self.machine.trimmed(start, self.loop.time())
         self._run(())

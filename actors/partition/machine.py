@@ -13,7 +13,7 @@ The rules, which docs/internals/replication.md explains (L1 to L14):
   committed; acks=1 when this replica's own copy is as durable as the topic asks;
 * one notice a lane is armed for consumers at the tail, and carries whatever is newest when it fires;
 * a writer that opens a session drops its older incarnations: their appends are refused from then on (decision 0004);
-* followers: see ``replication``.
+* followers: see ``progress``.
 """
 
 from __future__ import annotations
@@ -36,9 +36,9 @@ from logeion.wire.errors import (
     RequestTimedOutError,
 )
 
-from ..messages import Advanced, Appended, Slice, WriterOpened
+from ..messages import Advanced, Appended, FetchLog, PartitionAltered, Persisted, Slice, WriterOpened
 from .effects import Answer, Commit, Effect, Mail, Notify, Refuse, Resigned, Sync, Ticket, Write, Written, refusal
-from .replication import CHECK_S, SLEPT_S, Replication
+from .progress import CHECK_S, Offsets, Progress
 
 ACKS_ALL, ACKS_NONE, ACKS_LEADER = -1, 0, 1
 
@@ -53,7 +53,7 @@ class _Waiter(msgspec.Struct, order=True):
     answer: Appended
 
 
-class Machine(Replication):
+class Machine:
     """The leader of one partition. ``durable``: an end counts once it is synced (flush=ack), else once it is written.
 
     ``epochs`` is the log's own, which has this epoch already; ``slice`` None is a partition with this one replica.
@@ -86,14 +86,12 @@ class Machine(Replication):
                 isr=[node],
                 broker_epoch=-1,
             )
+        assert (slice.leader, slice.leader_epoch) == (node, epoch), "a leader starts with its own slice"
         self.epoch = epoch
-        self.epoch_start = end
-        self.log_start = log_start
-        self.end: int = end
+        self.offsets: Offsets = Offsets(epoch_start=end, log_start=log_start, high_watermark=high_watermark, end=end)
         self.synced_end: int = synced_end
-        self.high_watermark: int = high_watermark
         self.durable: bool = durable
-        super().__init__(node, epochs, slice, min_insync, lag_time_max_s, now)
+        self.progress: Progress = Progress(self.offsets, epochs, slice, min_insync, lag_time_max_s, now)
         self._syncing = False
         self._number = 0
         self._committing: list[_Waiter] = []
@@ -102,16 +100,31 @@ class Machine(Replication):
         # The newest incarnation of each writer that opened a session in this epoch.
         self._writers: dict[str, int] = {}
 
+    @property
+    def high_watermark(self) -> int:
+        """The records below this offset are committed."""
+        return self.offsets.high_watermark
+
+    @property
+    def isr(self) -> frozenset[int]:
+        """The committed in-sync replicas."""
+        return self.progress.isr.committed
+
+    @property
+    def deadline(self) -> float | None:
+        """When ``tick`` is to be called, at the latest; None: nothing is awaited."""
+        return self.progress.deadline
+
     # Appends --------------------------------------------------------------------------------------------------------
 
     def start(self, now: float) -> list[Effect]:
         """The first effects: what an earlier epoch left unsynced is synced, so that the watermark can reach it."""
         effects: list[Effect] = []
-        if self.durable and self.synced_end < self.end:
+        if self.durable and self.synced_end < self.offsets.end:
             self._ask_sync(effects)
-        self._review(effects, now)
+        self.progress.review(effects, now)
         self._settle(effects, now)
-        self._look_again(now)
+        self.progress.look_again(now)
         return effects
 
     def take(self, mail: Sequence[Mail]) -> list[Effect]:
@@ -129,13 +142,13 @@ class Machine(Replication):
         return effects
 
     def _objection(self, item: Mail) -> KafkaError | None:
-        if item.epoch != self.epoch or self.resigned:
+        if item.epoch != self.epoch or self.progress.resigned:
             return self.check_epoch(item.epoch)
         if item.writer and self._writers.get(item.writer) != item.incarnation:
             return _fenced(item.writer, item.incarnation)
         if item.acks == ACKS_ALL:
-            if len(self._isr.committed) < self.min_isr:
-                return NotEnoughReplicasError(f"{len(self.isr)} in-sync replicas, {self.min_isr} are needed")
+            if len(self.progress.isr.committed) < self.progress.min_isr:
+                return NotEnoughReplicasError(f"{len(self.isr)} in-sync replicas, {self.progress.min_isr} are needed")
         elif item.acks not in (ACKS_NONE, ACKS_LEADER):
             return InvalidRequiredAcksError(f"acks must be -1, 0 or 1, not {item.acks}")
         return None
@@ -151,7 +164,7 @@ class Machine(Replication):
                 continue
             answer = Appended(
                 base_offset=result.first_offset,
-                log_start=self.log_start,
+                log_start=self.offsets.log_start,
                 append_time_ms=result.append_time_ms,
                 differs=result.differs,
             )
@@ -161,16 +174,16 @@ class Machine(Replication):
                 self._number += 1
                 waiter = _Waiter(result.last_offset + 1, self._number, item.ticket, item.deadline, answer)
                 heapq.heappush(self._committing if item.acks == ACKS_ALL else self._persisting, waiter)
-        if end > self.end:
-            before, self.end = self.end, end
-            if self.followers:
+        if end > self.offsets.end:
+            before, self.offsets.end = self.offsets.end, end
+            if self.progress.followers:
                 # Followers work while we sync: their answer may be here first.
-                self._grown(effects, before, now)
+                self.progress.grown(effects, before, now)
             if self.durable:
                 self._ask_sync(effects)
         self._settle(effects, now)
         if self.waiting:
-            self._wake_by(now + CHECK_S)
+            self.progress.wake_by(now + CHECK_S)
         return effects
 
     def open_writer(self, ticket: Ticket, epoch: int, writer: str, incarnation: int) -> list[Effect]:
@@ -184,14 +197,14 @@ class Machine(Replication):
         if error is not None:
             return [Answer(ticket, refusal(error, self.epoch))]
         self._writers[writer] = incarnation
-        return [Answer(ticket, WriterOpened(end=self.end))]
+        return [Answer(ticket, WriterOpened(end=self.offsets.end))]
 
     def synced(self, end: int, now: float) -> list[Effect]:
         """A ``Sync`` is done: everything below ``end`` would survive a power cut."""
         self._syncing = False
         effects: list[Effect] = []
         self.synced_end = max(self.synced_end, end)
-        if self.durable and self.synced_end < self.end:
+        if self.durable and self.synced_end < self.offsets.end:
             self._ask_sync(effects)
         self._settle(effects, now)
         return effects
@@ -205,29 +218,83 @@ class Machine(Replication):
         """The topic's ``logeion.flush`` has changed."""
         self.durable = durable
         effects: list[Effect] = []
-        if durable and self.synced_end < self.end:
+        if durable and self.synced_end < self.offsets.end:
             self._ask_sync(effects)
         self._settle(effects, now)
         return effects
+
+    # Followers and the ISR ------------------------------------------------------------------------------------------
+
+    def fetched(self, lane: Hashable, fetch: FetchLog, now: float) -> list[Effect]:
+        """A follower asks for more, and says thereby what it has."""
+        effects: list[Effect] = []
+        if (follower := self.progress.fetched(effects, lane, fetch, now)) is not None:
+            self._settle(effects, now)
+            self.progress.serve(effects, follower, fetch, now)
+        return effects
+
+    def persisted(self, lane: Hashable, message: Persisted, now: float) -> list[Effect]:
+        """A follower reports its durable end."""
+        effects: list[Effect] = []
+        if self.progress.persisted(effects, lane, message, now):
+            self._settle(effects, now)
+        return effects
+
+    def slice_changed(self, slice: Slice, now: float) -> list[Effect]:
+        """Node tells what the metadata log says of this partition now."""
+        effects: list[Effect] = []
+        if self.progress.resigned or slice.applied < self.progress.slice.applied or slice.leader_epoch < self.epoch:
+            return effects
+        if slice.leader_epoch > self.epoch or slice.leader != self.progress.node:
+            return self._resign()
+        self.progress.take_slice(effects, slice, now)
+        self._isr_changed(effects, now)
+        return effects
+
+    def altered(self, number: int, result: PartitionAltered | int, now: float) -> list[Effect]:
+        """What became of proposal ``number``: committed, refused with a code, or (0) not answered."""
+        effects: list[Effect] = []
+        if self.progress.resigned:
+            return effects
+        if isinstance(result, PartitionAltered) and result.leader_epoch > self.epoch:
+            # The change has cost us the leadership; the slice that says so is on its way.
+            return self._resign()
+        self.progress.take_answer(number, result, now)
+        self._isr_changed(effects, now)
+        return effects
+
+    def set_min_insync(self, min_insync: int, now: float) -> list[Effect]:
+        """The topic's ``min.insync.replicas`` has changed."""
+        self.progress.set_min_insync(min_insync)
+        effects: list[Effect] = []
+        self._settle(effects, now)
+        return effects
+
+    def _isr_changed(self, effects: list[Effect], now: float) -> None:
+        for follower in self.progress.followers.values():
+            if (fetch := self.progress.isr_changed(effects, follower, now)) is not None:
+                self._settle(effects, now)
+                self.progress.serve(effects, follower, fetch, now)
+        self.progress.review(effects, now)
+        self._settle(effects, now)
+        self.progress.look_again(now)
 
     # Time -----------------------------------------------------------------------------------------------------------
 
     def tick(self, now: float) -> list[Effect]:
         """Do what is due; to be called at ``deadline``, and harmless at any other time."""
         effects: list[Effect] = []
-        if self.resigned:
+        if self.progress.resigned:
             return effects
-        if self._wake is not None and now - self._wake > SLEPT_S:
-            self._slept(now - self._wake, now)
-        self._wake = None
+        self.progress.woken(now)
         self._expire(effects, now)
-        if self.followers or self.slice.recovering:
-            self._review(effects, now)
-        if self.followers:
+        if self.progress.followers or self.progress.slice.recovering:
+            self.progress.review(effects, now)
+        if self.progress.followers:
             self._settle(effects, now)
-            self._tend(effects, now)
+            self.progress.tend(effects, now)
         if self.waiting:
-            self._wake_by(now + CHECK_S)
+            self.progress.wake_by(now + CHECK_S)
         return effects
 
     def _expire(self, effects: list[Effect], now: float) -> None:
@@ -252,7 +319,7 @@ class Machine(Replication):
         error = self.check_epoch(epoch)
         if error is not None:
             return [Answer(ticket, refusal(error, self.epoch))]
-        if offset < self.high_watermark:
+        if offset < self.offsets.high_watermark:
             return [Notify(ticket)]
         earlier = self._watches.get(lane)
         self._watches[lane] = (ticket, offset)
@@ -261,27 +328,25 @@ class Machine(Replication):
     def lane_closed(self, lane: Hashable, now: float) -> list[Effect]:
         """This lane, a gateway's or a follower's, is closed."""
         self._watches.pop(lane, None)
-        effects: list[Effect] = []
-        if self.followers:
-            self._lost_lane(lane, now)
-            self._look_again(now)
-        return effects
+        if self.progress.followers:
+            self.progress.lane_closed(lane, now)
+        return []
 
     def state(self, segment: int, position: int) -> Advanced:
         """The state for gateways; the watermark lies at ``position`` of the segment named by ``segment``."""
         return Advanced(
             epoch=self.epoch,
-            epoch_start=self.epoch_start,
-            log_start=self.log_start,
-            high_watermark=self.high_watermark,
-            end=self.end,
+            epoch_start=self.offsets.epoch_start,
+            log_start=self.offsets.log_start,
+            high_watermark=self.offsets.high_watermark,
+            end=self.offsets.end,
             segment=segment,
             position=position,
         )
 
     def check_epoch(self, epoch: int) -> KafkaError | None:
         """The error for a request in this epoch; None if this leader has that epoch and still leads."""
-        if self.resigned:
+        if self.progress.resigned:
             return NotLeaderOrFollowerError(f"this leader of epoch {self.epoch} has resigned")
         if epoch == self.epoch:
             return None
@@ -293,22 +358,30 @@ class Machine(Replication):
         Raises OffsetNotAvailableError until the watermark has reached the start of this epoch (KIP-207): before, a
         client that has seen the old leader's watermark could be sent back.
         """
-        if self.high_watermark < self.epoch_start:
+        watermark, start = self.offsets.high_watermark, self.offsets.epoch_start
+        if watermark < start:
             raise OffsetNotAvailableError(
-                f"the new leader's watermark {self.high_watermark} has not reached its epoch's start {self.epoch_start}"
+                f"the new leader's watermark {watermark} has not reached its epoch's start {start}"
             )
-        return self.high_watermark
+        return watermark
 
     def trim_target(self, offset: int) -> int:
         """Where DeleteRecords may move the log's start: -1 is the watermark (KIP-107).
 
         Raises OffsetOutOfRangeError beyond the watermark.
         """
+        watermark = self.offsets.high_watermark
         if offset == -1:
-            return self.high_watermark
-        if not 0 <= offset <= self.high_watermark:
-            raise OffsetOutOfRangeError(f"cannot delete up to {offset}: the high watermark is {self.high_watermark}")
-        return max(offset, self.log_start)
+            return watermark
+        if not 0 <= offset <= watermark:
+            raise OffsetOutOfRangeError(f"cannot delete up to {offset}: the high watermark is {watermark}")
+        return max(offset, self.offsets.log_start)
+
+    def trimmed(self, log_start: int, now: float) -> None:
+        """The log begins later now."""
+        self.offsets.log_start = log_start
+        if self.progress.followers:
+            self.progress.watermark_moved(now)
 
     # Inside ---------------------------------------------------------------------------------------------------------
 
@@ -318,39 +391,41 @@ class Machine(Replication):
             effects.append(Sync())
 
     def _own_end(self) -> int:
-        return self.synced_end if self.durable else self.end
+        return self.synced_end if self.durable else self.offsets.end
 
     def _advance(self, effects: list[Effect], now: float) -> None:
         """Move the watermark to the lowest durable end of the maximal ISR, and answer the watches below it."""
-        if len(self._isr.committed) < self.min_isr:
+        offsets, progress = self.offsets, self.progress
+        if len(progress.isr.committed) < progress.min_isr:
             return
         lowest = self._own_end()
-        if lowest > self.high_watermark and self.followers:
-            lowest = self._lowest_end(lowest, now)
-            if self.high_watermark < lowest <= self.epoch_start and not self._may_inherit(effects, lowest, now):
+        if lowest > offsets.high_watermark and progress.followers:
+            lowest = progress.lowest_end(lowest, now)
+            inherits = offsets.high_watermark < lowest <= offsets.epoch_start
+            if inherits and not progress.may_inherit(effects, lowest, now):
                 return
-        if lowest <= self.high_watermark:
+        if lowest <= offsets.high_watermark:
             return
-        self.high_watermark = lowest
+        offsets.high_watermark = lowest
         effects.append(Commit(lowest))
-        if self.followers:
-            self._watermark_moved(now)
+        if progress.followers:
+            progress.watermark_moved(now)
         for lane, (ticket, offset) in list(self._watches.items()) if self._watches else ():
             if offset < lowest:
                 del self._watches[lane]
                 effects.append(Notify(ticket))
 
     def _settle(self, effects: list[Effect], now: float) -> None:
-        if self.resigned:
+        if self.progress.resigned:
             return
         self._advance(effects, now)
-        own, committed = self._own_end(), self.high_watermark
+        own, committed = self._own_end(), self.offsets.high_watermark
         while self._persisting and self._persisting[0].end <= own:
             waiter = heapq.heappop(self._persisting)
             effects.append(Answer(waiter.ticket, waiter.answer))
         if not self._committing or self._committing[0].end > committed:
             return
-        short = len(self._isr.committed) < self.min_isr
+        short = len(self.progress.isr.committed) < self.progress.min_isr
         while self._committing and self._committing[0].end <= committed:
             waiter = heapq.heappop(self._committing)
             if short:
@@ -359,7 +434,10 @@ class Machine(Replication):
             else:
                 effects.append(Answer(waiter.ticket, waiter.answer))
 
-    def _refuse_all(self, effects: list[Effect]) -> None:
+    def _resign(self) -> list[Effect]:
+        """Send the followers away, and refuse all waiting requests."""
+        effects: list[Effect] = []
+        self.progress.resign(effects)
         error = self.check_epoch(self.epoch)
         assert error is not None
         answer = refusal(error, self.epoch)
@@ -369,6 +447,7 @@ class Machine(Replication):
         effects.extend(Answer(ticket, answer) for ticket, _offset in self._watches.values())
         self._watches.clear()
         effects.append(Resigned())
+        return effects
 
 
 def _fenced(writer: str, incarnation: int) -> KafkaError:

@@ -36,7 +36,7 @@ class Plant(NamedTuple):
 
 PLANTS = {
     "acknowledges_before_the_sync": Plant(
-        "power_all", (LEADER, FOLLOWER), "return self.synced_end if self.durable else self.end", "return self.end"
+        "power_all", (LEADER, FOLLOWER), "return self.synced_end if self.durable else ", "return "
     ),
     "acknowledges_before_the_followers": Plant(
         "split_halves", (LEADER,), "self._committing if item.acks == ACKS_ALL else self._persisting", "self._persisting"
@@ -49,9 +49,9 @@ PLANTS = {
     ),
     "overlooks_that_two_logs_differ": Plant(
         "split_halves",
-        ("actors/partition/replication.py",),
+        ("actors/partition/progress.py",),
         "if epoch < fetch.last_epoch or end < fetch.offset:",
-        "if self.end < fetch.offset:",
+        "if self._offsets.end < fetch.offset:",
     ),
     "appends_a_repeated_batch": Plant(
         "disk_slow,power_one",

@@ -288,7 +288,7 @@ class ClusterWorld(World):
         leader = self.hosts[newest.leader].processes.get(f"partition/{truth.directory}")
         if not isinstance(leader, PartitionProcess) or leader.log is None or not leader.serves:
             return False
-        if leader.spec.epoch != newest.leader_epoch or leader.machine.resigned:
+        if leader.spec.epoch != newest.leader_epoch or leader.machine.progress.resigned:
             return False
         end = leader.log.end_offset
         if leader.log.high_watermark != end or (truth.end != end and truth.end):

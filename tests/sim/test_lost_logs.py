@@ -104,7 +104,7 @@ def test_the_only_replica_begins_empty_without_its_directory() -> None:
     stage = Rotting(scrub_ms=0, replicas=1, min_isr=1)
     stage.leader().kill()
     lose(stage, stage.first, "directory")
-    assert stage.leader().machine.end == 0 and not notes(stage, stage.first)
+    assert stage.leader().machine.offsets.end == 0 and not notes(stage, stage.first)
 
 
 @pytest.mark.parametrize(("flush", "batches"), [("ack", 0), ("ack", 1), ("os", 0), ("os", 1)])

@@ -72,7 +72,7 @@ def test_a_fenced_or_stopping_replica_is_not_taken_back() -> None:
     assert refused(stage, proposal(stage, everybody)) == IneligibleReplicaError.code
     leader = stage.leader()
     stage.run(stage.engine.time + 1.0)
-    assert gone not in leader.machine.maximal_isr
+    assert gone not in leader.machine.progress.isr.maximal
     stage.down(gone)
     stage.calm()
 
@@ -159,12 +159,12 @@ def test_a_proposal_that_was_committed_but_not_answered_does_no_harm_when_it_is_
     stage.wait(lambda: away not in stage.isr)
     again = proposal(stage, stage.isr, partition_epoch=stage.truth.newest.partition_epoch - 1)  # type: ignore[union-attr]
     assert refused(stage, again) == InvalidUpdateVersionError.code
-    stage.wait(lambda: leader.machine.partition_epoch == stage.truth.newest.partition_epoch)  # type: ignore[union-attr]
-    isr = leader.machine._isr
+    stage.wait(lambda: leader.machine.progress.isr.partition_epoch == stage.truth.newest.partition_epoch)  # type: ignore[union-attr]
+    isr = leader.machine.progress.isr
     number = isr.propose(isr.committed | {away})
     isr.answered(number, InvalidUpdateVersionError.code, leader.now)
     assert away in isr.maximal, "nobody knows: it counts until the log tells"
-    slice = leader.machine.slice
+    slice = leader.machine.progress.slice
     newer = m.Slice(
         **{
             **{name: getattr(slice, name) for name in slice.__struct_fields__},
@@ -182,10 +182,10 @@ def test_a_slice_that_says_nothing_new_interrupts_nothing() -> None:
     producer = stage.producer()
     stage.send(producer, 2)
     leader, follower = stage.leader(), stage.follower(stage.followers()[0])
-    start, dial = leader.machine.epoch_start, follower.machine.dial
+    start, dial = leader.machine.offsets.epoch_start, follower.machine.dial
     assert not [
         effect
-        for effect in leader.machine.slice_changed(leader.machine.slice, leader.now)
+        for effect in leader.machine.slice_changed(leader.machine.progress.slice, leader.now)
         if type(effect) is ProposeIsr
     ]
     effects = follower.machine.slice_changed(follower.machine.slice, follower.now)
@@ -195,7 +195,7 @@ def test_a_slice_that_says_nothing_new_interrupts_nothing() -> None:
     stage.send(producer, 2)
     stage.wait(lambda: hung not in stage.isr)
     stage.wait(lambda: follower.machine.slice.partition_epoch > 0, "the same leader epoch, a newer partition epoch")
-    assert (leader.machine.epoch_start, follower.machine.dial) == (start, dial)
+    assert (leader.machine.offsets.epoch_start, follower.machine.dial) == (start, dial)
     stage.calm()
 
 

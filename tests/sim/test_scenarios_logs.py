@@ -143,7 +143,7 @@ def test_a_fetch_reply_of_a_leader_that_was_left_is_ignored() -> None:
         return effects
 
     machine.answered = answered  # type: ignore[method-assign]
-    lane = old.machine.followers[node].lane
+    lane = old.machine.progress.followers[node].lane
     assert isinstance(lane, SimLane)
     lane.port.delay(1.0)
     assert isinstance(stage.append(old), m.Appended)
@@ -211,7 +211,7 @@ def test_a_fetch_that_diverges_is_no_progress() -> None:
     stage.wait(lambda: stage.truth.newest.leader_epoch > 0)  # type: ignore[union-attr]
     stage.send(producer, 3)
     leader, node = stage.leader(), stage.followers()[0]
-    machine, known = leader.machine, leader.machine.followers[node]
+    machine, known = leader.machine, leader.machine.progress.followers[node]
     before = (known.end, machine.high_watermark, machine.isr)
     fetch = m.FetchLog(
         epoch=machine.epoch,
@@ -245,7 +245,7 @@ def test_a_fetch_before_the_log_start_is_out_of_range_even_if_it_diverges() -> N
     stage.send(producer, 4)
     leader, node = stage.leader(), stage.followers()[0]
     assert isinstance(stage.ask(leader, m.TrimLog(epoch=leader.machine.epoch, offset=3)), m.LogTrimmed)
-    known = leader.machine.followers[node]
+    known = leader.machine.progress.followers[node]
     fetch = m.FetchLog(
         epoch=leader.machine.epoch,
         node=node,

@@ -98,7 +98,7 @@ def append(machine: Machine, now: float, *items: Mail) -> list[Effect]:
     effects: list[Effect] = []
     for effect in machine.take(items):
         if isinstance(effect, Write):
-            end = machine.end
+            end = machine.offsets.end
             results = [Written(end + 10 * n, end + 10 * n + 9) for n in range(len(effect.batches))]
             effects += machine.written(effect.batches, results, end + 10 * len(effect.batches), now)
         else:
@@ -109,7 +109,7 @@ def append(machine: Machine, now: float, *items: Mail) -> list[Effect]:
 def follow(machine: Machine, *nodes: int, now: float = 0.0) -> None:
     """These have fetched up to the leader's end, durably, and are parked there."""
     for node in nodes:
-        machine.fetched(f"lane{node}", fetch(node, machine.end), now)
+        machine.fetched(f"lane{node}", fetch(node, machine.offsets.end), now)
 
 
 def persist(machine: Machine, node: int, end: int, now: float = 0.0, **changes: Any) -> list[Effect]:

@@ -53,7 +53,10 @@ def test_a_parked_fetch_is_answered_with_what_is_appended_before_the_leader_has_
 
 def test_a_fetch_of_another_epoch_is_refused_with_the_epoch_that_is_led() -> None:
     machine = leader()
-    assert (told(machine.fetched("x", fetch(2, 0, epoch=6), 0.0)).code, machine.followers[2].lane) == (74, None)
+    assert (told(machine.fetched("x", fetch(2, 0, epoch=6), 0.0)).code, machine.progress.followers[2].lane) == (
+        74,
+        None,
+    )
     assert told(machine.fetched("x", fetch(2, 0, epoch=8), 0.0)).code == 75
     assert told(machine.fetched("x", fetch(4, 0), 0.0)).code == 9
     assert told(machine.fetched("x", fetch(2, 0, broker_epoch=199), 0.0)).code == 77
@@ -93,9 +96,9 @@ def test_where_the_logs_part_is_all_a_diverging_follower_is_told(
     assert (answer.diverging_epoch, answer.diverging_end) == diverging
     assert only(effects, SendLog) == []
     # It is no progress (KAFKA-13141), and neither is what its old tail's sync brings.
-    assert machine.followers[2].end == -1 and machine.high_watermark == 10
+    assert machine.progress.followers[2].end == -1 and machine.high_watermark == 10
     machine.persisted("lane2", Persisted(epoch=7, incarnation=1, durable_end=offset), 0.0)
-    assert machine.followers[2].end == -1
+    assert machine.progress.followers[2].end == -1
 
 
 @pytest.mark.parametrize(
@@ -108,7 +111,9 @@ def test_a_leader_gives_up_if_a_follower_that_can_lead_would_cut_committed_recor
 ) -> None:
     machine = leader(epochs=EpochCache([(3, 0), (7, 20)]), end=40, synced_end=40, high_watermark=10)
     machine.set_min_insync(2, 0.0)
-    machine.slice_changed(replace(machine.slice, isr=isr, elr=elr, partition_epoch=machine.partition_epoch + 1), 0.0)
+    machine.slice_changed(
+        replace(machine.progress.slice, isr=isr, elr=elr, partition_epoch=machine.progress.isr.partition_epoch + 1), 0.0
+    )
     asked = replace(fetch(2, 25, last_epoch=3), high_watermark=committed)
     assert [type(effect) for effect in machine.fetched("lane2", asked, 0.0)] == [effect]
 
@@ -268,16 +273,16 @@ def test_a_new_start_of_a_follower_is_believed_only_what_it_says_itself() -> Non
     machine.lane_closed("lane2", 1.0)
     # Its log is cut back to where it agrees, below what it had: until then nobody knows what it has.
     machine.fetched("again", fetch(2, 25, incarnation=2), 2.0)
-    assert machine.followers[2].end == -1
+    assert machine.progress.followers[2].end == -1
     machine.fetched("again", fetch(2, 20, incarnation=2, durable_end=20), 2.0)
-    assert machine.followers[2].end == 20
+    assert machine.progress.followers[2].end == 20
 
 
 def test_an_earlier_start_of_a_follower_is_turned_away() -> None:
     machine = leader()
     machine.fetched("new", fetch(2, 0, incarnation=5), 0.0)
     assert only(machine.fetched("old", fetch(2, 0, incarnation=4), 0.0), Drop)[0].lane == "old"
-    assert machine.followers[2].lane == "new"
+    assert machine.progress.followers[2].lane == "new"
     (dropped,) = only(machine.fetched("newer", fetch(2, 0, incarnation=6), 0.0), Drop)
     assert dropped.lane == "new"
 
@@ -296,7 +301,7 @@ def test_a_follower_that_lost_what_it_had_acknowledged_gets_nothing_until_it_has
     effects = machine.altered(1, altered([1, 3]), 1.4)
     (sent,) = only(effects, SendLog)
     assert (sent.lane, sent.offset) == ("again", 0)
-    assert machine.followers[2].end == 0
+    assert machine.progress.followers[2].end == 0
     effects = machine.fetched("again", fetch(2, 20, incarnation=2, partition_epoch=6), 1.5)
     assert proposal(effects).isr == [1, 2, 3]
 
@@ -319,7 +324,7 @@ def test_a_follower_in_another_directory_is_another_replica() -> None:
     append(machine, 1.0, mail("a"))
     persist(machine, 2, 10, now=1.0)
     effects = machine.fetched("again", fetch(2, 10, incarnation=2, directory_id="other"), 1.2)
-    assert proposal(effects).isr == [1, 3] and machine.followers[2].end == -1
+    assert proposal(effects).isr == [1, 3] and machine.progress.followers[2].end == -1
 
 
 def test_what_is_not_yet_synced_after_a_restart_is_not_lost() -> None:
@@ -328,4 +333,4 @@ def test_what_is_not_yet_synced_after_a_restart_is_not_lost() -> None:
     append(machine, 1.0, mail("a"))
     persist(machine, 2, 10, now=1.0)
     effects = machine.fetched("again", fetch(2, 10, incarnation=2, durable_end=0), 1.2)
-    assert only(effects, ProposeIsr) == [] and machine.followers[2].end == 0
+    assert only(effects, ProposeIsr) == [] and machine.progress.followers[2].end == 0

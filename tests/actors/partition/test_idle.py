@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from logeion.actors.messages import FetchStands, LogFetched
 from logeion.actors.partition.effects import ProposeIsr, SendLog, Tell
-from logeion.actors.partition.replication import ABSENT_S
+from logeion.actors.partition.progress import ABSENT_S
 from tests.actors.partition.leader_world import LAG_S, append, follow, leader, mail, only, persist, proposal, wait
 
 

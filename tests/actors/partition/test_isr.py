@@ -42,15 +42,15 @@ def test_a_follower_joins_once_it_has_all_that_is_committed_and_this_epochs_star
     assert proposal(effects) == AlterPartition(
         topic_id="t", partition=0, leader_epoch=7, partition_epoch=5, isr=[1, 2, 3], isr_epochs=[100, 200, -1]
     )
-    assert machine.isr == {1, 3} and machine.maximal_isr == {1, 2, 3}
+    assert machine.isr == {1, 3} and machine.progress.isr.maximal == {1, 2, 3}
     machine.altered(1, altered([1, 2, 3]), 0.0)
-    assert machine.isr == {1, 2, 3} and machine.partition_epoch == 6
+    assert machine.isr == {1, 2, 3} and machine.progress.isr.partition_epoch == 6
 
 
 def test_the_watermark_waits_for_one_that_may_have_joined() -> None:
     machine = leader([1])
     follow(machine, 2)
-    assert machine.maximal_isr == {1, 2}
+    assert machine.progress.isr.maximal == {1, 2}
     assert answers(append(machine, 0.1, mail("a"))) == {}
     assert answers(persist(machine, 2, 10, now=0.2)) == {"a": 0}
 
@@ -143,7 +143,7 @@ def test_an_answer_to_what_the_log_has_told_already_says_nothing_of_the_minimum(
     assert proposal(wait(machine, 2.7)).isr == [1]
     assert answers(machine.slice_changed(part([1], partition_epoch=6, applied=52), 2.7)) == {"a": 0}
     machine.altered(1, altered([1], min_insync=2), 2.7)
-    assert machine.min_isr == 1
+    assert machine.progress.min_isr == 1
 
 
 @pytest.mark.parametrize("replicas", [[1], [1, 2]])
@@ -201,7 +201,9 @@ def test_a_follower_that_is_always_a_little_behind_stays() -> None:
         now = step * 0.1
         append(machine, now, mail(f"{step}"))
         for node in (2, 3):
-            machine.fetched(f"lane{node}", fetch(node, machine.end - 10, durable_end=max(machine.end - 20, 0)), now)
+            machine.fetched(
+                f"lane{node}", fetch(node, machine.offsets.end - 10, durable_end=max(machine.offsets.end - 20, 0)), now
+            )
         assert only(machine.tick(now), ProposeIsr) == []
     assert machine.isr == {1, 2, 3}
 
@@ -212,8 +214,8 @@ def test_one_that_falls_behind_ever_more_leaves() -> None:
     for step in range(1, 40):
         now = step * 0.1
         append(machine, now, mail(f"{step}"))
-        persist(machine, 2, machine.end, now=now)
-        machine.fetched("lane3", fetch(3, machine.end // 40 * 10), now)
+        persist(machine, 2, machine.offsets.end, now=now)
+        machine.fetched("lane3", fetch(3, machine.offsets.end // 40 * 10), now)
         found = only(machine.tick(now), ProposeIsr)
         if found:
             assert found[0].message.isr == [1, 2] and now > LAG_S
@@ -253,7 +255,7 @@ def test_a_proposal_refused_for_a_member_is_as_if_it_had_not_been_made(code: int
     append(machine, 0.1, mail("a"))
     machine.lane_closed("lane2", 0.1)
     assert answers(machine.altered(1, code, 0.2)) == {"a": 0}
-    assert machine.maximal_isr == {1}
+    assert machine.progress.isr.maximal == {1}
 
 
 @pytest.mark.parametrize("code", [74, 95, 42, 3, 100])
@@ -261,12 +263,12 @@ def test_a_proposal_refused_because_we_are_late_is_pending_until_a_newer_slice(c
     machine = leader([1])
     follow(machine, 2)
     machine.altered(1, code, 0.1)
-    assert machine.maximal_isr == {1, 2}
+    assert machine.progress.isr.maximal == {1, 2}
     assert only(machine.tick(1.0), ProposeIsr) == []
     machine.slice_changed(part([1], applied=51), 1.0)
-    assert machine.maximal_isr == {1, 2}
+    assert machine.progress.isr.maximal == {1, 2}
     machine.slice_changed(part([1, 2], partition_epoch=6, applied=52), 1.0)
-    assert machine.isr == machine.maximal_isr == {1, 2}
+    assert machine.isr == machine.progress.isr.maximal == {1, 2}
 
 
 @pytest.mark.parametrize("code", [0, 41, 7, 77])
@@ -279,7 +281,7 @@ def test_a_proposal_without_a_useful_answer_is_made_again_word_for_word(code: in
     assert (again.number, again.message) == (2, first)
     # The first one's answer is late, but an answer all the same is only the second one's.
     machine.altered(1, 107, 0.7)
-    assert machine.maximal_isr == {1, 2}
+    assert machine.progress.isr.maximal == {1, 2}
     machine.altered(2, altered([1, 2]), 0.7)
     assert machine.isr == {1, 2}
 
@@ -300,7 +302,7 @@ def test_a_slice_with_an_old_partition_epoch_does_not_undo_what_was_granted() ->
     follow(machine, 2)
     machine.altered(1, altered([1, 2]), 0.0)
     machine.slice_changed(part([1], partition_epoch=5, applied=60), 0.0)
-    assert machine.isr == {1, 2} and machine.partition_epoch == 6
+    assert machine.isr == {1, 2} and machine.progress.isr.partition_epoch == 6
     machine.altered(1, altered([1], 4), 0.0)
     assert machine.isr == {1, 2}
 
@@ -310,7 +312,7 @@ def test_an_equal_leader_epoch_changes_the_isr_only() -> None:
     follow(machine, 2)
     append(machine, 1.0, mail("a"))
     machine.slice_changed(part([1, 2], partition_epoch=6, applied=51), 1.0)
-    assert machine.epoch_start == 0 and machine.followers[2].lane == "lane2"
+    assert machine.offsets.epoch_start == 0 and machine.progress.followers[2].lane == "lane2"
     assert answers(persist(machine, 2, 10)) == {"a": 0}
 
 
@@ -363,7 +365,7 @@ def test_how_far_everybody_is_can_be_told() -> None:
     machine = leader([1, 2])
     follow(machine, 2)
     append(machine, 1.0, mail("a"))
-    described = machine.described(1.25)
+    described = machine.progress.described(1.25)
     assert [(follower.node, follower.end, follower.lag_ms, follower.connected) for follower in described] == [
         (2, 0, 250, True),
         (3, -1, -1, False),

@@ -45,7 +45,7 @@ def append(machine: Machine, *items: Mail) -> list[Effect]:
     for effect in list(effects):
         if isinstance(effect, Write):
             results = []
-            end = machine.end
+            end = machine.offsets.end
             for _batch in effect.batches:
                 results.append(Written(end, end + 9))
                 end += 10
@@ -147,7 +147,7 @@ def test_an_append_that_waits_too_long_times_out_and_its_records_stay() -> None:
     assert machine.tick(0.499) == []
     assert answers(machine.tick(0.5)) == {"a": -7}
     assert answers(machine.synced(20, 0.6)) == {"b": 10}
-    assert machine.end == 20 and not machine.waiting
+    assert machine.offsets.end == 20 and not machine.waiting
     machine.tick(1.0)
     assert machine.deadline is None
 

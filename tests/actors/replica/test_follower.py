@@ -284,7 +284,7 @@ async def test_a_follower_whose_sync_fails_ends_and_vouches_for_nothing(world: W
     follower.log.store.files = Failing()
     await world.append(batch(b"b"), acks=1)
     await until(lambda: world.ended)
-    assert follower.lost and leader.machine.followers[2].end == 1
+    assert follower.lost and leader.machine.progress.followers[2].end == 1
     world.ended.clear()
 
 

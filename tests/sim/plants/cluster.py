@@ -34,7 +34,7 @@ from logeion.actors.node.machine.starts import Starts
 from logeion.actors.partition.effects import Answer, Effect, Mail, Written
 from logeion.actors.partition.isr import Isr
 from logeion.actors.partition.machine import ACKS_ALL, ACKS_LEADER, Machine
-from logeion.actors.partition.replication import Replication
+from logeion.actors.partition.progress import Progress
 from logeion.actors.replica.actor import ReplicaShell
 from logeion.actors.replica.machine import Commit, Fetch, ReplicaMachine
 from logeion.actors.storage.bell import Ringer
@@ -65,7 +65,7 @@ def ack_early(patch: pytest.MonkeyPatch) -> None:
 
 def watermark_unsynced(patch: pytest.MonkeyPatch) -> None:
     """The leader counts what it has written, synced or not."""
-    patch.setattr(Machine, "_own_end", lambda self: self.end)
+    patch.setattr(Machine, "_own_end", lambda self: self.offsets.end)
 
 
 def same_epoch(patch: pytest.MonkeyPatch) -> None:
@@ -94,10 +94,10 @@ def stale_reply(patch: pytest.MonkeyPatch) -> None:
 
 def stale_incarnation(patch: pytest.MonkeyPatch) -> None:
     """What an earlier start of a replica has acknowledged counts for the later one."""
-    honest = Replication.fetched
+    honest = Machine.fetched
 
-    def fetched(self: Replication, lane: Any, fetch: m.FetchLog, now: float) -> list[Effect]:
-        follower = self.followers.get(fetch.node)
+    def fetched(self: Machine, lane: Any, fetch: m.FetchLog, now: float) -> list[Effect]:
+        follower = self.progress.followers.get(fetch.node)
         before = -1
         if follower is not None:
             before, follower.acknowledged, follower.lost = follower.end, -1, False
@@ -105,22 +105,25 @@ def stale_incarnation(patch: pytest.MonkeyPatch) -> None:
             follower.incarnation, follower.broker_epoch = fetch.incarnation, fetch.broker_epoch
         effects = honest(self, lane, fetch, now)
         if follower is not None and before > follower.end:
-            self._progressed(effects, follower, before, now)
+            follower.progress(before, self.offsets.end, now)
+            if follower.node not in self.progress.isr.maximal:
+                self.progress.review(effects, now)
+            self._settle(effects, now)
         return effects
 
-    patch.setattr(Replication, "fetched", fetched)
+    patch.setattr(Machine, "fetched", fetched)
 
 
 def expand_early(patch: pytest.MonkeyPatch) -> None:
     """Whoever has reached the watermark and keeps up joins the ISR, though a new leader's watermark is an old one."""
-    honest = Replication._review
+    honest = Progress.review
 
-    def review(self: Replication, effects: list[Effect], now: float) -> None:
-        start, self.epoch_start = self.epoch_start, 0
+    def review(self: Progress, effects: list[Effect], now: float) -> None:
+        start, self._offsets.epoch_start = self._offsets.epoch_start, 0
         honest(self, effects, now)
-        self.epoch_start = start
+        self._offsets.epoch_start = start
 
-    patch.setattr(Replication, "_review", review)
+    patch.setattr(Progress, "review", review)
 
 
 def shrink_alone(patch: pytest.MonkeyPatch) -> None:
@@ -143,8 +146,8 @@ def duplicate_early(patch: pytest.MonkeyPatch) -> None:
     def written(self: Machine, batches: Sequence[Mail], results: Sequence[Any], end: int, now: float) -> list[Effect]:
         kept, left, early = [], [], []
         for item, result in zip(batches, results, strict=True):
-            if isinstance(result, Written) and result.last_offset < self.end:
-                appended = m.Appended(base_offset=result.first_offset, log_start=self.log_start)
+            if isinstance(result, Written) and result.last_offset < self.offsets.end:
+                appended = m.Appended(base_offset=result.first_offset, log_start=self.offsets.log_start)
                 early.append(Answer(item.ticket, appended))
             else:
                 kept.append(item)
@@ -215,7 +218,7 @@ def suffix_kept(patch: pytest.MonkeyPatch) -> None:
 
 def suffix_unseen(patch: pytest.MonkeyPatch) -> None:
     """A leader takes a follower's log for its own as long as it is not longer, whatever its epochs are."""
-    patch.setattr(Replication, "_epoch_end", lambda self, asked: (asked, self.end))
+    patch.setattr(Progress, "_epoch_end", lambda self, asked: (asked, self._offsets.end))
 
 
 def watermark_forgotten(patch: pytest.MonkeyPatch) -> None:

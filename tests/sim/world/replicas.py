@@ -183,7 +183,11 @@ class PartitionProcess(LogProcess):
 
     def judge_watermark(self, truth: Truth, log: Log) -> None:
         self.world.judge.watermark(
-            self.host, truth, log.high_watermark, leading=True, partition_epoch=self.machine.partition_epoch
+            self.host,
+            truth,
+            log.high_watermark,
+            leading=True,
+            partition_epoch=self.machine.progress.isr.partition_epoch,
         )
 
 

@@ -182,7 +182,7 @@ class World:
         process = self.hosts[newest.leader].processes.get(f"partition/{truth.directory}")
         if not isinstance(process, PartitionProcess) or not process.serves:
             return None
-        return process if process.spec.epoch == newest.leader_epoch and not process.machine.resigned else None
+        return process if process.spec.epoch == newest.leader_epoch and not process.machine.progress.resigned else None
 
     # Lost storage: what may be lost by the rules, and what the judge must know of it
 

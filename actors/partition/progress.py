@@ -1,4 +1,4 @@
-"""The half of a leader's machine that deals with its followers: their fetches, their progress, the ISR. Pure.
+"""What a leader knows of its followers: their fetches, their progress, the ISR. Pure.
 
 - A fetch at offset X with last epoch E counts as "I have everything below X" only if the leader's log has epoch E up to
   X at least. Otherwise the follower is only told where the two logs diverge (KIP-101, KIP-279, KIP-320).
@@ -13,8 +13,9 @@
 
 from __future__ import annotations
 
-import abc
 from collections.abc import Hashable
+
+import msgspec
 
 from logeion.log.epochs import EpochCache
 from logeion.wire.errors import (
@@ -51,27 +52,31 @@ WATERMARK_S = 0.05
 ABSENT_S = 30.0
 
 
-class Replication(abc.ABC):
-    """The base class of ``Machine``, which provides the log's ends and the watermark and acts on each change."""
+class Offsets(msgspec.Struct, gc=False):
+    """The offsets of a leader's log. ``Machine`` moves them, and ``Progress`` only reads them."""
 
-    epoch: int
     epoch_start: int
     log_start: int
-    end: int
     high_watermark: int
+    end: int
+
+
+class Progress:
+    """The followers of one leader in one epoch. ``Machine`` hands each event over, and then moves the watermark."""
 
     def __init__(
-        self, node: int, epochs: EpochCache, slice: Slice, min_insync: int, lag_time_max_s: float, now: float
+        self, offsets: Offsets, epochs: EpochCache, slice: Slice, min_insync: int, lag_time_max_s: float, now: float
     ) -> None:
-        assert (slice.leader, slice.leader_epoch) == (node, self.epoch), "a leader starts with its own slice"
-        self.node = node
+        self._offsets = offsets
+        self.node: int = slice.leader
+        self.epoch: int = slice.leader_epoch
         self.epochs = epochs
         self.slice: Slice = slice
         self.lag_time_max_s = lag_time_max_s
         # Another leader epoch has begun.
         self.resigned: bool = False
         self.followers: dict[int, Follower] = {}
-        self._isr = Isr(frozenset(slice.isr), slice.partition_epoch)
+        self.isr: Isr = Isr(frozenset(slice.isr), slice.partition_epoch)
         self._proposed_epochs: dict[int, int] = {}
         # The gap before this leader epoch, once all in-sync replicas have it; and whether the controller knows it.
         self._gap: tuple[int, int] | None = None
@@ -80,26 +85,10 @@ class Replication(abc.ABC):
         self._min_insync = min_insync
         # How many replicas must be in sync for acks=all, and for the watermark to move.
         self.min_isr: int = 1
-        self._wake: float | None = None
+        # When the machine's ``tick`` is due; None: nothing is awaited.
+        self.deadline: float | None = None
         self._watermark_at: float | None = None
         self._assign(now)
-
-    # What is known --------------------------------------------------------------------------------------------------
-
-    @property
-    def isr(self) -> frozenset[int]:
-        """The committed in-sync replicas."""
-        return self._isr.committed
-
-    @property
-    def maximal_isr(self) -> frozenset[int]:
-        """The committed in-sync replicas, and the replicas whose joining may have been committed already."""
-        return self._isr.maximal
-
-    @property
-    def partition_epoch(self) -> int:
-        """The version of the ISR and the assignment (KIP-497)."""
-        return self._isr.partition_epoch
 
     def described(self, now: float) -> list[FollowerState]:
         """How far each follower is."""
@@ -107,86 +96,84 @@ class Replication(abc.ABC):
             FollowerState(
                 node=node,
                 end=follower.end,
-                lag_ms=-1 if follower.caught_up_at == NEVER else int(follower.lag_s(self.end, now) * 1000),
+                lag_ms=-1 if follower.caught_up_at == NEVER else int(follower.lag_s(self._offsets.end, now) * 1000),
                 connected=follower.lane is not None,
             )
             for node, follower in sorted(self.followers.items())
         ]
 
-    @property
-    def deadline(self) -> float | None:
-        """When ``tick`` is to be called, at the latest; None: nothing is awaited."""
-        return self._wake
-
-    def _wake_by(self, at: float) -> None:
-        if self._wake is None or at < self._wake:
-            self._wake = at
-
     # Fetches --------------------------------------------------------------------------------------------------------
 
-    def fetched(self, lane: Hashable, fetch: FetchLog, now: float) -> list[Effect]:
-        """A follower asks for more, and says thereby what it has."""
+    def fetched(self, effects: list[Effect], lane: Hashable, fetch: FetchLog, now: float) -> Follower | None:
+        """See ``Machine.fetched``. Returns the follower if its log agrees with the leader's: ``serve`` must follow."""
         code = self._fetch_objection(fetch)
         if code:
-            return [Tell(lane, self._nothing(code=code))]
+            effects.append(Tell(lane, self._nothing(code=code)))
+            return None
         follower = self.followers[fetch.node]
-        effects: list[Effect] = []
         if follower.lane != lane:
             if follower.older(fetch):
-                return [Drop(lane, "a later start of this replica has fetched already")]
+                effects.append(Drop(lane, "a later start of this replica has fetched already"))
+                return None
             if follower.lane is not None:
                 effects.append(Drop(follower.lane, "this replica fetches on another lane now"))
             if follower.incarnation < 0 and self._is_expected(follower, now):
                 follower.caught_up_at = now
-            follower.begin(lane, fetch, self.end, now)
+            follower.begin(lane, fetch, self._offsets.end, now)
         follower.parked = None
         follower.heard(fetch.partition_epoch)
         other_directory = follower.directory_id not in ("", fetch.directory_id)
         if follower.lost or other_directory or fetch.offset < follower.acknowledged:
-            if fetch.node in self._isr.maximal:
+            if fetch.node in self.isr.maximal:
                 follower.lost = True
                 follower.end = -1
                 self._park(follower, fetch, now)
-                self._review(effects, now)
-                return effects
+                self.review(effects, now)
+                return None
             follower.acknowledged = follower.end = -1
-        follower.directory_id = fetch.directory_id
-        self._take_fetch(effects, follower, fetch, now)
-        if follower.member and follower.end < self.end:
-            self._wake_by(now + CHECK_S)
-        return effects
+        agrees = self._take_fetch(effects, follower, fetch, now)
+        if follower.member and follower.end < self._offsets.end:
+            self.wake_by(now + CHECK_S)
+        return follower if agrees else None
 
-    def _take_fetch(self, effects: list[Effect], follower: Follower, fetch: FetchLog, now: float) -> None:
-        """Serve the fetch of a follower that has lost nothing."""
-        lane = follower.lane
-        if fetch.offset < self.log_start:
+    def _take_fetch(self, effects: list[Effect], follower: Follower, fetch: FetchLog, now: float) -> bool:
+        """Count the fetch of a follower that has lost nothing. Returns False if the fetch is refused instead."""
+        lane, follower.directory_id = follower.lane, fetch.directory_id
+        if fetch.offset < self._offsets.log_start:
             effects.append(Tell(lane, self._nothing(code=OffsetOutOfRangeError.code)))
-            return
+            return False
         if fetch.last_epoch >= 0:
             epoch, end = self._epoch_end(fetch.last_epoch)
             if epoch < fetch.last_epoch or end < fetch.offset:
                 follower.offset = -1
                 effects.append(self._cut(lane, fetch, end, self._nothing(diverging_epoch=epoch, diverging_end=end)))
-                return
-        if fetch.offset > self.end:
-            effects.append(self._cut(lane, fetch, self.end, self._nothing(code=OffsetOutOfRangeError.code)))
-            return
+                return False
+        if fetch.offset > self._offsets.end:
+            effects.append(self._cut(lane, fetch, self._offsets.end, self._nothing(code=OffsetOutOfRangeError.code)))
+            return False
         follower.offset = fetch.offset
         follower.high_watermark, follower.log_start = fetch.high_watermark, fetch.log_start
-        self._progressed(effects, follower, min(fetch.durable_end, fetch.offset), now)
-        if fetch.offset < self.end:
+        follower.progress(min(fetch.durable_end, fetch.offset), self._offsets.end, now)
+        if follower.node not in self.isr.maximal:
+            self.review(effects, now)
+        return True
+
+    def serve(self, effects: list[Effect], follower: Follower, fetch: FetchLog, now: float) -> None:
+        """Answer or park a fetch that has been counted. The answer has the watermark that this fetch has moved."""
+        if fetch.offset < self._offsets.end:
             self._send(effects, follower, fetch)
         else:
             self._park(follower, fetch, now)
-            if follower.high_watermark < self.high_watermark or follower.log_start < self.log_start:
-                self._watermark_moved(now)
+            if follower.high_watermark < self._offsets.high_watermark or follower.log_start < self._offsets.log_start:
+                self.watermark_moved(now)
 
     def _cut(self, lane: Hashable, fetch: FetchLog, end: int, answer: LogFetched) -> Effect:
         """Have the follower cut its log at ``end``, unless it would lose committed records and can lead instead (D9).
 
         An unclean election leaves no other replica in ISR or ELR, so its followers do cut.
         """
-        if fetch.high_watermark > max(end, self.high_watermark) and fetch.node in (*self.isr, *self.slice.elr):
+        can_lead = fetch.node in self.isr.committed or fetch.node in self.slice.elr
+        if can_lead and fetch.high_watermark > max(end, self._offsets.high_watermark):
             lost = f"the committed offsets {end} to {fetch.high_watermark - 1}"
             return GiveUp(f"{lost} are lost here; node {fetch.node} has them, so this replica is copied anew")
         return Tell(lane, answer)
@@ -205,16 +192,16 @@ class Replication(abc.ABC):
 
     def _epoch_end(self, asked: int) -> tuple[int, int]:
         """The largest epoch not above the one asked, and where it ends in our log."""
-        epoch, end = self.epochs.end_of(asked, self.end)
+        epoch, end = self.epochs.end_of(asked, self._offsets.end)
         # The asked epoch is above all epochs of this log, so the whole log belongs to lower epochs.
-        return (epoch, end) if epoch >= 0 else (max(self.epochs.latest, 0), self.end)
+        return (epoch, end) if epoch >= 0 else (max(self.epochs.latest, 0), self._offsets.end)
 
     def _nothing(self, *, code: int = 0, diverging_epoch: int = -1, diverging_end: int = -1) -> LogFetched:
         return LogFetched(
             epoch=self.epoch,
-            log_start=self.log_start,
-            high_watermark=self.high_watermark,
-            end=self.end,
+            log_start=self._offsets.log_start,
+            high_watermark=self._offsets.high_watermark,
+            end=self._offsets.end,
             diverging_epoch=diverging_epoch,
             diverging_end=diverging_end,
             code=code,
@@ -222,55 +209,53 @@ class Replication(abc.ABC):
 
     def _send(self, effects: list[Effect], follower: Follower, fetch: FetchLog) -> None:
         follower.parked = None
-        follower.high_watermark, follower.log_start = self.high_watermark, self.log_start
+        follower.high_watermark, follower.log_start = self._offsets.high_watermark, self._offsets.log_start
         effects.append(SendLog(follower.lane, fetch.offset, fetch.max_bytes, self._nothing()))
 
     def _park(self, follower: Follower, fetch: FetchLog, now: float) -> None:
         follower.parked = fetch
         follower.parked_until = now + fetch.wait_ms / 1000
-        self._wake_by(follower.parked_until)
+        self.wake_by(follower.parked_until)
 
-    # Progress -------------------------------------------------------------------------------------------------------
+    # Ends -----------------------------------------------------------------------------------------------------------
 
-    def persisted(self, lane: Hashable, message: Persisted, now: float) -> list[Effect]:
-        """A follower reports its durable end.
+    def persisted(self, effects: list[Effect], lane: Hashable, message: Persisted, now: float) -> bool:
+        """Take a follower's durable end. Returns whether that end has risen.
 
-        That end counts only up to the follower's last fetch that agreed with this log: later records may be of another
+        The end counts only up to the follower's last fetch that agreed with this log: later records may be of another
         history.
         """
-        effects: list[Effect] = []
         for follower in self.followers.values():
             if follower.lane == lane:
-                if message.epoch == self.epoch and message.incarnation == follower.incarnation and not follower.lost:
-                    news = follower.heard(message.partition_epoch)
-                    end = min(message.durable_end, follower.offset)
-                    if end > follower.end:
-                        self._progressed(effects, follower, end, now)
-                    elif news:
-                        self._review(effects, now)
                 break
-        return effects
+        else:
+            return False
+        if message.epoch != self.epoch or message.incarnation != follower.incarnation or follower.lost:
+            return False
+        news = follower.heard(message.partition_epoch)
+        end = min(message.durable_end, follower.offset)
+        risen = end > follower.end
+        if risen:
+            follower.progress(end, self._offsets.end, now)
+        may_join = risen and follower.node not in self.isr.maximal
+        if may_join or (news and not risen):
+            self.review(effects, now)
+        return risen
 
-    def _progressed(self, effects: list[Effect], follower: Follower, end: int, now: float) -> None:
-        follower.progress(end, self.end, now)
-        if follower.node not in self._isr.maximal:
-            self._review(effects, now)
-        self._settle(effects, now)
-
-    def _grown(self, effects: list[Effect], before: int, now: float) -> None:
+    def grown(self, effects: list[Effect], before: int, now: float) -> None:
         """The log has grown: answer the parked fetches."""
         for follower in self.followers.values():
             if follower.incarnation < 0 and self._is_expected(follower, now, before):
                 # The follower has not fetched in this epoch yet, and was not missed until now.
                 follower.caught_up_at = now
-            follower.grown(before, self.end, now)
+            follower.grown(before, self._offsets.end, now)
             if follower.parked is not None and not follower.lost:
                 self._send(effects, follower, follower.parked)
-        self._wake_by(now + CHECK_S)
+        self.wake_by(now + CHECK_S)
 
-    def _lowest_end(self, lowest: int, now: float) -> int:
+    def lowest_end(self, lowest: int, now: float) -> int:
         """The lowest durable end in the maximal ISR and among followers about to join, which must not be outrun."""
-        maximal, followers = self._isr.maximal, self.followers
+        maximal, followers = self.isr.maximal, self.followers
         for node in maximal:
             if node != self.node:
                 follower = followers.get(node)
@@ -280,7 +265,7 @@ class Replication(abc.ABC):
                 lowest = follower.end
         return lowest
 
-    def _may_inherit(self, effects: list[Effect], lowest: int, now: float) -> bool:
+    def may_inherit(self, effects: list[Effect], lowest: int, now: float) -> bool:
         """Whether records of earlier epochs may be committed without a record of this epoch (L16).
 
         A leader in between may have written other records at their offsets. A disk that is rolled back to those would
@@ -290,119 +275,91 @@ class Replication(abc.ABC):
             return True
         if self.epochs.epoch_at(lowest - 1) == self.epoch - 1:
             return True
-        if lowest == self.epoch_start and self._gap is None:
+        if lowest == self._offsets.epoch_start and self._gap is None:
             self._gap = (self.epochs.epoch_at(lowest - 1), self.epoch)
-            self._review(effects, now)
+            self.review(effects, now)
         return False
 
-    def _lost_lane(self, lane: Hashable, now: float) -> None:
+    def lane_closed(self, lane: Hashable, now: float) -> None:
+        """A lane is closed, perhaps a follower's."""
         for follower in self.followers.values():
             if follower.lane == lane:
-                follower.closed(self.end, now)
+                follower.closed(self._offsets.end, now)
+        self.look_again(now)
 
     # The ISR --------------------------------------------------------------------------------------------------------
 
-    def slice_changed(self, slice: Slice, now: float) -> list[Effect]:
-        """Node tells what the metadata log says of this partition now."""
-        effects: list[Effect] = []
-        if self.resigned or slice.applied < self.slice.applied or slice.leader_epoch < self.epoch:
-            return effects
-        if slice.leader_epoch > self.epoch or slice.leader != self.node:
-            self._resign(effects)
-            return effects
+    def take_slice(self, effects: list[Effect], slice: Slice, now: float) -> None:
+        """Take a newer state of the partition, in this leader epoch."""
         self.slice = slice
-        self._isr.heard(slice, now)
+        self.isr.heard(slice, now)
         self._gap_known |= self._gap is not None and slice.epoch_gap == self._gap
         for node in [node for node in self.followers if node not in slice.replicas]:
             gone = self.followers.pop(node)
             if gone.lane is not None:
                 effects.append(Drop(gone.lane, "not a replica of this partition any more"))
         self._assign(now)
-        self._isr_changed(effects, now)
-        return effects
 
-    def altered(self, number: int, result: PartitionAltered | int, now: float) -> list[Effect]:
-        """What became of proposal ``number``: committed, refused with a code, or (0) not answered."""
-        effects: list[Effect] = []
-        if self.resigned:
-            return effects
-        if isinstance(result, PartitionAltered) and result.leader_epoch > self.epoch:
-            # The change has cost us the leadership; the slice that says so is on its way.
-            self._resign(effects)
-            return effects
-        if isinstance(result, PartitionAltered) and number == self._isr.number and self._proposed_gap is not None:
+    def take_answer(self, number: int, result: PartitionAltered | int, now: float) -> None:
+        """Take the controller's answer to a proposal, in this leader epoch."""
+        if isinstance(result, PartitionAltered) and number == self.isr.number and self._proposed_gap is not None:
             self._gap_known = True
-        self._isr.answered(number, result, now)
+        self.isr.answered(number, result, now)
         self._count_min()
-        self._isr_changed(effects, now)
-        return effects
 
-    def set_min_insync(self, min_insync: int, now: float) -> list[Effect]:
+    def set_min_insync(self, min_insync: int) -> None:
         """The topic's ``min.insync.replicas`` has changed."""
         self._min_insync = min_insync
         self._count_min()
-        effects: list[Effect] = []
-        self._settle(effects, now)
-        return effects
-
-    def trimmed(self, log_start: int, now: float) -> None:
-        """The log begins later now."""
-        self.log_start = log_start
-        if self.followers:
-            self._watermark_moved(now)
 
     def _count_min(self) -> None:
-        self.min_isr = min(max(self._min_insync, self._isr.min_insync), len(self.slice.replicas))
+        self.min_isr = min(max(self._min_insync, self.isr.min_insync), len(self.slice.replicas))
 
     def _assign(self, now: float) -> None:
         slice = self.slice
         self._count_min()
         for node in slice.replicas:
             if node != self.node and node not in self.followers:
-                member = node in self._isr.committed
+                member = node in self.isr.committed
                 self.followers[node] = Follower(
-                    node, now if member else NEVER, member=member, left_at=-1 if member else self.partition_epoch
+                    node, now if member else NEVER, member=member, left_at=-1 if member else self.isr.partition_epoch
                 )
 
-    def _isr_changed(self, effects: list[Effect], now: float) -> None:
-        for follower in self.followers.values():
-            follower.seen(follower.node in self._isr.committed, self._isr.partition_epoch)
-            if follower.lost and follower.node not in self._isr.maximal:
-                # The follower is out of the ISR, so it may go on from the records that it still has.
-                follower.lost = False
-                follower.acknowledged = follower.end = -1
-                follower.caught_up_at = NEVER
-                if follower.parked is not None:
-                    fetch, follower.parked = follower.parked, None
-                    follower.directory_id = fetch.directory_id
-                    self._take_fetch(effects, follower, fetch, now)
-        self._review(effects, now)
-        self._settle(effects, now)
-        self._look_again(now)
+    def isr_changed(self, effects: list[Effect], follower: Follower, now: float) -> FetchLog | None:
+        """Tell this follower's record of the ISR. Returns a fetch that counts only now: ``serve`` must follow."""
+        follower.seen(follower.node in self.isr.committed, self.isr.partition_epoch)
+        if not follower.lost or follower.node in self.isr.maximal:
+            return None
+        # The follower is out of the ISR, so it may go on from the records that it still has.
+        follower.lost = False
+        follower.acknowledged = follower.end = -1
+        follower.caught_up_at = NEVER
+        fetch, follower.parked = follower.parked, None
+        return fetch if fetch is not None and self._take_fetch(effects, follower, fetch, now) else None
 
-    def _review(self, effects: list[Effect], now: float) -> None:
+    def review(self, effects: list[Effect], now: float) -> None:
         """Propose the ISR as it should be, if that differs from the committed ISR and no proposal is pending."""
-        isr = self._isr
+        isr = self.isr
         if isr.must_repeat(now):
             assert isr.proposed is not None
             self._propose(effects, isr.proposed, self._proposed_epochs)
         elif isr.may_propose(now):
-            wanted = {self.node}
+            wanted, needed = {self.node}, max(self._offsets.high_watermark, self._offsets.epoch_start)
             for node, follower in self.followers.items():
                 if node in isr.committed:
                     if not self._must_leave(follower, now):
                         wanted.add(node)
-                elif follower.end >= max(self.high_watermark, self.epoch_start) and self._keeps_up(follower, now):
+                elif follower.end >= needed and self._keeps_up(follower, now):
                     wanted.add(node)
-            if wanted != isr.committed or self._must_tell() or (self._gap is not None and not self._gap_known):
+            if wanted != isr.committed or self._must_report() or (self._gap is not None and not self._gap_known):
                 self._proposed_gap = self._gap
                 self._propose(effects, frozenset(wanted), {node: self._broker_epoch(node) for node in wanted})
         if isr.next_at is not None and isr.next_at > now:
-            self._wake_by(isr.next_at)
+            self.wake_by(isr.next_at)
 
-    def _must_tell(self) -> bool:
+    def _must_report(self) -> bool:
         """Whether we were elected uncleanly, and the controller does not know yet that we have recovered (KIP-704)."""
-        return self.slice.recovering and self.slice.partition_epoch >= self._isr.partition_epoch
+        return self.slice.recovering and self.slice.partition_epoch >= self.isr.partition_epoch
 
     def _propose(self, effects: list[Effect], wanted: frozenset[int], epochs: dict[int, int]) -> None:
         """Propose these members, each with the broker epoch in which it has qualified.
@@ -411,13 +368,13 @@ class Replication(abc.ABC):
         that node.
         """
         self._proposed_epochs = epochs
-        number = self._isr.propose(wanted)
+        number = self.isr.propose(wanted)
         members = sorted(wanted)
         message = AlterPartition(
             topic_id=self.slice.topic_id,
             partition=self.slice.partition,
             leader_epoch=self.epoch,
-            partition_epoch=self._isr.partition_epoch,
+            partition_epoch=self.isr.partition_epoch,
             isr=members,
             isr_epochs=[epochs[node] for node in members],
             epoch_gap=self._proposed_gap,
@@ -438,7 +395,7 @@ class Replication(abc.ABC):
         if 0 <= follower.broker_epoch < peer.broker_epoch:
             # The follower's node has registered again, so the known end comes from a Replica that is gone.
             return True
-        lags = follower.lag_s(self.end, now) > follower.allowed_s(self.lag_time_max_s, now)
+        lags = follower.lag_s(self._offsets.end, now) > follower.allowed_s(self.lag_time_max_s, now)
         return lags and not self._is_expected(follower, now)
 
     def _is_expected(self, follower: Follower, now: float, end: int | None = None) -> bool:
@@ -448,7 +405,7 @@ class Replication(abc.ABC):
         """
         if follower.lane is not None or not follower.member or now >= follower.caught_up_at + ABSENT_S:
             return False
-        return self.high_watermark >= (self.end if end is None else end)
+        return self._offsets.high_watermark >= (self._offsets.end if end is None else end)
 
     def _keeps_up(self, follower: Follower, now: float) -> bool:
         """Whether a follower outside the ISR is eligible and close enough to join."""
@@ -457,29 +414,43 @@ class Replication(abc.ABC):
             return False
         # The follower must know the newest partition epoch. Otherwise it may be the very Replica whose loss that epoch
         # records.
-        if follower.partition_epoch < max(follower.left_at, self._isr.partition_epoch):
+        if follower.partition_epoch < max(follower.left_at, self.isr.partition_epoch):
             return False
-        return peer.broker_epoch == follower.broker_epoch and follower.lag_s(self.end, now) <= self.lag_time_max_s
+        lag_s = follower.lag_s(self._offsets.end, now)
+        return peer.broker_epoch == follower.broker_epoch and lag_s <= self.lag_time_max_s
 
-    def _resign(self, effects: list[Effect]) -> None:
+    def resign(self, effects: list[Effect]) -> None:
+        """Another leader epoch has begun: send the followers away."""
         self.resigned = True
-        self._wake = None
+        self.deadline = None
         for follower in self.followers.values():
             if follower.lane is not None:
                 effects.append(Tell(follower.lane, self._nothing(code=NotLeaderOrFollowerError.code)))
                 effects.append(Drop(follower.lane, f"the leader of epoch {self.epoch} has resigned"))
         self.followers.clear()
-        self._refuse_all(effects)
 
     # Time -----------------------------------------------------------------------------------------------------------
 
-    def _watermark_moved(self, now: float) -> None:
+    def wake_by(self, at: float) -> None:
+        """Ask for a tick at this time at the latest."""
+        if self.deadline is None or at < self.deadline:
+            self.deadline = at
+
+    def woken(self, now: float) -> None:
+        """A tick begins. Time in which the leader or its host was stopped does not count as the followers' lag."""
+        late_s, self.deadline = 0.0 if self.deadline is None else now - self.deadline, None
+        if late_s > SLEPT_S:
+            for follower in self.followers.values():
+                follower.caught_up_at = min(now, follower.caught_up_at + late_s)
+                follower.mark_at = min(now, follower.mark_at + late_s)
+
+    def watermark_moved(self, now: float) -> None:
         """Parked followers will be told of the watermark (or the log's start), together with all that follows soon."""
         if self._watermark_at is None:
             self._watermark_at = now + WATERMARK_S
-            self._wake_by(self._watermark_at)
+            self.wake_by(self._watermark_at)
 
-    def _tend(self, effects: list[Effect], now: float) -> None:
+    def tend(self, effects: list[Effect], now: float) -> None:
         """Answer fetches that were parked long enough, tell of the watermark, and plan the next tick."""
         news = self._watermark_at is not None and self._watermark_at <= now
         if news:
@@ -500,40 +471,24 @@ class Replication(abc.ABC):
                 effects.append(Tell(follower.lane, self._nothing(code=code)))
             elif news and not follower.lost:
                 self._tell_watermark(effects, follower)
-        self._look_again(now)
+        self.look_again(now)
 
     def _tell_watermark(self, effects: list[Effect], follower: Follower) -> None:
-        if follower.high_watermark < self.high_watermark or follower.log_start < self.log_start:
-            follower.high_watermark, follower.log_start = self.high_watermark, self.log_start
-            message = Watermark(epoch=self.epoch, high_watermark=self.high_watermark, log_start=self.log_start)
-            effects.append(Tell(follower.lane, message))
+        watermark, start = self._offsets.high_watermark, self._offsets.log_start
+        if follower.high_watermark < watermark or follower.log_start < start:
+            follower.high_watermark, follower.log_start = watermark, start
+            effects.append(Tell(follower.lane, Watermark(epoch=self.epoch, high_watermark=watermark, log_start=start)))
 
-    def _slept(self, for_s: float, now: float) -> None:
-        """Take the time in which the leader or its host was stopped off the followers' lags, but not below zero."""
-        for follower in self.followers.values():
-            follower.caught_up_at = min(now, follower.caught_up_at + for_s)
-            follower.mark_at = min(now, follower.mark_at + for_s)
-
-    def _look_again(self, now: float) -> None:
+    def look_again(self, now: float) -> None:
         """Plan the next tick."""
         if self._watermark_at is not None:
-            self._wake_by(self._watermark_at)
+            self.wake_by(self._watermark_at)
         for follower in self.followers.values():
             if follower.parked is not None and follower.parked_until is not None:
-                self._wake_by(follower.parked_until)
+                self.wake_by(follower.parked_until)
             if self._is_expected(follower, now):
-                self._wake_by(follower.caught_up_at + ABSENT_S)
-            elif not follower.current(self.end) and (
-                follower.node in self._isr.maximal or self._keeps_up(follower, now)
+                self.wake_by(follower.caught_up_at + ABSENT_S)
+            elif not follower.current(self._offsets.end) and (
+                follower.node in self.isr.maximal or self._keeps_up(follower, now)
             ):
-                self._wake_by(now + CHECK_S)
-
-    # What Machine does ----------------------------------------------------------------------------------------------
-
-    @abc.abstractmethod
-    def _settle(self, effects: list[Effect], now: float) -> None:
-        """The watermark may move: do what follows from that."""
-
-    @abc.abstractmethod
-    def _refuse_all(self, effects: list[Effect]) -> None:
-        """Refuse all waiting requests."""
+                self.wake_by(now + CHECK_S)
