@@ -1,8 +1,8 @@
 """All file operations of the log in one place, so that tests can replace the disk by a faulty one.
 
-The log never calls ``os`` itself. ``Files`` is the real disk; ``tests/log/disk.py`` has one that loses unsynced bytes,
-tears writes, fills up and returns EIO. All methods raise ``OSError`` as the system call does; the log turns it into a
-``StorageError`` that names the path.
+The log never calls ``os`` itself. ``Files`` is the real disk; ``tests/harness/disk.py`` has one that loses unsynced
+bytes, tears writes, fills up and returns EIO. All methods raise ``OSError`` as the system call does; the log turns it
+into a ``StorageError`` that names the path.
 """
 
 from __future__ import annotations

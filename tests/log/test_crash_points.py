@@ -13,8 +13,9 @@ from logeion.actors.storage import syncer
 from logeion.log import journal
 from logeion.log.log import Log
 from tests.actors.storage.sync_world import Served, SyncWorld
+from tests.harness.disk import Crash
 from tests.harness.tools import EVERY_CASE
-from tests.log.disk import HOST_CRASHES, Crash, MemoryDisk
+from tests.log.disk import HOST_CRASHES, MemoryDisk
 from tests.log.world import NOW, append, batches_of, compact, open_log, records_of
 
 # Of the points of a recovery one in so many is tried, from each crash another one.
@@ -213,8 +214,6 @@ def _restart(disk: MemoryDisk, told: Told, seen: set[Hashable], *, process_crash
 
 def _stopped_at(step: int | None, run: str) -> tuple[MemoryDisk, Told]:
     disk, told = MemoryDisk(), Told()
-    disk.directories.add("/data")
-    disk.durable_directories.add("/data")
     disk.crash_at = step
     if step is None:
         RUNS[run](disk, told)

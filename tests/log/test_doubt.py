@@ -13,7 +13,8 @@ from logeion.log import checkpoints, durability, names
 from logeion.log.files import Data
 from logeion.log.log import Log
 from logeion.wire.errors import MalformedError, StorageError
-from tests.log.disk import HOST_CRASHES, Crash, DyingDisk, MemoryDisk
+from tests.harness.disk import Crash
+from tests.log.disk import HOST_CRASHES, DyingDisk, MemoryDisk
 from tests.log.test_crash_points import Told, _check, _run
 from tests.log.world import DIRECTORY, append, open_log, records_of
 
@@ -23,8 +24,6 @@ SYNCED_END = f"{DIRECTORY}/{names.SYNCED_END}"
 
 def _died(step: int | None, *, compact: bool) -> tuple[DyingDisk, Told]:
     disk, told = DyingDisk(), Told()
-    disk.directories.add("/data")
-    disk.durable_directories.add("/data")
     disk.dies_at = step
     try:
         _run(disk, told, compacted=compact)

@@ -31,7 +31,7 @@ def log(disk: MemoryDisk) -> Log:
 def test_a_full_disk_refuses_appends_by_name_and_takes_them_again_when_space_returns(
     disk: MemoryDisk, log: Log
 ) -> None:
-    disk.capacity = disk._used() + 40
+    disk.capacity = disk.used() + 40
     with pytest.raises(StorageError) as raised:
         append(log, b"x" * 200, producer=(5, 0, 1))
     assert str(raised.value.path) == LOG_FILE
@@ -58,7 +58,7 @@ def test_after_a_failed_write_a_whole_mailbox_has_its_error_and_none_of_it_is_in
 def test_a_write_error_whose_remains_cannot_be_cut_off_at_once_is_cut_off_before_the_next_append(
     disk: MemoryDisk, log: Log
 ) -> None:
-    disk.capacity = disk._used() + 40
+    disk.capacity = disk.used() + 40
     disk.fail("cut", ".log", errno.EIO)
     with pytest.raises(StorageError):
         append(log, b"x" * 200)
@@ -269,7 +269,7 @@ def test_damage_below_the_recovery_point_is_reported_after_a_host_crash_too(disk
     log.store.sync_names()
     log.close(clean=False)
     disk.names[LOG_FILE].data[20] = 0
-    disk.names[LOG_FILE].synced = bytes(disk.names[LOG_FILE].data[:30])
+    disk.names[LOG_FILE].synced = disk.names[LOG_FILE].data[:30]
     disk.crash_host("lost", "lost")
     with pytest.raises(StorageError, match="below the recovery point") as raised:
         open_log(disk)

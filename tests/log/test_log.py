@@ -26,7 +26,8 @@ from logeion.wire.errors import (
     UnknownLeaderEpochError,
 )
 from logeion.wire.records import Record, build_batch
-from tests.log.disk import HOST_CRASHES, Crash, MemoryDisk
+from tests.harness.disk import Crash
+from tests.log.disk import HOST_CRASHES, MemoryDisk
 from tests.log.world import (
     DIRECTORY,
     NOW,

@@ -70,7 +70,7 @@ class LogMachine(RuleBasedStateMachine):
         if kind == "EIO":
             self.disk.fail("write", ".log", errno.EIO)
         elif kind == "full":
-            self.disk.capacity = self.disk._used() + 30
+            self.disk.capacity = self.disk.used() + 30
         else:
             self.log.roll()
             self.disk.fail("create", ".index", errno.EMFILE)

@@ -28,7 +28,8 @@ from logeion.wire.errors import (
 )
 from logeion.wire.markers import build_marker, read_marker
 from logeion.wire.records import Record, build_batch, read_records
-from tests.log.disk import HOST_CRASHES, Crash, MemoryDisk
+from tests.harness.disk import Crash
+from tests.log.disk import HOST_CRASHES, MemoryDisk
 from tests.log.world import DIRECTORY, NOW, append, batches_of, compact, open_log
 
 COMPACTED: dict[str, Any] = {"compact": True, "min_cleanable_dirty_ratio": 0.0, "delete_retention_ms": 10}
@@ -37,8 +38,6 @@ INDEX = f"{DIRECTORY}/{0:020d}.txnindex"
 
 def leader(disk: MemoryDisk | None = None, **changes: Any) -> Log:
     disk = disk or MemoryDisk()
-    disk.directories.add("/data")
-    disk.durable_directories.add("/data")
     log = open_log(disk, **changes)
     log.become_leader(1)
     return log
@@ -277,7 +276,7 @@ class Life:
         try:
             self.act()
         except StorageError:
-            crashed = self.log.failed is not None or not disk.locks
+            crashed = self.log.failed is not None or not disk.device.locks
         except Crash:
             crashed = True
         disk.heal()

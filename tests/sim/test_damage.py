@@ -18,9 +18,10 @@ from logeion.log import mending
 from logeion.log.config import LogConfig
 from logeion.log.store import DamageError, Store
 from logeion.wire.batch import iter_headers
+from tests.harness.disk import Inode
 from tests.sim.stage import Stage
 from tests.sim.world.configs import DATA
-from tests.sim.world.disk import Inode, ProcessFiles
+from tests.sim.world.disk import ProcessFiles
 
 SEEDS = int(os.environ.get("LOGEION_DAMAGE_SEEDS", "12"))
 BATCHES = 60

@@ -27,7 +27,8 @@ from logeion.log.store import is_full
 from logeion.wire.batch import read_header
 from logeion.wire.records import Record, build_batch
 from tests.actors.controller.test_blank import deliver
-from tests.log.disk import HOST_CRASHES, Crash, DyingDisk, MemoryDisk
+from tests.harness.disk import Crash
+from tests.log.disk import HOST_CRASHES, DyingDisk, MemoryDisk
 
 NOW = 1_700_000_000_000
 VOTERS = (1, 2, 3)
@@ -324,7 +325,7 @@ def test_a_full_disk_is_told_apart_and_what_was_there_is_still_there() -> None:
     disk = MemoryDisk()
     storage, _ = opened(Path("/data"), disk)
     storage.carry_out([SaveVote(1, 1), AppendLog([Entry(0, 1)])])
-    disk.capacity = disk._used() + 30
+    disk.capacity = disk.used() + 30
     with pytest.raises(StorageError) as failed:
         storage.carry_out([AppendLog([entry(1, 1, topic(1))])])
     assert is_full(failed.value) and storage.log.failed is None

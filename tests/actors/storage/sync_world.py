@@ -119,8 +119,6 @@ class SyncWorld:
 
     def __init__(self, disk: MemoryDisk | None = None) -> None:
         self.disk = disk or MemoryDisk()
-        self.disk.directories.add("/data")
-        self.disk.durable_directories.add("/data")
         self.busy = True
         self.system = System(self.disk)
         self.syncs = SharedSyncs(self.system, others_busy=lambda: self.busy)  # type: ignore[arg-type]

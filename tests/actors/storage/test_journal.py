@@ -172,7 +172,7 @@ def test_a_worker_that_died_of_a_failed_sync_has_its_entries_applied_without_a_r
     produce(world, [replica], b"acknowledged")
     segment = world.disk.names[f"{replica.directory}/{names.stem(0)}.log"]
     # The kernel has given up the pages, and dropped them from its cache.
-    segment.pending, segment.data = [], bytearray(segment.after_crash("lost").ljust(len(segment.data), b"\0"))
+    segment.pending, segment.data = [], segment.synced.ljust(len(segment.data), b"\0")
     world.disk.crash_process()
     log = reopen(world.disk, replica)
     assert records_of(log)[JOINED] == b"acknowledged" and links(world.disk)

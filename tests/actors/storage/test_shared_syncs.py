@@ -19,7 +19,8 @@ from logeion.log.files import Files
 from logeion.log.log import Log
 from logeion.wire.errors import StorageError
 from tests.actors.storage.sync_world import Served, SyncWorld
-from tests.log.disk import HOST_CRASHES, Crash, MemoryDisk
+from tests.harness.disk import Crash
+from tests.log.disk import HOST_CRASHES, MemoryDisk
 from tests.log.world import append, open_log, records_of
 
 GIGABYTE = 1 << 30

@@ -6,10 +6,11 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from logeion.actors.metadata.image import PartitionChanged
+from tests.harness.disk import Inode
 from tests.sim.judges.cluster import Judge, Key, Truth
 from tests.sim.judges.quorum import DIRECTORY
 from tests.sim.world.configs import DATA
-from tests.sim.world.disk import HostDisk, Inode
+from tests.sim.world.disk import HostDisk
 from tests.sim.world.engine import Violated
 
 if TYPE_CHECKING:

@@ -9,7 +9,8 @@ from typing import NamedTuple
 
 import fastcrc
 
-from tests.sim.world.disk import HostDisk, Inode
+from tests.harness.disk import Inode
+from tests.sim.world.disk import HostDisk
 from tests.sim.world.engine import Violated
 
 # base offset, length, leader epoch, magic, crc | attributes, last offset delta, 2 timestamps, producer id, epoch,
