@@ -27,7 +27,7 @@ from .store import Store, is_out_of_files
 CHECKPOINT_BYTES = 64 * 1024 * 1024
 # ``synced-end`` is updated each time the log has grown by this many bytes; an update costs 10 µs. After a crash, a
 # start writes at most this much again, besides what was in flight or in a journal.
-TELL_BYTES = 64 * 1024
+SAVE_BYTES = 64 * 1024
 _PIECE = 1024 * 1024
 
 
@@ -35,12 +35,12 @@ class Durability:
     """Keeps ``synced_end``, ``recovery_point``, the range of offsets in ``doubt``, and the files that tell a start.
 
     A power cut loses no record below ``synced_end``. The segments on the device have all below ``stored_end``, and the
-    journal has the rest. A start reads the log from ``recovery_point`` on. ``told_end`` is the offset that the file
+    journal has the rest. A start reads the log from ``recovery_point`` on. ``saved_end`` is the offset that the file
     ``synced-end`` has. ``failed`` is set, for good, once a sync has failed or a half-done change has left files that do
     not match the memory.
     """
 
-    def __init__(self, store: Store, boot_id: str, *, synced: int, certain: int, end: int, told_end: int) -> None:
+    def __init__(self, store: Store, boot_id: str, *, synced: int, certain: int, end: int, saved_end: int) -> None:
         """As recovery found it: all below ``synced`` is on the device, from ``certain`` to ``end`` all is in doubt."""
         self._store = store
         self._boot_id = boot_id
@@ -48,7 +48,7 @@ class Durability:
         self.stored_end: int = self.synced_end
         self.recovery_point: int = synced
         self.doubt: tuple[int, int] | None = (certain, end) if certain < end else None
-        self.told_end: int = told_end
+        self.saved_end: int = saved_end
         # The records below this offset were on the device at the start. Their indexes may still need a sync.
         self._found_end = certain
         self.failed: StorageError | None = None
@@ -61,13 +61,13 @@ class Durability:
         self.unsynced_records: int = 0
         self._since_point = 0
         # The first sync ends the doubt. Otherwise the doubt would grow with each of many quick restarts.
-        self._since_told = 0 if self.doubt is None else TELL_BYTES
+        self._since_saved = 0 if self.doubt is None else SAVE_BYTES
 
     def note_written(self, size: int, records: int) -> None:
         """The log has grown by so many bytes and records."""
         self.unsynced_records += records
         self._since_point += size
-        self._since_told += size
+        self._since_saved += size
 
     def note_held(self, durable_end: int) -> None:
         """Write the note of a replicated log, before the log confirms its first record."""
@@ -96,9 +96,9 @@ class Durability:
         if self._since_point >= CHECKPOINT_BYTES or sealed:
             self.write_recovery_point(self.stored_end)
             self._since_point = 0
-        if self._since_told >= TELL_BYTES:
-            self.raise_told_end()
-            self._since_told = 0
+        if self._since_saved >= SAVE_BYTES:
+            self.raise_saved_end()
+            self._since_saved = 0
 
     def write_recovery_point(self, offset: int) -> None:
         """Tell the next start that all records below ``offset`` are on the device; synced before this returns."""
@@ -155,34 +155,34 @@ class Durability:
         self._found_end = min(self._found_end, end)
         if self.doubt is not None:
             self.doubt = (self.doubt[0], min(self.doubt[1], end)) if self.doubt[0] < end else None
-        self.lower_told_end(end)
+        self.lower_saved_end(end)
 
-    def lower_told_end(self, end: int) -> None:
+    def lower_saved_end(self, end: int) -> None:
         """To be called before a cut: a log that ends below ``synced-end`` is damaged. Raises ``StorageError``."""
-        if self.told_end > end:
-            self._tell(end)
+        if self.saved_end > end:
+            self._save_end(end)
 
-    def raise_told_end(self) -> None:
+    def raise_saved_end(self) -> None:
         """Raise ``synced-end`` to the offset up to which the segments are on the device now."""
         certain = min(self.stored_end, self.doubt[0]) if self.doubt is not None else self.stored_end
-        if certain <= self.told_end:
+        if certain <= self.saved_end:
             return
         try:
-            self._tell(certain)
+            self._save_end(certain)
         except StorageError as error:
             # If the synced end is too low, the next start only writes some bytes again without need.
             self._store.warn(str(error))
 
-    def _tell(self, end: int) -> None:
+    def _save_end(self, end: int) -> None:
         # In place, like the state file. A power cut may bring back a lower offset, but must not bring back a higher.
-        fd = self._store.open_write(names.SYNCED_END, create=self.told_end < 0)
+        fd = self._store.open_write(names.SYNCED_END, create=self.saved_end < 0)
         try:
             self._store.write(fd, names.SYNCED_END, [checkpoints.encode_synced_end(end)], 0)
-            if end < self.told_end:
+            if end < self.saved_end:
                 self._store.sync(fd, names.SYNCED_END)
         finally:
             self._store.files.close(fd)
-        self.told_end = end
+        self.saved_end = end
 
     # Doubt
 

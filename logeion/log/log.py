@@ -86,7 +86,12 @@ class Log:
         segments = Segments(store, found.segments, found.log_start, found.next_offset, found.synced)
         self.segment_files: Segments = segments
         self.durability = durability = Durability(
-            store, opened.boot_id, synced=found.synced, certain=found.certain, end=segments.end, told_end=found.told_end
+            store,
+            opened.boot_id,
+            synced=found.synced,
+            certain=found.certain,
+            end=segments.end,
+            saved_end=found.saved_end,
         )
         self.lock = WriterLock(lock_fd, segments, durability)
         self.links = JournalLinks(segments, durability, opened.links, journals)
@@ -182,7 +187,7 @@ class Log:
             store.sync_names()
         self.links.give_up()
         self.durability.cut(self.end_offset)
-        self.durability.raise_told_end()
+        self.durability.raise_saved_end()
         self.state.write()
 
     # Appending -------------------------------------------------------------------------------------------------------
@@ -435,7 +440,7 @@ class Log:
                 self.links.remove_spent(self.end_offset)
                 # After a clean stop a start does not rebuild the indexes.
                 self.active.sync_indexes()
-                self.durability.raise_told_end()
+                self.durability.raise_saved_end()
                 self.durability.write_recovery_point(self.end_offset)
                 marker = checkpoints.CleanShutdown(end=self.end_offset, segment=self.active.base, size=self.active.size)
                 self.store.replace(names.CLEAN_SHUTDOWN, checkpoints.encode_json(marker), durable=True)

@@ -135,7 +135,7 @@ def begin(store: Store, config: LogConfig, cause: str) -> None:
         store.replace(names.DAMAGED, cause.encode() + b"\n", durable=True)
         store.sync_names()
     if links := redo.links_of(store):
-        redo.tell_end(store, redo.apply(store, links, redo.Journals(), sync=True))
+        redo.save_end(store, redo.apply(store, links, redo.Journals(), sync=True))
         redo.remove(store, links)
     survey = Survey(store, config)
     for base in survey.swaps:

@@ -59,7 +59,7 @@ def recover(
     if replicated and failure is None and not store.is_blank and (damage := damage_at_start(store, config)):
         raise DamageError(store.path(damage), store.directory)
     found = Recovery(store, config, boot_id=boot_id, now_ms=now_ms).run()
-    if not found.synced and found.told_end <= 0 and not found.clean:
+    if not found.synced and found.saved_end <= 0 and not found.clean:
         # No sync is known. The process that made this log may have crashed before its first one.
         store.is_new = store.names_dirty = True
         store.id_dirty = topic_id is not None
@@ -97,7 +97,7 @@ def _apply_journal(
         marker = msgspec.structs.replace(failure, synced_end=applied.end)
         store.replace(names.FAILED, checkpoints.encode_json(marker), durable=True)
         store.sync_names()
-    redo.tell_end(store, applied)
+    redo.save_end(store, applied)
     if not replicated:
         # Recovery would take a hole for a torn write, and cut off the acknowledged records behind it.
         survey = Survey(store, config)

@@ -48,7 +48,7 @@ class Recovered:
     clean: bool
     host_crash: bool
     # The offset in ``synced-end`` (-1 without the file), and the offset from which on data is in doubt.
-    told_end: int
+    saved_end: int
     certain: int
 
 
@@ -105,12 +105,12 @@ class Recovery:
                 store.unlink(names.stem(base) + names.SNAPSHOT)
         log_start = max(segments.peekitem(0)[0], start_checkpoint, state.log_start if state else 0)
         suspect_from = trusted if host_crash and not clean else None
-        told_end = self._synced_end()
+        saved_end = self._synced_end()
         if point is None or point.boot_id == self._boot_id:
             # ``synced-end`` is missing if an older release wrote the log, or if Logeion has never opened it. Then only
             # data above the recovery point of a log that was not closed cleanly is in doubt.
-            untold = next_offset if clean or point is None else trusted
-            certain = min(told_end if told_end >= 0 else untold, next_offset)
+            assumed = next_offset if clean or point is None else trusted
+            certain = min(saved_end if saved_end >= 0 else assumed, next_offset)
         else:
             certain = next_offset
         epochs = self._epochs(segments, next_offset, suspect_from)
@@ -125,7 +125,7 @@ class Recovery:
             snapshots=snapshots,
             clean=clean,
             host_crash=host_crash,
-            told_end=told_end,
+            saved_end=saved_end,
             certain=certain,
             replayed=replayed,
         )

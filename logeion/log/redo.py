@@ -131,7 +131,7 @@ def apply(store: Store, links: Sequence[names.Link], journals: Journals, *, sync
     return Applied(end, sync)
 
 
-def tell_end(store: Store, applied: Applied) -> None:
+def save_end(store: Store, applied: Applied) -> None:
     """Raise ``synced-end`` to the end of entries that are synced in their segments. Raises ``StorageError``."""
     if applied.end > (store.decoded(names.SYNCED_END, checkpoints.decode_synced_end) or 0):
         store.replace(names.SYNCED_END, checkpoints.encode_synced_end(applied.end), durable=True)

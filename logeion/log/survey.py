@@ -54,7 +54,7 @@ class Survey:
         self.config: LogConfig = config
         # A writer appends first, and tells of it later. So the small files are read first.
         self.state: checkpoints.State | None = store.decoded(names.STATE, checkpoints.State.decode)
-        told = store.decoded(names.SYNCED_END, checkpoints.decode_synced_end) or 0
+        saved_end = store.decoded(names.SYNCED_END, checkpoints.decode_synced_end) or 0
         point = store.decoded(names.RECOVERY_POINT, checkpoints.decode_recovery_point)
         self.sizes: dict[str, int] = {entry.name: entry.size for entry in store.list()}
         parts = [name for name in map(names.parse, self.sizes) if name is not None]
@@ -66,7 +66,7 @@ class Survey:
         self.crashed: bool = rebooted and names.CLEAN_SHUTDOWN not in self.sizes
         self.recovery_point: int = point.offset if point else 0
         self.committed: int = self.state.high_watermark if self.state else 0
-        self.certain: int = max(told, self.recovery_point if rebooted else self.committed)
+        self.certain: int = max(saved_end, self.recovery_point if rebooted else self.committed)
         deleted = store.decoded(names.LOG_START, checkpoints.decode_offset)
         stated = self.state.log_start if self.state else 0
         self.start: int = max(deleted or 0, stated)
@@ -77,7 +77,7 @@ class Survey:
         if bases and self.state is None:
             # A power cut can take the state file. The first leader epoch then tells where the log began.
             began = bases[0]
-            if self.epochs and self.epochs.entries and (point or told):
+            if self.epochs and self.epochs.entries and (point or saved_end):
                 began = min(self.epochs.entries[0][1], began)
             elif self.recovery_point > began and config.flush == "ack":
                 began = 0  # the epochs were synced before the recovery point, so no power cut has taken them

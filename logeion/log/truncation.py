@@ -53,7 +53,7 @@ class Truncation:
             self.reset(segments.start, now_ms)
             return
         self._links.void()
-        durability.lower_told_end(end)
+        durability.lower_saved_end(end)
         if end < durability.recovery_point:
             # New records will take the place of those that are removed, and they are not on the device yet.
             durability.write_recovery_point(end)
@@ -85,7 +85,7 @@ class Truncation:
         """See ``Log.reset``. The log start is written first: a crash then ends in the same empty log (KAFKA-9491)."""
         segments, store, durability = self._segments, self._segments.store, self._durability
         self._links.void()
-        durability.lower_told_end(offset)
+        durability.lower_saved_end(offset)
         if offset < segments.start:
             # The state is lowered first. Otherwise, after a crash in between, a start would find the old, higher log
             # start and begin the empty log there.

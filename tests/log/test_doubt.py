@@ -104,9 +104,9 @@ def _crashed(**changes: Any) -> tuple[CountingDisk, Log]:
 def test_a_start_after_a_process_crash_writes_little_more_again_than_was_in_flight() -> None:
     disk, before = _crashed()
     log = open_log(disk, segment_bytes=1 << 20)
-    assert disk.written == 0 and before.size > 2 * durability.TELL_BYTES
+    assert disk.written == 0 and before.size > 2 * durability.SAVE_BYTES
     log.sync()
-    assert 0 < disk.written < 2 * durability.TELL_BYTES
+    assert 0 < disk.written < 2 * durability.SAVE_BYTES
     assert log.synced_end == 600
     disk.written = 0
     append(log, b"more")
@@ -151,7 +151,7 @@ def test_a_synced_end_that_cannot_fall_ends_a_truncation() -> None:
     disk, _before = _crashed()
     log = open_log(disk, segment_bytes=1 << 20)
     assert log.sync() == 600
-    told = log.durability.told_end
+    told = log.durability.saved_end
     disk.fail("write", names.SYNCED_END, errno.EIO)
     with pytest.raises(StorageError, match=names.SYNCED_END):
         log.truncate(5)
@@ -161,14 +161,14 @@ def test_a_synced_end_that_cannot_fall_ends_a_truncation() -> None:
     disk.crash_process()
     assert checkpoints.decode_synced_end(bytes(disk.names[SYNCED_END].data)) == told > 5
     again = open_log(disk, segment_bytes=1 << 20)
-    assert again.durability.told_end == again.end_offset == 600
+    assert again.durability.saved_end == again.end_offset == 600
 
 
 def test_a_synced_end_that_cannot_rise_costs_no_sync() -> None:
     disk, _before = _crashed()
     log = open_log(disk, segment_bytes=1 << 20)
     disk.fail("write", names.SYNCED_END, errno.EIO, times=9)
-    append(log, b"x" * 2 * durability.TELL_BYTES)
+    append(log, b"x" * 2 * durability.SAVE_BYTES)
     assert log.sync() == 601
     assert any(names.SYNCED_END in warning for warning in log.warnings)
 
@@ -179,7 +179,7 @@ def test_a_write_that_fails_leaves_the_doubt_and_nothing_is_vouched_for() -> Non
     disk.fail("write", LOG_FILE, errno.EIO)
     with pytest.raises(StorageError, match="cannot write"):
         log.sync()
-    assert log.synced_end <= before.durability.told_end and log.durability.doubt is not None
+    assert log.synced_end <= before.durability.saved_end and log.durability.doubt is not None
     assert log.sync() == 600
 
 

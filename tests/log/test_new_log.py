@@ -128,7 +128,7 @@ def test_many_quick_restarts_leave_the_next_start_little_to_read_and_to_write_ag
     for epoch in range(25):
         log = open_log(disk)
         assert log.end_offset - max(log.snapshots.offsets, default=0) < SLOW_BATCHES
-        assert log.end_offset - log.durability.told_end <= 20
+        assert log.end_offset - log.durability.saved_end <= 20
         log.become_leader(epoch)
         for _ in range(20):
             append(log, b"small")
