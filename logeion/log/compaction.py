@@ -23,7 +23,7 @@ from contextlib import closing
 from functools import partial
 
 from logeion.wire.batch import BatchHeader, read_header
-from logeion.wire.errors import MalformedError, StorageError
+from logeion.wire.errors import StorageError
 
 from . import checkpoints, gaps, names
 from . import index as indexes
@@ -181,11 +181,8 @@ def _cleanable(log: Log, now_ms: int, recovery_point: int) -> list[Segment]:
 
 
 def _first_dirty(log: Log) -> int:
-    data = log.store.read(names.CLEANER, checkpoints.LIMIT)
-    try:
-        checkpoint = checkpoints.decode_offset(data) if data else 0
-    except MalformedError:
-        checkpoint = 0  # everything is compacted once more, which changes nothing
+    # Without a readable checkpoint everything is compacted once more, which changes nothing.
+    checkpoint = log.store.decoded(names.CLEANER, checkpoints.decode_offset) or 0
     return checkpoint if checkpoint <= log.end_offset else 0
 
 

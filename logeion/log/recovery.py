@@ -28,7 +28,7 @@ from .config import LogConfig
 from .epochs import EpochCache
 from .replay import Replayed, replay
 from .segment import Segment
-from .store import DamageError, Store, failed
+from .store import DamageError, Store, T, failed
 from .swap import finish_swap
 from .walk import Walk
 
@@ -210,25 +210,21 @@ class Recovery:
                 f"{path}: {error}; only this file says which records were deleted: replace this replica", path
             ) from None
 
-    def _state(self) -> checkpoints.State | None:
-        data = self._store.read(names.STATE, checkpoints.LIMIT)
-        if not data:
-            return None
+    def _overwritten(self, name: str, decode: Callable[[bytes], T], instead: str) -> T | None:
+        """What a file says that is written in place without a sync; None if it is missing, empty or torn."""
+        data = self._store.read(name, checkpoints.LIMIT)
         try:
-            return checkpoints.State.decode(data)
+            return decode(data) if data else None
         except MalformedError as error:
-            self._store.warn(f"{self._store.path(names.STATE)}: {error}; the high watermark will be determined again")
+            self._store.warn(f"{self._store.path(name)}: {error}; {instead}")
             return None
 
+    def _state(self) -> checkpoints.State | None:
+        return self._overwritten(names.STATE, checkpoints.State.decode, "the high watermark will be determined again")
+
     def _synced_end(self) -> int:
-        data = self._store.read(names.SYNCED_END, checkpoints.LIMIT)
-        if not data:
-            return -1
-        try:
-            return checkpoints.decode_synced_end(data)
-        except MalformedError as error:
-            self._store.warn(f"{self._store.path(names.SYNCED_END)}: {error}; the recovery point is used instead")
-            return -1
+        end = self._overwritten(names.SYNCED_END, checkpoints.decode_synced_end, "the recovery point is used instead")
+        return -1 if end is None else end
 
     def _recovery_point(self) -> checkpoints.RecoveryPoint | None:
         data = self._store.read(names.RECOVERY_POINT, checkpoints.LIMIT)
@@ -241,14 +237,8 @@ class Recovery:
             return None
 
     def _clean(self, last: Segment) -> bool:
-        data = self._store.read(names.CLEAN_SHUTDOWN, checkpoints.LIMIT)
-        if data is None:
-            return False
-        try:
-            marker = checkpoints.decode_clean_shutdown(data)
-        except MalformedError:
-            return False
-        return marker.segment == last.base and marker.size == last.size
+        marker = self._store.decoded(names.CLEAN_SHUTDOWN, checkpoints.decode_clean_shutdown)
+        return marker is not None and marker.segment == last.base and marker.size == last.size
 
     # Segments --------------------------------------------------------------------------------------------------------
 
