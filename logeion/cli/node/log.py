@@ -118,8 +118,10 @@ def accept_cut(directory: Path, yes: bool, output: str) -> None:
         )
     confirm("Delete all records after the last synced offset?", yes, unattended=False)
     try:
-        doubt_vote(directory)
-        opened = Log.open(directory, LogConfig(), now_ms=time.time_ns() // 1_000_000, create=False, accept_cut=True)
+        # What is kept of a cut lies beside the directory, so "." does not do as its name.
+        named = directory.resolve()
+        doubt_vote(named)
+        opened = Log.open(named, LogConfig(), now_ms=time.time_ns() // 1_000_000, create=False, accept_cut=True)
         end = opened.end_offset
         opened.close()
     except StorageError as error:
