@@ -50,7 +50,10 @@ def obstacle(*, only_network: bool = False) -> str:
             Path(run("losetup", "--find").strip()).stat()
             run(*UNSHARE, "ip", "rule", "add", "iif", "lo", "blackhole")
     except (OSError, AssertionError) as error:
-        return f"test hosts need namespaces, veth, routing rules, TUN, FUSE and loop devices: {error}"
+        needed = (
+            "namespaces and veth" if only_network else "namespaces, veth, routing rules, TUN, FUSE and loop devices"
+        )
+        return f"test hosts need {needed}: {error}"
     return ""
 
 

@@ -13,7 +13,7 @@ from tests.harness.soak import run_folder
 TOPIC = "hung"
 
 
-def main() -> int:
+def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--count", type=int, default=20)
     wanted = parser.parse_args()
@@ -24,11 +24,12 @@ def main() -> int:
             cluster.wait_healthy()
             found.append(hang(cluster, f"{TOPIC}-0"))
             print(found[-1], flush=True)
-    worst = Waits(*(max(column) for column in zip(*found, strict=True)))
-    worst = worst._replace(answered_meanwhile=min(result.answered_meanwhile for result in found))
-    print(f"the worst of {len(found)}: {worst}")
-    return 0 if worst.acks_all_ms < HELD_MAX_S * 1000 else 1
+        worst = Waits(*(max(column) for column in zip(*found, strict=True)))
+        worst = worst._replace(answered_meanwhile=min(result.answered_meanwhile for result in found))
+        print(f"the worst of {len(found)}: {worst}")
+        if worst.acks_all_ms >= HELD_MAX_S * 1000:
+            sys.exit(1)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

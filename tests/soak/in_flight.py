@@ -139,7 +139,7 @@ class Sending(Workload):
 
     def end(self) -> None:
         self._over.set()
-        self._thread.shutdown()
+        self._thread.shutdown(wait=False)  # a client that hangs must not keep the cluster from ending
 
     def _consumer(self, **settings: Any) -> closing[kafka.KafkaConsumer]:
         return closing(kafka.KafkaConsumer(bootstrap_servers=self.cluster.bootstrap.split(","), **settings))

@@ -63,13 +63,13 @@ def upgrade(folder: Path, commit: str) -> bool:
         create_replicated(cluster, TOPIC, PARTITIONS)
         run = Run(cluster, folder, TOPIC, PARTITIONS)
         upgrades = [partial(upgrade_node, cluster, run, node) for node in cluster.nodes]
-        # A gateway of the first release may name an end below an acknowledged record (decision 0018).
+        # A gateway of 0.1.0 may name an end below an acknowledged record (decision 0018).
         judgement = soak(run, upgrades, per_second=300.0, ends=0.0 if commit == FIRST_RELEASE else 4.0)
-    (folder / "verdict.json").write_bytes(msgspec.json.encode(report(judgement, run.paths, 0.0)))
-    pauses = [round(max(gaps.values(), default=0.0)) for gaps in judgement.fault_gaps]
-    print(f"{run.acked()} records acknowledged, {run.batches} batches of {run.replicas} replicas compared")
-    print(f"longest pause of a partition in each step: {pauses} ms")
-    print(f"valid: {judgement.valid}, anomalies: {dict(judgement.findings.strict) or 'none'}")
+        (folder / "verdict.json").write_bytes(msgspec.json.encode(report(judgement, run.paths, 0.0)))
+        pauses = [round(max(gaps.values(), default=0.0)) for gaps in judgement.fault_gaps]
+        print(f"{run.acked()} records acknowledged, {run.batches} batches of {run.replicas} replicas compared")
+        print(f"longest pause of a partition in each step: {pauses} ms")
+        print(f"valid: {judgement.valid}, anomalies: {dict(judgement.findings.strict) or 'none'}")
     return judgement.valid is True
 
 

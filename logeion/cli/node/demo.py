@@ -23,7 +23,6 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from logeion.cli.kit.common import CliError, as_cli_error
-from logeion.launcher import Launcher, await_end
 
 if TYPE_CHECKING:
     from types import FrameType
@@ -73,6 +72,8 @@ def demo(lines: int | None, flush: str, kill: str) -> None:
 @contextlib.contextmanager
 def running_nodes(folder: Path) -> Iterator[list[dict[str, Any]]]:
     """Runs ``logeion up`` in a child process. Yields the details of each node. Raises CliError."""
+    from logeion.launcher import Launcher, await_end
+
     launcher = Launcher(folder, log="up.log")
     # A session of its own keeps Ctrl-C from the nodes: this process receives it and shuts them down.
     launcher.launch(launcher.up("-n", str(NODES)), start_new_session=True)
