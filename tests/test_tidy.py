@@ -21,7 +21,7 @@ PRODUCT = ("actors", "client", "logeion")
 # what the program's own callbacks and partitioners raise is theirs alone, and a defect fails the batch it is about.
 MAY_CATCH_ALL = re.compile(
     r"actors/(runtime/(shell|actor_loop|shared_threads)|tree/supervisor)\.py|logeion/cli/(main|node/up)\.py"
-    r"|actors/gateway/access/throttle\.py"  # passes every error on to the handler that it times
+    r"|actors/gateway/port/throttle\.py"  # passes every error on to the handler that it times
     r"|client/(net/authentication|producer/(deliveries|sender)|blocking/producer)\.py"
 )
 

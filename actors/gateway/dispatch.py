@@ -24,7 +24,6 @@ from .admin.topics_metadata import describe_topic_partitions, metadata
 from .groups.admin import consumer_group_describe, delete_groups, describe_groups, list_groups
 from .groups.membership import consumer_group_heartbeat, heartbeat, join_group, leave_group, sync_group
 from .groups.offsets import offset_commit, offset_delete, offset_fetch
-from .groups.transactional_offsets import txn_offset_commit
 from .port.reauthentication import sasl_authenticate, sasl_handshake
 from .port.telemetry import get_telemetry_subscriptions, push_telemetry
 from .port.versions import api_versions
@@ -33,6 +32,7 @@ from .records.admin import delete_records, offset_for_leader_epoch
 from .records.fetch import fetch, fetch_in_steps
 from .records.list_offsets import list_offsets
 from .records.produce import produce, produce_in_steps
+from .records.transactional_offsets import txn_offset_commit
 from .transactions.admin import describe_transactions, list_transactions, write_txn_markers
 from .transactions.producer_ids import init_producer_id
 from .transactions.steps import add_offsets_to_txn, add_partitions_to_txn, end_txn

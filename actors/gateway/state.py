@@ -30,20 +30,20 @@ from ..runtime.pacer import Line
 from ..runtime.system import System
 from ..settings.config import parse_address
 from ..storage.cold import ColdReads
-from .access.quotas import Buckets
-from .access.rights import Access
 from .admin.metadata_cache import MetadataCache
 from .core.confirmation import Confirmation
-from .core.load import Load
 from .core.requests import most_named
+from .core.rights import Access
 from .core.waiters import ANYTHING, Waiters
 from .groups.routing import Groups
+from .port.load import Load
+from .port.quotas import Buckets
+from .port.turn_end import TurnEnd
 from .records.fetch_sessions import Sessions
 from .records.links import Link
 from .records.parked_fetches import ParkedFetches
 from .records.sources import Sources
 from .records.timers import Timers
-from .records.turn_end import TurnEnd
 from .transactions.producer_ids import ProducerIds
 from .transactions.routing import Transactions
 

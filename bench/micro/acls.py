@@ -20,7 +20,7 @@ from types import SimpleNamespace
 import logeion
 from bench.harness import report
 from bench.harness.processes import tree
-from logeion.actors.gateway.access.rights import TOPIC, WRITE, Access
+from logeion.actors.gateway.core.rights import TOPIC, WRITE, Access
 from logeion.actors.metadata import security as stored
 from logeion.actors.rules.authorizer import Authorizer
 from logeion.actors.settings.config import AclsSection

@@ -7,7 +7,7 @@ import pytest
 from logeion.actors import messages as m
 from logeion.actors.controller import security
 from logeion.actors.controller.entries import pack_snapshot, read_records
-from logeion.actors.gateway.access import quotas
+from logeion.actors.gateway.port import quotas
 from logeion.actors.metadata.features import SECURITY, SUPPORTED
 from logeion.actors.metadata.image import MetadataImage
 from logeion.actors.metadata.security import (

@@ -9,9 +9,9 @@ from logeion.wire.errors import KafkaError, UnknownTopicIdError
 
 from ..admin import find_coordinator as coordinators
 from ..core.pace import paced
+from ..core.rights import CLUSTER, CLUSTER_ACTION, DELETE, DESCRIBE, GROUP, READ, TOPIC, TRANSACTIONAL_ID
 from ..groups.offsets import GROUPS_SINCE, IDS_SINCE
 from .guards import Call, Rule, each, failed, group, in_handler, named, whole
-from .rights import CLUSTER, CLUSTER_ACTION, DELETE, DESCRIBE, GROUP, READ, TOPIC, TRANSACTIONAL_ID
 
 
 def _may_find(call: Call, key: str) -> KafkaError | None:

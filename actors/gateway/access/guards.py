@@ -11,7 +11,7 @@ from logeion.wire.errors import KafkaError
 
 from ..core.pace import paced
 from ..core.requests import told
-from .rights import CLUSTER, GROUP, TRANSACTIONAL_ID, Rights
+from ..core.rights import CLUSTER, GROUP, TRANSACTIONAL_ID, Rights
 
 if TYPE_CHECKING:
     from logeion.wire.codec import RequestHeader

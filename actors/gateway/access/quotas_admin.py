@@ -11,9 +11,9 @@ from logeion.wire.errors import InvalidRequestError, KafkaError, UnsupportedVers
 from ...metadata.security import Entity, QuotaChanged, SecurityRecord
 from ...settings.resources import ip_of
 from ..core.pace import counted, paced
+from ..port.quotas import CLIENT_ID, CONNECTION_RATE, FETCH_RATE, IP, PRODUCE_RATE, REQUEST_TIME, USER
 from .changes import alter_each, check_name
 from .guards import failed
-from .quotas import CLIENT_ID, CONNECTION_RATE, FETCH_RATE, IP, PRODUCE_RATE, REQUEST_TIME, USER
 
 if TYPE_CHECKING:
     from logeion.wire.codec import RequestHeader

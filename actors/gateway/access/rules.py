@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING, Any
 
 from logeion.wire.apis import APIS
 
+from ..core.rights import ALTER, ALTER_CONFIGS, DESCRIBE, DESCRIBE_CONFIGS, READ, WRITE
 from ..dispatch import AsyncHandler, Direct
 from . import cluster_refusals as refusals
 from . import group_rules as groups
 from . import topic_rules as topics
 from . import transaction_rules as transactions
 from .guards import Call, Rule, cluster, group, in_handler, open_to_all, transactional_id, whole
-from .rights import ALTER, ALTER_CONFIGS, DESCRIBE, DESCRIBE_CONFIGS, READ, WRITE
 
 if TYPE_CHECKING:
     from logeion.wire.codec import RequestHeader

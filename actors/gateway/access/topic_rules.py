@@ -15,8 +15,18 @@ from logeion.wire.errors import (
 
 from ..admin import configs
 from ..core.pace import paced
+from ..core.rights import (
+    ALTER,
+    ALTER_CONFIGS,
+    CLUSTER,
+    CLUSTER_ACTION,
+    DELETE,
+    DESCRIBE,
+    DESCRIBE_CONFIGS,
+    GROUP,
+    TOPIC,
+)
 from .guards import Call, Rule, each, failed, named
-from .rights import ALTER, ALTER_CONFIGS, CLUSTER, CLUSTER_ACTION, DELETE, DESCRIBE, DESCRIBE_CONFIGS, GROUP, TOPIC
 
 # The first version of DeleteTopics that can name topics by id.
 DELETE_IDS_SINCE = 6

@@ -8,8 +8,18 @@ from logeion.wire import apis
 from logeion.wire.errors import KafkaError, OperationNotAttemptedError
 
 from ..core.pace import paced
+from ..core.rights import (
+    ALTER,
+    CLUSTER,
+    CLUSTER_ACTION,
+    DESCRIBE,
+    IDEMPOTENT_WRITE,
+    READ,
+    TOPIC,
+    TRANSACTIONAL_ID,
+    WRITE,
+)
 from .guards import Call, Rule, cluster, each, failed, group, named, transactional_id, whole
-from .rights import ALTER, CLUSTER, CLUSTER_ACTION, DESCRIBE, IDEMPOTENT_WRITE, READ, TOPIC, TRANSACTIONAL_ID, WRITE
 
 # From this version on, AddPartitionsToTxn is a request between brokers (KIP-890).
 BROKERS_SINCE = 4

@@ -29,10 +29,10 @@ from logeion.wire.errors import (
 )
 
 from ... import messages as m
-from ..access.rights import CLUSTER, EVERYTHING, NOT_ASKED, Rights
 from ..core.brokers import controller_among, endpoints
 from ..core.pace import in_order, paced
 from ..core.requests import Deadline, ask_partition, ask_replica, each, told
+from ..core.rights import CLUSTER, EVERYTHING, NOT_ASKED, Rights
 
 if TYPE_CHECKING:
     from logeion.wire.codec import RequestHeader

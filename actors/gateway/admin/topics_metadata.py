@@ -32,10 +32,10 @@ from logeion.wire.errors import (
 
 from ... import messages as m
 from ...rules.topic_names import INTERNAL_TOPICS, check_name
-from ..access.rights import CLUSTER, DESCRIBE, EVERYTHING, NOT_ASKED, TOPIC, Rights
 from ..core.brokers import alive, controller_among, endpoints
 from ..core.pace import finished, in_order, paced
 from ..core.requests import Deadline, ask_in_pieces, check_count, most_named, until_running
+from ..core.rights import CLUSTER, DESCRIBE, EVERYTHING, NOT_ASKED, TOPIC, Rights
 
 if TYPE_CHECKING:
     from logeion.wire.buffers import Buffer

@@ -25,9 +25,9 @@ from logeion.wire.apis import (
 from logeion.wire.errors import GroupIdNotFoundError, InvalidGroupIdError, KafkaError
 
 from ... import messages as m
-from ..access.rights import EVERYTHING, GROUP, NOT_ASKED, Rights
 from ..core.pace import paced
 from ..core.requests import Deadline, each, each_once
+from ..core.rights import EVERYTHING, GROUP, NOT_ASKED, Rights
 
 if TYPE_CHECKING:
     from logeion.wire.codec import RequestHeader

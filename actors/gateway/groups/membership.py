@@ -34,9 +34,9 @@ from logeion.wire.errors import (
 )
 
 from ... import messages as m
-from ..access.rights import EVERYTHING, Rights
 from ..core.pace import paced
 from ..core.requests import most_named
+from ..core.rights import EVERYTHING, Rights
 
 if TYPE_CHECKING:
     from logeion.wire.codec import RequestHeader

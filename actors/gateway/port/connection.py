@@ -41,10 +41,10 @@ from ...lanes.taps import taps
 from ...runtime.garbage import note_ended
 from ...settings.listeners import ANONYMOUS, Listener
 from ..access.rules import guarded
-from ..access.throttle import PRODUCE, Throttle
 from ..core.pace import SMALL, begin_pace, finished, freed
 from ..dispatch import HANDLERS, Direct
 from .client_trace import trace_client
+from .throttle import PRODUCE, Throttle
 from .wrong_protocol import recognise
 
 if TYPE_CHECKING:

@@ -43,11 +43,11 @@ from logeion.wire.records import build_batch
 
 from ...lanes.kept_lane import raise_errors
 from ...messages import Advanced, ReadFailed
-from ..access.rights import READ, TOPIC
 from ..core.brokers import tell_leader
 from ..core.confirmation import PROMPT_S
 from ..core.pace import SMALL, begin_pace, finished, paced
 from ..core.requests import most_named
+from ..core.rights import READ, TOPIC
 from .fetch_sessions import Bed, Visit
 from .links import Link, check_client_epoch
 from .sources import Source

@@ -36,11 +36,11 @@ from logeion.wire.errors import (
 
 from ...lanes.lane import LaneError
 from ...messages import Appended, Message
-from ..access.rights import TOPIC, TRANSACTIONAL_ID, WRITE
 from ..core.brokers import tell_leader
 from ..core.lane_errors import PARTITION, as_kafka
 from ..core.pace import paced
 from ..core.requests import Deadline, told
+from ..core.rights import TOPIC, TRANSACTIONAL_ID, WRITE
 from .held_batches import Held
 from .links import Link
 from .verification import Verification

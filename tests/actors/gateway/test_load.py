@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from logeion.actors.gateway.core.load import Load
+from logeion.actors.gateway.port.load import Load
 from logeion.actors.lanes.buffers import Frame
 from tests.actors.gateway.gateway_world import ORDERS
 from tests.actors.lanes.test_poisoned_buffers import IN_FLIGHT, Node, contents, request

@@ -10,8 +10,8 @@ import asyncio
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from ..port.connection import Connection
-    from .fetch import FetchCall
+    from ..records.fetch import FetchCall
+    from .connection import Connection
 
 
 class TurnEnd:

@@ -23,7 +23,7 @@ from ... import messages as m
 from ...rules.offsets_topic import OFFSETS_TOPIC
 from ..core.pace import paced
 from ..core.requests import Deadline, ask_partition
-from .offsets import COMMIT_S, TIMEOUT_S, Commit
+from ..groups.offsets import COMMIT_S, TIMEOUT_S, Commit
 
 if TYPE_CHECKING:
     from logeion.wire.codec import RequestHeader

@@ -21,7 +21,7 @@ from .quotas import BURST_S, FETCH_RATE, PRODUCE_RATE, REQUEST_TIME, Bucket
 if TYPE_CHECKING:
     from logeion.wire.codec import RequestHeader
 
-    from ..port.connection import Connection
+    from .connection import Connection
 
 PRODUCE, FETCH, METADATA = 0, 1, 3
 _BYTE_RATES = {PRODUCE: PRODUCE_RATE, FETCH: FETCH_RATE}
