@@ -218,14 +218,14 @@ def gateway(log: list[tuple[int, list[MetadataRecord]]], meter: Meter) -> None:
     async def follow(folder: str) -> None:
         config = Config(limits=LimitsSection(partitions=1_000_000))
         state = GatewayState(node=NODE, config=config, data_dir=Path(folder), loop=asyncio.get_running_loop())
-        waiting = [asyncio.create_task(state.wait_applied(2**60, 600.0)) for _ in range(100)]
+        waiting = [asyncio.create_task(state.cluster.wait_applied(2**60, 600.0)) for _ in range(100)]
         await asyncio.sleep(0)
         with meter.measures("gateway: follow the log"):
             for offset, records in log:
                 state.apply(offset, offset + len(records), records, snapshot=False)
         with meter.measures("gateway: describe all topics"):
-            for topic in state.image.topics.values():
-                await described(state, topic)
+            for topic in state.cluster.image.topics.values():
+                await described(state.cluster, topic)
         for task in waiting:
             task.cancel()
         state.close()

@@ -5,15 +5,25 @@ from __future__ import annotations
 import asyncio
 import logging
 import socket
+from collections import Counter
 from pathlib import Path
 
 from ..lanes.bind import bind
 from ..lanes.port_file import PortFile
-from ..messages import AnyMessage, DescribeLogs, ListenersBound, Message, PartitionRunning, PartitionStopped, Work
+from ..messages import (
+    AnyMessage,
+    DescribeLogs,
+    ListenersBound,
+    LogsDescribed,
+    Message,
+    PartitionRunning,
+    PartitionStopped,
+    Work,
+)
 from ..runtime.shell import Shell
+from ..runtime.usage import usage
 from .dialler import Dialler
 from .port.kafka_port import Port
-from .records import traffic
 from .state import GatewayState
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -31,12 +41,13 @@ class GatewayShell(Shell):
         self.gateway: GatewayState = GatewayState(
             node=spec.node, config=config, data_dir=Path(spec.data_dir), loop=self.loop, system=self.system
         )
-        self.gateway.groups.tell_node = self.gateway.suspicion.tell = self._tell_node
+        cluster = self.gateway.cluster
+        self.gateway.groups.tell_node = cluster.suspicion.tell = self._tell_node
         self.dialler: Dialler = Dialler(self.gateway, spec.run_dir, self._tell_node)
         sockets = await self.bind_port()
         self.dialler.start()
         # Until the metadata is known, clients wait in the sockets' backlog.
-        while not await self.gateway.wait_until(lambda: bool(self.gateway.image.cluster_id), 10.0):
+        while not await cluster.wait_until(lambda: bool(cluster.image.cluster_id), 10.0):
             log.warning("waiting for the controller")
         await self._catch_up()
         self.port: Port = self.serve_port(sockets)
@@ -47,14 +58,14 @@ class GatewayShell(Shell):
         """Wait for the newest metadata (G8): a restarted Controller knows only its snapshot at first."""
         config = self.config
         secured = config.acls.enabled or any(listener.uses_sasl for listener in config.listeners.all())
-        while (secured or config.cluster.voters) and not await self.gateway.confirmation.catch_up():
+        while (secured or config.cluster.voters) and not await self.gateway.cluster.confirmation.catch_up():
             if not secured and self._knows_its_leaders():
                 return
             log.warning("waiting for the leader of the metadata quorum, which knows the newest topics, users and ACLs")
 
     def _knows_its_leaders(self) -> bool:
         """Whether leaders run on this host, all in the epochs that the image names. They can serve without a quorum."""
-        image, leaders = self.gateway.image, self.gateway.leaders
+        image, leaders = self.gateway.cluster.image, self.gateway.cluster.leaders
         states = ((image.partition(*key), epoch) for key, epoch in leaders.items())
         return bool(leaders) and all(state is not None and state.leader_epoch >= epoch for state, epoch in states)
 
@@ -73,7 +84,7 @@ class GatewayShell(Shell):
 
     def serve_port(self, sockets: list[socket.socket]) -> Port:
         """Take clients from now on."""
-        return Port(self.gateway, sockets)
+        return Port(self.gateway.clients, sockets)
 
     async def stop(self) -> None:
         """Close the port, all lanes and the state."""
@@ -104,7 +115,21 @@ class GatewayShell(Shell):
         if isinstance(message, PartitionRunning | PartitionStopped):
             self.dialler.node_said(message)
         elif isinstance(message, DescribeLogs) and self.node_lane is not None:
-            connections = self.port.connections if self.serves else ()
-            self.node_lane.reply(request, traffic.described(self.gateway, connections, message))
+            self.node_lane.reply(request, self._counters(message))
         else:
             self.gateway.groups.node_said(message)
+
+    def _counters(self, asked: DescribeLogs) -> LogsDescribed:
+        clients, access = self.gateway.clients, self.gateway.cluster.access
+        connections = self.port.connections if self.serves else ()
+        listeners = dict.fromkeys((listener.label for listener in self.config.listeners.all()), 0)
+        listeners.update(Counter(connection.listener.label for connection in connections))
+        return LogsDescribed(
+            logs=[],
+            traffic=self.gateway.partitions.traffic,
+            connections=listeners,
+            usage=usage() if asked.own else None,
+            failed_logins=clients.failed_logins,
+            denials=access.denials if access else 0,
+            throttled=clients.throttled,
+        )

@@ -50,33 +50,35 @@ class Dialler:
     ) -> None:
         self._tell_node = tell_node
         self._gateway = gateway
+        self._cluster = cluster = gateway.cluster
+        self._partitions = gateway.partitions
         self._run_dir = run_dir
-        self._loop: asyncio.AbstractEventLoop = gateway.loop
+        self._loop: asyncio.AbstractEventLoop = cluster.loop
         # The epochs of the leaders that run according to Node, and the open lanes to some of them.
-        self._running: dict[Key, int] = gateway.leaders
+        self._running: dict[Key, int] = cluster.leaders
         self._lanes: dict[Key, Lane] = {}
         self._keys: dict[Lane, Key] = {}
         self._dialling: dict[Key, asyncio.Task[None]] = {}
         # The partitions whose link waits for a lane.
         self._wanted: dict[Key, None] = {}
-        gateway.want = self._want
+        self._partitions.want = self._want
         self._controller: MetadataLane | None = None
         self._closed = False
         # The metadata up to this offset is applied, or waits in the line.
         self._heard = 0
-        self._line = Line(gateway.system.pacer, gateway.loop)
+        self._line = Line(cluster.system.pacer, cluster.loop)
 
     def start(self) -> None:
         """Dial the Controller; partitions follow when Node names them."""
-        gateway = self._gateway
+        cluster = self._cluster
         self._controller = MetadataLane(
             self._loop,
-            partial(gateway.system.dial, socket_path(self._run_dir, "controller")),
-            image=lambda: gateway.image,
-            applied=lambda: max(gateway.applied, self._heard),
+            partial(cluster.system.dial, socket_path(self._run_dir, "controller")),
+            image=lambda: cluster.image,
+            applied=lambda: max(cluster.applied, self._heard),
             take=self._take,
-            on_open=gateway.controller_connected,
-            on_closed=lambda: gateway.controller_connected(None),
+            on_open=cluster.controller_connected,
+            on_closed=lambda: cluster.controller_connected(None),
             longest_s=CONTROLLER_S,
             packed=True,
         )
@@ -99,22 +101,22 @@ class Dialler:
 
         Many ACLs, users or quotas are applied in steps.
         """
-        gateway = self._gateway
+        cluster = self._cluster
         records: list[MetadataRecord] = []
         for record in records_of(message):
             if type(record) is PartitionChanged:
-                gateway.image.share_lists(record)
+                cluster.image.share_lists(record)
             records.append(record)
             if not len(records) % PIECE:
                 yield None
-        gateway.quorum_leader = message.leader
+        cluster.quorum_leader = message.leader
         offset, done = message.offset, 0
         for cut in () if message.snapshot else range(PIECE, len(records), PIECE):
             if isinstance(records[cut], SecurityRecord):
-                gateway.apply(offset + done, offset + cut, records[done:cut], False)
+                self._gateway.apply(offset + done, offset + cut, records[done:cut], False)
                 done = cut
                 yield None
-        gateway.apply(offset + done, message.next_offset, records[done:], message.snapshot)
+        self._gateway.apply(offset + done, message.next_offset, records[done:], message.snapshot)
         for key in list(self._wanted):
             self._dial(key)
 
@@ -127,26 +129,26 @@ class Dialler:
             epoch = self._running[key] = max(message.epoch, self._running.get(key, -1))
             # An attempt that is under way may pause for long: the leader that Node names runs now.
             self._give_up(key)
-            link, lane = self._gateway.links.get(key), self._lanes.get(key)
+            link, lane = self._partitions.links.get(key), self._lanes.get(key)
             if link is not None:
                 link.runs(epoch)
             if lane is not None and lane.peer is not None and (lane.peer.epoch or 0) < epoch:
                 # The link then wants a lane to the new leader, if something waits for it.
                 lane.retire("a newer leader serves")
             self._dial(key)
-            self._gateway.changed([key])
+            self._partitions.changed([key])
         elif isinstance(message, PartitionStopped):
             key = (message.topic_id, message.partition)
             if self._running.get(key, -1) <= message.epoch:
                 self._running.pop(key, None)
                 self._give_up(key)
-                link = self._gateway.links.get(key)
+                link = self._partitions.links.get(key)
                 if link is not None:
                     link.source.unreachable()
                 if key in self._wanted:
                     self._hurry(key)
             if message.cause:
-                self._gateway.partition_offline(*key, message.cause, message.code)
+                self._partitions.partition_offline(*key, message.cause, message.code)
 
     def _want(self, key: Key) -> None:
         """Open a lane to this partition's leader as soon as one runs here."""
@@ -163,10 +165,10 @@ class Dialler:
         """Dial this partition's leader, if its link waits for a lane, a leader runs, and the image places it here."""
         if key not in self._wanted or key not in self._running or key in self._dialling:
             return
-        if key not in self._gateway.links:
+        if key not in self._partitions.links:
             del self._wanted[key]
             return
-        if self._gateway.leader_code(*key):
+        if self._cluster.leader_code(*key):
             return
         task = self._dialling[key] = self._loop.create_task(self._reach(key))
         task.add_done_callback(raise_errors)
@@ -181,26 +183,26 @@ class Dialler:
         """Dial until the leader that Node named answers."""
         path = socket_path(self._run_dir, leader_socket(*key))
         dial = partial(
-            self._gateway.system.dial,
+            self._cluster.system.dial,
             path,
             on_message=self._on_partition_message,
             on_closed=self._on_partition_closed,
         )
         lane = await reach(dial, partial(self._is_leader, key), longest_s=PARTITION_S)
         del self._dialling[key]
-        topic = self._gateway.image.topic_by_id(key[0])
+        topic = self._cluster.image.topic_by_id(key[0])
         assert lane.peer is not None and lane.peer.epoch is not None and topic is not None
         self._lanes[key] = lane
         self._wanted.pop(key, None)
         self._keys[lane] = key
-        self._gateway.link(topic, key[1]).connected(lane, lane.peer.epoch)
-        self._gateway.changed([key])
+        self._partitions.link(topic, key[1]).connected(lane, lane.peer.epoch)
+        self._partitions.changed([key])
 
     def _is_leader(self, key: Key, lane: Lane) -> bool:
         """Whether the process at the other end leads this partition, as Node and the metadata log say."""
         peer = lane.peer
         assert peer is not None
-        if self._gateway.image.topic_by_id(key[0]) is None or self._gateway.leader_code(*key):
+        if self._cluster.image.topic_by_id(key[0]) is None or self._cluster.leader_code(*key):
             return False
         same = (peer.topic_id, peer.partition) == key
         return same and peer.epoch is not None and peer.epoch >= self._running.get(key, -1)
@@ -211,13 +213,13 @@ class Dialler:
             return
         if self._lanes.get(key) is lane:
             del self._lanes[key]
-        link = self._gateway.links.get(key)
+        link = self._partitions.links.get(key)
         if link is not None:
             link.disconnected(lane)
 
     def _on_partition_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
         key = self._keys.get(lane)
-        link = self._gateway.links.get(key) if key is not None else None
+        link = self._partitions.links.get(key) if key is not None else None
         if link is None or link.lane is not lane:
             return
         if isinstance(message, Advanced):

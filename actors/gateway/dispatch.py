@@ -1,119 +1,190 @@
-"""The table of handlers, by API key.
+"""The table of Kafka's APIs: one row for each, with its handler, its rule and its refusal.
 
-``HANDLERS`` has every API that this gateway serves. Most handlers are coroutines that return the response's body (the
-class that ``APIS`` names); a connection runs one at a time, in the order of the requests. Produce and Fetch are
-``Direct``: they are called in the frame's callback and answer later through the ``Exchange``, and several of them may
-be under way on one connection.
+A row gives its handler the parts of the gateway's state that the handler needs. The rule checks the same rights as
+Apache Kafka. A gateway without an authorizer runs no rule. A gateway with one serves only the APIs that have a rule.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any, NamedTuple
+from collections.abc import Mapping
+from functools import partial
+from typing import Any, NamedTuple
 
+from logeion.wire.apis import APIS
+
+from .access import cluster_refusals as refusals
+from .access import group_rules, topic_rules, transaction_rules
 from .access.acls import create_acls, delete_acls, describe_acls
+from .access.guards import Call, Rule, in_handler, on_cluster, on_group, on_transactional_id, open_to_all, whole
 from .access.quotas_admin import alter_client_quotas, describe_client_quotas
 from .access.users import alter_user_scram_credentials, describe_user_scram_credentials
 from .admin.cluster import alter_replica_log_dirs, describe_cluster, describe_log_dirs
 from .admin.configs import alter_configs, describe_configs, incremental_alter_configs, list_config_resources
 from .admin.find_coordinator import find_coordinator
 from .admin.leaders import alter_partition_reassignments, elect_leaders, list_partition_reassignments
+from .admin.metadata_cache import MetadataCache
 from .admin.quorum import add_raft_voter, describe_quorum, remove_raft_voter, unregister_broker, update_features
 from .admin.topics import create_partitions, create_topics, delete_topics
 from .admin.topics_metadata import describe_topic_partitions, metadata
+from .core.cluster_view import ClusterView
+from .core.rights import ALTER, ALTER_CONFIGS, DESCRIBE, DESCRIBE_CONFIGS, READ, WRITE
 from .groups.admin import consumer_group_describe, delete_groups, describe_groups, list_groups
 from .groups.membership import consumer_group_heartbeat, heartbeat, join_group, leave_group, sync_group
 from .groups.offsets import offset_commit, offset_delete, offset_fetch
+from .groups.routing import Groups
+from .port.clients import AsyncHandler, Clients, Direct
+from .port.connection import Exchange
 from .port.reauthentication import sasl_authenticate, sasl_handshake
 from .port.telemetry import get_telemetry_subscriptions, push_telemetry
 from .port.versions import api_versions
 from .records.active_producers import describe_producers
-from .records.admin import delete_records, offset_for_leader_epoch
+from .records.admin import delete_records, offset_for_leader_epoch, write_txn_markers
 from .records.fetch import fetch, fetch_in_steps
 from .records.list_offsets import list_offsets
+from .records.partitions import Partitions
 from .records.produce import produce, produce_in_steps
 from .records.transactional_offsets import txn_offset_commit
-from .transactions.admin import describe_transactions, list_transactions, write_txn_markers
-from .transactions.producer_ids import init_producer_id
+from .transactions.admin import describe_transactions, list_transactions
+from .transactions.producer_ids import ProducerIds, init_producer_id
+from .transactions.routing import Transactions
 from .transactions.steps import add_offsets_to_txn, add_partitions_to_txn, end_txn
 
-if TYPE_CHECKING:
-    from logeion.wire.codec import RequestHeader
 
-    from .port.connection import Connection, Exchange
-    from .state import GatewayState
+class ApiRow(NamedTuple):
+    """How one API is served. A rule that refuses with more than an error code names its refusal."""
 
-# async def handle(gateway, connection, header, request) -> response body; None closes the connection. A KafkaError
-# that a handler raises closes the connection too, so handlers catch it where the response has a field for the code.
-AsyncHandler = Callable[["GatewayState", "Connection", "RequestHeader", Any], Awaitable[Any]]
+    handler: AsyncHandler | Direct
+    rule: Rule | None = None
 
 
-class Direct(NamedTuple):
-    """A handler without a task: ``call(gateway, exchange, request)`` ends in ``answer(body)`` or ``drop()``."""
+def api_rows(
+    cluster: ClusterView, clients: Clients, partitions: Partitions, groups: Groups, transactions: Transactions
+) -> dict[str, ApiRow]:
+    """The rows of one gateway, by the API's name."""
+    metadata_cache, producer_ids = MetadataCache(), ProducerIds(cluster)
+    return {
+        # The connection
+        "ApiVersions": ApiRow(partial(api_versions, clients), open_to_all),
+        "SaslHandshake": ApiRow(partial(sasl_handshake, clients), open_to_all),
+        "SaslAuthenticate": ApiRow(partial(sasl_authenticate, clients), open_to_all),
+        "GetTelemetrySubscriptions": ApiRow(get_telemetry_subscriptions, open_to_all),
+        "PushTelemetry": ApiRow(push_telemetry, open_to_all),
+        # Records. Produce needs WRITE on each topic and on its transactional id. Fetch needs READ on each topic of its
+        # session, at every attempt.
+        "Produce": ApiRow(Direct(partial(produce, partitions), partial(produce_in_steps, partitions)), in_handler),
+        "Fetch": ApiRow(Direct(partial(fetch, partitions), partial(fetch_in_steps, partitions)), in_handler),
+        "ListOffsets": ApiRow(partial(list_offsets, cluster, partitions), topic_rules.list_offsets),
+        "OffsetForLeaderEpoch": ApiRow(
+            partial(offset_for_leader_epoch, cluster, partitions), topic_rules.offset_for_leader_epoch
+        ),
+        "DeleteRecords": ApiRow(partial(delete_records, cluster, partitions), topic_rules.delete_records),
+        # Topics and settings
+        "Metadata": ApiRow(partial(metadata, cluster, metadata_cache), in_handler),
+        "DescribeTopicPartitions": ApiRow(partial(describe_topic_partitions, cluster), in_handler),
+        "CreateTopics": ApiRow(partial(create_topics, cluster), topic_rules.create_topics),
+        "CreatePartitions": ApiRow(partial(create_partitions, cluster), topic_rules.create_partitions),
+        "DeleteTopics": ApiRow(partial(delete_topics, cluster), topic_rules.delete_topics),
+        "DescribeConfigs": ApiRow(partial(describe_configs, cluster), topic_rules.describe_configs),
+        "AlterConfigs": ApiRow(partial(alter_configs, cluster), topic_rules.alter_configs),
+        "IncrementalAlterConfigs": ApiRow(partial(incremental_alter_configs, cluster), topic_rules.alter_configs),
+        "ListConfigResources": ApiRow(partial(list_config_resources, cluster), whole(on_cluster(DESCRIBE_CONFIGS))),
+        # Groups
+        "FindCoordinator": ApiRow(
+            partial(find_coordinator, cluster, groups, transactions), group_rules.find_coordinator
+        ),
+        "JoinGroup": ApiRow(partial(join_group, cluster, groups), whole(on_group(READ))),
+        "SyncGroup": ApiRow(partial(sync_group, cluster, groups), whole(on_group(READ))),
+        "Heartbeat": ApiRow(partial(heartbeat, groups), whole(on_group(READ))),
+        "LeaveGroup": ApiRow(partial(leave_group, cluster, groups), whole(on_group(READ))),
+        "ConsumerGroupHeartbeat": ApiRow(
+            partial(consumer_group_heartbeat, cluster, groups), group_rules.consumer_group_heartbeat
+        ),
+        "ConsumerGroupDescribe": ApiRow(partial(consumer_group_describe, groups), group_rules.consumer_group_describe),
+        "DescribeGroups": ApiRow(partial(describe_groups, groups), group_rules.describe_groups),
+        "ListGroups": ApiRow(partial(list_groups, groups), group_rules.list_groups),
+        "DeleteGroups": ApiRow(partial(delete_groups, groups), group_rules.delete_groups),
+        "OffsetCommit": ApiRow(partial(offset_commit, cluster, groups), group_rules.offset_commit),
+        "OffsetFetch": ApiRow(partial(offset_fetch, cluster, groups), group_rules.offset_fetch),
+        "OffsetDelete": ApiRow(partial(offset_delete, cluster, groups), group_rules.offset_delete),
+        # Producers and transactions
+        "InitProducerId": ApiRow(
+            partial(init_producer_id, transactions, producer_ids), transaction_rules.init_producer_id
+        ),
+        "AddPartitionsToTxn": ApiRow(
+            partial(add_partitions_to_txn, cluster, transactions), transaction_rules.add_partitions_to_txn
+        ),
+        "AddOffsetsToTxn": ApiRow(
+            partial(add_offsets_to_txn, cluster, groups, transactions),
+            whole(on_transactional_id(WRITE), on_group(READ)),
+        ),
+        "EndTxn": ApiRow(partial(end_txn, transactions, producer_ids), whole(on_transactional_id(WRITE))),
+        "WriteTxnMarkers": ApiRow(
+            partial(write_txn_markers, cluster, partitions, transactions), transaction_rules.write_txn_markers
+        ),
+        "TxnOffsetCommit": ApiRow(
+            partial(txn_offset_commit, cluster, partitions, groups, transactions), transaction_rules.txn_offset_commit
+        ),
+        "DescribeProducers": ApiRow(
+            partial(describe_producers, cluster, partitions), transaction_rules.describe_producers
+        ),
+        "DescribeTransactions": ApiRow(
+            partial(describe_transactions, transactions), transaction_rules.describe_transactions
+        ),
+        "ListTransactions": ApiRow(
+            partial(list_transactions, cluster, transactions), transaction_rules.list_transactions
+        ),
+        # ACLs, quotas and users
+        "DescribeAcls": ApiRow(partial(describe_acls, cluster), whole(on_cluster(DESCRIBE))),
+        "CreateAcls": ApiRow(partial(create_acls, cluster), whole(on_cluster(ALTER), refusal=refusals.create_acls)),
+        "DeleteAcls": ApiRow(partial(delete_acls, cluster), whole(on_cluster(ALTER), refusal=refusals.delete_acls)),
+        "DescribeClientQuotas": ApiRow(partial(describe_client_quotas, cluster), whole(on_cluster(DESCRIBE_CONFIGS))),
+        "AlterClientQuotas": ApiRow(
+            partial(alter_client_quotas, cluster), whole(on_cluster(ALTER_CONFIGS), refusal=refusals.alter_quotas)
+        ),
+        "DescribeUserScramCredentials": ApiRow(
+            partial(describe_user_scram_credentials, cluster), whole(on_cluster(DESCRIBE))
+        ),
+        "AlterUserScramCredentials": ApiRow(
+            partial(alter_user_scram_credentials, cluster), whole(on_cluster(ALTER), refusal=refusals.alter_users)
+        ),
+        # The cluster
+        "DescribeCluster": ApiRow(partial(describe_cluster, cluster), in_handler),
+        "DescribeLogDirs": ApiRow(partial(describe_log_dirs, cluster, partitions), whole(on_cluster(DESCRIBE))),
+        "AlterReplicaLogDirs": ApiRow(
+            partial(alter_replica_log_dirs, cluster), whole(on_cluster(ALTER), refusal=refusals.alter_log_dirs)
+        ),
+        "ElectLeaders": ApiRow(
+            partial(elect_leaders, cluster), whole(on_cluster(ALTER), refusal=refusals.elect_leaders)
+        ),
+        "ListPartitionReassignments": ApiRow(
+            partial(list_partition_reassignments, cluster), whole(on_cluster(DESCRIBE))
+        ),
+        "AlterPartitionReassignments": ApiRow(
+            partial(alter_partition_reassignments, cluster), whole(on_cluster(ALTER))
+        ),
+        "DescribeQuorum": ApiRow(partial(describe_quorum, cluster), whole(on_cluster(DESCRIBE))),
+        "AddRaftVoter": ApiRow(partial(add_raft_voter, cluster), whole(on_cluster(ALTER))),
+        "RemoveRaftVoter": ApiRow(partial(remove_raft_voter, cluster), whole(on_cluster(ALTER))),
+        "UpdateFeatures": ApiRow(partial(update_features, cluster), whole(on_cluster(ALTER))),
+        "UnregisterBroker": ApiRow(partial(unregister_broker, cluster), whole(on_cluster(ALTER))),
+    }
 
-    call: Callable[[GatewayState, Exchange, Any], None]
-    # The same for a large request. The connection starts its next request when this has returned.
-    in_steps: Callable[[GatewayState, Exchange, Any], Awaitable[None]]
+
+def served(cluster: ClusterView, rows: Mapping[str, ApiRow]) -> dict[int, AsyncHandler | Direct]:
+    """The handlers by API key. With an authorizer each stands behind its rule, and those without a rule are left out.
+
+    No rule can stand before a ``Direct`` handler. So such a handler is served only if it checks the rights itself.
+    """
+    keys = {api.name: api.key for api in APIS.values()}
+    handlers: dict[int, AsyncHandler | Direct] = {}
+    for name, (handler, rule) in rows.items():
+        if cluster.access is None or rule is in_handler:
+            handlers[keys[name]] = handler
+        elif rule is not None and not isinstance(handler, Direct):
+            handlers[keys[name]] = partial(_follow, rule, handler, cluster)
+    return handlers
 
 
-HANDLERS: dict[int, AsyncHandler | Direct] = {
-    0: Direct(produce, produce_in_steps),
-    1: Direct(fetch, fetch_in_steps),
-    2: list_offsets,
-    3: metadata,
-    8: offset_commit,
-    9: offset_fetch,
-    10: find_coordinator,
-    11: join_group,
-    12: heartbeat,
-    13: leave_group,
-    14: sync_group,
-    15: describe_groups,
-    16: list_groups,
-    17: sasl_handshake,
-    18: api_versions,
-    19: create_topics,
-    20: delete_topics,
-    21: delete_records,
-    22: init_producer_id,
-    23: offset_for_leader_epoch,
-    24: add_partitions_to_txn,
-    25: add_offsets_to_txn,
-    26: end_txn,
-    27: write_txn_markers,
-    28: txn_offset_commit,
-    29: describe_acls,
-    30: create_acls,
-    31: delete_acls,
-    32: describe_configs,
-    33: alter_configs,
-    34: alter_replica_log_dirs,
-    35: describe_log_dirs,
-    36: sasl_authenticate,
-    37: create_partitions,
-    42: delete_groups,
-    43: elect_leaders,
-    44: incremental_alter_configs,
-    45: alter_partition_reassignments,
-    46: list_partition_reassignments,
-    47: offset_delete,
-    48: describe_client_quotas,
-    49: alter_client_quotas,
-    50: describe_user_scram_credentials,
-    51: alter_user_scram_credentials,
-    55: describe_quorum,
-    57: update_features,
-    60: describe_cluster,
-    61: describe_producers,
-    64: unregister_broker,
-    65: describe_transactions,
-    66: list_transactions,
-    68: consumer_group_heartbeat,
-    69: consumer_group_describe,
-    71: get_telemetry_subscriptions,
-    72: push_telemetry,
-    74: list_config_resources,
-    75: describe_topic_partitions,
-    80: add_raft_voter,
-    81: remove_raft_voter,
-}
+async def _follow(rule: Rule, handler: AsyncHandler, cluster: ClusterView, exchange: Exchange, request: Any) -> Any:
+    handle = partial(handler, exchange, request)
+    return await rule(Call(cluster, exchange.header, request, exchange.connection.rights, handle))

@@ -15,12 +15,11 @@ import time
 import timeit
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from types import SimpleNamespace
 
 import logeion
 from bench.harness import report
 from bench.harness.processes import tree
-from logeion.actors.gateway.core.rights import TOPIC, WRITE, Access
+from logeion.actors.gateway.core.rights import TOPIC, WRITE, Access, Rights
 from logeion.actors.metadata import security as stored
 from logeion.actors.rules.authorizer import Authorizer
 from logeion.actors.settings.config import AclsSection
@@ -73,10 +72,10 @@ def check_alone() -> dict[str, float]:
     for kind, name, pattern_type, *entry in map(fields_of, ACLS):
         image.apply(stored.AclChanged(acl=stored.Acl(kind, pattern_type, name, *entry)))
     access, authorizer = Access(AclsSection(enabled=True), image, time.monotonic), Authorizer(image, (), False)
-    client = SimpleNamespace(principal="User:ANONYMOUS", peer=("127.0.0.1", 1))
+    client = Rights(access, "User:ANONYMOUS", "127.0.0.1")
     calls = {
         "repeated": lambda: access.denial(client, WRITE, TOPIC, NAME),
-        "first": lambda: authorizer.allows(client.principal, client.peer[0], WRITE, TOPIC, NAME),
+        "first": lambda: authorizer.allows(client.principal, client.host, WRITE, TOPIC, NAME),
     }
     return {name: statistics.median(timeit.repeat(call, number=10_000)) * 100 for name, call in calls.items()}
 

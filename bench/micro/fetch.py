@@ -31,7 +31,7 @@ IN_SESSION = "waits in a session"
 def open_session(gateway: GatewayState, request: FetchRequest) -> int:
     """The id of a new session with the partitions of this request."""
     exchange = Exchange()
-    fetch(gateway, exchange, FetchRequest(session_epoch=0, topics=request.topics))  # type: ignore[arg-type]
+    fetch(gateway.partitions, exchange, FetchRequest(session_epoch=0, topics=request.topics))  # type: ignore[arg-type]
     return exchange.answers[0].session_id
 
 
@@ -46,7 +46,7 @@ async def measure(folder: Path, partitions: int, rounds: int) -> dict[str, float
     led = {"topic_id": TOPIC, "replicas": [1], "isr": [1], "leader": 1, "leader_epoch": 3, "partition_epoch": 1}
     records += [PartitionChanged(partition=number, **led) for number in range(partitions)]
     gateway.apply(0, len(records), records, False)
-    topic = gateway.image.topic_by_id(TOPIC)
+    topic = gateway.cluster.image.topic_by_id(TOPIC)
     assert topic is not None
     (folder / "run").mkdir()
     for number in range(partitions):
@@ -54,7 +54,7 @@ async def measure(folder: Path, partitions: int, rounds: int) -> dict[str, float
         directory.mkdir()
         StateFile(Files(), str(directory)).write(state(END))
         leader = Leader()
-        link = gateway.link(topic, number)
+        link = gateway.partitions.link(topic, number)
         link.connected(leader, 3)  # type: ignore[arg-type]
         link.source.watch()
         for _, on_reply in leader.asked:
@@ -73,8 +73,8 @@ async def measure(folder: Path, partitions: int, rounds: int) -> dict[str, float
             for _ in range(FETCHES):
                 exchange = Exchange()
                 request.session_epoch += name == IN_SESSION
-                fetch(gateway, exchange, request)  # type: ignore[arg-type]
-                while not exchange.small and not gateway.parked_fetches:
+                fetch(gateway.partitions, exchange, request)  # type: ignore[arg-type]
+                while not exchange.small and not gateway.partitions.parked_fetches:
                     await asyncio.sleep(0)
                 if not exchange.answers:
                     exchange.on_closed()

@@ -4,27 +4,31 @@ from __future__ import annotations
 
 import json
 import sys
+from unittest.mock import Mock
 
 import pytest
 
-from logeion.actors.gateway.access import rules
-from logeion.actors.gateway.dispatch import HANDLERS
+from logeion.actors.gateway.access.guards import open_to_all
+from logeion.actors.gateway.dispatch import ApiRow, api_rows, served
 from logeion.wire.apis import APIS
 from tests.access.table import RECORD, administration, table
 from tests.harness.broker import Broker
 
 KAFKA = json.loads(RECORD.read_text())
+ROWS = api_rows(*[Mock()] * 5)
+OPEN, GUARDED = Mock(access=None), Mock()
 
 
 def test_every_api_has_a_rule_and_a_row_in_the_table() -> None:
-    assert rules.guarded(HANDLERS).keys() == HANDLERS.keys(), "add a rule to actors/gateway/access/rules.py"
+    assert served(GUARDED, ROWS).keys() == served(OPEN, ROWS).keys(), "add a rule in actors/gateway/dispatch.py"
     asked = {question.split()[0] for question in KAFKA["table"]}
     assert asked == {api.name for api in APIS.values() if api.advertised}, "add a request to questions.py"
 
 
-def test_an_api_without_a_rule_is_not_served(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delitem(rules.RULES, "DeleteTopics")
-    assert HANDLERS.keys() - rules.guarded(HANDLERS).keys() == {20}
+def test_an_api_without_a_rule_is_not_served() -> None:
+    rows = ROWS | {name: ApiRow(ROWS[name].handler) for name in ("DeleteTopics", "Produce")}
+    rows["Fetch"] = ApiRow(ROWS["Fetch"].handler, open_to_all)  # no rule can stand before this handler
+    assert served(OPEN, rows).keys() - served(GUARDED, rows).keys() == {0, 1, 20}
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has all of 127.0.0.0/8")

@@ -28,10 +28,10 @@ from tests.actors.gateway.gateway_world import ORDERS, partition
 @pytest.mark.asyncio
 async def test_many_acls_are_applied_in_steps_and_before_the_next_commit(tmp_path: Path) -> None:
     gateway = GatewayState(node=1, config=Config(), data_dir=tmp_path, loop=asyncio.get_running_loop())
-    gateway.system.pacer.turn_s = 0
+    gateway.cluster.system.pacer.turn_s = 0
     acls = [AclChanged(acl=Acl(2, 3, f"t{number}", "User:u", "*", 3, 3)) for number in range(1_000)]
-    topics = Topics(gateway.system, tmp_path, lambda: None)
-    for take, follower in ((Dialler(gateway, tmp_path)._take, gateway), (topics._take, topics)):
+    topics = Topics(gateway.cluster.system, tmp_path, lambda: None)
+    for take, follower in ((Dialler(gateway, tmp_path)._take, gateway.cluster), (topics._take, topics)):
         take(m.Committed(offset=0, next_offset=1_000, records=acls))
         take(m.Committed(offset=1_000, next_offset=1_001, records=[AclChanged(acl=acls[-1].acl, removed=True)]))
         seen = set()
@@ -45,22 +45,22 @@ async def test_many_acls_are_applied_in_steps_and_before_the_next_commit(tmp_pat
 @pytest.mark.parametrize("snapshot", [False, True])
 async def test_a_large_topic_is_decoded_in_steps_and_shown_whole(tmp_path: Path, snapshot: bool) -> None:
     gateway = GatewayState(node=1, config=Config(), data_dir=tmp_path, loop=asyncio.get_running_loop())
-    gateway.system.pacer.turn_s = 0
+    gateway.cluster.system.pacer.turn_s = 0
     records = [TopicCreated(topic_id=ORDERS, name="orders"), *(partition(ORDERS, number) for number in range(1_700))]
     message = pack_records(m.Committed(offset=0, next_offset=len(records), records=records, snapshot=snapshot))
     message = m.decode(m.encode(message))
     assert len(message.records) == 500 and len(message.packed) == 3
-    topics = Topics(gateway.system, tmp_path, lambda: None)
+    topics = Topics(gateway.cluster.system, tmp_path, lambda: None)
     topics._take(message)
     Dialler(gateway, tmp_path)._take(message)
     seen = []
-    while not gateway.applied:
-        seen.append(gateway.image.partition_count)
+    while not gateway.cluster.applied:
+        seen.append(gateway.cluster.image.partition_count)
         await asyncio.sleep(0)
     while not topics.applied:
         await asyncio.sleep(0)
     assert len(seen) > 5 and set(seen) == {0}
-    assert list(gateway.image.partitions()) == list(topics.image.partitions()) == records[1:]
+    assert list(gateway.cluster.image.partitions()) == list(topics.image.partitions()) == records[1:]
 
 
 @pytest.mark.asyncio

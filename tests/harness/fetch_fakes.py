@@ -34,7 +34,7 @@ class Exchange:
         self.header = RequestHeader(1, 12, 1, "c", 0)
         self.closed = False
         self.small = True
-        self.connection: Any = SimpleNamespace(timing=lambda work: work, local=("127.0.0.1", 9092))
+        self.connection: Any = SimpleNamespace(timing=lambda work: work, local=("127.0.0.1", 9092), rights=None)
         self.on_closed: Any = None
         self.answers: list[FetchResponse] = []
 

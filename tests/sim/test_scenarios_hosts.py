@@ -59,7 +59,7 @@ def test_no_gateway_answers_from_an_old_snapshot_after_a_power_cut_of_all_hosts(
     for host in hosts:
         host.start()
     stage.wait(lambda: any(gateway.serves for gateway in stage.gateways()))
-    assert all(gateway.gateway.applied > known for gateway in stage.gateways() if gateway.serves)
+    assert all(gateway.gateway.cluster.applied > known for gateway in stage.gateways() if gateway.serves)
     stage.calm()
 
 
@@ -72,4 +72,4 @@ def test_a_gateway_that_restarts_without_a_quorum_serves_the_leaders_of_its_host
     old = stage.a_gateway(node)
     old.kill()
     stage.wait(lambda: any(gateway is not old and gateway.serves for gateway in stage.gateways()))
-    assert stage.key in stage.a_gateway(node).gateway.leaders
+    assert stage.key in stage.a_gateway(node).gateway.cluster.leaders

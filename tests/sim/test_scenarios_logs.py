@@ -9,8 +9,9 @@ from typing import Any
 import pytest
 
 from logeion.actors import messages as m
+from logeion.actors.gateway.core.cluster_view import ClusterView
 from logeion.actors.gateway.records.fetch import _Reading
-from logeion.actors.gateway.state import GatewayState
+from logeion.actors.gateway.records.partitions import Partitions
 from logeion.actors.partition.effects import Tell
 from logeion.actors.replica.machine import Effect, Hangup
 from logeion.actors.settings.config import Config, NodeSection
@@ -452,15 +453,17 @@ def test_only_the_leader_is_read_from() -> None:
     images = {node: stage.hosts[node].processes["node"].machine.image for node in stage.hosts}  # type: ignore[attr-defined]
 
     def fetched(node: int) -> PartitionData:
-        gateway: Any = SimpleNamespace(node=node, image=images[node], controller_id=1, access=None)
-        gateway.config = Config(node=NodeSection(rack="here"))
-        gateway.advertised = lambda local: ("host", 9092)
-        gateway.leader_code = partial(GatewayState.leader_code, gateway)
-        gateway.links, gateway.led = {}, partial(GatewayState.led, gateway)
-        gateway.link = lambda topic, partition: served.append(node) or (_ for _ in ()).throw(UnknownServerError("led"))
+        cluster: Any = SimpleNamespace(node=node, image=images[node], controller_id=1, access=None)
+        cluster.config = Config(node=NodeSection(rack="here"))
+        cluster.advertised = lambda local: ("host", 9092)
+        cluster.leader_code = partial(ClusterView.leader_code, cluster)
+        partitions: Any = SimpleNamespace(cluster=cluster, links={})
+        partitions.led = partial(Partitions.led, partitions)
+        partitions.link = lambda *_: served.append(node) or (_ for _ in ()).throw(UnknownServerError("led"))
         asked = FetchPartition(partition=0, fetch_offset=0, partition_max_bytes=1_000)
         call: Any = SimpleNamespace(
-            gateway=gateway,
+            cluster=cluster,
+            partitions=partitions,
             request=FetchRequest(max_bytes=1_000, rack_id="here"),
             by_id=True,
             visit=SimpleNamespace(topics=[(stage.key[0], [asked])]),

@@ -1,4 +1,4 @@
-"""What a client may do, and how much of it: ACLs, quotas, and the APIs that change ACLs, quotas and users.
+"""The rules that stand before the handlers under an authorizer, and the APIs that change ACLs, quotas and users.
 
-``rules.RULES`` says what each API checks. ``rights`` decides, and ``throttle`` holds back a client above its quota.
+``dispatch`` says which rule each API has. ``core.rights`` decides.
 """

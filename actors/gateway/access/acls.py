@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from itertools import groupby
-from typing import TYPE_CHECKING
 
 from logeion.wire import apis
 from logeion.wire.acls import CLUSTER_NAME, Operation, PatternType, Permission, ResourceType
@@ -12,21 +11,17 @@ from logeion.wire.errors import InvalidRequestError, KafkaError, SecurityDisable
 from ... import messages as m
 from ...metadata.security import Acl, AclChanged, SecurityRecord
 from ...rules.authorizer import AclFilter
+from ..core.cluster_view import ClusterView
 from ..core.pace import in_order, paced
+from ..port.connection import Exchange
 from . import cluster_refusals
 from .changes import alter_each, check_count, check_name, commit
 from .guards import failed
 
-if TYPE_CHECKING:
-    from logeion.wire.codec import RequestHeader
 
-    from ..port.connection import Connection
-    from ..state import GatewayState
-
-
-def _check_enabled(gateway: GatewayState) -> None:
+def _check_enabled(cluster: ClusterView) -> None:
     """ACLs that no authorizer obeys would only seem to protect."""
-    if not gateway.config.acls.enabled:
+    if not cluster.config.acls.enabled:
         raise SecurityDisabledError("this broker has no authorizer: set acls.enabled on every node")
 
 
@@ -62,13 +57,13 @@ def _creation(asked: apis.AclCreation) -> list[SecurityRecord]:
 
 
 async def describe_acls(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: apis.DescribeAclsRequest
+    cluster: ClusterView, exchange: Exchange, request: apis.DescribeAclsRequest
 ) -> apis.DescribeAclsResponse:
     """Handler of DescribeAcls."""
     try:
-        _check_enabled(gateway)
+        _check_enabled(cluster)
         found = await in_order(
-            [acl async for some in paced(_filter(request).scan(gateway.image.security)) for acl in some]
+            [acl async for some in paced(_filter(request).scan(cluster.image.security)) for acl in some]
         )
     except KafkaError as error:
         return failed(apis.DescribeAclsResponse, error)
@@ -82,14 +77,14 @@ async def describe_acls(
 
 
 async def create_acls(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: apis.CreateAclsRequest
+    cluster: ClusterView, exchange: Exchange, request: apis.CreateAclsRequest
 ) -> apis.CreateAclsResponse:
     """Handler of CreateAcls. An ACL that exists already is no error."""
     try:
-        _check_enabled(gateway)
+        _check_enabled(cluster)
     except KafkaError as error:
         return cluster_refusals.create_acls(request, error)
-    results = await alter_each(gateway, request.creations, _creation)
+    results = await alter_each(cluster, request.creations, _creation)
     return apis.CreateAclsResponse(results=[apis.AclCreationResult(*result) async for result in paced(results)])
 
 
@@ -99,14 +94,14 @@ def _deleted(acl: Acl) -> apis.DeleteAclsMatchingAcl:
 
 
 async def delete_acls(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: apis.DeleteAclsRequest
+    cluster: ClusterView, exchange: Exchange, request: apis.DeleteAclsRequest
 ) -> apis.DeleteAclsResponse:
     """Handler of DeleteAcls: all filters or none. The Controller selects the ACLs, because its image is the newest."""
     try:
-        _check_enabled(gateway)
+        _check_enabled(cluster)
         check_count(request.filters)
         reply = await commit(
-            gateway,
+            cluster,
             m.DeleteAcls(filters=[_filter(acl_filter) async for acl_filter in paced(request.filters)]),
             m.AclsDeleted,
         )

@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, TypeVar
+from typing import TypeVar
 
 from logeion.wire.errors import InvalidRequestError, KafkaError, PolicyViolationError
 
 from ... import messages as m
 from ...metadata.features import check_security
 from ...metadata.security import SecurityRecord
+from ..core.cluster_view import ClusterView
 from ..core.pace import paced
 from ..core.requests import Deadline, ask_through, told, until_applied
-
-if TYPE_CHECKING:
-    from ..state import GatewayState
 
 Item = TypeVar("Item")
 Reply = TypeVar("Reply", m.SecurityAltered, m.AclsDeleted)
@@ -39,18 +37,18 @@ def check_count(items: Sequence[object]) -> None:
         raise PolicyViolationError(f"{len(items)} changes in one request, {ITEMS_MAX} are allowed: split the request")
 
 
-async def commit(gateway: GatewayState, message: m.Message, expected: type[Reply]) -> Reply:
+async def commit(cluster: ClusterView, message: m.Message, expected: type[Reply]) -> Reply:
     """The Controller's answer, once this gateway obeys the change. Raises KafkaError."""
     # The Controller of an older release could not even read the message.
-    check_security(gateway.image)
+    check_security(cluster.image)
     deadline = Deadline(TIMEOUT_S)
-    reply, _ = await ask_through(gateway, message, expected, deadline)
-    await until_applied(gateway, reply.committed, deadline)
+    reply, _ = await ask_through(cluster, message, expected, deadline)
+    await until_applied(cluster, reply.committed, deadline)
     return reply
 
 
 async def alter_each(
-    gateway: GatewayState,
+    cluster: ClusterView,
     items: Sequence[Item],
     records: Callable[[Item], list[SecurityRecord]],
     *,
@@ -67,7 +65,7 @@ async def alter_each(
             except KafkaError as error:
                 results[at] = error.code, told(error)
         if changes and not validate_only:
-            reply = await commit(gateway, m.AlterSecurity(changes=[*changes.values()]), m.SecurityAltered)
+            reply = await commit(cluster, m.AlterSecurity(changes=[*changes.values()]), m.SecurityAltered)
             async for at, (code, reason) in paced(zip(changes, reply.results, strict=True)):
                 results[at] = code, told(reason)
     except KafkaError as error:

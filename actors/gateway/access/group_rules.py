@@ -11,7 +11,7 @@ from ..admin import find_coordinator as coordinators
 from ..core.pace import paced
 from ..core.rights import CLUSTER, CLUSTER_ACTION, DELETE, DESCRIBE, GROUP, READ, TOPIC, TRANSACTIONAL_ID
 from ..groups.offsets import GROUPS_SINCE, IDS_SINCE
-from .guards import Call, Rule, each, failed, group, in_handler, named, whole
+from .guards import Call, Rule, each, failed, named, on_group, whole
 
 
 def _may_find(call: Call, key: str) -> KafkaError | None:
@@ -41,17 +41,16 @@ async def _subscribe(call: Call) -> Any:
     async for name in paced(call.request.subscribed_topic_names or ()):
         if error := call.rights.denial(DESCRIBE, TOPIC, name):
             return failed(apis.ConsumerGroupHeartbeatResponse, error)
-    return await in_handler(call)
+    return await call.handle()
 
 
-consumer_group_heartbeat: Rule = whole(group(READ), then=_subscribe)
+consumer_group_heartbeat: Rule = whole(on_group(READ), then=_subscribe)
 
 describe_groups: Rule = each(
     "groups",
     named(DESCRIBE, GROUP),
     "groups",
     lambda name, error: failed(apis.DescribedGroup, error, group_id=name),
-    then=in_handler,
 )
 
 
@@ -61,7 +60,7 @@ def _not_described(name: str, error: KafkaError) -> apis.ConsumerGroupDescribedG
 
 async def _hide_assignments(call: Call) -> Any:
     """A group is described only to a client that may describe all topics of the group's assignments."""
-    response = await in_handler(call)
+    response = await call.handle()
     async for at, described in paced(enumerate(response.groups)):
         denials = [
             call.rights.denial(DESCRIBE, TOPIC, topic.topic_name)
@@ -100,7 +99,7 @@ async def list_groups(call: Call) -> Any:
 def _may_commit(call: Call, asked: apis.OffsetCommitRequestTopic) -> KafkaError | None:
     if call.header.api_version < IDS_SINCE:
         return call.rights.denial(READ, TOPIC, asked.name)
-    topic = call.gateway.image.topic_by_id(asked.topic_id)
+    topic = call.cluster.image.topic_by_id(asked.topic_id)
     return UnknownTopicIdError() if topic is None else call.rights.denial(READ, TOPIC, topic.name)
 
 
@@ -117,7 +116,7 @@ async def _none_committed(asked: apis.OffsetCommitRequest, error: KafkaError) ->
 
 
 offset_commit: Rule = whole(
-    group(READ),
+    on_group(READ),
     refusal=_none_committed,
     then=each("topics", _may_commit, "topics", _not_committed),
 )
@@ -131,7 +130,7 @@ async def _not_deleted(topic: apis.OffsetDeleteRequestTopic, error: KafkaError) 
     return apis.OffsetDeleteResponseTopic(name=topic.name, partitions=rows)
 
 
-offset_delete: Rule = whole(group(DELETE), then=each("topics", named(READ, TOPIC), "topics", _not_deleted))
+offset_delete: Rule = whole(on_group(DELETE), then=each("topics", named(READ, TOPIC), "topics", _not_deleted))
 
 
 async def _hide_offsets(call: Call, asked: Any, answer: Any) -> None:

@@ -3,20 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from logeion.wire.acls import Operation, ResourceType
 from logeion.wire.apis import APIS, Struct
+from logeion.wire.codec import RequestHeader
 from logeion.wire.errors import KafkaError
 
+from ..core.cluster_view import ClusterView
 from ..core.pace import paced
 from ..core.requests import told
 from ..core.rights import CLUSTER, GROUP, TRANSACTIONAL_ID, Rights
-
-if TYPE_CHECKING:
-    from logeion.wire.codec import RequestHeader
-
-    from ..state import GatewayState
 
 S = TypeVar("S", bound=Struct)
 
@@ -24,11 +21,11 @@ S = TypeVar("S", bound=Struct)
 class Call(NamedTuple):
     """One request under an authorizer. ``handle()`` runs the handler with ``request`` as the rule has left it."""
 
-    gateway: GatewayState
+    cluster: ClusterView
     header: RequestHeader
     request: Any
     rights: Rights
-    handle: Callable[..., Awaitable[Any]]
+    handle: Callable[[], Awaitable[Any]]
 
 
 Rule = Callable[[Call], Awaitable[Any]]
@@ -47,17 +44,17 @@ def failed(kind: type[S], error: KafkaError, **fields: Any) -> S:
     return kind(**fields)
 
 
-def cluster(operation: Operation) -> Check:
+def on_cluster(operation: Operation) -> Check:
     """The check of a right on the cluster."""
     return lambda call: call.rights.denial(operation, CLUSTER)
 
 
-def group(operation: Operation) -> Check:
+def on_group(operation: Operation) -> Check:
     """The check of a right on the request's group."""
     return lambda call: call.rights.denial(operation, GROUP, call.request.group_id)
 
 
-def transactional_id(operation: Operation) -> Check:
+def on_transactional_id(operation: Operation) -> Check:
     """The check of a right on the request's transactional id."""
     return lambda call: call.rights.denial(operation, TRANSACTIONAL_ID, call.request.transactional_id)
 
@@ -73,8 +70,8 @@ async def open_to_all(call: Call) -> Any:
 
 
 async def in_handler(call: Call) -> Any:
-    """The rule of an API whose handler takes the client's rights and checks them itself."""
-    return await call.handle(call.rights)
+    """The rule of an API whose handler checks the connection's ``rights`` itself."""
+    return await call.handle()
 
 
 async def _refused(refusal: Refusal, asked: Any, error: KafkaError) -> Any:

@@ -3,23 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from logeion.wire import apis
 from logeion.wire.errors import InvalidRequestError, KafkaError, UnsupportedVersionError
 
 from ...metadata.security import Entity, QuotaChanged, SecurityRecord
 from ...settings.resources import ip_of
+from ..core.cluster_view import ClusterView
 from ..core.pace import counted, paced
+from ..port.connection import Exchange
 from ..port.quotas import CLIENT_ID, CONNECTION_RATE, FETCH_RATE, IP, PRODUCE_RATE, REQUEST_TIME, USER
 from .changes import alter_each, check_name
 from .guards import failed
-
-if TYPE_CHECKING:
-    from logeion.wire.codec import RequestHeader
-
-    from ..port.connection import Connection
-    from ..state import GatewayState
 
 # How a component of a filter matches: one name, the default, or every entity of the type.
 EXACT, DEFAULT, ANY = 0, 1, 2
@@ -73,7 +68,7 @@ def _record(entity: Entity, change: apis.QuotaOperation) -> QuotaChanged:
 
 
 async def alter_client_quotas(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: apis.AlterClientQuotasRequest
+    cluster: ClusterView, exchange: Exchange, request: apis.AlterClientQuotasRequest
 ) -> apis.AlterClientQuotasResponse:
     """Handler of AlterClientQuotas: all changes of an entity or none."""
     listed = await counted(map(_entity, request.entries))
@@ -87,7 +82,7 @@ async def alter_client_quotas(
             raise InvalidRequestError("the entity or one of its quotas is listed more than once")
         return [_record(entity, change) for change in asked.ops]
 
-    results = await alter_each(gateway, request.entries, records, validate_only=request.validate_only)
+    results = await alter_each(cluster, request.entries, records, validate_only=request.validate_only)
     entries = [
         apis.AlteredQuota(*result, entry.entity)
         async for entry, result in paced(zip(request.entries, results, strict=True))
@@ -107,7 +102,7 @@ def _selects(request: apis.DescribeClientQuotasRequest, entity: Entity) -> bool:
 
 
 async def describe_client_quotas(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: apis.DescribeClientQuotasRequest
+    cluster: ClusterView, exchange: Exchange, request: apis.DescribeClientQuotasRequest
 ) -> apis.DescribeClientQuotasResponse:
     """Handler of DescribeClientQuotas. A strict filter leaves out entities with further types."""
     try:
@@ -122,7 +117,7 @@ async def describe_client_quotas(
             entity=[apis.QuotaEntity(*part) for part in entity],
             values=[apis.QuotaValue(*value) for value in sorted(values.items())],
         )
-        async for entity, values in paced(gateway.image.security.quotas.copy().items())
+        async for entity, values in paced(cluster.image.security.quotas.copy().items())
         if values and _selects(request, entity)
     ]
     return apis.DescribeClientQuotasResponse(entries=entries)

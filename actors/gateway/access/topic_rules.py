@@ -100,7 +100,7 @@ def _may_delete_name(call: Call, name: str) -> KafkaError | None:
     """Only a client that may describe a topic learns whether the topic exists."""
     if error := call.rights.denial(DESCRIBE, TOPIC, name):
         return error
-    if call.gateway.image.topic(name) is None and not call.rights.allows(DELETE, TOPIC, name):
+    if call.cluster.image.topic(name) is None and not call.rights.allows(DELETE, TOPIC, name):
         return UnknownTopicOrPartitionError(f"there is no topic {name!r}")
     return call.rights.denial(DELETE, TOPIC, name)
 
@@ -108,7 +108,7 @@ def _may_delete_name(call: Call, name: str) -> KafkaError | None:
 def _may_delete(call: Call, asked: apis.DeleteTopicState) -> KafkaError | None:
     if asked.name:
         return _may_delete_name(call, asked.name)
-    topic = call.gateway.image.topic_by_id(asked.topic_id)
+    topic = call.cluster.image.topic_by_id(asked.topic_id)
     if topic is None:
         # The Controller may know the id already, and would delete the topic without a check.
         return UnknownTopicIdError("no topic has this id")

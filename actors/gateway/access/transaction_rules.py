@@ -19,7 +19,7 @@ from ..core.rights import (
     TRANSACTIONAL_ID,
     WRITE,
 )
-from .guards import Call, Rule, cluster, each, failed, group, named, transactional_id, whole
+from .guards import Call, Rule, each, failed, named, on_cluster, on_group, on_transactional_id, whole
 
 # From this version on, AddPartitionsToTxn is a request between brokers (KIP-890).
 BROKERS_SINCE = 4
@@ -45,7 +45,7 @@ async def _not_added(topic: apis.AddPartitionsToTxnTopic, error: KafkaError) -> 
 async def add_partitions_to_txn(call: Call) -> Any:
     """WRITE on the transactional id and on every topic; otherwise no partition is added."""
     if call.header.api_version >= BROKERS_SINCE:
-        return await whole(cluster(CLUSTER_ACTION))(call)
+        return await whole(on_cluster(CLUSTER_ACTION))(call)
     topics = call.request.v3_and_below_topics
     of_id = call.rights.denial(WRITE, TRANSACTIONAL_ID, call.request.v3_and_below_transactional_id)
     errors = [of_id or call.rights.denial(WRITE, TOPIC, topic.name) async for topic in paced(topics)]
@@ -98,8 +98,8 @@ async def _none_committed(request: apis.TxnOffsetCommitRequest, error: KafkaErro
 
 
 txn_offset_commit: Rule = whole(
-    transactional_id(WRITE),
-    group(READ),
+    on_transactional_id(WRITE),
+    on_group(READ),
     refusal=_none_committed,
     then=each("topics", named(READ, TOPIC), "topics", _not_committed),
 )

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import hashlib
 from dataclasses import asdict
-from typing import TYPE_CHECKING
 
 from logeion.wire import apis
 from logeion.wire.errors import (
@@ -19,15 +18,11 @@ from logeion.wire.errors import (
 from logeion.wire.scram import HASHES, ITERATIONS_MAX, ITERATIONS_MIN, MECHANISMS, credential
 
 from ...metadata.security import CredentialChanged, ScramCredential, SecurityRecord
+from ..core.cluster_view import ClusterView
 from ..core.pace import counted, in_order, paced
+from ..port.connection import Exchange
 from .changes import alter_each, check_name
 from .guards import failed
-
-if TYPE_CHECKING:
-    from logeion.wire.codec import RequestHeader
-
-    from ..port.connection import Connection
-    from ..state import GatewayState
 
 Alteration = apis.ScramCredentialDeletion | apis.ScramCredentialUpsertion
 
@@ -60,26 +55,23 @@ def _records(alterations: list[Alteration]) -> list[SecurityRecord]:
 
 
 async def alter_user_scram_credentials(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: apis.AlterUserScramCredentialsRequest
+    cluster: ClusterView, exchange: Exchange, request: apis.AlterUserScramCredentialsRequest
 ) -> apis.AlterUserScramCredentialsResponse:
     """Handler of AlterUserScramCredentials: one result for each user."""
     alterations: list[Alteration] = [*request.deletions, *request.upsertions]
     by_user: dict[str, list[Alteration]] = {}
     async for asked in paced(alterations):
         by_user.setdefault(asked.name, []).append(asked)
-    results = zip(by_user, await alter_each(gateway, [*by_user.values()], _records), strict=True)
+    results = zip(by_user, await alter_each(cluster, [*by_user.values()], _records), strict=True)
     rows = [apis.AlterUserScramCredentialsResult(user, *result) async for user, result in paced(results)]
     return apis.AlterUserScramCredentialsResponse(results=rows)
 
 
 async def describe_user_scram_credentials(
-    gateway: GatewayState,
-    connection: Connection,
-    header: RequestHeader,
-    request: apis.DescribeUserScramCredentialsRequest,
+    cluster: ClusterView, exchange: Exchange, request: apis.DescribeUserScramCredentialsRequest
 ) -> apis.DescribeUserScramCredentialsResponse:
     """Handler of DescribeUserScramCredentials: the named users, or all users (null or an empty list)."""
-    known, result = gateway.image.security.credentials, apis.DescribeUserScramCredentialsResult
+    known, result = cluster.image.security.credentials, apis.DescribeUserScramCredentialsResult
 
     def describe(user: str, count: int) -> apis.DescribeUserScramCredentialsResult:
         if count > 1:

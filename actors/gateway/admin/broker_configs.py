@@ -7,29 +7,25 @@ a setting.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import msgspec
 
 from logeion.log.config import BROKER_NAMES, TOPIC_CONFIGS
 
+from ...metadata.image import MetadataImage
 from ...rules.topic_names import REPLICAS
 from ...settings.config import Config, advertised, show_address
 from ...settings.resources import BROKER_CONFIGS
 from ..core.brokers import own_endpoint
+from ..core.cluster_view import ClusterView
 from .config_rows import TYPES, Layer, Row, Source, broker_layers, default_layers
-
-if TYPE_CHECKING:
-    from ...metadata.image import MetadataImage
-    from ..state import GatewayState
 
 ADMIN_LISTENER = "logeion.admin.listener"
 BROKER_EPOCH = "logeion.broker.epoch"
 
 
-def broker_rows(gateway: GatewayState, local: tuple[str, int]) -> list[Row]:
+def broker_rows(cluster: ClusterView, local: tuple[str, int]) -> list[Row]:
     """All rows, by name. ``local`` is the address that the client connected to; by default it is the advertised one."""
-    mine = gateway.image.brokers.get(gateway.node)
+    mine = cluster.image.brokers.get(cluster.node)
     rows = [
         Row(
             ADMIN_LISTENER,
@@ -46,9 +42,9 @@ def broker_rows(gateway: GatewayState, local: tuple[str, int]) -> list[Row]:
             True,
         ),
     ]
-    rows += _own(gateway.config)
-    rows += _kafkas(gateway, local)
-    rows += _changeable(gateway)
+    rows += _own(cluster.config)
+    rows += _kafkas(cluster, local)
+    rows += _changeable(cluster)
     return sorted(rows, key=lambda row: row.name)
 
 
@@ -61,9 +57,9 @@ def brokers_rows(image: MetadataImage) -> list[Row]:
     ]
 
 
-def _changeable(gateway: GatewayState) -> list[Row]:
+def _changeable(cluster: ClusterView) -> list[Row]:
     """The settings that can be set while brokers run, with the values that they fall back on."""
-    image, limits = gateway.image, gateway.config.limits
+    image, limits = cluster.image, cluster.config.limits
     own = {"max.connections": limits.connections, "max.connections.per.ip": limits.connections_per_address}
     rows = []
     for name, known in BROKER_CONFIGS.items():
@@ -92,14 +88,14 @@ def _own(config: Config) -> list[Row]:
     return rows
 
 
-def _kafkas(gateway: GatewayState, local: tuple[str, int]) -> list[Row]:
+def _kafkas(cluster: ClusterView, local: tuple[str, int]) -> list[Row]:
     """Kafka's settings that have an equivalent here: name, type, value, Kafka's default and description."""
-    config = gateway.config
+    config = cluster.config
     groups, controller, replica, limits = config.groups, config.controller, config.replica, config.limits
-    own = own_endpoint(gateway, local)
+    own = own_endpoint(cluster, local)
     listeners, used = config.listeners.all(), config.listeners.at(local[1])
     # The factor that a setting of 0 stands for at present: programs may read it here and create topics with it.
-    automatic = min(REPLICAS, max(1, len(gateway.image.brokers)))
+    automatic = min(REPLICAS, max(1, len(cluster.image.brokers)))
     least_beat, least_session = (
         min(5_000, groups.consumer_heartbeat_interval_ms),
         min(45_000, groups.consumer_session_timeout_ms),
@@ -108,8 +104,8 @@ def _kafkas(gateway: GatewayState, local: tuple[str, int]) -> list[Row]:
         ("node.id", "int", config.node.id, None, "this broker's number"),
         ("broker.id", "int", config.node.id, -1, "this broker's number"),
         ("broker.rack", "string", config.node.rack, None, "the rack of this broker"),
-        ("log.dirs", "list", str(gateway.data_dir), None, "the directory of the partitions' files"),
-        ("log.dir", "list", str(gateway.data_dir), None, "the directory of the partitions' files"),
+        ("log.dirs", "list", str(cluster.data_dir), None, "the directory of the partitions' files"),
+        ("log.dir", "list", str(cluster.data_dir), None, "the directory of the partitions' files"),
         (
             "advertised.listeners",
             "list",

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-from typing import TYPE_CHECKING
 
 from logeion.wire.apis import (
     AlterReplicaLogDirPartitionResult,
@@ -30,15 +29,12 @@ from logeion.wire.errors import (
 
 from ... import messages as m
 from ..core.brokers import controller_among, endpoints
+from ..core.cluster_view import ClusterView
 from ..core.pace import in_order, paced
-from ..core.requests import Deadline, ask_partition, ask_replica, each, told
-from ..core.rights import CLUSTER, EVERYTHING, NOT_ASKED, Rights
-
-if TYPE_CHECKING:
-    from logeion.wire.codec import RequestHeader
-
-    from ..port.connection import Connection
-    from ..state import GatewayState
+from ..core.requests import Deadline, ask_replica, each, told
+from ..core.rights import CLUSTER, NOT_ASKED
+from ..port.connection import Exchange
+from ..records.partitions import Partitions, ask_partition
 
 BROKERS, CONTROLLERS = 1, 2
 
@@ -47,13 +43,10 @@ TIMEOUT_S = 10.0
 
 
 async def describe_cluster(
-    gateway: GatewayState,
-    connection: Connection,
-    header: RequestHeader,
-    request: DescribeClusterRequest,
-    rights: Rights = EVERYTHING,
+    cluster: ClusterView, exchange: Exchange, request: DescribeClusterRequest
 ) -> DescribeClusterResponse:
     """Handler of DescribeCluster; only brokers have a port that speaks Kafka (KIP-919)."""
+    rights = exchange.connection.rights
     if request.endpoint_type != BROKERS:
         error: KafkaError
         if request.endpoint_type == CONTROLLERS:
@@ -65,7 +58,7 @@ async def describe_cluster(
         return DescribeClusterResponse(
             error_code=error.code, error_message=told(error), endpoint_type=request.endpoint_type
         )
-    fenced = gateway.image.fenced
+    fenced = cluster.image.fenced
     brokers = [
         DescribeClusterBroker(
             broker_id=endpoint.node,
@@ -74,11 +67,11 @@ async def describe_cluster(
             rack=endpoint.rack,
             is_fenced=endpoint.node in fenced,
         )
-        for endpoint in endpoints(gateway, connection.local, fenced=request.include_fenced_brokers)
+        for endpoint in endpoints(cluster, exchange.connection.local, fenced=request.include_fenced_brokers)
     ]
     return DescribeClusterResponse(
-        cluster_id=gateway.image.cluster_id,
-        controller_id=controller_among(gateway, endpoints(gateway, connection.local)),
+        cluster_id=cluster.image.cluster_id,
+        controller_id=controller_among(cluster, endpoints(cluster, exchange.connection.local)),
         brokers=brokers,
         cluster_authorized_operations=(
             rights.operations(CLUSTER) if request.include_cluster_authorized_operations else NOT_ASKED
@@ -87,13 +80,13 @@ async def describe_cluster(
 
 
 async def describe_log_dirs(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: DescribeLogDirsRequest
+    cluster: ClusterView, partitions: Partitions, exchange: Exchange, request: DescribeLogDirsRequest
 ) -> DescribeLogDirsResponse:
     """Handler of DescribeLogDirs: this node's one data directory with the replicas asked for (null means all).
 
     Partitions without a replica here are left out, as in Kafka, and so are those whose process does not answer.
     """
-    image = gateway.image
+    image = cluster.image
     wanted: list[tuple[str, str, int]] = []
     if request.topics is None:
         names = {topic.name: list(topic.partitions) async for topic in paced(list(image.topics.values()))}
@@ -107,17 +100,17 @@ async def describe_log_dirs(
             wanted += [
                 (name, topic.topic_id, partition)
                 async for partition in paced(sorted(set(names[name]) & topic.partitions.keys()))
-                if gateway.node in topic.partitions[partition].replicas
+                if cluster.node in topic.partitions[partition].replicas
             ]
     deadline = Deadline(TIMEOUT_S)
 
     async def describe(which: tuple[str, str, int]) -> m.LogDescribed | None:
         _, topic_id, partition = which
         try:
-            if gateway.leader_code(topic_id, partition):
-                return await ask_replica(gateway, topic_id, partition, m.DescribeLog(), m.LogDescribed, deadline)
+            if cluster.leader_code(topic_id, partition):
+                return await ask_replica(cluster, topic_id, partition, m.DescribeLog(), m.LogDescribed, deadline)
             return await ask_partition(
-                gateway, topic_id, partition, lambda _: m.DescribeLog(), m.LogDescribed, deadline
+                partitions, topic_id, partition, lambda _: m.DescribeLog(), m.LogDescribed, deadline
             )
         except KafkaError:
             return None
@@ -131,26 +124,26 @@ async def describe_log_dirs(
             entry.partitions.append(
                 DescribeLogDirsPartition(partition_index=partition, partition_size=figure.size, offset_lag=lag)
             )
-    disk = os.statvfs(gateway.data_dir)
+    disk = os.statvfs(cluster.data_dir)
     result = DescribeLogDirsResult(
-        log_dir=str(gateway.data_dir),
+        log_dir=str(cluster.data_dir),
         topics=list(topics.values()),
         total_bytes=disk.f_blocks * disk.f_frsize,
         usable_bytes=disk.f_bavail * disk.f_frsize,
-        is_cordoned=image.cordoned(gateway.node),
+        is_cordoned=image.cordoned(cluster.node),
     )
     return DescribeLogDirsResponse(results=[result])
 
 
 async def alter_replica_log_dirs(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: AlterReplicaLogDirsRequest
+    cluster: ClusterView, exchange: Exchange, request: AlterReplicaLogDirsRequest
 ) -> AlterReplicaLogDirsResponse:
     """Handler of AlterReplicaLogDirs (KIP-113). A node has one data directory, so no replica can move to another."""
     codes: dict[str, dict[int, int]] = {}
     async for wanted in paced(request.dirs):
         async for topic in paced(wanted.topics):
             async for partition in paced(topic.partitions):
-                code = _placing_code(gateway, wanted.path, topic.name, partition)
+                code = _placing_code(cluster, wanted.path, topic.name, partition)
                 codes.setdefault(topic.name, {})[partition] = code
     return AlterReplicaLogDirsResponse(
         results=[
@@ -166,12 +159,12 @@ async def alter_replica_log_dirs(
     )
 
 
-def _placing_code(gateway: GatewayState, path: str, name: str, partition: int) -> int:
+def _placing_code(cluster: ClusterView, path: str, name: str, partition: int) -> int:
     """The error code if this node has no replica of the partition in this directory; 0 if it has."""
-    if path != str(gateway.data_dir):
+    if path != str(cluster.data_dir):
         return LogDirNotFoundError.code
-    topic = gateway.image.topic(name)
+    topic = cluster.image.topic(name)
     state = topic.partitions.get(partition) if topic is not None else None
     if state is None:
         return UnknownTopicOrPartitionError.code
-    return 0 if gateway.node in state.replicas else ReplicaNotAvailableError.code
+    return 0 if cluster.node in state.replicas else ReplicaNotAvailableError.code

@@ -11,7 +11,6 @@ read-only rows:
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING
 
 from logeion.wire.apis import (
     AlterConfigsRequest,
@@ -39,19 +38,15 @@ from logeion.wire.errors import (
 )
 
 from ... import messages as m
+from ...metadata.image import Topic
 from ...rules.topic_names import check_name
 from ...settings import resources
+from ..core.cluster_view import ClusterView
 from ..core.pace import counted, paced
 from ..core.requests import Deadline, ask_through, most_named, told, until_applied
+from ..port.connection import Connection, Exchange
 from .broker_configs import broker_rows, brokers_rows
 from .config_rows import VALUE_MAX, Row, client_metrics_rows, group_rows, logger_rows, loss_rows, topic_rows
-
-if TYPE_CHECKING:
-    from logeion.wire.codec import RequestHeader
-
-    from ...metadata.image import Topic
-    from ..port.connection import Connection
-    from ..state import GatewayState
 
 # Kafka's numbers for kinds of resources, and the controller's names for them.
 TOPIC, BROKER, LOGGER, CLIENT_METRICS, GROUP = 2, 4, 8, 16, 32
@@ -71,27 +66,27 @@ OPERATIONS = {SET: "set", DELETE: "delete", 2: "append", 3: "subtract"}
 TIMEOUT_S = 15.0
 
 
-def _rows(gateway: GatewayState, connection: Connection, resource: DescribeConfigsResource) -> list[Row]:
-    image, name = gateway.image, resource.resource_name
+def _rows(cluster: ClusterView, connection: Connection, resource: DescribeConfigsResource) -> list[Row]:
+    image, name = cluster.image, resource.resource_name
     match resource.resource_type:
         case 2:
-            return topic_rows(image, image.configs_of(resources.TOPIC, _topic(gateway, name).name))
+            return topic_rows(image, image.configs_of(resources.TOPIC, _topic(cluster, name).name))
         case 4 if not name:
             return brokers_rows(image)
         case 4 if name == resources.LOSSES:
             return loss_rows(image)
         case 4:
-            _check_broker(gateway, name)
-            return broker_rows(gateway, connection.local)
+            _check_broker(cluster, name)
+            return broker_rows(cluster, connection.local)
         case 8:
-            _check_broker(gateway, name)
-            return logger_rows(image, gateway.config.log.level)
+            _check_broker(cluster, name)
+            return logger_rows(image, cluster.config.log.level)
         case 16 | 32 if not name:
             raise InvalidRequestError("the resource's name is empty")
         case 16:
             return client_metrics_rows(image, name)
         case 32:
-            return group_rows(image, name, gateway.config.groups)
+            return group_rows(image, name, cluster.config.groups)
     raise _unserved(resource.resource_type)
 
 
@@ -99,23 +94,23 @@ def _unserved(kind: int) -> KafkaError:
     return InvalidRequestError(f"resources of the kind number {kind} have no configuration")
 
 
-def _topic(gateway: GatewayState, name: str) -> Topic:
+def _topic(cluster: ClusterView, name: str) -> Topic:
     check_name(name)
-    topic = gateway.image.topic(name)
+    topic = cluster.image.topic(name)
     if topic is None:
         raise UnknownTopicOrPartitionError(f"there is no topic {name!r}")
     return topic
 
 
-def _check_broker(gateway: GatewayState, name: str) -> None:
+def _check_broker(cluster: ClusterView, name: str) -> None:
     if not name.isascii() or not name.isdigit():
         raise InvalidRequestError(f"the name of a broker must be its number, not {name!r}")
-    if name != str(gateway.node):
-        raise InvalidRequestError(f"ask broker {name} itself: this is broker {gateway.node}")
+    if name != str(cluster.node):
+        raise InvalidRequestError(f"ask broker {name} itself: this is broker {cluster.node}")
 
 
-def _check_count(gateway: GatewayState, named: int) -> None:
-    if named > (most := most_named(gateway.config)):
+def _check_count(cluster: ClusterView, named: int) -> None:
+    if named > (most := most_named(cluster.config)):
         raise PolicyViolationError(f"{named} resources in one request, {most} are allowed: split it into several")
 
 
@@ -138,7 +133,7 @@ def _result(row: Row, synonyms: bool, documentation: bool) -> DescribeConfigsRes
 
 
 async def describe_configs(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: DescribeConfigsRequest
+    cluster: ClusterView, exchange: Exchange, request: DescribeConfigsRequest
 ) -> DescribeConfigsResponse:
     """Handler of DescribeConfigs: the named keys of each resource, or all keys (null or an empty list)."""
     known: dict[tuple[object, ...], DescribeConfigsResourceResult] = {}
@@ -156,10 +151,10 @@ async def describe_configs(
             error_message=None, resource_type=resource.resource_type, resource_name=resource.resource_name
         )
         try:
-            _check_count(gateway, len(request.resources))
+            _check_count(cluster, len(request.resources))
             keys = {key async for key in paced(resource.configuration_keys or ())}
             result.configs = [
-                shared(row) for row in _rows(gateway, connection, resource) if not keys or row.name in keys
+                shared(row) for row in _rows(cluster, exchange.connection, resource) if not keys or row.name in keys
             ]
         except KafkaError as error:
             result.error_code, result.error_message = error.code, told(error)
@@ -181,7 +176,7 @@ def _change(key: str, operation: int, value: str | None) -> m.ConfigChange:
 
 
 async def _alter(
-    gateway: GatewayState,
+    cluster: ClusterView,
     kind: int,
     name: str,
     changes: Iterable[tuple[str, int, str | None]],
@@ -204,12 +199,12 @@ async def _alter(
         validate_only=validate_only,
         replace=replace,
     )
-    reply, _ = await ask_through(gateway, message, m.ConfigsAltered, deadline)  # may safely be done twice
-    await until_applied(gateway, reply.committed, deadline)
+    reply, _ = await ask_through(cluster, message, m.ConfigsAltered, deadline)  # may safely be done twice
+    await until_applied(cluster, reply.committed, deadline)
 
 
 async def _alter_all(
-    gateway: GatewayState,
+    cluster: ClusterView,
     resources: Sequence[tuple[int, str, Iterable[tuple[str, int, str | None]]]],
     *,
     validate_only: bool,
@@ -223,18 +218,16 @@ async def _alter_all(
         response = AlterConfigsResourceResponse(error_message=None, resource_type=kind, resource_name=name)
         responses.append(response)
         try:
-            _check_count(gateway, len(resources))
+            _check_count(cluster, len(resources))
             if count[kind, name] > 1:
                 raise InvalidRequestError("this resource is listed more than once in this request")
-            await _alter(gateway, kind, name, changes, validate_only=validate_only, replace=replace, deadline=deadline)
+            await _alter(cluster, kind, name, changes, validate_only=validate_only, replace=replace, deadline=deadline)
         except KafkaError as error:
             response.error_code, response.error_message = error.code, told(error)
     return responses
 
 
-async def alter_configs(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: AlterConfigsRequest
-) -> AlterConfigsResponse:
+async def alter_configs(cluster: ClusterView, exchange: Exchange, request: AlterConfigsRequest) -> AlterConfigsResponse:
     """Handler of AlterConfigs, the old form: named keys are set, all others go back to their defaults."""
     resources = [
         (
@@ -247,12 +240,12 @@ async def alter_configs(
         )
         async for resource in paced(request.resources)
     ]
-    responses = await _alter_all(gateway, resources, validate_only=request.validate_only, replace=True)
+    responses = await _alter_all(cluster, resources, validate_only=request.validate_only, replace=True)
     return AlterConfigsResponse(responses=responses)
 
 
 async def incremental_alter_configs(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: IncrementalAlterConfigsRequest
+    cluster: ClusterView, exchange: Exchange, request: IncrementalAlterConfigsRequest
 ) -> IncrementalAlterConfigsResponse:
     """Handler of IncrementalAlterConfigs (KIP-339): set, delete, append and subtract; other keys stay as they are."""
     resources = [
@@ -263,23 +256,23 @@ async def incremental_alter_configs(
         )
         async for resource in paced(request.resources)
     ]
-    responses = await _alter_all(gateway, resources, validate_only=request.validate_only, replace=False)
+    responses = await _alter_all(cluster, resources, validate_only=request.validate_only, replace=False)
     return IncrementalAlterConfigsResponse(responses=responses)
 
 
 async def list_config_resources(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: ListConfigResourcesRequest
+    cluster: ClusterView, exchange: Exchange, request: ListConfigResourcesRequest
 ) -> ListConfigResourcesResponse:
     """Handler of ListConfigResources: all topics and brokers, and the groups and client metrics that have settings.
 
     Version 0 lists only client metrics. From version 1 on, an empty list of kinds means every kind.
     """
-    image = gateway.image
+    image = cluster.image
     named: dict[int, list[str]] = {TOPIC: sorted(topic.name for topic in image.topics.values())}
     named[BROKER] = named[LOGGER] = [str(node) for node in sorted(image.brokers)]
     for kind in (CLIENT_METRICS, GROUP):
         named[kind] = sorted(image.configured(KINDS[kind]))
-    wanted = ([CLIENT_METRICS] if header.api_version == 0 else request.resource_types) or list(named)
+    wanted = ([CLIENT_METRICS] if exchange.header.api_version == 0 else request.resource_types) or list(named)
     if not named.keys() >= set(wanted):
         return ListConfigResourcesResponse(error_code=UnsupportedVersionError.code)
     found = [(kind, name) for kind in sorted(set(wanted)) for name in named[kind]]

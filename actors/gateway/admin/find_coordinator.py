@@ -7,7 +7,6 @@ of a broker that knows lz4 frames.
 from __future__ import annotations
 
 import logging
-from typing import TYPE_CHECKING
 
 from logeion.wire.apis import Coordinator, FindCoordinatorRequest, FindCoordinatorResponse
 from logeion.wire.errors import (
@@ -19,14 +18,12 @@ from logeion.wire.errors import (
 
 from ...settings.config import show_address
 from ..core.brokers import endpoints
+from ..core.cluster_view import ClusterView
 from ..core.pace import paced
 from ..core.requests import Deadline, told
-
-if TYPE_CHECKING:
-    from logeion.wire.codec import RequestHeader
-
-    from ..port.connection import Connection
-    from ..state import GatewayState
+from ..groups.routing import Groups
+from ..port.connection import Connection, Exchange
+from ..transactions.routing import Transactions
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -40,13 +37,20 @@ TIMEOUT_S = 10.0
 
 
 async def find_coordinator(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: FindCoordinatorRequest
+    cluster: ClusterView,
+    groups: Groups,
+    transactions: Transactions,
+    exchange: Exchange,
+    request: FindCoordinatorRequest,
 ) -> FindCoordinatorResponse:
     """Handler of FindCoordinator."""
     deadline = Deadline(TIMEOUT_S)
-    several = header.api_version >= SEVERAL_SINCE
+    several = exchange.header.api_version >= SEVERAL_SINCE
     keys = request.coordinator_keys if several else [request.key]
-    found = [await _find(gateway, connection, request.key_type, key, deadline) async for key in paced(keys)]
+    found = [
+        await _find(cluster, groups, transactions, exchange.connection, request.key_type, key, deadline)
+        async for key in paced(keys)
+    ]
     if several:
         return FindCoordinatorResponse(coordinators=found)
     coordinator = found[0]
@@ -60,17 +64,23 @@ async def find_coordinator(
 
 
 async def _find(
-    gateway: GatewayState, connection: Connection, key_type: int, key: str, deadline: Deadline
+    cluster: ClusterView,
+    groups: Groups,
+    transactions: Transactions,
+    connection: Connection,
+    key_type: int,
+    key: str,
+    deadline: Deadline,
 ) -> Coordinator:
     try:
         if key_type == GROUP:
-            node = await gateway.groups.find(key, deadline)
+            node = await groups.find(key, deadline)
         elif key_type == TRANSACTION:
-            gateway.transactions.check_enabled()
-            node = await gateway.transactions.find(key, deadline)
+            transactions.check_enabled()
+            node = await transactions.find(key, deadline)
         else:
             raise InvalidRequestError(f"{key_type} is not a type of coordinator key")
-        endpoint = next((end for end in endpoints(gateway, connection.local) if end.node == node), None)
+        endpoint = next((end for end in endpoints(cluster, connection.local) if end.node == node), None)
         if endpoint is None:
             raise CoordinatorNotAvailableError(f"node {node} has no listener {connection.listener.label}")
     except KafkaError as error:

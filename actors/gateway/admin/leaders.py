@@ -7,8 +7,6 @@ that there is nothing to do, the first request was carried out, and the client g
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from logeion.wire.apis import (
     AlterPartitionReassignmentsRequest,
     AlterPartitionReassignmentsResponse,
@@ -31,21 +29,15 @@ from logeion.wire.errors import (
 )
 
 from ... import messages as m
+from ..core.cluster_view import ClusterView
 from ..core.pace import in_order, paced
 from ..core.requests import Deadline, ask_in_pieces, check_partitions, told
-
-if TYPE_CHECKING:
-    from logeion.wire.codec import RequestHeader
-
-    from ..port.connection import Connection
-    from ..state import GatewayState
+from ..port.connection import Exchange
 
 PREFERRED, UNCLEAN = 0, 1
 
 
-async def elect_leaders(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: ElectLeadersRequest
-) -> ElectLeadersResponse:
+async def elect_leaders(cluster: ClusterView, exchange: Exchange, request: ElectLeadersRequest) -> ElectLeadersResponse:
     """Handler of ElectLeaders (KIP-183, KIP-460). For "all partitions" the results name only those that needed it."""
     asked = {
         (topic.topic, index): None
@@ -57,12 +49,12 @@ async def elect_leaders(
     try:
         if request.election_type not in (PREFERRED, UNCLEAN):
             raise InvalidRequestError(f"{request.election_type} is not a type of election")
-        check_partitions(gateway, len(asked))
+        check_partitions(cluster, len(asked))
         partitions = [m.PartitionToElect(topic=name, partition=index) async for name, index in paced(asked)]
         message = m.ElectLeaders(
             partitions=None if everything else partitions, unclean=request.election_type == UNCLEAN
         )
-        results, again = await _decided(gateway, message, deadline)
+        results, again = await _decided(cluster, message, deadline)
     except KafkaError as error:
         results = [
             m.PartitionResult(topic=name, partition=index, code=error.code, reason=str(error))
@@ -87,7 +79,7 @@ async def _elected(results: list[m.PartitionResult]) -> list[ReplicaElectionResu
 
 
 async def alter_partition_reassignments(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: AlterPartitionReassignmentsRequest
+    cluster: ClusterView, exchange: Exchange, request: AlterPartitionReassignmentsRequest
 ) -> AlterPartitionReassignmentsResponse:
     """Handler of AlterPartitionReassignments (KIP-455): new replicas for partitions; null cancels a reassignment."""
     deadline = Deadline.of_request(request.timeout_ms)
@@ -98,11 +90,11 @@ async def alter_partition_reassignments(
         async for partition in paced(topic.partitions)
     ]
     try:
-        check_partitions(gateway, len(wanted))
+        check_partitions(cluster, len(wanted))
         if len({(partition.topic, partition.partition) async for partition in paced(wanted)}) < len(wanted):
             raise InvalidRequestError("a partition is listed more than once in this request")
         message = m.ReassignPartitions(partitions=wanted, allow_factor_change=allow)
-        results, again = await _decided(gateway, message, deadline)
+        results, again = await _decided(cluster, message, deadline)
     except KafkaError as error:
         return AlterPartitionReassignmentsResponse(
             allow_replication_factor_change=allow, error_code=error.code, error_message=told(error)
@@ -123,10 +115,10 @@ async def alter_partition_reassignments(
 
 
 async def list_partition_reassignments(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: ListPartitionReassignmentsRequest
+    cluster: ClusterView, exchange: Exchange, request: ListPartitionReassignmentsRequest
 ) -> ListPartitionReassignmentsResponse:
     """Handler of ListPartitionReassignments: only partitions with a reassignment under way."""
-    image = gateway.image
+    image = cluster.image
     if request.topics is None:
         asked = {topic.name: list(topic.partitions) async for topic in paced(list(image.topics.values()))}
     else:
@@ -152,9 +144,9 @@ async def list_partition_reassignments(
 
 
 async def _decided(
-    gateway: GatewayState, message: m.Message, deadline: Deadline
+    cluster: ClusterView, message: m.Message, deadline: Deadline
 ) -> tuple[list[m.PartitionResult], bool]:
-    reply, again = await ask_in_pieces(gateway, message, ["partitions"], m.PartitionsDecided, deadline)
+    reply, again = await ask_in_pieces(cluster, message, ["partitions"], m.PartitionsDecided, deadline)
     return reply.results, again
 
 

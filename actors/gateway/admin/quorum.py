@@ -5,8 +5,6 @@ The quorum's members do not speak Kafka's protocol; every broker passes these re
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from logeion.wire.apis import (
     ZERO_UUID,
     AddRaftVoterRequest,
@@ -37,14 +35,10 @@ from logeion.wire.errors import (
 
 from ... import messages as m
 from ...metadata.features import ours
+from ..core.cluster_view import ClusterView
 from ..core.pace import paced
 from ..core.requests import Deadline, ask_controller, ask_through, told, until_applied
-
-if TYPE_CHECKING:
-    from logeion.wire.codec import RequestHeader
-
-    from ..port.connection import Connection
-    from ..state import GatewayState
+from ..port.connection import Exchange
 
 METADATA_TOPIC, METADATA_PARTITION = "__cluster_metadata", 0
 
@@ -64,13 +58,13 @@ UPGRADE, SAFE_DOWNGRADE, UNSAFE_DOWNGRADE = 1, 2, 3
 
 
 async def describe_quorum(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: DescribeQuorumRequest
+    cluster: ClusterView, exchange: Exchange, request: DescribeQuorumRequest
 ) -> DescribeQuorumResponse:
     """Handler of DescribeQuorum (KIP-595); the only partition is the one of the metadata log."""
     try:
         if sum([len(topic.partitions) or 1 async for topic in paced(request.topics)]) > ASKED_MAX:
             raise InvalidRequestError(f"only {METADATA_TOPIC}-{METADATA_PARTITION} can be described")
-        quorum = await ask_controller(gateway, m.DescribeQuorum(), m.QuorumDescribed, Deadline(TIMEOUT_S))
+        quorum = await ask_controller(cluster, m.DescribeQuorum(), m.QuorumDescribed, Deadline(TIMEOUT_S))
     except KafkaError as error:
         return DescribeQuorumResponse(error_code=error.code, error_message=told(error))
     nodes = [
@@ -79,16 +73,16 @@ async def describe_quorum(
             listeners=[QuorumListener(name=LISTENER, host=broker.cluster_host, port=broker.cluster_port)],
         )
         for voter in quorum.voters
-        if (broker := gateway.image.brokers.get(voter.voter)) is not None
+        if (broker := cluster.image.brokers.get(voter.voter)) is not None
     ]
     return DescribeQuorumResponse(
         error_message=None,
-        topics=[_described(gateway, quorum, topic) async for topic in paced(request.topics)],
+        topics=[_described(cluster, quorum, topic) async for topic in paced(request.topics)],
         nodes=nodes,
     )
 
 
-def _described(gateway: GatewayState, quorum: m.QuorumDescribed, topic: QuorumTopic) -> DescribedQuorumTopic:
+def _described(cluster: ClusterView, quorum: m.QuorumDescribed, topic: QuorumTopic) -> DescribedQuorumTopic:
     described = DescribedQuorumTopic(topic_name=topic.topic_name, partitions=[])
     for asked in topic.partitions:
         entry = DescribedQuorumPartition(partition_index=asked.partition_index, error_message=None)
@@ -98,14 +92,14 @@ def _described(gateway: GatewayState, quorum: m.QuorumDescribed, topic: QuorumTo
             continue
         entry.leader_id, entry.leader_epoch = quorum.leader, quorum.term
         entry.high_watermark = quorum.committed
-        now_ms = gateway.system.now_ms()
-        entry.current_voters = [_replica(gateway, voter, quorum, now_ms) for voter in quorum.voters]
-        entry.observers = [_replica(gateway, observer, quorum, now_ms) for observer in quorum.observers]
+        now_ms = cluster.system.now_ms()
+        entry.current_voters = [_replica(cluster, voter, quorum, now_ms) for voter in quorum.voters]
+        entry.observers = [_replica(cluster, observer, quorum, now_ms) for observer in quorum.observers]
     return described
 
 
-def _replica(gateway: GatewayState, voter: m.VoterState, quorum: m.QuorumDescribed, now_ms: int) -> QuorumReplica:
-    broker = gateway.image.brokers.get(voter.voter)
+def _replica(cluster: ClusterView, voter: m.VoterState, quorum: m.QuorumDescribed, now_ms: int) -> QuorumReplica:
+    broker = cluster.image.brokers.get(voter.voter)
     # The leader has no contact time of its own; like Kafka, show the time of this request for it.
     heard = now_ms if voter.voter == quorum.leader else now_ms - voter.contact_ms if voter.contact_ms >= 0 else -1
     return QuorumReplica(
@@ -118,20 +112,20 @@ def _replica(gateway: GatewayState, voter: m.VoterState, quorum: m.QuorumDescrib
 
 
 async def unregister_broker(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: UnregisterBrokerRequest
+    cluster: ClusterView, exchange: Exchange, request: UnregisterBrokerRequest
 ) -> UnregisterBrokerResponse:
     """Handler of UnregisterBroker (KIP-500): removes the registration of a node that will not return."""
     deadline = Deadline(TIMEOUT_S)
     try:
-        reply, _ = await ask_through(gateway, m.UnregisterNode(node=request.broker_id), m.Recorded, deadline)
-        await until_applied(gateway, reply.committed, deadline)
+        reply, _ = await ask_through(cluster, m.UnregisterNode(node=request.broker_id), m.Recorded, deadline)
+        await until_applied(cluster, reply.committed, deadline)
     except KafkaError as error:
         return UnregisterBrokerResponse(error_code=error.code, error_message=told(error))
     return UnregisterBrokerResponse(error_message=None)
 
 
 async def update_features(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: UpdateFeaturesRequest
+    cluster: ClusterView, exchange: Exchange, request: UpdateFeaturesRequest
 ) -> UpdateFeaturesResponse:
     """Handler of UpdateFeatures (KIP-584): all of the changes or none."""
     deadline = Deadline.of_request(request.timeout_ms)
@@ -143,7 +137,7 @@ async def update_features(
             name=update.feature,
             level=ours(update.feature, update.max_version_level),
             upgrade=update.upgrade_type
-            if header.api_version
+            if exchange.header.api_version
             else SAFE_DOWNGRADE
             if update.allow_downgrade
             else UPGRADE,
@@ -156,8 +150,8 @@ async def update_features(
         if len({change.name async for change in paced(changes)}) < len(changes):
             raise InvalidRequestError("a feature is listed more than once in this request")
         message = m.UpdateFeatures(changes=changes, validate_only=request.validate_only)
-        reply, _ = await ask_through(gateway, message, m.Recorded, deadline)  # may safely be done twice
-        await until_applied(gateway, reply.committed, deadline)
+        reply, _ = await ask_through(cluster, message, m.Recorded, deadline)  # may safely be done twice
+        await until_applied(cluster, reply.committed, deadline)
     except KafkaError as error:
         return UpdateFeaturesResponse(error_code=error.code, error_message=told(error))
     return UpdateFeaturesResponse(
@@ -167,39 +161,39 @@ async def update_features(
 
 
 async def add_raft_voter(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: AddRaftVoterRequest
+    cluster: ClusterView, exchange: Exchange, request: AddRaftVoterRequest
 ) -> AddRaftVoterResponse:
     """Handler of AddRaftVoter (KIP-853): a registered node becomes a voter, at its registered cluster address."""
     try:
-        _check_voter(gateway, request.cluster_id, request.voter_id, request.voter_directory_id)
+        _check_voter(cluster, request.cluster_id, request.voter_id, request.voter_directory_id)
         message = m.ChangeVoters(add=request.voter_id)
-        await _change_voters(gateway, message, Deadline.of_request(request.timeout_ms))
+        await _change_voters(cluster, message, Deadline.of_request(request.timeout_ms))
     except KafkaError as error:
         return AddRaftVoterResponse(error_code=error.code, error_message=told(error))
     return AddRaftVoterResponse(error_message=None)
 
 
 async def remove_raft_voter(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: RemoveRaftVoterRequest
+    cluster: ClusterView, exchange: Exchange, request: RemoveRaftVoterRequest
 ) -> RemoveRaftVoterResponse:
     """Handler of RemoveRaftVoter (KIP-853)."""
     try:
-        _check_voter(gateway, request.cluster_id, request.voter_id, request.voter_directory_id)
-        await _change_voters(gateway, m.ChangeVoters(remove=request.voter_id), Deadline(TIMEOUT_S))
+        _check_voter(cluster, request.cluster_id, request.voter_id, request.voter_directory_id)
+        await _change_voters(cluster, m.ChangeVoters(remove=request.voter_id), Deadline(TIMEOUT_S))
     except KafkaError as error:
         return RemoveRaftVoterResponse(error_code=error.code, error_message=told(error))
     return RemoveRaftVoterResponse(error_message=None)
 
 
-def _check_voter(gateway: GatewayState, cluster_id: str | None, voter: int, directory: str) -> None:
+def _check_voter(cluster: ClusterView, cluster_id: str | None, voter: int, directory: str) -> None:
     """Raise KafkaError if the request names another cluster, or another directory id than the node has."""
-    if cluster_id and cluster_id != gateway.image.cluster_id:
-        raise InconsistentClusterIdError(f"this is cluster {gateway.image.cluster_id}, not {cluster_id}")
-    broker = gateway.image.brokers.get(voter)
+    if cluster_id and cluster_id != cluster.image.cluster_id:
+        raise InconsistentClusterIdError(f"this is cluster {cluster.image.cluster_id}, not {cluster_id}")
+    broker = cluster.image.brokers.get(voter)
     if broker is not None and directory not in (ZERO_UUID, broker.directory_id):
         raise VoterNotFoundError(f"node {voter} has the directory id {broker.directory_id}, not {directory}")
 
 
-async def _change_voters(gateway: GatewayState, message: m.ChangeVoters, deadline: Deadline) -> None:
-    reply, _ = await ask_through(gateway, message, m.Recorded, deadline)
-    await until_applied(gateway, reply.committed, deadline)
+async def _change_voters(cluster: ClusterView, message: m.ChangeVoters, deadline: Deadline) -> None:
+    reply, _ = await ask_through(cluster, message, m.Recorded, deadline)
+    await until_applied(cluster, reply.committed, deadline)

@@ -11,7 +11,6 @@ gets a success.
 from __future__ import annotations
 
 from operator import attrgetter
-from typing import TYPE_CHECKING
 
 from logeion.wire.apis import (
     ZERO_UUID,
@@ -38,16 +37,11 @@ from logeion.wire.errors import (
 )
 
 from ... import messages as m
+from ..core.cluster_view import ClusterView
 from ..core.pace import counted, paced
 from ..core.requests import Deadline, ask_in_pieces, check_count, told, until_running
+from ..port.connection import Exchange
 from .config_rows import VALUE_MAX, topic_rows
-
-if TYPE_CHECKING:
-    from logeion.wire.codec import RequestHeader
-
-    from ..port.connection import Connection
-    from ..state import GatewayState
-
 
 _GONE = (UnknownTopicOrPartitionError.code, UnknownTopicIdError.code)
 
@@ -76,8 +70,8 @@ async def _creation(topic: CreatableTopic) -> m.TopicToCreate:
 class _Configurations:
     """The whole configurations of new topics. Topics that a request configures alike share one."""
 
-    def __init__(self, gateway: GatewayState) -> None:
-        self._gateway = gateway
+    def __init__(self, cluster: ClusterView) -> None:
+        self._cluster = cluster
         self._known: dict[frozenset[tuple[str, str | None]], list[CreatableTopicConfigs]] = {}
 
     def of(self, topic: m.TopicToCreate) -> list[CreatableTopicConfigs]:
@@ -87,7 +81,7 @@ class _Configurations:
         if found is None:
             found = self._known[given] = [
                 CreatableTopicConfigs(name=row.name, value=row.layers[0].value, config_source=row.layers[0].source)
-                for row in topic_rows(self._gateway.image, topic.configs)
+                for row in topic_rows(self._cluster.image, topic.configs)
             ]
         return found
 
@@ -108,9 +102,7 @@ def _created(topic: m.TopicToCreate, result: m.TopicResult, configurations: _Con
     )
 
 
-async def create_topics(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: CreateTopicsRequest
-) -> CreateTopicsResponse:
+async def create_topics(cluster: ClusterView, exchange: Exchange, request: CreateTopicsRequest) -> CreateTopicsResponse:
     """Handler of CreateTopics: one result for each name; a name that is listed twice is refused, as in Kafka."""
     deadline = Deadline.of_request(request.timeout_ms)
     results: dict[str, CreatableTopicResult] = {}
@@ -118,7 +110,7 @@ async def create_topics(
     count = await counted(map(attrgetter("name"), request.topics))
     async for topic in paced(request.topics):
         try:
-            check_count(gateway, len(count))
+            check_count(cluster, len(count))
             if count[topic.name] > 1:
                 raise InvalidRequestError(f"topic {topic.name!r} is listed more than once in this request")
             wanted.append(await _creation(topic))
@@ -128,26 +120,26 @@ async def create_topics(
             results[topic.name] = CreatableTopicResult(name=topic.name)  # keeps the order of the request
     if wanted:
         message = m.CreateTopics(topics=wanted, validate_only=request.validate_only)
-        absent = {topic.name async for topic in paced(wanted) if gateway.image.topic(topic.name) is None}
+        absent = {topic.name async for topic in paced(wanted) if cluster.image.topic(topic.name) is None}
         try:
-            reply, again = await ask_in_pieces(gateway, message, ["topics"], m.TopicsChanged, deadline)
+            reply, again = await ask_in_pieces(cluster, message, ["topics"], m.TopicsChanged, deadline)
         except KafkaError as error:
             results.update({topic.name: _refused_creation(topic.name, error) async for topic in paced(wanted)})
         else:
-            configurations = _Configurations(gateway)
+            configurations = _Configurations(cluster)
             async for created, result in paced(zip(wanted, reply.results, strict=True)):
                 if again and result.code == TopicAlreadyExistsError.code and created.name in absent:
-                    result = _as_it_is(gateway, result)
+                    result = _as_it_is(cluster, result)
                 results[created.name] = _created(created, result, configurations)
             if not request.validate_only:
                 ids = [result.topic_id async for result in paced(reply.results) if not result.code]
-                await until_running(gateway, ids, deadline)
+                await until_running(cluster, ids, deadline)
     return CreateTopicsResponse(topics=list(results.values()))
 
 
-def _as_it_is(gateway: GatewayState, result: m.TopicResult) -> m.TopicResult:
+def _as_it_is(cluster: ClusterView, result: m.TopicResult) -> m.TopicResult:
     """The result for a topic that this request's first attempt created, whose answer was lost with the controller."""
-    topic = gateway.image.topic(result.name)
+    topic = cluster.image.topic(result.name)
     if topic is None:
         return result
     return m.TopicResult(
@@ -162,9 +154,7 @@ def _refused_creation(name: str, error: KafkaError) -> CreatableTopicResult:
     return CreatableTopicResult(name=name, error_code=error.code, error_message=told(error), configs=None)
 
 
-async def delete_topics(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: DeleteTopicsRequest
-) -> DeleteTopicsResponse:
+async def delete_topics(cluster: ClusterView, exchange: Exchange, request: DeleteTopicsRequest) -> DeleteTopicsResponse:
     """Handler of DeleteTopics: by name, from version 6 also by id; a topic listed twice is refused, as in Kafka."""
     deadline = Deadline.of_request(request.timeout_ms)
     asked: list[tuple[str | None, str]] = [(name, ZERO_UUID) async for name in paced(request.topic_names)]
@@ -190,12 +180,12 @@ async def delete_topics(
             topic_ids=[topic.topic_id async for topic in paced(by_id)],
         )
         present = [
-            gateway.image.topic(topic.name) if topic.name else gateway.image.topic_by_id(topic.topic_id)
+            cluster.image.topic(topic.name) if topic.name else cluster.image.topic_by_id(topic.topic_id)
             async for topic in paced(going)
         ]
         try:
-            check_count(gateway, len(going))
-            reply, again = await ask_in_pieces(gateway, message, ["names", "topic_ids"], m.TopicsChanged, deadline)
+            check_count(cluster, len(going))
+            reply, again = await ask_in_pieces(cluster, message, ["names", "topic_ids"], m.TopicsChanged, deadline)
         except KafkaError as error:
             async for response in paced(going):
                 _fail(response, error)
@@ -206,7 +196,7 @@ async def delete_topics(
                 response.error_code, response.error_message = result.code, told(result.reason)
                 response.name = result.name or response.name
                 response.topic_id = result.topic_id or response.topic_id
-    if header.api_version < 6:
+    if exchange.header.api_version < 6:
         async for response in paced(responses.values()):
             response.name = response.name or ""
     return DeleteTopicsResponse(responses=list(responses.values()))
@@ -217,7 +207,7 @@ def _fail(response: DeletableTopicResult | CreatePartitionsTopicResult, error: K
 
 
 async def create_partitions(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: CreatePartitionsRequest
+    cluster: ClusterView, exchange: Exchange, request: CreatePartitionsRequest
 ) -> CreatePartitionsResponse:
     """Handler of CreatePartitions: sets new partition counts, with one result for each name."""
     deadline = Deadline.of_request(request.timeout_ms)
@@ -239,26 +229,26 @@ async def create_partitions(
             growing.append(m.GrowTopic(name=topic.name, count=topic.count, assignments=assignments))
     if growing:
         try:
-            check_count(gateway, len(growing))
+            check_count(cluster, len(growing))
             message = m.CreatePartitions(topics=growing, validate_only=request.validate_only)
-            smaller = {grow.name async for grow in paced(growing) if _count(gateway, grow.name) < grow.count}
-            reply, again = await ask_in_pieces(gateway, message, ["topics"], m.TopicsChanged, deadline)
+            smaller = {grow.name async for grow in paced(growing) if _count(cluster, grow.name) < grow.count}
+            reply, again = await ask_in_pieces(cluster, message, ["topics"], m.TopicsChanged, deadline)
         except KafkaError as error:
             async for grow in paced(growing):
                 _fail(results[grow.name], error)
         else:
             async for grow, outcome in paced(zip(growing, reply.results, strict=True)):
-                if again and grow.name in smaller and _count(gateway, grow.name) == grow.count:
+                if again and grow.name in smaller and _count(cluster, grow.name) == grow.count:
                     continue  # grown by the first attempt, whose answer was lost with the controller
                 failed = results[grow.name]
                 failed.error_code, failed.error_message = outcome.code, told(outcome.reason)
             if not request.validate_only:
                 await until_running(
-                    gateway, [result.topic_id async for result in paced(reply.results) if not result.code], deadline
+                    cluster, [result.topic_id async for result in paced(reply.results) if not result.code], deadline
                 )
     return CreatePartitionsResponse(results=list(results.values()))
 
 
-def _count(gateway: GatewayState, name: str) -> int:
-    topic = gateway.image.topic(name)
+def _count(cluster: ClusterView, name: str) -> int:
+    topic = cluster.image.topic(name)
     return len(topic.partitions) if topic is not None else 0

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from logeion.wire.apis import (
     ZERO_UUID,
@@ -18,6 +18,7 @@ from logeion.wire.apis import (
     MetadataResponsePartition,
     MetadataResponseTopic,
 )
+from logeion.wire.buffers import Buffer
 from logeion.wire.codec import encode_response_in_steps
 from logeion.wire.errors import (
     InvalidRequestError,
@@ -31,19 +32,15 @@ from logeion.wire.errors import (
 )
 
 from ... import messages as m
+from ...metadata.image import Topic
 from ...rules.topic_names import INTERNAL_TOPICS, check_name
 from ..core.brokers import alive, controller_among, endpoints
+from ..core.cluster_view import ClusterView
 from ..core.pace import finished, in_order, paced
 from ..core.requests import Deadline, ask_in_pieces, check_count, most_named, until_running
-from ..core.rights import CLUSTER, DESCRIBE, EVERYTHING, NOT_ASKED, TOPIC, Rights
-
-if TYPE_CHECKING:
-    from logeion.wire.buffers import Buffer
-    from logeion.wire.codec import RequestHeader
-
-    from ...metadata.image import Topic
-    from ..port.connection import Connection
-    from ..state import GatewayState
+from ..core.rights import CLUSTER, DESCRIBE, NOT_ASKED, TOPIC, Rights
+from ..port.connection import Exchange
+from .metadata_cache import MetadataCache
 
 # Requests for metadata carry no timeout; their clients wait 30 s or more.
 CREATION_S = 10.0
@@ -84,7 +81,7 @@ class PartitionLeader(NamedTuple):
     last_known: list[int]
 
 
-def leadership(gateway: GatewayState, topic: Topic, index: int) -> PartitionLeader:
+def leadership(cluster: ClusterView, topic: Topic, index: int) -> PartitionLeader:
     """A partition's state from the image, corrected if this node's own leader process is offline.
 
     A leader that is restarting still counts as the leader, because the gateway holds requests for it. One that will not
@@ -92,9 +89,9 @@ def leadership(gateway: GatewayState, topic: Topic, index: int) -> PartitionLead
     """
     partition = topic.partitions[index]
     leader, code = partition.leader, 0
-    offline = [node for node in partition.replicas if not alive(gateway, node)]
-    if leader == gateway.node and gateway.offline(topic.topic_id, index):
-        offline.append(gateway.node)
+    offline = [node for node in partition.replicas if not alive(cluster, node)]
+    if leader == cluster.node and cluster.offline(topic.topic_id, index):
+        offline.append(cluster.node)
     if leader < 0 or leader in offline:
         leader, code = -1, LeaderNotAvailableError.code
     return PartitionLeader(
@@ -109,10 +106,10 @@ def leadership(gateway: GatewayState, topic: Topic, index: int) -> PartitionLead
     )
 
 
-async def _described(gateway: GatewayState, topic: Topic) -> MetadataResponseTopic:
+async def _described(cluster: ClusterView, topic: Topic) -> MetadataResponseTopic:
     partitions = []
     async for index in paced(sorted(topic.partitions)):
-        now = leadership(gateway, topic, index)
+        now = leadership(cluster, topic, index)
         partitions.append(
             MetadataResponsePartition(
                 error_code=now.error_code,
@@ -141,7 +138,7 @@ def _missing(asked: MetadataRequestTopic, version: int) -> MetadataResponseTopic
     return MetadataResponseTopic(error_code=code, name=asked.name or "")
 
 
-async def _create(gateway: GatewayState, names: list[str]) -> dict[str, int]:
+async def _create(cluster: ClusterView, names: list[str]) -> dict[str, int]:
     """Create these topics with the default settings; returns the error codes of those that could not be created.
 
     A topic that another client has created meanwhile counts as created; its leaders are waited for too.
@@ -149,28 +146,25 @@ async def _create(gateway: GatewayState, names: list[str]) -> dict[str, int]:
     deadline = Deadline(CREATION_S)
     failed: dict[str, int] = {}
     try:
-        check_count(gateway, len(names))
+        check_count(cluster, len(names))
         message = m.CreateTopics(topics=[m.TopicToCreate(name=name) async for name in paced(names)])
-        reply, _ = await ask_in_pieces(gateway, message, ["topics"], m.TopicsChanged, deadline)
+        reply, _ = await ask_in_pieces(cluster, message, ["topics"], m.TopicsChanged, deadline)
     except KafkaError as error:
         # For a temporary error use the code after which every client asks for metadata again.
         return dict.fromkeys(names, LeaderNotAvailableError.code if error.retriable else error.code)
     async for result in paced(reply.results):
         if result.code and result.code != TopicAlreadyExistsError.code:
             failed[result.name] = result.code
-    topics = [gateway.image.topic(name) async for name in paced(names)]
-    await until_running(gateway, [topic.topic_id async for topic in paced(topics) if topic], deadline)
+    topics = [cluster.image.topic(name) async for name in paced(names)]
+    await until_running(cluster, [topic.topic_id async for topic in paced(topics) if topic], deadline)
     return failed
 
 
 async def metadata(
-    gateway: GatewayState,
-    connection: Connection,
-    header: RequestHeader,
-    request: MetadataRequest,
-    rights: Rights = EVERYTHING,
+    cluster: ClusterView, metadata_cache: MetadataCache, exchange: Exchange, request: MetadataRequest
 ) -> list[Buffer]:
     """Handler of Metadata: all topics (null; in version 0 an empty list), none, or those named by name or id."""
+    header, rights = exchange.header, exchange.connection.rights
     everything = request.topics is None or (header.api_version == 0 and not request.topics)
     by_id = header.api_version >= IDS_SINCE
     # A name beside an id does not count: one large topic could be asked for under many names.
@@ -179,58 +173,58 @@ async def metadata(
         async for topic in paced(request.topics or ())
     }
     failed: dict[str, int] = {}
-    if request.allow_auto_topic_creation and gateway.config.topics.auto_create:
+    if request.allow_auto_topic_creation and cluster.config.topics.auto_create:
         absent = [
             name
             async for topic_id, name in paced(asked)
-            if name is not None and topic_id == ZERO_UUID and gateway.image.topic(name) is None and _creatable(name)
+            if name is not None and topic_id == ZERO_UUID and cluster.image.topic(name) is None and _creatable(name)
         ]
         async for name in paced(absent):
             if error := rights.denial(DESCRIBE, TOPIC, name) or rights.creation_denial(name):
                 failed[name] = error.code
         if len(absent) > len(failed):
-            failed |= await _create(gateway, [name async for name in paced(absent) if name not in failed])
+            failed |= await _create(cluster, [name async for name in paced(absent) if name not in failed])
     question = (
         header.api_version,
-        connection.local,
+        exchange.connection.local,
         rights,
         everything,
         tuple(asked),
         request.include_cluster_authorized_operations,
         request.include_topic_authorized_operations,
     )
-    shown, cached = gateway.shown, not failed and len(asked) <= most_named(gateway.config)
+    shown, cached = cluster.shown, not failed and len(asked) <= most_named(cluster.config)
     if cached:
-        known = gateway.answers.find(shown, question, header.correlation_id)
+        known = metadata_cache.find(shown, question, header.correlation_id)
         if known is not None:
             return known
     if everything:
-        topics = [await _described(gateway, topic) async for topic in paced(await _visible(gateway, rights))]
+        topics = [await _described(cluster, topic) async for topic in paced(await _visible(cluster, rights))]
     else:
         topics = [
-            await _answer(gateway, topic, header.api_version, rights, failed) async for topic in paced(asked.values())
+            await _answer(cluster, topic, header.api_version, rights, failed) async for topic in paced(asked.values())
         ]
     async for entry in paced(topics if request.include_topic_authorized_operations else ()):
         if entry.name and not entry.error_code:
             entry.topic_authorized_operations = rights.operations(TOPIC, entry.name)
-    brokers = endpoints(gateway, connection.local)
-    if len(brokers) < len(gateway.image.brokers) or shown != gateway.shown:
+    brokers = endpoints(cluster, exchange.connection.local)
+    if len(brokers) < len(cluster.image.brokers) or shown != cluster.shown:
         await _hide_unreachable(topics, {broker.node for broker in brokers}, header.api_version)
     response = MetadataResponse(
         brokers=[
             MetadataResponseBroker(node_id=broker.node, host=broker.host, port=broker.port, rack=broker.rack)
             for broker in brokers
         ],
-        cluster_id=gateway.image.cluster_id,
-        controller_id=controller_among(gateway, brokers),
+        cluster_id=cluster.image.cluster_id,
+        controller_id=controller_among(cluster, brokers),
         topics=topics,
         cluster_authorized_operations=(
             rights.operations(CLUSTER) if request.include_cluster_authorized_operations else NOT_ASKED
         ),
     )
     frame = await finished(encode_response_in_steps(header, response))
-    if cached and shown == gateway.shown:
-        gateway.answers.keep(shown, question, frame)
+    if cached and shown == cluster.shown:
+        metadata_cache.keep(shown, question, frame)
     return frame
 
 
@@ -244,50 +238,47 @@ async def _hide_unreachable(topics: list[MetadataResponseTopic], reachable: set[
 
 
 async def _answer(
-    gateway: GatewayState, asked: MetadataRequestTopic, version: int, rights: Rights, failed: dict[str, int]
+    cluster: ClusterView, asked: MetadataRequestTopic, version: int, rights: Rights, failed: dict[str, int]
 ) -> MetadataResponseTopic:
-    topic = _find(gateway, asked, version)
+    topic = _find(cluster, asked, version)
     by_id = asked.topic_id != ZERO_UUID
     name = topic.name if topic is not None else None if by_id else asked.name
     if name is not None and (error := rights.denial(DESCRIBE, TOPIC, name)):
         # The client learns neither the name for an id, nor the id for a name, nor whether a name exists.
         return MetadataResponseTopic(error_code=error.code, name=None if by_id else name, topic_id=asked.topic_id)
     if topic is not None:
-        return await _described(gateway, topic)
+        return await _described(cluster, topic)
     entry = _missing(asked, version)
     if asked.name in failed:
         entry.error_code = failed[asked.name]
     return entry
 
 
-def _find(gateway: GatewayState, asked: MetadataRequestTopic, version: int) -> Topic | None:
+def _find(cluster: ClusterView, asked: MetadataRequestTopic, version: int) -> Topic | None:
     if asked.topic_id != ZERO_UUID:
-        return gateway.image.topic_by_id(asked.topic_id) if version >= IDS_SINCE else None
-    return gateway.image.topic(asked.name) if asked.name is not None else None
+        return cluster.image.topic_by_id(asked.topic_id) if version >= IDS_SINCE else None
+    return cluster.image.topic(asked.name) if asked.name is not None else None
 
 
-async def _visible(gateway: GatewayState, rights: Rights) -> list[Topic]:
+async def _visible(cluster: ClusterView, rights: Rights) -> list[Topic]:
     """The topics that the client may describe, sorted by name."""
     topics = [
         topic
-        async for topic in paced(list(gateway.image.topics.values()))
+        async for topic in paced(list(cluster.image.topics.values()))
         if rights.allows(DESCRIBE, TOPIC, topic.name)
     ]
     return sorted(topics, key=lambda topic: topic.name)
 
 
 async def describe_topic_partitions(
-    gateway: GatewayState,
-    connection: Connection,
-    header: RequestHeader,
-    request: DescribeTopicPartitionsRequest,
-    rights: Rights = EVERYTHING,
+    cluster: ClusterView, exchange: Exchange, request: DescribeTopicPartitionsRequest
 ) -> DescribeTopicPartitionsResponse:
     """Handler of DescribeTopicPartitions (KIP-966): topics in the order of their names, in pages.
 
     An empty list means all topics. A page ends after ``response_partition_limit`` partitions, and ``next_cursor`` says
     where the next page begins. With a cursor in the request, the page begins there.
     """
+    rights = exchange.connection.rights
     cursor = request.cursor
     if cursor is not None and cursor.partition_index < 0:
         return DescribeTopicPartitionsResponse(
@@ -295,7 +286,7 @@ async def describe_topic_partitions(
         )
     every = not request.topics
     names = (
-        [topic.name async for topic in paced(await _visible(gateway, rights))]
+        [topic.name async for topic in paced(await _visible(cluster, rights))]
         if every
         else {topic.name async for topic in paced(request.topics)}
     )
@@ -311,7 +302,7 @@ async def describe_topic_partitions(
         if error := rights.denial(DESCRIBE, TOPIC, name):
             response.topics.append(DescribeTopicPartitionsResponseTopic(error_code=error.code, name=name))
             continue
-        topic = gateway.image.topic(name)
+        topic = cluster.image.topic(name)
         if topic is None:
             response.topics.append(DescribeTopicPartitionsResponseTopic(error_code=_code_for(name), name=name))
             continue
@@ -324,7 +315,7 @@ async def describe_topic_partitions(
                 name=name,
                 topic_id=topic.topic_id,
                 is_internal=topic.internal,
-                partitions=[_paged(gateway, topic, index) async for index in paced(left[:room])],
+                partitions=[_paged(cluster, topic, index) async for index in paced(left[:room])],
                 topic_authorized_operations=rights.operations(TOPIC, name),
             )
         )
@@ -335,8 +326,8 @@ async def describe_topic_partitions(
     return response
 
 
-def _paged(gateway: GatewayState, topic: Topic, index: int) -> DescribeTopicPartitionsResponsePartition:
-    now = leadership(gateway, topic, index)
+def _paged(cluster: ClusterView, topic: Topic, index: int) -> DescribeTopicPartitionsResponsePartition:
+    now = leadership(cluster, topic, index)
     return DescribeTopicPartitionsResponsePartition(
         error_code=now.error_code,
         partition_index=index,

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
-from logeion.wire.apis import LeaderIdAndEpoch, NodeEndpoint
+from logeion.wire.apis import (
+    FetchResponse,
+    LeaderIdAndEpoch,
+    NodeEndpoint,
+    PartitionData,
+    PartitionProduceResponse,
+    ProduceResponse,
+)
 
-if TYPE_CHECKING:
-    from logeion.wire.apis import FetchResponse, PartitionData, PartitionProduceResponse, ProduceResponse
-
-    from ...metadata.image import PartitionChanged
-    from ..state import GatewayState
+from ...metadata.image import PartitionChanged
+from .cluster_view import ClusterView
 
 
 class Endpoint(NamedTuple):
@@ -22,53 +26,53 @@ class Endpoint(NamedTuple):
     rack: str | None
 
 
-def own_endpoint(gateway: GatewayState, local: tuple[str, int]) -> Endpoint:
+def own_endpoint(cluster: ClusterView, local: tuple[str, int]) -> Endpoint:
     """This node's address for clients: the configured one, otherwise ``local``, to which the client connected."""
-    host, port = gateway.advertised(local)
+    host, port = cluster.advertised(local)
     # On a socket that is bound to ::, the address of an IPv4 connection begins with ::ffff:, which clients do not need.
-    return Endpoint(gateway.node, host.removeprefix("::ffff:"), port, gateway.config.node.rack)
+    return Endpoint(cluster.node, host.removeprefix("::ffff:"), port, cluster.config.node.rack)
 
 
-def endpoints(gateway: GatewayState, local: tuple[str, int], *, fenced: bool = False) -> list[Endpoint]:
+def endpoints(cluster: ClusterView, local: tuple[str, int], *, fenced: bool = False) -> list[Endpoint]:
     """The brokers that clients may use, by number: all that have the listener at ``local``; fenced ones if ``fenced``.
 
     This node is listed even before its registration is committed: it answers, so clients can reach it.
     """
-    image, listener = gateway.image, gateway.config.listeners.at(local[1]).label
+    image, listener = cluster.image, cluster.config.listeners.at(local[1]).label
     found = {
         broker.node: Endpoint(broker.node, *address, broker.rack)
         for broker in image.brokers.values()
         if (fenced or broker.node not in image.fenced) and (address := broker.address(listener)) is not None
     }
-    found[gateway.node] = own_endpoint(gateway, local)
+    found[cluster.node] = own_endpoint(cluster, local)
     return [found[node] for node in sorted(found)]
 
 
-def controller_among(gateway: GatewayState, brokers: list[Endpoint]) -> int:
+def controller_among(cluster: ClusterView, brokers: list[Endpoint]) -> int:
     """The node for administrative requests; this node if the quorum's leader lacks the client's listener."""
-    return gateway.controller_id if any(broker.node == gateway.controller_id for broker in brokers) else gateway.node
+    return cluster.controller_id if any(broker.node == cluster.controller_id for broker in brokers) else cluster.node
 
 
-def alive(gateway: GatewayState, node: int) -> bool:
+def alive(cluster: ClusterView, node: int) -> bool:
     """Whether clients may be sent to this node."""
-    return node == gateway.node or (node in gateway.image.brokers and node not in gateway.image.fenced)
+    return node == cluster.node or (node in cluster.image.brokers and node not in cluster.image.fenced)
 
 
 def tell_leader(
-    gateway: GatewayState,
+    cluster: ClusterView,
     local: tuple[str, int],
     partition: PartitionChanged | None,
     result: PartitionProduceResponse | PartitionData,
     response: ProduceResponse | FetchResponse,
 ) -> None:
     """Add the present leader and its address to a NOT_LEADER_OR_FOLLOWER result (KIP-951); the client need not ask."""
-    if partition is None or partition.leader < 0 or partition.leader == gateway.node:
+    if partition is None or partition.leader < 0 or partition.leader == cluster.node:
         return
     result.current_leader = LeaderIdAndEpoch(leader_id=partition.leader, leader_epoch=partition.leader_epoch)
     if any(endpoint.node_id == partition.leader for endpoint in response.node_endpoints):
         return
     response.node_endpoints += [
         NodeEndpoint(node_id=endpoint.node, host=endpoint.host, port=endpoint.port, rack=endpoint.rack)
-        for endpoint in endpoints(gateway, local)
+        for endpoint in endpoints(cluster, local)
         if endpoint.node == partition.leader
     ]

@@ -21,7 +21,7 @@ from ...lanes.lane import LaneError
 from ...messages import DescribeQuorum, QuorumDescribed
 
 if TYPE_CHECKING:
-    from ..state import GatewayState
+    from .cluster_view import ClusterView
 
 AGAIN_S = 0.05
 # Most confirmations take a few milliseconds. An answer that is otherwise ready waits no longer than this for one.
@@ -34,10 +34,10 @@ CATCH_UP_S = 10.0
 class Confirmation:
     """Asks one question at a time; all requests that need a confirmation wait for the same answer."""
 
-    def __init__(self, gateway: GatewayState) -> None:
-        self._gateway = gateway
-        self._alone = not gateway.config.cluster.voters
-        self._lease_s = gateway.config.controller.session_ms / 2000
+    def __init__(self, cluster: ClusterView) -> None:
+        self._cluster = cluster
+        self._alone = not cluster.config.cluster.voters
+        self._lease_s = cluster.config.controller.session_ms / 2000
         self._until = 0.0
         # When the last question that led to a confirmation was asked.
         self._confirmed_at = -1.0
@@ -49,7 +49,7 @@ class Confirmation:
     @property
     def confirmed(self) -> bool:
         """Whether a confirmation holds at this moment."""
-        return self._alone or self._gateway.loop.time() < self._until
+        return self._alone or self._cluster.loop.time() < self._until
 
     def since(self, began: float) -> bool:
         """Whether a confirmation has held at some moment since ``began``."""
@@ -59,27 +59,27 @@ class Confirmation:
         """Whether no confirmation has held since ``began``, but one is likely within ``PROMPT_S``."""
         if self.since(began):
             return False
-        late = self._asking is not None and self._gateway.loop.time() > self._asked_at + PROMPT_S
+        late = self._asking is not None and self._cluster.loop.time() > self._asked_at + PROMPT_S
         return self._prompt and not late
 
     def keep(self) -> None:
         """Renew the confirmation before it runs out; the fetch that calls this does not wait for the answer."""
         if self._alone or self._asking is not None:
             return
-        now = self._gateway.loop.time()
+        now = self._cluster.loop.time()
         if now > self._until - self._lease_s / 2 and now > self._asked_at + AGAIN_S:
             self._ask_now(ASK_S)
 
     def _ask_now(self, timeout_s: float) -> asyncio.Task[bool]:
-        self._asked_at = self._gateway.loop.time()
-        self._asking = self._gateway.loop.create_task(self._ask(timeout_s))
+        self._asked_at = self._cluster.loop.time()
+        self._asking = self._cluster.loop.create_task(self._ask(timeout_s))
         return self._asking
 
     async def confirm(self, timeout_s: float, *, began: float | None = None) -> bool:
         """Wait for a confirmation, one asked for after ``began`` if that is given; False if it takes too long."""
-        deadline = self._gateway.loop.time() + timeout_s
+        deadline = self._cluster.loop.time() + timeout_s
         while not (self.confirmed if began is None else self._alone or self._confirmed_at >= began):
-            left = deadline - self._gateway.loop.time()
+            left = deadline - self._cluster.loop.time()
             if left <= 0:
                 return False
             asking = self._asking or self._ask_now(min(left, ASK_S))
@@ -90,25 +90,25 @@ class Confirmation:
 
     async def catch_up(self) -> bool:
         """Wait until the image has all that is committed, also on a single node; False after ``CATCH_UP_S``."""
-        deadline = self._gateway.loop.time() + CATCH_UP_S
+        deadline = self._cluster.loop.time() + CATCH_UP_S
         while not await self._ask_now(ASK_S):
-            if self._gateway.loop.time() > deadline:
+            if self._cluster.loop.time() > deadline:
                 return False
             await asyncio.sleep(AGAIN_S)
         return True
 
     async def _ask(self, timeout_s: float) -> bool:
         """Ask one question; True if its answer is a confirmation."""
-        gateway, began = self._gateway, self._gateway.loop.time()
+        cluster, began = self._cluster, self._cluster.loop.time()
         prompt = False
         try:
-            quorum = await gateway.ask_controller(DescribeQuorum(), timeout_s)
+            quorum = await cluster.ask_controller(DescribeQuorum(), timeout_s)
             if not isinstance(quorum, QuorumDescribed) or not self._leads(quorum):
                 return False
-            if not await gateway.wait_applied(quorum.committed, timeout_s):
+            if not await cluster.wait_applied(quorum.committed, timeout_s):
                 return False
             self._until, self._confirmed_at = began + self._lease_s, began
-            prompt = gateway.loop.time() <= began + PROMPT_S
+            prompt = cluster.loop.time() <= began + PROMPT_S
             return True
         except (LaneError, KafkaError):
             return False
@@ -117,7 +117,7 @@ class Confirmation:
 
     def _leads(self, quorum: QuorumDescribed) -> bool:
         """Whether the answering controller heard from most voters just now; one that was paused itself has not."""
-        recent_ms = self._gateway.config.controller.election_ms
+        recent_ms = self._cluster.config.controller.election_ms
         heard = sum(voter.voter == quorum.leader or 0 <= voter.contact_ms <= recent_ms for voter in quorum.voters)
         return 2 * heard > len(quorum.voters)
 

@@ -23,7 +23,7 @@ from .requests import Deadline, ask_controller, until_applied, until_running
 
 if TYPE_CHECKING:
     from ...metadata.image import Key, Topic
-    from ..state import GatewayState
+    from .cluster_view import ClusterView
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -36,7 +36,7 @@ class CoordinatorTopic:
     """Creates the topic when it is first needed, and finds the partition and the node of a key."""
 
     def __init__(
-        self, gateway: GatewayState, name: str, partitions: int, replicas: int, configs: dict[str, str | None]
+        self, gateway: ClusterView, name: str, partitions: int, replicas: int, configs: dict[str, str | None]
     ) -> None:
         self._gateway = gateway
         self._name = name

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
 import msgspec
 
@@ -18,12 +18,10 @@ from logeion.wire.errors import (
 
 from ... import messages as m
 from ...lanes.lane import LaneError
-from .lane_errors import CONTROLLER, PARTITION, REPLICA, as_kafka, checked
+from ...settings.config import Config
+from .cluster_view import ClusterView
+from .lane_errors import CONTROLLER, REPLICA, as_kafka, checked
 from .pace import paced
-
-if TYPE_CHECKING:
-    from ...settings.config import Config
-    from ..state import GatewayState
 
 Reply = TypeVar("Reply", bound=m.Message)
 Results = TypeVar("Results", m.TopicsChanged, m.PartitionsDecided)
@@ -84,11 +82,11 @@ class Deadline:
         return self.left / 2 / max(items, 1)
 
 
-async def ask_controller(gateway: GatewayState, message: m.Message, expected: type[Reply], deadline: Deadline) -> Reply:
+async def ask_controller(cluster: ClusterView, message: m.Message, expected: type[Reply], deadline: Deadline) -> Reply:
     """The Controller's answer; raises KafkaError with the reason it gave, or RequestTimedOutError."""
     _check_bytes(len(m.encode(message)))
     try:
-        reply = await gateway.ask_controller(message, deadline.left)
+        reply = await cluster.ask_controller(message, deadline.left)
     except LaneError as error:
         raise as_kafka(error, CONTROLLER) from error
     return checked(reply, expected)
@@ -104,22 +102,22 @@ def most_named(config: Config) -> int:
     return max(config.limits.partitions, NAMED_MIN)
 
 
-def check_count(gateway: GatewayState, topics: int) -> None:
+def check_count(cluster: ClusterView, topics: int) -> None:
     """Raise PolicyViolationError for more topics in one request than the cluster could have."""
-    most = gateway.config.limits.partitions
+    most = cluster.config.limits.partitions
     if topics > most:
         raise PolicyViolationError(f"{topics} topics in one request, {most} are allowed: split it into several")
 
 
-def check_partitions(gateway: GatewayState, partitions: int) -> None:
+def check_partitions(cluster: ClusterView, partitions: int) -> None:
     """Raise PolicyViolationError for more partitions in one request than the cluster could have."""
-    most = gateway.config.limits.partitions
+    most = cluster.config.limits.partitions
     if partitions > most:
         raise PolicyViolationError(f"{partitions} partitions in one request, {most} are allowed: split it into several")
 
 
 async def ask_through(
-    gateway: GatewayState, message: m.Message, expected: type[Reply], deadline: Deadline
+    cluster: ClusterView, message: m.Message, expected: type[Reply], deadline: Deadline
 ) -> tuple[Reply, bool]:
     """``ask_controller``, repeated if the controller dies before it answers; True: it may have been carried out twice.
 
@@ -130,7 +128,7 @@ async def ask_through(
     again = False
     while True:
         try:
-            return await ask_controller(gateway, message, expected, deadline), again
+            return await ask_controller(cluster, message, expected, deadline), again
         except NotControllerError:
             if deadline.left < AGAIN_S:
                 raise
@@ -142,7 +140,7 @@ async def ask_through(
 
 
 async def ask_in_pieces(
-    gateway: GatewayState, message: m.Message, lists: Sequence[str], expected: type[Results], deadline: Deadline
+    cluster: ClusterView, message: m.Message, lists: Sequence[str], expected: type[Results], deadline: Deadline
 ) -> tuple[Results, bool]:
     """``ask_through`` and ``until_applied`` for a message whose fields ``lists`` hold independent items.
 
@@ -161,35 +159,19 @@ async def ask_in_pieces(
     results, again, seconds = [], False, max(deadline.left, SHORTEST_S)
     for piece in pieces if len(pieces) > len(lists) else [message]:
         deadline = Deadline(seconds)
-        reply, repeated = await ask_through(gateway, piece, expected, deadline)
-        await until_applied(gateway, reply.committed, deadline)
+        reply, repeated = await ask_through(cluster, piece, expected, deadline)
+        await until_applied(cluster, reply.committed, deadline)
         results += reply.results
         again |= repeated
     return expected(results=results, committed=reply.committed), again
 
 
-async def ask_partition(
-    gateway: GatewayState,
-    topic_id: str,
-    partition: int,
-    make: Callable[[int], m.Message],
-    expected: type[Reply],
-    deadline: Deadline,
-) -> Reply:
-    """The answer of this host's leader to ``make(leader_epoch)``; raises KafkaError."""
-    try:
-        reply = await gateway.ask_partition(topic_id, partition, make, deadline.left)
-    except LaneError as error:
-        raise as_kafka(error, PARTITION) from error
-    return checked(reply, expected)
-
-
 async def ask_replica(
-    gateway: GatewayState, topic_id: str, partition: int, message: m.Message, expected: type[Reply], deadline: Deadline
+    cluster: ClusterView, topic_id: str, partition: int, message: m.Message, expected: type[Reply], deadline: Deadline
 ) -> Reply:
     """The answer of this host's follower of the partition; raises KafkaError."""
     try:
-        reply = await gateway.ask_replica(topic_id, partition, message, deadline.left)
+        reply = await cluster.ask_replica(topic_id, partition, message, deadline.left)
     except LaneError as error:
         raise as_kafka(error, REPLICA) from error
     except OSError as error:
@@ -197,18 +179,18 @@ async def ask_replica(
     return checked(reply, expected)
 
 
-async def until_applied(gateway: GatewayState, committed: int, deadline: Deadline) -> None:
+async def until_applied(cluster: ClusterView, committed: int, deadline: Deadline) -> None:
     """Wait until the image holds what was committed, so that a client reads its own writes.
 
     Raises RequestTimedOutError.
     """
-    if not await gateway.wait_applied(committed, deadline.left):
+    if not await cluster.wait_applied(committed, deadline.left):
         raise RequestTimedOutError("the change is committed but not yet visible on this node")
 
 
-async def until_running(gateway: GatewayState, topic_ids: Iterable[str], deadline: Deadline) -> bool:
+async def until_running(cluster: ClusterView, topic_ids: Iterable[str], deadline: Deadline) -> bool:
     """Wait until every leader of these topics that belongs on this node has run; False if that takes too long."""
-    return await gateway.wait_running(topic_ids, min(deadline.left, RUNNING_S))
+    return await cluster.wait_running(topic_ids, min(deadline.left, RUNNING_S))
 
 
 async def each(items: Sequence[Item], work: Callable[[Item], Awaitable[Result]]) -> list[Result]:

@@ -11,12 +11,11 @@ from logeion.wire.acls import CLUSTER_NAME, Operation, ResourceType
 from logeion.wire.errors import KafkaError
 
 from ...rules.authorizer import Authorizer
-from ..port.wrong_protocol import Said
+from .log_limit import Said
 
 if TYPE_CHECKING:
     from ...metadata.security import SecurityImage
     from ...settings.config import AclsSection
-    from ..port.connection import Connection
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -80,15 +79,11 @@ class Access:
                 self._decisions[key] = allowed
         return allowed
 
-    def denial(self, connection: Connection, operation: Operation, kind: ResourceType, name: str) -> KafkaError | None:
+    def denial(self, rights: Rights, operation: Operation, kind: ResourceType, name: str) -> KafkaError | None:
         """``Rights.denial`` for Produce and Fetch: a right that was used before costs one look-up."""
-        if self._decisions.get((connection.principal, connection.peer[0], operation, kind, name)):
+        if self._decisions.get((rights.principal, rights.host, operation, kind, name)):
             return None
-        return self.rights(connection).denial(operation, kind, name)
-
-    def rights(self, connection: Connection) -> Rights:
-        """The rights of this connection's client."""
-        return Rights(self, connection.principal, connection.peer[0])
+        return rights.denial(operation, kind, name)
 
     def refuse(self, principal: str, host: str, operation: Operation, kind: ResourceType, name: str) -> KafkaError:
         """Log a denial, and return its error. The error has no name: a client may know only the id of a topic."""

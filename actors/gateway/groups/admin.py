@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from logeion.wire.apis import (
     ConsumerGroupAssignment,
     ConsumerGroupDescribedGroup,
@@ -27,13 +25,9 @@ from logeion.wire.errors import GroupIdNotFoundError, InvalidGroupIdError, Kafka
 from ... import messages as m
 from ..core.pace import paced
 from ..core.requests import Deadline, each, each_once
-from ..core.rights import EVERYTHING, GROUP, NOT_ASKED, Rights
-
-if TYPE_CHECKING:
-    from logeion.wire.codec import RequestHeader
-
-    from ..port.connection import Connection
-    from ..state import GatewayState
+from ..core.rights import GROUP, NOT_ASKED
+from ..port.connection import Exchange
+from .routing import Groups
 
 TIMEOUT_S = 15.0
 DELETE_S = 15.0
@@ -45,12 +39,12 @@ CLASSIC, CONSUMER = "classic", "consumer"
 CLASSIC_MEMBER, CONSUMER_MEMBER = 0, 1
 
 
-async def _describe(gateway: GatewayState, group: str, group_type: str, deadline: Deadline) -> m.GroupDescribed:
+async def _describe(groups: Groups, group: str, group_type: str, deadline: Deadline) -> m.GroupDescribed:
     """The description of a group of this type; raises ``KafkaError`` if there is none."""
     if not group:
         raise InvalidGroupIdError("a group's id is empty")
     message = m.DescribeGroup(group=group)
-    described = await gateway.groups.ask_reader(group, message, m.GroupDescribed, deadline)
+    described = await groups.ask_reader(group, message, m.GroupDescribed, deadline)
     if described.code:
         raise GroupIdNotFoundError(f"there is no group {group!r}")
     if described.group_type != group_type:
@@ -58,23 +52,18 @@ async def _describe(gateway: GatewayState, group: str, group_type: str, deadline
     return described
 
 
-async def describe_groups(
-    gateway: GatewayState,
-    connection: Connection,
-    header: RequestHeader,
-    request: DescribeGroupsRequest,
-    rights: Rights = EVERYTHING,
-) -> DescribeGroupsResponse:
+async def describe_groups(groups: Groups, exchange: Exchange, request: DescribeGroupsRequest) -> DescribeGroupsResponse:
     """Handler of DescribeGroups: only classic groups; for this API others do not exist."""
+    rights = exchange.connection.rights
     deadline = Deadline(TIMEOUT_S)
 
     async def describe(group: str) -> DescribedGroup:
         operations = rights.operations(GROUP, group) if request.include_authorized_operations else NOT_ASKED
         try:
-            found = await _describe(gateway, group, CLASSIC, deadline)
+            found = await _describe(groups, group, CLASSIC, deadline)
         except KafkaError as error:
             code = error.code
-            if code == GroupIdNotFoundError.code and header.api_version < NOT_FOUND_SINCE:
+            if code == GroupIdNotFoundError.code and exchange.header.api_version < NOT_FOUND_SINCE:
                 code = 0
             return DescribedGroup(
                 group_id=group,
@@ -105,12 +94,10 @@ async def describe_groups(
     return DescribeGroupsResponse(groups=await each_once(request.groups, describe))
 
 
-async def list_groups(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: ListGroupsRequest
-) -> ListGroupsResponse:
+async def list_groups(groups: Groups, exchange: Exchange, request: ListGroupsRequest) -> ListGroupsResponse:
     """Handler of ListGroups: the groups of the offsets partitions this node leads, by state (KIP-518) and type."""
     try:
-        entries = await gateway.groups.ask_all(m.ListGroups(), Deadline(TIMEOUT_S))
+        entries = await groups.ask_all(m.ListGroups(), Deadline(TIMEOUT_S))
     except KafkaError as error:
         return ListGroupsResponse(error_code=error.code)
     states = {state.lower() async for state in paced(request.states_filter)}
@@ -129,9 +116,7 @@ async def list_groups(
     )
 
 
-async def delete_groups(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: DeleteGroupsRequest
-) -> DeleteGroupsResponse:
+async def delete_groups(groups: Groups, exchange: Exchange, request: DeleteGroupsRequest) -> DeleteGroupsResponse:
     """Handler of DeleteGroups: deletes empty groups with their offsets.
 
     The group is described first, so that no Coordinator is started for a group that does not exist.
@@ -141,10 +126,10 @@ async def delete_groups(
     async def delete(group: str) -> DeletableGroupResult:
         try:
             message = m.DescribeGroup(group=group)
-            described = await gateway.groups.ask_reader(group, message, m.GroupDescribed, deadline)
+            described = await groups.ask_reader(group, message, m.GroupDescribed, deadline)
             if described.code:
                 return DeletableGroupResult(group_id=group, error_code=described.code)
-            deleted = await gateway.groups.ask(group, m.DeleteGroup(group=group), m.GroupAnswered, DELETE_S)
+            deleted = await groups.ask(group, m.DeleteGroup(group=group), m.GroupAnswered, DELETE_S)
         except KafkaError as error:
             return DeletableGroupResult(group_id=group, error_code=error.code)
         return DeletableGroupResult(group_id=group, error_code=deleted.code)
@@ -162,19 +147,16 @@ async def _assignment(partitions: list[m.TopicPartitions]) -> ConsumerGroupAssig
 
 
 async def consumer_group_describe(
-    gateway: GatewayState,
-    connection: Connection,
-    header: RequestHeader,
-    request: ConsumerGroupDescribeRequest,
-    rights: Rights = EVERYTHING,
+    groups: Groups, exchange: Exchange, request: ConsumerGroupDescribeRequest
 ) -> ConsumerGroupDescribeResponse:
     """Handler of ConsumerGroupDescribe (KIP-848): only consumer groups; for this API classic ones do not exist."""
+    rights = exchange.connection.rights
     deadline = Deadline(TIMEOUT_S)
 
     async def describe(group: str) -> ConsumerGroupDescribedGroup:
         operations = rights.operations(GROUP, group) if request.include_authorized_operations else NOT_ASKED
         try:
-            found = await _describe(gateway, group, CONSUMER, deadline)
+            found = await _describe(groups, group, CONSUMER, deadline)
         except KafkaError as error:
             return ConsumerGroupDescribedGroup(group_id=group, error_code=error.code, error_message=str(error))
         return ConsumerGroupDescribedGroup(

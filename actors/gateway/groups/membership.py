@@ -7,7 +7,6 @@ refused if their data would not fit into one record of the group.
 from __future__ import annotations
 
 import logging
-from typing import TYPE_CHECKING
 
 from logeion.wire.apis import (
     ConsumerGroupHeartbeatAssignment,
@@ -34,15 +33,11 @@ from logeion.wire.errors import (
 )
 
 from ... import messages as m
+from ..core.cluster_view import ClusterView
 from ..core.pace import paced
 from ..core.requests import most_named
-from ..core.rights import EVERYTHING, Rights
-
-if TYPE_CHECKING:
-    from logeion.wire.codec import RequestHeader
-
-    from ..port.connection import Connection
-    from ..state import GatewayState
+from ..port.connection import Connection, Exchange
+from .routing import Groups
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -77,9 +72,9 @@ def _check_group(group: str) -> None:
         raise InvalidGroupIdError("a group's id is empty")
 
 
-def _check_count(gateway: GatewayState, count: int, what: str, most: int = 0) -> None:
+def _check_count(cluster: ClusterView, count: int, what: str, most: int = 0) -> None:
     """The Coordinator decides a request in one step, in a worker that it shares with partitions."""
-    if count > (most := most or most_named(gateway.config)):
+    if count > (most := most or most_named(cluster.config)):
         error = InvalidRequestError(f"{count} {what} in one request; {most} are allowed")
         # Most of these responses have no room for the cause.
         log.warning("a request about a group is refused: %s", error)
@@ -92,17 +87,17 @@ def _check_size(size: int, what: str) -> None:
 
 
 async def join_group(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: JoinGroupRequest
+    cluster: ClusterView, groups: Groups, exchange: Exchange, request: JoinGroupRequest
 ) -> JoinGroupResponse:
     """Handler of JoinGroup: answered when the next generation is complete."""
-    version = header.api_version
+    version = exchange.header.api_version
     rebalance_ms = request.rebalance_timeout_ms if version >= 1 else request.session_timeout_ms
     message = m.JoinGroup(
         group=request.group_id,
         member_id=request.member_id,
         instance_id=request.group_instance_id,
-        client_id=header.client_id or "",
-        client_host=host_of(connection),
+        client_id=exchange.header.client_id or "",
+        client_host=host_of(exchange.connection),
         protocol_type=request.protocol_type,
         protocols=[
             m.GroupProtocol(name=protocol.name, metadata=bytes(protocol.metadata))
@@ -116,12 +111,12 @@ async def join_group(
     timeout_s = max(rebalance_ms, request.session_timeout_ms, 0) / 1000 + SLACK_S
     try:
         _check_group(request.group_id)
-        _check_count(gateway, len(request.protocols), "protocols", MOST_PROTOCOLS)
+        _check_count(cluster, len(request.protocols), "protocols", MOST_PROTOCOLS)
         _check_size(
             sum([len(protocol.name) + len(protocol.metadata) async for protocol in paced(request.protocols)]),
             "a member's metadata",
         )
-        joined = await gateway.groups.ask(request.group_id, message, m.GroupJoined, timeout_s)
+        joined = await groups.ask(request.group_id, message, m.GroupJoined, timeout_s)
     except KafkaError as error:
         joined = m.GroupJoined(code=error.code, member_id=request.member_id)
     return JoinGroupResponse(
@@ -142,7 +137,7 @@ async def join_group(
 
 
 async def sync_group(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: SyncGroupRequest
+    cluster: ClusterView, groups: Groups, exchange: Exchange, request: SyncGroupRequest
 ) -> SyncGroupResponse:
     """Handler of SyncGroup: answered when the group's leader has sent the assignments."""
     message = m.SyncGroup(
@@ -158,9 +153,9 @@ async def sync_group(
     )
     try:
         _check_group(request.group_id)
-        _check_count(gateway, len(request.assignments), "assignments")
+        _check_count(cluster, len(request.assignments), "assignments")
         _check_size(sum([len(assignment.assignment) async for assignment in paced(request.assignments)]), "assignments")
-        synced = await gateway.groups.ask(request.group_id, message, m.GroupSynced, SYNC_S)
+        synced = await groups.ask(request.group_id, message, m.GroupSynced, SYNC_S)
     except KafkaError as error:
         synced = m.GroupSynced(code=error.code)
     return SyncGroupResponse(
@@ -171,9 +166,7 @@ async def sync_group(
     )
 
 
-async def heartbeat(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: HeartbeatRequest
-) -> HeartbeatResponse:
+async def heartbeat(groups: Groups, exchange: Exchange, request: HeartbeatRequest) -> HeartbeatResponse:
     """Handler of Heartbeat.
 
     While the group's coordinator still loads, the answer is a success, as in Kafka: some clients take
@@ -187,7 +180,7 @@ async def heartbeat(
     )
     try:
         _check_group(request.group_id)
-        answer = await gateway.groups.ask(request.group_id, message, m.GroupAnswered, ANSWER_S)
+        answer = await groups.ask(request.group_id, message, m.GroupAnswered, ANSWER_S)
     except CoordinatorLoadInProgressError:
         return HeartbeatResponse()
     except KafkaError as error:
@@ -196,10 +189,10 @@ async def heartbeat(
 
 
 async def leave_group(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: LeaveGroupRequest
+    cluster: ClusterView, groups: Groups, exchange: Exchange, request: LeaveGroupRequest
 ) -> LeaveGroupResponse:
     """Handler of LeaveGroup: one member before version 3, several since then; static members by their instance id."""
-    several = header.api_version >= SEVERAL_LEAVE_SINCE
+    several = exchange.header.api_version >= SEVERAL_LEAVE_SINCE
     if several:
         leaving = [
             m.LeavingMember(member_id=member.member_id, instance_id=member.group_instance_id)
@@ -210,10 +203,10 @@ async def leave_group(
     members: list[MemberResponse] = []
     try:
         _check_group(request.group_id)
-        _check_count(gateway, len(leaving), "members")
+        _check_count(cluster, len(leaving), "members")
         for piece in await _pieces(leaving):
             message = m.LeaveGroup(group=request.group_id, members=piece)
-            left = await gateway.groups.ask(request.group_id, message, m.GroupLeft, ANSWER_S)
+            left = await groups.ask(request.group_id, message, m.GroupLeft, ANSWER_S)
             members += [
                 MemberResponse(member_id=member.member_id, group_instance_id=member.instance_id, error_code=member.code)
                 async for member in paced(left.members)
@@ -241,20 +234,17 @@ async def _pieces(leaving: list[m.LeavingMember]) -> list[list[m.LeavingMember]]
 
 
 async def consumer_group_heartbeat(
-    gateway: GatewayState,
-    connection: Connection,
-    header: RequestHeader,
-    request: ConsumerGroupHeartbeatRequest,
-    rights: Rights = EVERYTHING,
+    cluster: ClusterView, groups: Groups, exchange: Exchange, request: ConsumerGroupHeartbeatRequest
 ) -> ConsumerGroupHeartbeatResponse:
     """Handler of ConsumerGroupHeartbeat (KIP-848)."""
+    rights = exchange.connection.rights
     owned = request.topic_partitions
     message = m.ConsumerHeartbeat(
         group=request.group_id,
         member_id=request.member_id,
         member_epoch=request.member_epoch,
-        client_id=header.client_id or "",
-        client_host=host_of(connection),
+        client_id=exchange.header.client_id or "",
+        client_host=host_of(exchange.connection),
         instance_id=request.instance_id,
         rack_id=request.rack_id,
         principal=rights.principal,
@@ -271,12 +261,12 @@ async def consumer_group_heartbeat(
     )
     try:
         _check_group(request.group_id)
-        if not request.member_id and header.api_version > 0:
+        if not request.member_id and exchange.header.api_version > 0:
             raise InvalidRequestError("from version 1 on, a member must give its own id")
-        _check_count(gateway, len(request.subscribed_topic_names or ()), "topics")
-        _check_count(gateway, sum([len(topic.partitions) or 1 async for topic in paced(owned or ())]), "partitions")
+        _check_count(cluster, len(request.subscribed_topic_names or ()), "topics")
+        _check_count(cluster, sum([len(topic.partitions) or 1 async for topic in paced(owned or ())]), "partitions")
         _check_size(sum([len(name) async for name in paced(request.subscribed_topic_names or ())]), "a subscription")
-        answer = await gateway.groups.ask(request.group_id, message, m.ConsumerHeartbeatAnswered, ANSWER_S)
+        answer = await groups.ask(request.group_id, message, m.ConsumerHeartbeatAnswered, ANSWER_S)
     except KafkaError as error:
         return ConsumerGroupHeartbeatResponse(error_code=error.code, error_message=str(error))
     if answer.code:

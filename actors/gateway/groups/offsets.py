@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -42,15 +42,12 @@ from logeion.wire.errors import (
 )
 
 from ... import messages as m
+from ...metadata.image import Topic
+from ..core.cluster_view import ClusterView
 from ..core.pace import paced
 from ..core.requests import Deadline, each_once, most_named
-
-if TYPE_CHECKING:
-    from logeion.wire.codec import RequestHeader
-
-    from ...metadata.image import Topic
-    from ..port.connection import Connection
-    from ..state import GatewayState
+from ..port.connection import Exchange
+from .routing import Groups
 
 TIMEOUT_S = 10.0
 COMMIT_S = 15.0
@@ -68,13 +65,13 @@ MOST_BYTES = 8 * 1024 * 1024
 FETCHED_AT_ONCE = 1_000
 
 
-def _topic(gateway: GatewayState, name: str, topic_id: str, version: int) -> Topic:
+def _topic(cluster: ClusterView, name: str, topic_id: str, version: int) -> Topic:
     if version >= IDS_SINCE:
-        topic = gateway.image.topic_by_id(topic_id)
+        topic = cluster.image.topic_by_id(topic_id)
         if topic is None:
             raise UnknownTopicIdError(f"there is no topic with id {topic_id}")
         return topic
-    topic = gateway.image.topic(name)
+    topic = cluster.image.topic(name)
     if topic is None:
         raise UnknownTopicOrPartitionError(f"there is no topic {name!r}")
     return topic
@@ -86,8 +83,8 @@ Row = OffsetCommitResponsePartition | TxnOffsetCommitResponsePartition
 class Commit:
     """Collects the valid offsets of one request, and puts the error codes into the rows of its response."""
 
-    def __init__(self, gateway: GatewayState, version: int) -> None:
-        self._gateway, self._version = gateway, version
+    def __init__(self, cluster: ClusterView, version: int) -> None:
+        self._cluster, self._version = cluster, version
         self._offsets: list[m.OffsetToCommit] = []
         self._rows: list[Row] = []
         self._size = 0
@@ -101,7 +98,7 @@ class Commit:
     ) -> None:
         """Take the offsets of one topic. An invalid offset gets its error code at once."""
         try:
-            topic = _topic(self._gateway, name, topic_id, self._version)
+            topic = _topic(self._cluster, name, topic_id, self._version)
         except KafkaError as error:
             async for row in paced(rows):
                 row.error_code = error.code
@@ -110,7 +107,7 @@ class Commit:
             metadata = partition.committed_metadata or ""
             if partition.partition_index not in topic.partitions:
                 row.error_code = UnknownTopicOrPartitionError.code
-            elif len(metadata) > self._gateway.config.groups.offset_metadata_max_bytes:
+            elif len(metadata) > self._cluster.config.groups.offset_metadata_max_bytes:
                 row.error_code = OffsetMetadataTooLargeError.code
             else:
                 self._rows.append(row)
@@ -140,11 +137,11 @@ class Commit:
 
 
 async def offset_commit(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: OffsetCommitRequest
+    cluster: ClusterView, groups: Groups, exchange: Exchange, request: OffsetCommitRequest
 ) -> OffsetCommitResponse:
     """Handler of OffsetCommit: the valid offsets are committed atomically, each invalid one gets its error code."""
-    version = header.api_version
-    response, commit = OffsetCommitResponse(topics=[]), Commit(gateway, version)
+    version = exchange.header.api_version
+    response, commit = OffsetCommitResponse(topics=[]), Commit(cluster, version)
     async for asked in paced(request.topics):
         rows = [
             OffsetCommitResponsePartition(partition_index=partition.partition_index)
@@ -161,7 +158,7 @@ async def offset_commit(
             offsets=commit.checked(request.group_id),
         )
         # Sent even without a valid offset: a commit counts as the member's heartbeat, and the group may refuse it.
-        answer = await gateway.groups.ask(request.group_id, message, m.OffsetsCommitted, COMMIT_S)
+        answer = await groups.ask(request.group_id, message, m.OffsetsCommitted, COMMIT_S)
         code = answer.code
         if code == GroupIdNotFoundError.code and version < GROUP_MISSING_SINCE:
             code = IllegalGenerationError.code
@@ -180,15 +177,15 @@ class _Wanted(NamedTuple):
 
 
 async def offset_fetch(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: OffsetFetchRequest
+    cluster: ClusterView, groups: Groups, exchange: Exchange, request: OffsetFetchRequest
 ) -> OffsetFetchResponse:
     """Handler of OffsetFetch: the Coordinator answers if one runs or a member asks, otherwise the group index."""
-    version = header.api_version
+    version = exchange.header.api_version
     deadline = Deadline(TIMEOUT_S)
     if version >= GROUPS_SINCE:
 
         async def fetch(asked: OffsetFetchRequestGroup) -> OffsetFetchResponseGroup:
-            return await _fetch(gateway, asked, version, deadline, request.require_stable)
+            return await _fetch(cluster, groups, asked, version, deadline, request.require_stable)
 
         return OffsetFetchResponse(groups=await each_once(request.groups, fetch))
     topics = None
@@ -200,7 +197,7 @@ async def offset_fetch(
         message = m.FetchOffsets(
             group=request.group_id, partitions=await _flat(topics), require_stable=request.require_stable
         )
-        found = await _ask(gateway, message, deadline)
+        found = await _ask(cluster, groups, message, deadline)
     except KafkaError as error:
         return OffsetFetchResponse(
             error_code=error.code,
@@ -251,15 +248,17 @@ async def _grouped(offsets: list[m.OffsetToCommit]) -> dict[str, list[m.OffsetTo
     return topics
 
 
-async def _ask(gateway: GatewayState, message: m.FetchOffsets, deadline: Deadline) -> list[m.OffsetToCommit]:
+async def _ask(
+    cluster: ClusterView, groups: Groups, message: m.FetchOffsets, deadline: Deadline
+) -> list[m.OffsetToCommit]:
     """The group's committed offsets. Raises ``KafkaError``, also for an error code in the answer."""
     wanted = message.partitions or []
     characters = sum([len(name) async for name, _ in paced(wanted)])
-    if len(wanted) > most_named(gateway.config) or characters > MOST_BYTES:
+    if len(wanted) > most_named(cluster.config) or characters > MOST_BYTES:
         raise InvalidRequestError(f"{len(wanted)} partitions of one group are too many, or their names too long")
     offsets = []
     for piece in _pieces(message):
-        answer = await gateway.groups.positions(piece, deadline)
+        answer = await groups.positions(piece, deadline)
         if answer.code:
             raise for_code(answer.code)(f"the offsets of {message.group}")
         offsets += answer.offsets
@@ -274,7 +273,12 @@ def _pieces(message: m.FetchOffsets) -> Iterator[m.FetchOffsets]:
 
 
 async def _fetch(
-    gateway: GatewayState, asked: OffsetFetchRequestGroup, version: int, deadline: Deadline, require_stable: bool
+    cluster: ClusterView,
+    groups: Groups,
+    asked: OffsetFetchRequestGroup,
+    version: int,
+    deadline: Deadline,
+    require_stable: bool,
 ) -> OffsetFetchResponseGroup:
     """The committed offsets of one group. Unknown topic ids get an error code.
 
@@ -287,7 +291,7 @@ async def _fetch(
         async for asked_topic in paced(asked.topics):
             try:
                 name = (
-                    _topic(gateway, asked_topic.name, asked_topic.topic_id, version).name
+                    _topic(cluster, asked_topic.name, asked_topic.topic_id, version).name
                     if version >= IDS_SINCE
                     else asked_topic.name
                 )
@@ -313,10 +317,10 @@ async def _fetch(
         require_stable=require_stable,
     )
     try:
-        found = await _grouped(await _ask(gateway, message, deadline))
+        found = await _grouped(await _ask(cluster, groups, message, deadline))
     except KafkaError as error:
         return OffsetFetchResponseGroup(group_id=asked.group_id, topics=[], error_code=error.code)
-    ids = {name: topic.topic_id async for name in paced(found) if (topic := gateway.image.topic(name)) is not None}
+    ids = {name: topic.topic_id async for name in paced(found) if (topic := cluster.image.topic(name)) is not None}
     return OffsetFetchResponseGroup(
         group_id=asked.group_id,
         topics=[
@@ -342,7 +346,7 @@ async def _fetch(
 
 
 async def offset_delete(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: OffsetDeleteRequest
+    cluster: ClusterView, groups: Groups, exchange: Exchange, request: OffsetDeleteRequest
 ) -> OffsetDeleteResponse:
     """Handler of OffsetDelete (KIP-496): refused for topics the group subscribes to."""
     deadline = Deadline(TIMEOUT_S)
@@ -350,7 +354,7 @@ async def offset_delete(
     wanted: list[tuple[str, int]] = []
     places: list[OffsetDeleteResponsePartition] = []
     async for asked in paced(request.topics):
-        topic = gateway.image.topic(asked.name)
+        topic = cluster.image.topic(asked.name)
         rows = [
             OffsetDeleteResponsePartition(partition_index=partition.partition_index)
             async for partition in paced(asked.partitions)
@@ -365,13 +369,13 @@ async def offset_delete(
     try:
         if len(wanted) > MOST_OFFSETS:
             raise InvalidCommitOffsetSizeError(f"{len(wanted)} offsets are too many for one request")
-        described = await gateway.groups.ask_reader(
+        described = await groups.ask_reader(
             request.group_id, m.DescribeGroup(group=request.group_id), m.GroupDescribed, deadline
         )
         if described.code == GroupIdNotFoundError.code:
             raise GroupIdNotFoundError(f"there is no group {request.group_id!r}")
         message = m.DeleteOffsets(group=request.group_id, partitions=wanted)
-        answer = await gateway.groups.ask(request.group_id, message, m.OffsetsDeleted, COMMIT_S)
+        answer = await groups.ask(request.group_id, message, m.OffsetsDeleted, COMMIT_S)
     except KafkaError as error:
         return OffsetDeleteResponse(error_code=error.code)
     if answer.code:

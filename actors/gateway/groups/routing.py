@@ -28,7 +28,7 @@ from ..core.requests import Deadline, each
 
 if TYPE_CHECKING:
     from ...metadata.image import Key
-    from ..state import GatewayState
+    from ..core.cluster_view import ClusterView
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -79,7 +79,7 @@ class Site:
 class Groups(CoordinatorTopic):
     """The Coordinators and group indexes that this gateway knows. ``tell_node`` is set by the shell."""
 
-    def __init__(self, gateway: GatewayState, run_dir: Path) -> None:
+    def __init__(self, gateway: ClusterView, run_dir: Path) -> None:
         settings = gateway.config.groups
         super().__init__(
             gateway, OFFSETS_TOPIC, settings.offsets_partitions, settings.offsets_replication_factor, OFFSETS_CONFIGS

@@ -12,7 +12,7 @@ import socket
 import ssl
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from logeion.host import prepare_stream
 from logeion.wire.apis import APIS
@@ -29,14 +29,12 @@ from logeion.wire.errors import LogeionError, WireError
 from ...lanes.new_connection import NewConnection
 from ...lanes.tls import cause_of, listener_context
 from ...settings.listeners import ANONYMOUS, Listener
+from .clients import Clients
 from .identities import Identities
 from .sasl_session import AUTHENTICATE, HANDSHAKE, MESSAGE_MAX, REFUSAL_DELAY_S, SaslSession
 from .subjects import subject_of, user_of
 from .versions import versions_of
 from .wrong_protocol import TLS, recognise
-
-if TYPE_CHECKING:
-    from ..state import GatewayState
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -56,25 +54,25 @@ class Applicant:
 
     def __init__(
         self,
-        gateway: GatewayState,
+        clients: Clients,
         identities: Identities,
         listener: Listener,
         sock: socket.socket,
         peer: tuple[str, int],
     ) -> None:
         self.peer: tuple[str, int] = peer
-        self.connection: NewConnection = NewConnection(gateway.loop, sock)
+        self.connection: NewConnection = NewConnection(clients.cluster.loop, sock)
         self.principal: str = ANONYMOUS
         # The SASL session, if the client must renew it.
         self.session: SaslSession | None = None
         self.complaint: str = ""
-        self._gateway = gateway
+        self._clients, self._cluster = clients, clients.cluster
         self._identities = identities
         self._listener = listener
 
     async def prove(self) -> bool:
         """Whether the client has passed all handshakes of its listener."""
-        most_ms = self._gateway.config.limits.handshake_ms
+        most_ms = self._cluster.config.limits.handshake_ms
         try:
             async with asyncio.timeout(most_ms / 1000):
                 prepare_stream(self.connection.sock, 0)
@@ -98,9 +96,9 @@ class Applicant:
             self.complaint = f"TLS failed: {cause_of(error)}"
         except OSError:
             # Some clients hang up as soon as their token is refused.
-            self._gateway.failed_logins[self._listener.label] += bool(self.complaint)
+            self._clients.failed_logins[self._listener.label] += bool(self.complaint)
             return False
-        self._gateway.failed_logins[self._listener.label] += 1
+        self._clients.failed_logins[self._listener.label] += 1
         await self.connection.linger()
         return False
 
@@ -114,7 +112,7 @@ class Applicant:
             raise ConnectionResetError("the client sent nothing")
         if not first.startswith(_TLS_HANDSHAKE):
             raise self._wrong_protocol("the client does not use TLS")
-        context = listener_context(self._gateway.config, self._listener)
+        context = listener_context(self._cluster.config, self._listener)
         await self.connection.begin_tls(context, thread=self._identities.first_thread)
 
     async def _read_certificate(self) -> None:
@@ -123,7 +121,7 @@ class Applicant:
         if certificate is None:
             return
         try:
-            subject = await self._gateway.loop.run_in_executor(self._identities.first_thread, subject_of, certificate)
+            subject = await self._cluster.loop.run_in_executor(self._identities.first_thread, subject_of, certificate)
         except ValueError as error:
             raise RefusalError(f"the subject of the client's certificate cannot be read: {error}") from error
         user = user_of(self._identities.rules, subject)
@@ -132,7 +130,7 @@ class Applicant:
         self.principal = f"User:{user}"
 
     async def _sasl(self) -> None:
-        session = SaslSession(self._gateway, self._identities, self._listener)
+        session = SaslSession(self._cluster, self._identities, self._listener)
         handshake: RequestHeader | None = None
         for _ in range(REQUESTS_MAX):
             frame = await self._frame(GREETING_MAX if handshake is None else MESSAGE_MAX)
@@ -171,7 +169,7 @@ class Applicant:
             return unsupported_api_versions(header.correlation_id)
         request: Any = decode_request(header, memoryview(frame))
         if key == API_VERSIONS:
-            return encode_response(header, versions_of(self._gateway, header, request))
+            return encode_response(header, versions_of(self._clients, header, request))
         if key == HANDSHAKE:
             return encode_response(header, session.handshake(request.mechanism))
         return encode_response(header, await session.authenticate(request.auth_bytes))
@@ -190,10 +188,10 @@ class Authentication:
     """
 
     def __init__(
-        self, gateway: GatewayState, on_admitted: Callable[[Applicant], None], on_refused: Callable[[Applicant], None]
+        self, clients: Clients, on_admitted: Callable[[Applicant], None], on_refused: Callable[[Applicant], None]
     ) -> None:
-        self._gateway = gateway
-        self._identities = Identities(gateway.config)
+        self._clients, self._cluster = clients, clients.cluster
+        self._identities = Identities(self._cluster.config)
         self._on_admitted, self._on_refused = on_admitted, on_refused
         # The applicants of each address, oldest first.
         self._waiting: dict[str, dict[Applicant, asyncio.Task[bool]]] = {}
@@ -201,14 +199,14 @@ class Authentication:
 
     def take(self, listener: Listener, sock: socket.socket, peer: tuple[str, int]) -> None:
         """Begin the handshakes. At the limit, the address with the most applicants loses its oldest one."""
-        most = self._gateway.config.limits.handshakes
+        most = self._cluster.config.limits.handshakes
         if self._count >= most:
             oldest, task = next(iter(max(self._waiting.values(), key=len).items()))
             oldest.complaint = f"more than {most} connections have not authenticated themselves (limits.handshakes)"
             self._forget(oldest)
             task.cancel()
-        applicant = Applicant(self._gateway, self._identities, listener, sock, peer)
-        task = self._waiting.setdefault(peer[0], {})[applicant] = self._gateway.loop.create_task(applicant.prove())
+        applicant = Applicant(self._clients, self._identities, listener, sock, peer)
+        task = self._waiting.setdefault(peer[0], {})[applicant] = self._cluster.loop.create_task(applicant.prove())
         self._count += 1
         task.add_done_callback(partial(self._ended, applicant))
 

@@ -40,15 +40,14 @@ from ...lanes.stream import Frame, FrameError
 from ...lanes.taps import taps
 from ...runtime.garbage import note_ended
 from ...settings.listeners import ANONYMOUS, Listener
-from ..access.rules import guarded
 from ..core.pace import SMALL, begin_pace, finished, freed
-from ..dispatch import HANDLERS, Direct
+from ..core.rights import EVERYTHING, Rights
 from .client_trace import trace_client
+from .clients import Clients, Direct
 from .throttle import PRODUCE, Throttle
 from .wrong_protocol import recognise
 
 if TYPE_CHECKING:
-    from ..state import GatewayState
     from .sasl_session import SaslSession
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -65,7 +64,6 @@ FREED_AT_ONCE = 250_000
 # The most messages that wait to be freed. Further ones are freed at once.
 FREEING_MAX = 4
 
-_GUARDED = guarded(HANDLERS)
 _RELEASED = Frame(memoryview(b""), None)
 
 
@@ -127,8 +125,8 @@ class Exchange:
 
     def free(self, message: Any) -> None:
         """This exchange needs its request or its response no longer."""
-        line = self.connection.gateway.freeing
-        if self.size > FREED_AT_ONCE and line.jobs < FREEING_MAX and type(HANDLERS[self.header.api_key]) is not Direct:
+        line, handlers = self.connection.clients.freeing, self.connection.clients.handlers
+        if self.size > FREED_AT_ONCE and line.jobs < FREEING_MAX and type(handlers[self.header.api_key]) is not Direct:
             line.add(freed(message))
 
     def take(self) -> tuple[list[Buffer], Callable[[], None] | None]:
@@ -160,28 +158,30 @@ class Connection:
 
     def __init__(
         self,
-        gateway: GatewayState,
+        clients: Clients,
         sock: socket.socket,
         peer: tuple[str, int],
         on_closed: Callable[[Connection], None],
         principal: str = ANONYMOUS,
         sasl: SaslSession | None = None,
     ) -> None:
-        limits = gateway.config.limits
-        self.gateway = gateway
+        self.clients = clients
+        self.cluster = cluster = clients.cluster
+        limits = cluster.config.limits
         # The address the client connected to and the client's own, as (host, port).
         self.local: tuple[str, int] = sock.getsockname()[:2]
         self.peer = peer
-        self.listener: Listener = gateway.config.listeners.at(self.local[1])
+        self.listener: Listener = cluster.config.listeners.at(self.local[1])
         # The authenticated user, as ACLs name it. It is the same for the connection's whole life.
         self.principal: str = principal
+        self.rights: Rights = EVERYTHING if cluster.access is None else Rights(cluster.access, principal, peer[0])
         # The SASL session, if the client must renew it.
         self.sasl: SaslSession | None = sasl
         self.client_id: str | None = None
         self.closed: bool = False
         # Why the client was sent away, if its operator can mend that: another protocol, or too large a request.
         self.complaint: str = ""
-        self._opened = gateway.loop.time()
+        self._opened = cluster.loop.time()
         self._on_closed = on_closed
         # Requests in their order: those whose response is not sent yet, and among them those that have not started.
         self._exchanges: deque[Exchange] = deque()
@@ -195,12 +195,12 @@ class Connection:
         self._encoding: asyncio.Task[None] | None = None
         # Whether a large Produce or Fetch is being started. A client with acks=0 may have closed its end already.
         self._starting = False
-        self._load = gateway.load
-        self._handlers = HANDLERS if gateway.access is None else _GUARDED
+        self._load = clients.load
+        self._handlers = clients.handlers
         # Made at the first request after the cluster has got a quota.
         self._throttle: Throttle | None = None
-        self._stream = gateway.system.stream(
-            gateway.loop,
+        self._stream = cluster.system.stream(
+            cluster.loop,
             sock,
             header_size=PREFIX,
             measure=self._measure,
@@ -220,7 +220,7 @@ class Connection:
         """
         if not self._stream.frames:
             return self._opened
-        return self.gateway.loop.time() if self._exchanges else self._stream.last_read
+        return self.cluster.loop.time() if self._exchanges else self._stream.last_read
 
     @property
     def unanswered(self) -> int:
@@ -321,7 +321,7 @@ class Connection:
         handler = self._handlers.get(exchange.header.api_key)
         if type(handler) is not Direct and exchange is not self._exchanges[0]:
             return False
-        if not self.gateway.image.security.quotas:
+        if not self.cluster.image.security.quotas:
             self._throttle = None
             self._start(self._unstarted.popleft(), handler)
             return True
@@ -356,10 +356,10 @@ class Connection:
             if self._throttle is not None:
                 self._throttle.started(header, request, exchange.size)
             exchange.small = True
-            handler.call(self.gateway, exchange, request)
+            handler.call(exchange, request)
             return
         self._starting = direct
-        self._task = self.gateway.loop.create_task(self._run(exchange, handler))
+        self._task = self.cluster.loop.create_task(self._run(exchange, handler))
 
     def _refuse_request(self, header: RequestHeader, cause: object) -> None:
         self.refuse(f"bad {APIS[header.api_key].name} request of version {header.api_version}: {cause}")
@@ -381,12 +381,12 @@ class Connection:
         if type(handler) is Direct:
             if self._throttle is not None:
                 self._throttle.started(header, exchange.request, exchange.size)
-            await self.timing(handler.in_steps(self.gateway, exchange, exchange.request))
+            await self.timing(handler.in_steps(exchange, exchange.request))
             self._task, self._starting = None, False
             self._proceed()
             return
         try:
-            body = await self.timing(handler(self.gateway, self, header, exchange.request))
+            body = await self.timing(handler(exchange, exchange.request))
         except EncodeError as error:
             self._cannot_answer(header, error)
             return
@@ -409,7 +409,7 @@ class Connection:
         if self._throttle is not None:
             self._throttle.answered(exchange.header, body)
         if self._exchanges[0] is exchange:
-            self.gateway.turn_end.send(self)
+            self.clients.turn_end.send(self)
 
     def send(self) -> None:
         """Send every response whose turn it is, and start the requests that have waited for that."""
@@ -446,7 +446,7 @@ class Connection:
             return True
         # Freeing a large request takes a step, and freeing its response another.
         exchange.request = None
-        self._encoding = self.gateway.loop.create_task(self._encode_rest(exchange.header, steps))
+        self._encoding = self.cluster.loop.create_task(self._encode_rest(exchange.header, steps))
         self._encoding.add_done_callback(raise_errors)
         return False
 

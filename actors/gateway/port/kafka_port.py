@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING
 from ...settings.config import show_address
 from ...settings.listeners import Listener
 from ...settings.resources import ip_of, limits_by_address
+from ..core.log_limit import Said
+from .clients import Clients
 from .connection import Connection
-from .wrong_protocol import Said
 
 if TYPE_CHECKING:
-    from ..state import GatewayState
     from .authentication import Applicant, Authentication
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -31,36 +31,37 @@ REST_S = 1.0
 class Port:
     """Accepts connections, counts them, and ends the idle ones."""
 
-    def __init__(self, gateway: GatewayState, sockets: list[socket.socket]) -> None:
-        self._gateway = gateway
-        self._limits = gateway.config.limits
+    def __init__(self, clients: Clients, sockets: list[socket.socket]) -> None:
+        self._clients = clients
+        self._cluster = cluster = clients.cluster
+        self._limits = cluster.config.limits
         self._sockets = sockets
         self._addresses: Counter[str] = Counter()
         self.connections: set[Connection] = set()
-        self._said = Said(gateway.loop.time)
+        self._said = Said(cluster.loop.time)
         self._entrance: Authentication | None = None
-        if gateway.config.listeners.secured:
+        if cluster.config.listeners.secured:
             from . import authentication
 
-            self._entrance = authentication.Authentication(gateway, self._admitted, self._left)
+            self._entrance = authentication.Authentication(clients, self._admitted, self._left)
         for sock in sockets:
             self._listen(sock)
         self._idle_s = self._limits.idle_ms / 1000
         if self._idle_s:
-            self._sweeping = gateway.loop.call_later(self._idle_s / 4, self._sweep)
+            self._sweeping = cluster.loop.call_later(self._idle_s / 4, self._sweep)
 
     @property
     def addresses(self) -> list[str]:
         """Where clients can connect to the first listener, as ``host:port``."""
-        listeners, bound = self._gateway.config.listeners, [sock.getsockname()[:2] for sock in self._sockets]
+        listeners, bound = self._cluster.config.listeners, [sock.getsockname()[:2] for sock in self._sockets]
         return [show_address(host, port) for host, port in bound if listeners.at(port) is listeners]
 
     def _listen(self, sock: socket.socket) -> None:
         if sock.fileno() >= 0:
-            self._gateway.loop.add_reader(sock.fileno(), self._accept, sock)
+            self._cluster.loop.add_reader(sock.fileno(), self._accept, sock)
 
     def _accept(self, listener: socket.socket) -> None:
-        settings = self._gateway.config.listeners.at(listener.getsockname()[1])
+        settings = self._cluster.config.listeners.at(listener.getsockname()[1])
         for _ in range(ACCEPTS if settings.protocol == "PLAINTEXT" else SECURED_ACCEPTS):
             try:
                 sock, peer = listener.accept()
@@ -68,13 +69,13 @@ class Port:
                 return
             except OSError as error:
                 log.error("cannot accept connections for %s s: %s", REST_S, error.strerror)
-                self._gateway.loop.remove_reader(listener.fileno())
-                self._gateway.loop.call_later(REST_S, self._listen, listener)
+                self._cluster.loop.remove_reader(listener.fileno())
+                self._cluster.loop.call_later(REST_S, self._listen, listener)
                 return
             host = str(peer[0])
             most = self._most("max.connections", self._limits.connections)
             most_each = self._most("max.connections.per.ip", self._limits.connections_per_address)
-            if overrides := self._gateway.image.broker_config("max.connections.per.ip.overrides"):
+            if overrides := self._cluster.image.broker_config("max.connections.per.ip.overrides"):
                 most_each = limits_by_address(overrides).get(ip_of(host), most_each)
             if len(self.connections) >= most or self._addresses[host] >= most_each:
                 log.warning(
@@ -93,7 +94,7 @@ class Port:
 
     def _open(self, listener: Listener, sock: socket.socket, peer: tuple[str, int]) -> None:
         if listener.protocol == "PLAINTEXT":
-            self.connections.add(Connection(self._gateway, sock, peer, self._ended))
+            self.connections.add(Connection(self._clients, sock, peer, self._ended))
         else:
             assert self._entrance is not None
             self._entrance.take(listener, sock, peer)
@@ -106,13 +107,12 @@ class Port:
             return
         sock = client.connection.sock
         self.connections.add(
-            Connection(self._gateway, sock, client.peer, self._ended, client.principal, client.session)
+            Connection(self._clients, sock, client.peer, self._ended, client.principal, client.session)
         )
 
     def _too_fast(self, host: str) -> bool:
         """Count a new connection, and say whether its address is above the quota connection_creation_rate."""
-        gateway = self._gateway
-        if gateway.buckets.admits(gateway.image.security.quotas, host, gateway.loop.time()):
+        if self._clients.buckets.admits(self._cluster.image.security.quotas, host, self._cluster.loop.time()):
             return False
         if self._said.due(host, "too fast"):
             log.warning("connections from %s are refused: the address is above its connection_creation_rate", host)
@@ -120,7 +120,7 @@ class Port:
 
     def _most(self, key: str, setting: int) -> int:
         """The limit that was set while brokers ran, otherwise the one from the node's settings."""
-        return int(self._gateway.image.broker_config(key) or setting)
+        return int(self._cluster.image.broker_config(key) or setting)
 
     def _ended(self, connection: Connection) -> None:
         self.connections.discard(connection)
@@ -135,15 +135,15 @@ class Port:
             del self._addresses[host]
 
     def _sweep(self) -> None:
-        self._sweeping = self._gateway.loop.call_later(self._idle_s / 4, self._sweep)
-        oldest = self._gateway.loop.time() - self._idle_s
+        self._sweeping = self._cluster.loop.call_later(self._idle_s / 4, self._sweep)
+        oldest = self._cluster.loop.time() - self._idle_s
         for connection in [connection for connection in self.connections if connection.idle_since < oldest]:
             connection.close(f"idle for {self._idle_s:.0f} s")
 
     def close(self) -> None:
         """Stop listening and end every connection."""
         for sock in self._sockets:
-            self._gateway.loop.remove_reader(sock.fileno())
+            self._cluster.loop.remove_reader(sock.fileno())
             sock.close()
         if self._entrance is not None:
             self._entrance.close()

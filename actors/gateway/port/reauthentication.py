@@ -6,8 +6,6 @@ a client that is configured for another listener learns the cause.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from logeion.wire.apis import (
     SaslAuthenticateRequest,
     SaslAuthenticateResponse,
@@ -16,30 +14,27 @@ from logeion.wire.apis import (
 )
 from logeion.wire.errors import IllegalSaslStateError
 
-if TYPE_CHECKING:
-    from logeion.wire.codec import RequestHeader
-
-    from ..state import GatewayState
-    from .connection import Connection
+from .clients import Clients
+from .connection import Exchange
 
 
-async def sasl_handshake(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: SaslHandshakeRequest
-) -> SaslHandshakeResponse:
+async def sasl_handshake(clients: Clients, exchange: Exchange, request: SaslHandshakeRequest) -> SaslHandshakeResponse:
     """Handler of SaslHandshake."""
-    if connection.sasl is None or header.api_version == 0:
+    connection = exchange.connection
+    if connection.sasl is None or exchange.header.api_version == 0:
         return SaslHandshakeResponse(error_code=IllegalSaslStateError.code, mechanisms=[])
     response = connection.sasl.handshake(request.mechanism)
     if connection.sasl.failure:
-        gateway.failed_logins[connection.listener.label] += 1
-        gateway.loop.call_soon(connection.refuse, connection.sasl.failure)
+        clients.failed_logins[connection.listener.label] += 1
+        clients.cluster.loop.call_soon(connection.refuse, connection.sasl.failure)
     return response
 
 
 async def sasl_authenticate(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: SaslAuthenticateRequest
+    clients: Clients, exchange: Exchange, request: SaslAuthenticateRequest
 ) -> SaslAuthenticateResponse:
     """Handler of SaslAuthenticate."""
+    connection = exchange.connection
     if connection.sasl is None:
         listener = connection.listener
         without = f"this port takes clients without SASL: set security.protocol to {listener.protocol}"
@@ -47,6 +42,6 @@ async def sasl_authenticate(
         return SaslAuthenticateResponse(error_code=IllegalSaslStateError.code, error_message=cause)
     response = await connection.sasl.authenticate(request.auth_bytes)
     if connection.sasl.failure:
-        gateway.failed_logins[connection.listener.label] += 1
-        gateway.loop.call_soon(connection.refuse, connection.sasl.failure)
+        clients.failed_logins[connection.listener.label] += 1
+        clients.cluster.loop.call_soon(connection.refuse, connection.sasl.failure)
     return response

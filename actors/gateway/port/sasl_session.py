@@ -16,7 +16,7 @@ from logeion.wire.scram import ScramServer
 
 if TYPE_CHECKING:
     from ...settings.listeners import Listener
-    from ..state import GatewayState
+    from ..core.cluster_view import ClusterView
     from .identities import Identities
     from .passwords import Account
 
@@ -35,14 +35,14 @@ _TOLD = {sasl.PLAIN: "Authentication failed: Invalid username or password", sasl
 class SaslSession:
     """One connection's state. After a ``failure`` no request is allowed, and the connection must be closed."""
 
-    def __init__(self, gateway: GatewayState, identities: Identities, listener: Listener) -> None:
+    def __init__(self, cluster: ClusterView, identities: Identities, listener: Listener) -> None:
         # Empty until the first authentication has succeeded. The user never changes afterwards.
         self.user: str = ""
         # Why the client is refused, for the log.
         self.failure: str = ""
         # Why a token was refused. Some clients never acknowledge that, so no failure follows.
         self.bad_token: str = ""
-        self._gateway = gateway
+        self._cluster = cluster
         self._identities = identities
         self._thread = identities.first_thread
         self._offered = list(identities.mechanisms(listener))
@@ -64,7 +64,7 @@ class SaslSession:
             return self.failure
         if self._step is not None:
             return "" if api_key == AUTHENTICATE else "the client did not finish its re-authentication"
-        if api_key == HANDSHAKE or self._gateway.loop.time() < self._ends:
+        if api_key == HANDSHAKE or self._cluster.loop.time() < self._ends:
             return ""
         return f"the SASL session has expired: {self.user!r} did not authenticate again in time"
 
@@ -111,15 +111,15 @@ class SaslSession:
         if self.user and user != self.user:
             raise SaslAuthenticationFailedError("a re-authentication cannot change the user")
         self.user, self._thread = user, self._identities.again_thread
-        self._lifetime_ms = min(filter(None, (valid_ms, self._gateway.config.sasl.max_reauth_ms)), default=0)
-        self._ends = self._gateway.loop.time() + (self._lifetime_ms / 1000 or math.inf)
+        self._lifetime_ms = min(filter(None, (valid_ms, self._cluster.config.sasl.max_reauth_ms)), default=0)
+        self._ends = self._cluster.loop.time() + (self._lifetime_ms / 1000 or math.inf)
 
     # The steps of the mechanisms
 
     async def _plain(self, message: bytes) -> bytes:
         self._claimed, password = sasl.read_plain(message)
-        account = self._identities.passwords.account(self._gateway.image, self._claimed)
-        if not await self._gateway.loop.run_in_executor(self._thread, account.accepts, password):
+        account = self._identities.passwords.account(self._cluster.image, self._claimed)
+        if not await self._cluster.loop.run_in_executor(self._thread, account.accepts, password):
             raise SaslAuthenticationFailedError("the user is unknown or the password is wrong")
         self._admit(self._claimed)
         return b""
@@ -132,13 +132,13 @@ class SaslSession:
 
     async def _scram_final(self, server: ScramServer, message: bytes) -> bytes:
         # The account is looked up again: a client must not outlive its password by waiting between its two messages.
-        keys = await self._gateway.loop.run_in_executor(self._thread, self._account(server).keys)
+        keys = await self._cluster.loop.run_in_executor(self._thread, self._account(server).keys)
         answer = server.verify(message, keys)
         self._admit(server.user)
         return answer
 
     def _account(self, server: ScramServer) -> Account:
-        return self._identities.passwords.account(self._gateway.image, server.user, self._mechanism)
+        return self._identities.passwords.account(self._cluster.image, server.user, self._mechanism)
 
     async def _bearer(self, message: bytes) -> bytes:
         token, acts_as = sasl.read_bearer(message)
@@ -151,8 +151,8 @@ class SaslSession:
             self.bad_token = f"authentication with {self._mechanism} failed: {error}"
             return _INVALID_TOKEN.encode()
         sasl.check_acts_as(acts_as, bearer.user)
-        left = bearer.expires_ms - self._gateway.system.now_ms()
-        self._admit(bearer.user, left if left > 0 else max(1, left + self._gateway.config.sasl.clock_skew_ms))
+        left = bearer.expires_ms - self._cluster.system.now_ms()
+        self._admit(bearer.user, left if left > 0 else max(1, left + self._cluster.config.sasl.clock_skew_ms))
         return b""
 
     async def _refuse(self, cause: str, message: bytes) -> bytes:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import uuid
 import zlib
-from typing import TYPE_CHECKING
 
 from logeion.wire.apis import (
     ZERO_UUID,
@@ -19,11 +18,7 @@ from logeion.wire.apis import (
 )
 from logeion.wire.errors import InvalidRequestError, TelemetryTooLargeError, UnknownSubscriptionIdError
 
-if TYPE_CHECKING:
-    from logeion.wire.codec import RequestHeader
-
-    from ..state import GatewayState
-    from .connection import Connection
+from .connection import Exchange
 
 # The time until a client asks again, the most bytes of a push, and the codecs, Kafka's preferred one first. All are
 # Kafka's defaults.
@@ -38,7 +33,7 @@ def subscription_of(client: str) -> int:
 
 
 async def get_telemetry_subscriptions(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: GetTelemetrySubscriptionsRequest
+    exchange: Exchange, request: GetTelemetrySubscriptionsRequest
 ) -> GetTelemetrySubscriptionsResponse:
     """Handler of GetTelemetrySubscriptions: a client without an id gets one."""
     client = uuid.uuid4().hex if request.client_instance_id == ZERO_UUID else request.client_instance_id
@@ -53,9 +48,7 @@ async def get_telemetry_subscriptions(
     )
 
 
-async def push_telemetry(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: PushTelemetryRequest
-) -> PushTelemetryResponse:
+async def push_telemetry(exchange: Exchange, request: PushTelemetryRequest) -> PushTelemetryResponse:
     """Handler of PushTelemetry: checks the request as Kafka does, and discards the metrics."""
     code = 0
     if request.client_instance_id == ZERO_UUID:

@@ -43,7 +43,7 @@ class Throttle:
 
     def __init__(self, connection: Connection, resume: Callable[[], None]) -> None:
         self._connection = connection
-        self._gateway = connection.gateway
+        self._clients, self._cluster = connection.clients, connection.cluster
         self._resume = resume
         self._client_id = ""
         # The buckets by quota, valid for one client and one version of the metadata.
@@ -124,34 +124,34 @@ class Throttle:
             return end.value
 
     def _bucket(self, key: str) -> Bucket | None:
-        image, principal = self._gateway.image, self._connection.principal
+        image, principal = self._cluster.image, self._connection.principal
         if self._valid_for != (now := (image.version, principal, self._client_id)):
             self._valid_for, self._buckets = now, {}
         if key not in self._buckets:
             user = principal.partition(":")[2]
-            self._buckets[key] = self._gateway.buckets.of_client(image.security.quotas, key, user, self._client_id)
+            self._buckets[key] = self._clients.buckets.of_client(image.security.quotas, key, user, self._client_id)
         return self._buckets[key]
 
     def _take(self, key: str, amount: float, longest_s: float = float("inf")) -> None:
         bucket = self._bucket(key)
         if bucket is not None:
-            bucket.take(amount, self._gateway.loop.time(), longest_s)
+            bucket.take(amount, self._cluster.loop.time(), longest_s)
             self._pause(key, bucket)
 
     def _pause(self, key: str, bucket: Bucket) -> None:
         self._pauses[key] = bucket, bucket.free_at
-        now = self._gateway.loop.time()
+        now = self._cluster.loop.time()
         if bucket.free_at > now and self._timer is None:
-            self._gateway.throttled += 1
-            self._timer = self._gateway.loop.call_later(min(bucket.free_at - now, LOOK_S), self._look, now)
+            self._clients.throttled += 1
+            self._timer = self._cluster.loop.call_later(min(bucket.free_at - now, LOOK_S), self._look, now)
 
     def _left_s(self) -> float:
         """The rest of the pause. A quota that was changed or removed has no pause."""
-        now = self._gateway.loop.time()
+        now = self._cluster.loop.time()
         return max([0.0, *(end - now for key, (bucket, end) in self._pauses.items() if bucket is self._bucket(key))])
 
     def _look(self, began: float) -> None:
-        loop, left_s = self._gateway.loop, self._left_s()
+        loop, left_s = self._cluster.loop, self._left_s()
         # The loop's timers count whole milliseconds.
         if left_s < 0.001 or self._connection.closed:
             self._timer = None

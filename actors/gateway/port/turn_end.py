@@ -7,10 +7,10 @@ request find the processor's caches cold.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from ..records.fetch import FetchCall
     from .connection import Connection
 
 
@@ -20,12 +20,12 @@ class TurnEnd:
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
         self._planned = False
-        self._woken: list[FetchCall] = []
+        self._woken: list[Callable[[], None]] = []
         self._answered: dict[Connection, None] = {}
 
-    def retry(self, call: FetchCall) -> None:
-        """Try this fetch again. The rest of the turn may bring further records for it."""
-        self._woken.append(call)
+    def retry(self, attempt: Callable[[], None]) -> None:
+        """Make this attempt of a woken fetch. The rest of the turn may bring further records for it."""
+        self._woken.append(attempt)
         if not self._planned:
             self._plan()
 
@@ -46,8 +46,8 @@ class TurnEnd:
 
     def _run(self) -> None:
         woken, self._woken = self._woken, []
-        for call in woken:
-            call.attempt()
+        for attempt in woken:
+            attempt()
         answered, self._answered, self._planned = self._answered, {}, False
         if self._woken:
             self._plan()

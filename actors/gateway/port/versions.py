@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Container, Mapping
 from functools import lru_cache
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from logeion.wire.apis import (
     APIS,
@@ -20,15 +20,12 @@ from logeion.wire.apis import (
     FinalizedFeatureKey,
     SupportedFeatureKey,
 )
+from logeion.wire.codec import RequestHeader
 from logeion.wire.errors import InvalidRequestError
 
 from ...metadata.features import LOG_REPORTS, kafkas
-
-if TYPE_CHECKING:
-    from logeion.wire.codec import RequestHeader
-
-    from ..state import GatewayState
-    from .connection import Connection
+from .clients import Clients
+from .connection import Exchange
 
 # KIP-511: the first version in which a client names its software, and the pattern for the name and version.
 NAMED_SINCE = 3
@@ -92,19 +89,16 @@ def answer(
     return response
 
 
-async def api_versions(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: ApiVersionsRequest
-) -> ApiVersionsResponse:
+async def api_versions(clients: Clients, exchange: Exchange, request: ApiVersionsRequest) -> ApiVersionsResponse:
     """Handler of ApiVersions."""
-    return versions_of(gateway, header, request)
+    return versions_of(clients, exchange.header, request)
 
 
-def versions_of(gateway: GatewayState, header: RequestHeader, request: ApiVersionsRequest) -> ApiVersionsResponse:
+def versions_of(clients: Clients, header: RequestHeader, request: ApiVersionsRequest) -> ApiVersionsResponse:
     """This gateway's answer, which is the same before and after authentication."""
-    from ..dispatch import HANDLERS  # not at the top: ``dispatch`` imports this module
-
-    own = gateway.image.brokers.get(gateway.node)
+    cluster = clients.cluster
+    own = cluster.image.brokers.get(cluster.node)
     # Tools would try to finalise every feature that they are told of.
     supported = {name: levels for name, levels in own.features.items() if name != LOG_REPORTS} if own else {}
-    features = Features(supported, gateway.image.features, gateway.applied)
-    return answer(request, header.api_version, HANDLERS, features)
+    features = Features(supported, cluster.image.features, cluster.applied)
+    return answer(request, header.api_version, clients.handlers, features)

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from logeion.wire.apis import (
     ActiveProducer,
     DescribeProducersPartitionResult,
@@ -14,19 +12,16 @@ from logeion.wire.apis import (
 from logeion.wire.errors import KafkaError, UnknownTopicOrPartitionError, for_code
 
 from ...messages import ListProducers, ProducersListed
+from ..core.cluster_view import ClusterView
 from ..core.pace import paced
-from ..core.requests import Deadline, ask_partition, each_once, told
+from ..core.requests import Deadline, each_once, told
+from ..port.connection import Exchange
 from .list_offsets import DEFAULT_MS
-
-if TYPE_CHECKING:
-    from logeion.wire.codec import RequestHeader
-
-    from ..port.connection import Connection
-    from ..state import GatewayState
+from .partitions import Partitions, ask_partition
 
 
 async def describe_producers(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: DescribeProducersRequest
+    cluster: ClusterView, partitions: Partitions, exchange: Exchange, request: DescribeProducersRequest
 ) -> DescribeProducersResponse:
     """Handler of DescribeProducers."""
     deadline = Deadline.of_request(DEFAULT_MS)
@@ -34,7 +29,7 @@ async def describe_producers(
     async def describe(item: tuple[str, int]) -> DescribeProducersPartitionResult:
         result = DescribeProducersPartitionResult(partition_index=item[1])
         try:
-            result.active_producers = await _producers(gateway, *item, deadline)
+            result.active_producers = await _producers(cluster, partitions, *item, deadline)
         except KafkaError as error:
             result.error_code, result.error_message = error.code, told(error)
         return result
@@ -53,15 +48,17 @@ async def describe_producers(
     )
 
 
-async def _producers(gateway: GatewayState, name: str, index: int, deadline: Deadline) -> list[ActiveProducer]:
-    topic = gateway.image.topic(name)
+async def _producers(
+    cluster: ClusterView, partitions: Partitions, name: str, index: int, deadline: Deadline
+) -> list[ActiveProducer]:
+    topic = cluster.image.topic(name)
     if topic is None:
         raise UnknownTopicOrPartitionError("there is no such topic")
-    code = gateway.leader_code(topic.topic_id, index)
+    code = cluster.leader_code(topic.topic_id, index)
     if code:
         raise for_code(code)(f"partition {name}-{index}")
     listed = await ask_partition(
-        gateway, topic.topic_id, index, lambda epoch: ListProducers(epoch=epoch), ProducersListed, deadline
+        partitions, topic.topic_id, index, lambda epoch: ListProducers(epoch=epoch), ProducersListed, deadline
     )
     return [
         ActiveProducer(

@@ -1,10 +1,9 @@
-"""DeleteRecords (21) and OffsetForLeaderEpoch (23): one request to each named partition's leader, several at once."""
+"""DeleteRecords (21), OffsetForLeaderEpoch (23) and WriteTxnMarkers (27): requests to the named partitions' leaders."""
 
 from __future__ import annotations
 
 import asyncio
 from itertools import islice
-from typing import TYPE_CHECKING
 
 from logeion.log.config import LogConfig
 from logeion.wire.apis import (
@@ -17,9 +16,16 @@ from logeion.wire.apis import (
     OffsetForLeaderPartition,
     OffsetForLeaderPartitionResult,
     OffsetForLeaderTopicResult,
+    WritableTxnMarker,
+    WritableTxnMarkerPartitionResult,
+    WritableTxnMarkerResult,
+    WritableTxnMarkerTopicResult,
+    WriteTxnMarkersRequest,
+    WriteTxnMarkersResponse,
 )
 from logeion.wire.errors import (
     FencedLeaderEpochError,
+    InvalidRequestError,
     InvalidTopicError,
     KafkaError,
     PolicyViolationError,
@@ -29,37 +35,36 @@ from logeion.wire.errors import (
 )
 
 from ... import messages as m
+from ...metadata.image import PartitionChanged, Topic
+from ...rules.transactions_topic import TRANSACTIONS_TOPIC
+from ..core.cluster_view import ClusterView
 from ..core.pace import paced
-from ..core.requests import Deadline, ask_partition, each
+from ..core.requests import Deadline, each
+from ..port.connection import Exchange
+from ..transactions.routing import Transactions
+from .partitions import Partitions, ask_partition
 
-if TYPE_CHECKING:
-    from logeion.wire.codec import RequestHeader
-
-    from ...metadata.image import PartitionChanged, Topic
-    from ..port.connection import Connection
-    from ..state import GatewayState
-
-# OffsetForLeaderEpoch carries no timeout; its clients wait 30 s.
+# OffsetForLeaderEpoch and WriteTxnMarkers carry no timeout; their clients wait 30 s.
 TIMEOUT_S = 10.0
 # The partitions that one DeleteRecords trims at once. Each trim syncs files in its worker's loop.
 # A trim that takes longer than ``STUCK_S`` waits for its leader or its followers, and no longer counts.
 TRIMS, STUCK_S = 4, 0.1
 
 
-def _partition(gateway: GatewayState, name: str, index: int) -> tuple[Topic, PartitionChanged]:
+def _partition(cluster: ClusterView, name: str, index: int) -> tuple[Topic, PartitionChanged]:
     """The image's state of a partition that this node leads; raises Kafka's error if it does not lead it."""
-    topic = gateway.image.topic(name)
+    topic = cluster.image.topic(name)
     partition = topic.partitions.get(index) if topic else None
     if topic is None or partition is None:
         raise UnknownTopicOrPartitionError(f"there is no partition {name}-{index}")
-    code = gateway.leader_code(topic.topic_id, index)
+    code = cluster.leader_code(topic.topic_id, index)
     if code:
-        raise for_code(code)(f"{name}-{index} is not led by node {gateway.node}")
+        raise for_code(code)(f"{name}-{index} is not led by node {cluster.node}")
     return topic, partition
 
 
 async def delete_records(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: DeleteRecordsRequest
+    cluster: ClusterView, partitions: Partitions, exchange: Exchange, request: DeleteRecordsRequest
 ) -> DeleteRecordsResponse:
     """Handler of DeleteRecords: answers each partition's new log start once that is on disk; offset -1 deletes all."""
     deadline = Deadline.of_request(request.timeout_ms)
@@ -67,14 +72,14 @@ async def delete_records(
     async def trim(which: tuple[str, int, int]) -> DeleteRecordsPartitionResult:
         name, index, offset = which
         try:
-            topic, _ = _partition(gateway, name, index)
+            topic, _ = _partition(cluster, name, index)
             if topic.internal:
                 raise InvalidTopicError(f"{name} is an internal topic: clients cannot delete its records")
-            config = LogConfig.from_topic(gateway.image.topic_configs(name))
+            config = LogConfig.from_topic(cluster.image.topic_configs(name))
             if config.compact and not config.delete:
                 raise PolicyViolationError(f"{name} has cleanup.policy=compact: its records cannot be deleted")
             trimmed = await ask_partition(
-                gateway,
+                partitions,
                 topic.topic_id,
                 index,
                 lambda epoch: m.TrimLog(epoch=epoch, offset=offset),
@@ -99,7 +104,7 @@ async def delete_records(
                 places.release()
 
         await places.acquire()
-        timer = gateway.loop.call_later(patience_s, make_way)
+        timer = cluster.loop.call_later(patience_s, make_way)
         try:
             return await trim(which)
         finally:
@@ -115,7 +120,7 @@ async def delete_records(
 
 
 async def offset_for_leader_epoch(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: OffsetForLeaderEpochRequest
+    cluster: ClusterView, partitions: Partitions, exchange: Exchange, request: OffsetForLeaderEpochRequest
 ) -> OffsetForLeaderEpochResponse:
     """Handler of OffsetForLeaderEpoch (KIP-320): an epoch's end offset, by which a consumer notices a truncation."""
     deadline = Deadline(TIMEOUT_S)
@@ -123,14 +128,14 @@ async def offset_for_leader_epoch(
     async def end_of(which: tuple[str, OffsetForLeaderPartition]) -> OffsetForLeaderPartitionResult:
         name, asked = which
         try:
-            topic, partition = _partition(gateway, name, asked.partition)
+            topic, partition = _partition(cluster, name, asked.partition)
             if asked.current_leader_epoch >= 0:
                 if asked.current_leader_epoch < partition.leader_epoch:
                     raise FencedLeaderEpochError()
                 if asked.current_leader_epoch > partition.leader_epoch:
                     raise UnknownLeaderEpochError()
             found = await ask_partition(
-                gateway,
+                partitions,
                 topic.topic_id,
                 asked.partition,
                 lambda epoch: m.FindEpochEnd(epoch=epoch, asked_epoch=asked.leader_epoch),
@@ -155,3 +160,70 @@ async def offset_for_leader_epoch(
             async for topic in paced(request.topics)
         ]
     )
+
+
+async def write_txn_markers(
+    cluster: ClusterView,
+    partitions: Partitions,
+    transactions: Transactions,
+    exchange: Exchange,
+    request: WriteTxnMarkersRequest,
+) -> WriteTxnMarkersResponse:
+    """Handler of WriteTxnMarkers, by which an operator aborts a hanging transaction. Coordinators use lanes."""
+    deadline = Deadline(TIMEOUT_S)
+
+    async def write(which: tuple[WritableTxnMarker, str, int]) -> WritableTxnMarkerPartitionResult:
+        try:
+            await _write_marker(cluster, partitions, transactions, *which, deadline)
+        except KafkaError as error:
+            return WritableTxnMarkerPartitionResult(partition_index=which[2], error_code=error.code)
+        return WritableTxnMarkerPartitionResult(partition_index=which[2])
+
+    response = WriteTxnMarkersResponse(markers=[])
+    async for marker in paced(request.markers):
+        asked = [
+            (marker, topic.name, index)
+            async for topic in paced(marker.topics)
+            async for index in paced(topic.partition_indexes)
+        ]
+        results = iter(await each(asked, write))
+        topics = [
+            WritableTxnMarkerTopicResult(
+                name=topic.name, partitions=list(islice(results, len(topic.partition_indexes)))
+            )
+            async for topic in paced(marker.topics)
+        ]
+        response.markers.append(WritableTxnMarkerResult(producer_id=marker.producer_id, topics=topics))
+    return response
+
+
+async def _write_marker(
+    cluster: ClusterView,
+    partitions: Partitions,
+    transactions: Transactions,
+    marker: WritableTxnMarker,
+    name: str,
+    index: int,
+    deadline: Deadline,
+) -> None:
+    transactions.check_enabled()
+    topic = cluster.image.topic(name)
+    if topic is None:
+        raise UnknownTopicOrPartitionError(f"there is no topic {name!r}")
+    if name == TRANSACTIONS_TOPIC:
+        raise InvalidTopicError(f"{name} is part of no transaction")
+    if marker.producer_id < 0 or marker.producer_epoch < 0:
+        raise InvalidRequestError("a marker needs a producer id and its epoch")
+
+    def make(epoch: int) -> m.WriteMarker:
+        return m.WriteMarker(
+            epoch=epoch,
+            producer_id=marker.producer_id,
+            producer_epoch=marker.producer_epoch,
+            commit=marker.transaction_result,
+            coordinator_epoch=marker.coordinator_epoch,
+            timeout_ms=int(deadline.left * 1000),
+            transaction_version=marker.transaction_version,
+        )
+
+    await ask_partition(partitions, topic.topic_id, index, make, m.Appended, deadline)

@@ -17,7 +17,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine, Generator
 from functools import partial
-from typing import TYPE_CHECKING
 
 from logeion.log.view import ByteRange, LogView
 from logeion.wire.apis import (
@@ -42,21 +41,18 @@ from logeion.wire.errors import (
 from logeion.wire.records import build_batch
 
 from ...lanes.kept_lane import raise_errors
-from ...messages import Advanced, ReadFailed
+from ...messages import Advanced, ReadFailed, Traffic
+from ...metadata.image import Key, Topic
 from ..core.brokers import tell_leader
 from ..core.confirmation import PROMPT_S
 from ..core.pace import SMALL, begin_pace, finished, paced
 from ..core.requests import most_named
 from ..core.rights import READ, TOPIC
+from ..port.connection import Exchange
 from .fetch_sessions import Bed, Visit
 from .links import Link, check_client_epoch
+from .partitions import Partitions
 from .sources import Source
-from .traffic import count_fetch
-
-if TYPE_CHECKING:
-    from ...metadata.image import Key, Topic
-    from ..port.connection import Exchange
-    from ..state import GatewayState
 
 # The first version that names topics by id.
 IDS_SINCE = 13
@@ -93,21 +89,23 @@ class FetchCall:
         "beds",
         "began",
         "by_id",
+        "cluster",
         "deadline_ms",
         "exchange",
-        "gateway",
         "heard",
+        "partitions",
         "patient",
         "request",
         "visit",
     )
 
-    def __init__(self, gateway: GatewayState, exchange: Exchange, request: FetchRequest, visit: Visit) -> None:
-        self.gateway: GatewayState = gateway
+    def __init__(self, partitions: Partitions, exchange: Exchange, request: FetchRequest, visit: Visit) -> None:
+        self.partitions = partitions
+        self.cluster = partitions.cluster
         self.exchange: Exchange = exchange
         self.request: FetchRequest = request
         self.visit: Visit = visit
-        self.began: float = gateway.loop.time()
+        self.began: float = self.cluster.loop.time()
         wait_ms = request.max_wait_ms if request.max_wait_ms > 0 else 0
         self.deadline_ms: int = int(self.began * 1000) + (wait_ms if wait_ms < LONGEST_MS else LONGEST_MS)
         self.by_id: bool = exchange.header.api_version >= IDS_SINCE
@@ -130,8 +128,8 @@ class FetchCall:
         """A source has changed: try again soon."""
         if not self._woken:
             self._woken = True
-            if self.gateway.parked_fetches.leave(self):
-                self.gateway.turn_end.retry(self)
+            if self.partitions.parked_fetches.leave(self):
+                self.partitions.turn_end.retry(self.attempt)
 
     def _get_up(self) -> None:
         for bed in self.beds:
@@ -140,7 +138,7 @@ class FetchCall:
 
     def _end(self) -> None:
         self._get_up()
-        self.gateway.parked_fetches.leave(self)
+        self.partitions.parked_fetches.leave(self)
         self.visit.attend(None)
 
     # One attempt ----------------------------------------------------------------------------------------------------
@@ -155,23 +153,23 @@ class FetchCall:
         self._decide(reading, final)
 
     def _begin(self, final: bool) -> _Reading:
-        gateway = self.gateway
+        cluster = self.cluster
         if self.beds:
             self._get_up()
         # What is committed while the fetch waits comes by a notice, which wakes it.
         if final or not self._listened:
             self._listened = True
-            gateway.sources.listen()
+            self.partitions.sources.listen()
         # A partition that a session leaves out keeps the end that the client knows. So this node must be sure to lead.
-        certain = gateway.confirmation.since(self.began)
-        self.visit.renew(gateway.image.version if certain else -1)
+        certain = cluster.confirmation.since(self.began)
+        self.visit.renew(cluster.image.version if certain else -1)
         self._woken = False
         return _Reading(self, final, certain)
 
     def _decide(self, reading: _Reading, final: bool) -> None:
         enough = reading.failed or reading.size >= self.request.min_bytes or self.visit.empty
         enough = enough or len(reading.slices) == SLICES_MAX
-        if not enough and not final and self.gateway.now_ms() < self.deadline_ms:
+        if not enough and not final and self.cluster.now_ms() < self.deadline_ms:
             if reading.slices:
                 reading.release()
             if not self._find_out(reading):
@@ -179,7 +177,7 @@ class FetchCall:
             return
         if not (reading.size or reading.failed or final) and self._find_out(reading):
             return
-        if reading.ends and self._certain is None and self.gateway.confirmation.soon(self.began):
+        if reading.ends and self._certain is None and self.cluster.confirmation.soon(self.began):
             reading.release()
             self._be_certain(PROMPT_S, final=final)
             return
@@ -189,19 +187,19 @@ class FetchCall:
         self._send_warm(reading)
 
     def _send_warm(self, reading: _Reading) -> None:
-        if not reading.slices or self.gateway.cold.warm(reading.slices, partial(self._send, reading)):
+        if not reading.slices or self.partitions.cold.warm(reading.slices, partial(self._send, reading)):
             self._send(reading)
 
     def _send(self, reading: _Reading) -> None:
         if self.exchange.closed:
             reading.release()
             return
-        if reading.ends and not self.gateway.confirmation.since(self.began):
+        if reading.ends and not self.cluster.confirmation.since(self.began):
             for result in reading.ends:
                 result.high_watermark = result.last_stable_offset = -1
         for topic, results in reading.counted:
-            count_fetch(self.gateway.traffic[topic.topic_id], results)
-        self.visit.settle(reading.response, self.gateway.now_ms())
+            _count(self.partitions.traffic[topic.topic_id], results)
+        self.visit.settle(reading.response, self.cluster.now_ms())
         self.exchange.answer(reading.response, reading.release if reading.slices else None)
 
     def _ask(self, links: list[Link]) -> None:
@@ -214,19 +212,19 @@ class FetchCall:
         """Have it confirmed that this node leads, then try again."""
 
         async def confirm() -> None:
-            self._certain = await self.gateway.confirmation.confirm(timeout_s)
+            self._certain = await self.cluster.confirmation.confirm(timeout_s)
             self._asked = 0
             self.attempt(final=final)
 
         self._asked = 1
-        self._confirming = self.gateway.loop.create_task(confirm())
+        self._confirming = self.cluster.loop.create_task(confirm())
 
     def _find_out(self, reading: _Reading) -> bool:
         """Ask what this attempt could not be sure of; False if there is nothing to ask, and its result is final."""
         if reading.unsure:
             self._ask(reading.unsure)
         elif (reading.beyond or reading.ends) and self._certain is None and self._is_doubtful(reading):
-            left_s = (self.deadline_ms - self.gateway.now_ms()) / 1000
+            left_s = (self.deadline_ms - self.cluster.now_ms()) / 1000
             self._be_certain(max(left_s, SHORTEST_CONFIRM_S))
         else:
             return False
@@ -237,7 +235,7 @@ class FetchCall:
 
         A fetch that waits for records can do without: the confirmation that it began will be there before its answer.
         """
-        return reading.beyond or not (self.patient or self.gateway.confirmation.since(self.began))
+        return reading.beyond or not (self.patient or self.cluster.confirmation.since(self.began))
 
     def _told(self, key: Key) -> Callable[[bool], None]:
         def told(answered: bool) -> None:
@@ -250,10 +248,10 @@ class FetchCall:
 
     def _park(self) -> None:
         if self._woken:
-            self.gateway.turn_end.retry(self)
+            self.partitions.turn_end.retry(self.attempt)
         else:
-            self.gateway.parked_fetches.park(self, self.deadline_ms)
-            self.gateway.timers.arm(self.deadline_ms)
+            self.partitions.parked_fetches.park(self, self.deadline_ms)
+            self.partitions.timers.arm(self.deadline_ms)
 
 
 class LargeFetchCall(FetchCall):
@@ -262,7 +260,7 @@ class LargeFetchCall(FetchCall):
     __slots__ = ("_task",)
 
     def _spawn(self, work: Coroutine[None, None, None]) -> None:
-        self._task = self.gateway.loop.create_task(work)
+        self._task = self.cluster.loop.create_task(work)
         self._task.add_done_callback(raise_errors)
 
     def attempt(self, *, final: bool = False) -> None:
@@ -294,7 +292,7 @@ class LargeFetchCall(FetchCall):
         async def send() -> None:
             async for at in paced(range(0, len(reading.slices), SMALL)):
                 warm = asyncio.Event()
-                if not self.gateway.cold.warm(reading.slices[at : at + SMALL], warm.set):
+                if not self.partitions.cold.warm(reading.slices[at : at + SMALL], warm.set):
                     await warm.wait()
             self._send(reading)
 
@@ -339,19 +337,19 @@ class _Reading:
     def read(self) -> Generator[None, None, None]:
         """Fill the response. Yields before each topic and each partition."""
         call = self.call
-        gateway = call.gateway
+        cluster = call.cluster
         for name, partitions in call.visit.topics:
             yield
             results: list[PartitionData] = []
             if call.by_id:
                 topic, answer = (
-                    gateway.image.topics.get(name),
+                    cluster.image.topics.get(name),
                     FetchableTopicResponse(topic_id=name, partitions=results),
                 )
             else:
-                topic, answer = gateway.image.topic(name), FetchableTopicResponse(topic=name, partitions=results)
+                topic, answer = cluster.image.topic(name), FetchableTopicResponse(topic=name, partitions=results)
             self.response.responses.append(answer)
-            objection = None if topic is not None and gateway.access is None else self._objection(name, topic)
+            objection = None if topic is not None and cluster.access is None else self._objection(name, topic)
             if topic is not None:
                 self.counted.append((topic, results))
             for asked in partitions:
@@ -368,11 +366,11 @@ class _Reading:
 
     def _objection(self, name: str, topic: Topic | None) -> KafkaError | None:
         """The error for all partitions of the topic that the client calls so."""
-        call, access = self.call, self.call.gateway.access
+        call, access = self.call, self.call.cluster.access
         if topic is None and call.by_id:
             return UnknownTopicIdError("no topic has this id")
         if access is not None and (
-            denial := access.denial(call.exchange.connection, READ, TOPIC, topic.name if topic else name)
+            denial := access.denial(call.exchange.connection.rights, READ, TOPIC, topic.name if topic else name)
         ):
             return denial
         return UnknownTopicOrPartitionError("there is no such topic") if topic is None else None
@@ -381,15 +379,15 @@ class _Reading:
         self.failed = True
         result.error_code = error.code
         if topic is not None and error.code == NotLeaderOrFollowerError.code:
-            gateway, local = self.call.gateway, self.call.exchange.connection.local
-            tell_leader(gateway, local, topic.partitions.get(result.partition_index), result, self.response)
+            cluster, local = self.call.cluster, self.call.exchange.connection.local
+            tell_leader(cluster, local, topic.partitions.get(result.partition_index), result, self.response)
 
     def _read(self, name: str, topic: Topic, asked: FetchPartition, result: PartitionData) -> bool:
         """Fill in the result. False: the partition sleeps in its session, and is no part of the response."""
         call = self.call
-        link = call.gateway.led(topic, asked.partition)
+        link = call.partitions.led(topic, asked.partition)
         if link is None:
-            code = call.gateway.leader_code(topic.topic_id, asked.partition)
+            code = call.cluster.leader_code(topic.topic_id, asked.partition)
             raise for_code(code)(f"partition {topic.name}-{asked.partition}")
         epoch = link.led_epoch
         if asked.current_leader_epoch not in (epoch, -1) and (
@@ -409,7 +407,7 @@ class _Reading:
             self._wait_at(source)
             if link.reachable and link.key not in call.heard and not self.final:
                 self.unsure.append(link)
-            elif call.gateway.now_ms() >= call.deadline_ms:
+            elif call.cluster.now_ms() >= call.deadline_ms:
                 raise NotLeaderOrFollowerError("the partition's leader is not ready yet")
             return True
         high_watermark, offset = state.high_watermark, asked.fetch_offset
@@ -442,9 +440,8 @@ class _Reading:
 
     def _find_none(self, link: Link, state: Advanced, offset: int, sure: bool) -> None:
         """No record is known at this offset: have the leader asked first, or raise OffsetOutOfRangeError."""
-        gateway = self.call.gateway
         if offset > state.end and self.call.heard.get(link.key) and link.lane is not None:
-            if gateway.confirmation.confirmed:
+            if self.call.cluster.confirmation.confirmed:
                 raise OffsetOutOfRangeError(f"offset {offset} is beyond the log's end {state.end}")
             self.beyond = True
         elif link.reachable and link.key not in self.call.heard and (offset > state.end or not sure):
@@ -481,7 +478,7 @@ class _Reading:
             if piece is not None and piece.first_offset > offset:
                 _check_gap(link, piece, offset)
         except StorageError as error:
-            link.gateway.suspicion.tell(ReadFailed(topic_id=link.key[0], partition=link.key[1], offset=offset))
+            link.cluster.suspicion.tell(ReadFailed(topic_id=link.key[0], partition=link.key[1], offset=offset))
             raise KafkaStorageError(str(error)) from error
         if piece is None:
             if empty := _last_gap(view, state, offset, committed):
@@ -501,6 +498,16 @@ class _Reading:
         slices, self.slices = self.slices, []
         for piece in slices:
             piece.release()
+
+
+def _count(traffic: Traffic, results: list[PartitionData]) -> None:
+    """Count one topic's part of a response. As in Kafka, each partition counts as a request."""
+    traffic.fetches += len(results)
+    for result in results:
+        if result.records:
+            traffic.bytes_out += len(result.records)
+        elif result.error_code:
+            traffic.failed_fetches += 1
 
 
 def _uncommitted(view: LogView, state: Advanced, offset: int, size: int) -> ByteRange | None:
@@ -558,7 +565,7 @@ def _last_gap(view: LogView, state: Advanced, offset: int, committed: bool) -> b
 
 def _check_gap(link: Link, piece: ByteRange, offset: int) -> None:
     """Only compaction may let a consumer skip offsets. Raises ``StorageError``, and then releases the piece."""
-    image = link.gateway.image
+    image = link.cluster.image
     topic = image.topic_by_id(link.key[0])
     try:
         if topic is not None and "compact" not in str(image.topic_config(topic.name, "cleanup.policy")):
@@ -568,25 +575,26 @@ def _check_gap(link: Link, piece: ByteRange, offset: int) -> None:
         raise
 
 
-def fetch(gateway: GatewayState, exchange: Exchange, request: FetchRequest) -> None:
+def fetch(partitions: Partitions, exchange: Exchange, request: FetchRequest) -> None:
     """Handler of Fetch."""
+    cluster = partitions.cluster
     try:
-        visit = gateway.sessions.visit(request, exchange.header.api_version >= IDS_SINCE, gateway.now_ms())
+        visit = partitions.sessions.visit(request, exchange.header.api_version >= IDS_SINCE, cluster.now_ms())
     except KafkaError as error:
         exchange.answer(FetchResponse(error_code=error.code, responses=[]))
         return
-    gateway.confirmation.keep()
+    cluster.confirmation.keep()
     if visit.session_size > SMALL:
         exchange.small = False
-    (FetchCall if exchange.small else LargeFetchCall)(gateway, exchange, request, visit).attempt()
+    (FetchCall if exchange.small else LargeFetchCall)(partitions, exchange, request, visit).attempt()
 
 
-async def fetch_in_steps(gateway: GatewayState, exchange: Exchange, request: FetchRequest) -> None:
+async def fetch_in_steps(partitions: Partitions, exchange: Exchange, request: FetchRequest) -> None:
     """Handler of a large Fetch. Not all versions have room for an error, so too large a fetch ends its connection."""
-    most = most_named(gateway.config)
+    most = most_named(partitions.cluster.config)
     for topics in (request.topics, request.forgotten_topics_data):
         named = sum([len(topics[at].partitions) or 1 async for at in paced(range(len(topics)))])
         if named > most:
             exchange.connection.refuse(f"bad Fetch request: {named} partitions; {most} are allowed (limits.partitions)")
             return
-    fetch(gateway, exchange, request)
+    fetch(partitions, exchange, request)

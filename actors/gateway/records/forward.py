@@ -22,7 +22,6 @@ from .verification import verify
 
 if TYPE_CHECKING:
     from ...metadata.image import BrokerRegistered
-    from ..state import GatewayState
     from .links import Link
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -34,25 +33,25 @@ LONGEST_S = 0.05
 class Forward:
     """Dials the leader of this epoch on another host, again and again until ``close``; tells ``link`` of its lane."""
 
-    def __init__(self, gateway: GatewayState, link: Link, leader: BrokerRegistered, epoch: int) -> None:
+    def __init__(self, link: Link, leader: BrokerRegistered, epoch: int) -> None:
         self.node: int = leader.node
         self.epoch = epoch
         self.lane: Lane | None = None
-        self._gateway = gateway
+        self._cluster = link.cluster
         self._link = link
         self._host, self._port = leader.cluster_host, leader.cluster_port
         self._closed = False
         self._task: asyncio.Task[None] = self._begin()
 
     def _begin(self) -> asyncio.Task[None]:
-        task = self._gateway.loop.create_task(self._reach())
+        task = self._cluster.loop.create_task(self._reach())
         task.add_done_callback(raise_errors)
         return task
 
     async def _reach(self) -> None:
         topic_id, partition = self._link.key
         target = leader_socket(topic_id, partition)
-        dial = partial(self._gateway.system.dial_host, self._host, self._port, target, on_closed=self._gone)
+        dial = partial(self._cluster.system.dial_host, self._host, self._port, target, on_closed=self._gone)
         try:
             self.lane = await reach(dial, self._is_newest, longest_s=LONGEST_S)
         except ConfigError as error:

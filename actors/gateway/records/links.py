@@ -27,7 +27,7 @@ from .sources import Source
 
 if TYPE_CHECKING:
     from ...metadata.image import Key, PartitionChanged
-    from ..state import GatewayState
+    from .partitions import Partitions
     from .produce import Part
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -47,8 +47,9 @@ class Link:
     ``away``: this host no longer leads the partition, and only batches that it had accepted before are left.
     """
 
-    def __init__(self, gateway: GatewayState, topic_id: str, partition: int, view: LogView) -> None:
-        self.gateway = gateway
+    def __init__(self, partitions: Partitions, topic_id: str, partition: int, view: LogView) -> None:
+        self.partitions = partitions
+        self.cluster = partitions.cluster
         self.key: Key = (topic_id, partition)
         self.epoch: int = -1
         # The version of the image that last named this host as the leader, and the epoch that it named.
@@ -76,7 +77,7 @@ class Link:
     @property
     def reachable(self) -> bool:
         """Whether a leader can be asked: by the open lane, or by one that is dialled for it."""
-        return self.lane is not None or (self.key in self.gateway.leaders and self.offline is None and not self.away)
+        return self.lane is not None or (self.key in self.cluster.leaders and self.offline is None and not self.away)
 
     def connected(self, lane: Lane, epoch: int) -> None:
         """The leader on this lane serves: ask for its state, and send the held batches."""
@@ -93,9 +94,9 @@ class Link:
             return
         self.lane = None
         self.source.unwatched()
-        for held in self.held_batches.lost(self.gateway.now_ms()):
+        for held in self.held_batches.lost(self.cluster.now_ms()):
             held.work.failed(NotLeaderOrFollowerError("the partition's leader ended; whether it kept this is unknown"))
-        self.gateway.timers.holds(self, self.held_batches.next_deadline)
+        self.partitions.timers.holds(self, self.held_batches.next_deadline)
         if self.held_batches.holds:
             # Most likely the leader's process has ended, and Node will say so; but perhaps only the lane broke.
             self.need()
@@ -103,7 +104,7 @@ class Link:
     def need(self) -> None:
         """Have the leader dialled, at once or as soon as one runs, unless a lane to it is open."""
         if self.lane is None and not self.away:
-            self.gateway.want(self.key)
+            self.partitions.want(self.key)
 
     def give_up(self, error: KafkaError) -> None:
         """No process will lead this partition here: all batches and fetches that wait for it fail with this error."""
@@ -133,13 +134,12 @@ class Link:
             self.away, self.source.state, self.epoch = True, None, -1
             self.source.close_files()
         self.source.unreachable()
-        gateway = self.gateway
-        for held in self.held_batches.moved(gateway.now_ms()):
+        for held in self.held_batches.moved(self.cluster.now_ms()):
             held.work.failed(NotLeaderOrFollowerError("this node does not lead the partition any more"))
-        gateway.timers.holds(self, self.held_batches.next_deadline)
-        leader = gateway.image.brokers.get(partition.leader)
+        self.partitions.timers.holds(self, self.held_batches.next_deadline)
+        leader = self.cluster.image.brokers.get(partition.leader)
         if self.held_batches.holds and leader is not None and leader.cluster_port:
-            self._forward = Forward(gateway, self, leader, partition.leader_epoch)
+            self._forward = Forward(self, leader, partition.leader_epoch)
         self._end_if_empty()
 
     def come_back(self) -> None:
@@ -147,8 +147,8 @@ class Link:
         if self.away:
             self.away = False
             self._end_forward()
-            self.held_batches.lost(self.gateway.now_ms())
-            self.gateway.timers.holds(self, self.held_batches.next_deadline)
+            self.held_batches.lost(self.cluster.now_ms())
+            self.partitions.timers.holds(self, self.held_batches.next_deadline)
 
     def reached(self, forward: Forward, epoch: int) -> None:
         """The lane to the leader on the other host is open: send all held batches, in order."""
@@ -162,8 +162,8 @@ class Link:
     def unreached(self, forward: Forward) -> None:
         """The lane to the leader on the other host closed: hold the batches again that it has not answered."""
         if forward is self._forward:
-            self.held_batches.lost(self.gateway.now_ms())
-            self.gateway.timers.holds(self, self.held_batches.next_deadline)
+            self.held_batches.lost(self.cluster.now_ms())
+            self.partitions.timers.holds(self, self.held_batches.next_deadline)
 
     def close(self) -> None:
         """The gateway ends."""
@@ -178,7 +178,7 @@ class Link:
     def _end_if_empty(self) -> None:
         if self.away and self.held_batches.empty:
             self._end_forward()
-            self.gateway.forget(self)
+            self.partitions.forget(self)
 
     # Appends --------------------------------------------------------------------------------------------------------
 
@@ -190,13 +190,13 @@ class Link:
         expected = self._moving or (self.lane is None and self.reachable)
         if expected:
             held.hold_ms = max(held.hold_ms, DIAL_MS)
-        if self.held_batches.submit(held, self.gateway.now_ms()):
+        if self.held_batches.submit(held, self.cluster.now_ms()):
             self._send(held)
         elif held.acks == 0 and not expected:
             self.held_batches.withdraw(held)
             held.work.failed(NotLeaderOrFollowerError("no leader serves, and acks=0 is not held"))
         else:
-            self.gateway.timers.holds(self, held.until_ms)
+            self.partitions.timers.holds(self, held.until_ms)
             self.need()
 
     def hold(self, request: int) -> None:
@@ -233,7 +233,7 @@ class Link:
     def _is_refused(self, held: Held[Part]) -> bool:
         """Fail this batch if an earlier one of its producer was refused (``refusals``); whether it was."""
         sender = held.work.sender
-        if sender is None or not self.gateway.refusals.before(sender.producer, sender.sequence):
+        if sender is None or not self.partitions.refusals.before(sender.producer, sender.sequence):
             return False
         self.held_batches.withdraw(held)
         held.work.failed(NotLeaderOrFollowerError("a batch before this one was refused: send that one first"))
@@ -253,7 +253,7 @@ class Link:
             return
         from_zero = call.verification is not None and call.verification.from_zero
         message = Append(epoch=epoch, acks=held.acks, timeout_ms=call.timeout_ms, from_zero=from_zero)
-        suspicion = self.gateway.suspicion
+        suspicion = self.cluster.suspicion
         # With acks=all a late answer may be due to followers, so the leader is probed before it is suspected to hang.
         # A leader on another host is watched by that host's Node.
         number = suspicion.begin(lane, self._probe if held.acks < 0 else None) if self._forward is None else -1
@@ -272,9 +272,9 @@ class Link:
         if type(reply) is LaneClosed or lane is not (self.lane or (self._forward and self._forward.lane)):
             return  # the method that dealt with the lane's end has held or failed all its batches, in order
         if type(reply) is RefusedError and reply.code == NotLeaderOrFollowerError.code:
-            if not self.held_batches.not_leader(held, self.gateway.now_ms()):
+            if not self.held_batches.not_leader(held, self.cluster.now_ms()):
                 held.work.failed(NotLeaderOrFollowerError(reply.reason))
-            self.gateway.timers.holds(self, held.until_ms)
+            self.partitions.timers.holds(self, held.until_ms)
             return
         if self.held_batches.answered(held):
             part = held.work

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from logeion.log.records_end import RECORDS_END
 from logeion.wire.apis import (
     PROBE_REPLICA_ID,
@@ -24,17 +22,14 @@ from logeion.wire.errors import (
 )
 
 from ...messages import FindOffset, OffsetFound
+from ...metadata.image import Topic
+from ..core.cluster_view import ClusterView
 from ..core.pace import paced
-from ..core.requests import Deadline, ask_partition, each
+from ..core.requests import Deadline, each
+from ..port.connection import Exchange
 from .fetch import READ_COMMITTED
 from .links import check_client_epoch
-
-if TYPE_CHECKING:
-    from logeion.wire.codec import RequestHeader
-
-    from ...metadata.image import Topic
-    from ..port.connection import Connection
-    from ..state import GatewayState
+from .partitions import Partitions, ask_partition
 
 # The time-out of requests that carry none (before version 10): clients wait 30 s by default.
 DEFAULT_MS = 20_000
@@ -51,16 +46,16 @@ NOT_AVAILABLE_SINCE = 5
 
 
 async def list_offsets(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: ListOffsetsRequest
+    cluster: ClusterView, partitions: Partitions, exchange: Exchange, request: ListOffsetsRequest
 ) -> ListOffsetsResponse:
     """Handler of ListOffsets. With ``read_committed`` the log ends at its last stable offset."""
     deadline = Deadline.of_request(request.timeout_ms or DEFAULT_MS)
-    version, began = header.api_version, gateway.loop.time()
+    version, began = exchange.header.api_version, cluster.loop.time()
 
     async def find(item: tuple[Topic | None, ListOffsetsPartition]) -> ListOffsetsPartitionResponse:
         topic, asked = item
         try:
-            found = await _find(gateway, topic, asked, version, deadline, began, request)
+            found = await _find(cluster, partitions, topic, asked, version, deadline, began, request)
         except KafkaError as error:
             code = error.code
             if code == OffsetNotAvailableError.code and version < NOT_AVAILABLE_SINCE:
@@ -74,7 +69,7 @@ async def list_offsets(
         )
 
     items = [
-        (gateway.image.topic(topic.name), asked)
+        (cluster.image.topic(topic.name), asked)
         async for topic in paced(request.topics)
         async for asked in paced(topic.partitions)
     ]
@@ -88,7 +83,8 @@ async def list_offsets(
 
 
 async def _find(
-    gateway: GatewayState,
+    cluster: ClusterView,
+    partitions: Partitions,
     topic: Topic | None,
     asked: ListOffsetsPartition,
     version: int,
@@ -101,11 +97,11 @@ async def _find(
     timestamp = asked.timestamp
     if timestamp < 0 and version < SPECIAL_SINCE.get(timestamp, 1 << 15):
         raise UnsupportedVersionError(f"timestamp {timestamp} in version {version} of ListOffsets")
-    code = gateway.leader_code(topic.topic_id, asked.partition_index)
+    code = cluster.leader_code(topic.topic_id, asked.partition_index)
     if code:
         raise for_code(code)(f"partition {topic.name}-{asked.partition_index}")
     # A snapshot may have replaced the image since ``topic`` was found.
-    present = gateway.image.topics[topic.topic_id].partitions[asked.partition_index]
+    present = cluster.image.topics[topic.topic_id].partitions[asked.partition_index]
     error = check_client_epoch(asked.current_leader_epoch, present.leader_epoch)
     if error is not None:
         raise error
@@ -114,9 +110,9 @@ async def _find(
         timestamp = RECORDS_END
     needed = -1
     if timestamp not in OLDEST:
-        if not await gateway.confirmation.confirm(min(deadline.left, CONFIRM_S), began=began):
+        if not await cluster.confirmation.confirm(min(deadline.left, CONFIRM_S), began=began):
             raise OffsetNotAvailableError("this node cannot confirm that it still leads the partition")
-        state = gateway.image.partition(topic.topic_id, asked.partition_index)
+        state = cluster.image.partition(topic.topic_id, asked.partition_index)
         needed = state.leader_epoch if state is not None else -1
 
     def message(epoch: int) -> FindOffset:
@@ -125,4 +121,4 @@ async def _find(
         read_committed, probe = request.isolation_level == READ_COMMITTED, request.replica_id == PROBE_REPLICA_ID
         return FindOffset(epoch=epoch, timestamp=timestamp, read_committed=read_committed, probe=probe)
 
-    return await ask_partition(gateway, topic.topic_id, asked.partition_index, message, OffsetFound, deadline)
+    return await ask_partition(partitions, topic.topic_id, asked.partition_index, message, OffsetFound, deadline)

@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import struct
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -35,22 +34,20 @@ from logeion.wire.errors import (
 )
 
 from ...lanes.lane import LaneError
+from ...lanes.stream import Frame
 from ...messages import Appended, Message
+from ...metadata.image import Topic
+from ...rules.refused_batches import Producer
 from ..core.brokers import tell_leader
 from ..core.lane_errors import PARTITION, as_kafka
 from ..core.pace import paced
 from ..core.requests import Deadline, told
 from ..core.rights import TOPIC, TRANSACTIONAL_ID, WRITE
+from ..port.connection import Exchange
 from .held_batches import Held
 from .links import Link
+from .partitions import Partitions
 from .verification import Verification
-
-if TYPE_CHECKING:
-    from ...lanes.stream import Frame
-    from ...metadata.image import Topic
-    from ...rules.refused_batches import Producer
-    from ..port.connection import Exchange
-    from ..state import GatewayState
 
 # The first version that names topics by id.
 IDS_SINCE = 13
@@ -90,7 +87,7 @@ class Part(msgspec.Struct, eq=False):
         response.base_offset = reply.base_offset
         response.log_append_time_ms = reply.append_time_ms
         response.log_start_offset = reply.log_start
-        traffic = self.call.gateway.traffic[self.link.key[0]]
+        traffic = self.call.partitions.traffic[self.link.key[0]]
         traffic.produces += 1
         traffic.records_in += self.count
         traffic.bytes_in += self.size
@@ -98,7 +95,7 @@ class Part(msgspec.Struct, eq=False):
 
     def failed(self, error: KafkaError) -> None:
         """Answer an error: this batch is not in the log, or it is unknown whether it is."""
-        self.call.refused(self.call.gateway.image.topic_by_id(self.link.key[0]), self.response, error, self.sender)
+        self.call.refused(self.call.cluster.image.topic_by_id(self.link.key[0]), self.response, error, self.sender)
         self.call.part_done()
 
 
@@ -110,10 +107,11 @@ class ProduceCall:
 
     __slots__ = (
         "acks",
+        "cluster",
         "exchange",
         "frame",
-        "gateway",
         "hold_ms",
+        "partitions",
         "progress",
         "remaining",
         "response",
@@ -121,12 +119,13 @@ class ProduceCall:
         "verification",
     )
 
-    def __init__(self, gateway: GatewayState, exchange: Exchange, request: ProduceRequest) -> None:
-        self.gateway: GatewayState = gateway
+    def __init__(self, partitions: Partitions, exchange: Exchange, request: ProduceRequest) -> None:
+        self.partitions = partitions
+        self.cluster = partitions.cluster
         self.exchange: Exchange = exchange
         self.acks: int = request.acks
         self.timeout_ms: int = max(request.timeout_ms, 0)
-        self.hold_ms: int = min(self.timeout_ms // 3, gateway.failover_wait_ms)
+        self.hold_ms: int = min(self.timeout_ms // 3, partitions.failover_wait_ms)
         self.frame: Frame = exchange.frame
         if not request.acks:
             # Such a client may close its connection at once, and its batches are appended all the same.
@@ -147,14 +146,14 @@ class ProduceCall:
         response: PartitionProduceResponse,
     ) -> KafkaError | None:
         """Give this batch to its partition's link, or return the reason why not."""
-        gateway, index = self.gateway, response.index
-        link = gateway.led(topic, index)
+        partitions, index = self.partitions, response.index
+        link = partitions.led(topic, index)
         if link is None:
-            return for_code(gateway.leader_code(topic.topic_id, index))(f"partition {topic.name}-{index}")
+            return for_code(self.cluster.leader_code(topic.topic_id, index))(f"partition {topic.name}-{index}")
         if not records:
             return InvalidRecordError("no record batch: a Produce carries exactly one for each partition")
         if sender is not None:
-            if gateway.refusals.behind(sender.producer, sender.sequence):
+            if partitions.refusals.behind(sender.producer, sender.sequence):
                 return NotLeaderOrFollowerError("a batch before this one was refused: send that one first")
             if claims_transaction(records):
                 if self.verification is None:
@@ -190,9 +189,9 @@ class ProduceCall:
     ) -> None:
         """Answer an error for this partition, and have later batches of the same producer refused (``refusals``)."""
         if sender is not None and error.retriable and self.acks != 0:
-            self.gateway.note_refusal(sender.producer, sender.sequence)
+            self.partitions.note_refusal(sender.producer, sender.sequence)
         if topic is not None:
-            traffic = self.gateway.traffic[topic.topic_id]
+            traffic = self.partitions.traffic[topic.topic_id]
             traffic.produces += 1
             traffic.failed_produces += 1
         response.error_code = error.code
@@ -205,14 +204,14 @@ class ProduceCall:
         response.base_offset = -1
         if topic is not None and error.code == NotLeaderOrFollowerError.code:
             partition = topic.partitions.get(response.index)
-            tell_leader(self.gateway, self.exchange.connection.local, partition, response, self.response)
+            tell_leader(self.cluster, self.exchange.connection.local, partition, response, self.response)
 
 
 def _objection(call: ProduceCall, name: str, topic: Topic | None, by_id: bool) -> KafkaError | None:
     """The error for all batches of a topic; None if they may be appended."""
-    access = call.gateway.access
+    access = call.cluster.access
     if access is not None and (topic is not None or not by_id):
-        denial = access.denial(call.exchange.connection, WRITE, TOPIC, name if topic is None else topic.name)
+        denial = access.denial(call.exchange.connection.rights, WRITE, TOPIC, name if topic is None else topic.name)
         if denial is not None:
             return denial
     if call.acks not in (-1, 0, 1):
@@ -226,30 +225,31 @@ def _objection(call: ProduceCall, name: str, topic: Topic | None, by_id: bool) -
     return InvalidTopicError(f"{topic.name} is internal: clients may not write to it") if topic.internal else None
 
 
-def produce(gateway: GatewayState, exchange: Exchange, request: ProduceRequest) -> None:
+def produce(partitions: Partitions, exchange: Exchange, request: ProduceRequest) -> None:
     """Handler of a small Produce."""
-    call = ProduceCall(gateway, exchange, request)
+    call = ProduceCall(partitions, exchange, request)
     for _ in _submit(call, request):
         pass
     call.part_done()
 
 
-async def produce_in_steps(gateway: GatewayState, exchange: Exchange, request: ProduceRequest) -> None:
+async def produce_in_steps(partitions: Partitions, exchange: Exchange, request: ProduceRequest) -> None:
     """Handler of a large Produce. Few batches are under way at once: other clients' batches queue behind them.
 
     A request that is too slow for its time-out sends more batches at once.
     """
-    call = ProduceCall(gateway, exchange, request)
+    call = ProduceCall(partitions, exchange, request)
     progress = call.progress = asyncio.Event()
-    window, due = WINDOW, gateway.loop.time()
+    loop = call.cluster.loop
+    window, due = WINDOW, loop.time()
     try:
         steps = sum([1 + len(topic.partition_data) async for topic in paced(request.topic_data)])
         step_s = Deadline.of_request(request.timeout_ms).share(steps)
         async for _ in paced(_submit(call, request)):
             due += step_s
-            if call.remaining > window and gateway.loop.time() < due:
+            if call.remaining > window and loop.time() < due:
                 progress.clear()
-                timer = gateway.loop.call_later(STUCK_S, progress.set)
+                timer = loop.call_later(STUCK_S, progress.set)
                 await progress.wait()
                 timer.cancel()
                 if call.remaining > window:
@@ -260,17 +260,17 @@ async def produce_in_steps(gateway: GatewayState, exchange: Exchange, request: P
 
 def _submit(call: ProduceCall, request: ProduceRequest) -> Iterator[None]:
     """Send each batch to its leader, or refuse it. Yields before each topic and each batch."""
-    gateway, exchange = call.gateway, call.exchange
+    cluster, exchange = call.cluster, call.exchange
     if request.transactional_id:
-        call.verification = Verification(gateway, request.transactional_id, exchange.header.api_version)
+        call.verification = Verification(call.partitions, request.transactional_id, exchange.header.api_version)
     by_id = exchange.header.api_version >= IDS_SINCE
     id_denial = None
-    if gateway.access is not None and request.transactional_id is not None:
-        id_denial = gateway.access.denial(exchange.connection, WRITE, TRANSACTIONAL_ID, request.transactional_id)
+    if cluster.access is not None and request.transactional_id is not None:
+        id_denial = cluster.access.denial(exchange.connection.rights, WRITE, TRANSACTIONAL_ID, request.transactional_id)
     for asked in request.topic_data:
         yield
         name = asked.topic_id if by_id else asked.name
-        topic = gateway.image.topics.get(name) if by_id else gateway.image.topic(name)
+        topic = cluster.image.topics.get(name) if by_id else cluster.image.topic(name)
         objection = id_denial or _objection(call, name, topic, by_id)
         responses: list[PartitionProduceResponse] = []
         call.response.responses.append(

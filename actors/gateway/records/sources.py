@@ -23,7 +23,7 @@ from ...storage.leader_state import StateReader
 from .tails import BATCH_MAX, Tail, Tails
 
 if TYPE_CHECKING:
-    from ..state import GatewayState
+    from ..core.cluster_view import ClusterView
     from .links import Link
 
 # How long a leader may take to tell its present state.
@@ -42,9 +42,9 @@ class Sleeper(Protocol):
 class Sources:
     """What the sources of a gateway share."""
 
-    def __init__(self, gateway: GatewayState) -> None:
-        self.bell: Hearer = Hearer(gateway.system.files, gateway.data_dir / "run", gateway.system.chance)
-        self.tails: Tails = Tails(gateway.loop.call_later)
+    def __init__(self, cluster: ClusterView) -> None:
+        self.bell: Hearer = Hearer(cluster.system.files, cluster.data_dir / "run", cluster.system.chance)
+        self.tails: Tails = Tails(cluster.loop.call_later)
         # The current sources, by their slots of the bell.
         self.current: dict[int, dict[Source, None]] = {}
         # The sources that may have their leader's state file open, the oldest first. Clients need descriptors too.
@@ -79,13 +79,13 @@ class Source:
         self._stands = False
         # Who is woken at the next change, each with a note of its own.
         self.sleepers: dict[Sleeper, Any] = {}
-        self._gateway = link.gateway
-        self._all = link.gateway.sources
+        self._cluster = link.cluster
+        self._all = link.partitions.sources
         self._slot = slot_of(*link.key)
         self._told = StateReader()
         # The epoch of the newest leader that Node has named. No older state in the file is believed: after a restart of
         # the host it may tell of records that the log has lost.
-        self._named: int = link.gateway.leaders.get(link.key, -1)
+        self._named: int = link.cluster.leaders.get(link.key, -1)
         # Whether the state file was looked for since that leader was named, and since it has answered.
         self._opened, self._opened_again = False, False
         # Who waits for a lane to ask for the leader's state, and when they give up.
@@ -162,7 +162,7 @@ class Source:
                 return
             self._asking.append(done)
             if self._late is None:
-                self._late = self._gateway.loop.call_later(STATE_S, self.unreachable)
+                self._late = self._cluster.loop.call_later(STATE_S, self.unreachable)
             link.need()
             return
 
@@ -175,7 +175,7 @@ class Source:
             done(isinstance(reply, Advanced))
 
         question = Watch(epoch=link.epoch, offset=-1)
-        self._gateway.suspicion.call(link.lane, question, on_reply=on_reply, timeout_s=STATE_S)
+        self._cluster.suspicion.call(link.lane, question, on_reply=on_reply, timeout_s=STATE_S)
 
     def _take_asking(self) -> list[Callable[[bool], None]]:
         asking, self._asking = self._asking, []
@@ -192,10 +192,10 @@ class Source:
         False if the file cannot tell, and the leader must be asked. Sleepers are not woken: ``learn`` does that.
         """
         if not self._opened:
-            if self.link.key not in self._gateway.leaders and self.link.lane is None:
+            if self.link.key not in self._cluster.leaders and self.link.lane is None:
                 return False
             self._all.make_room_for_state(self)
-            self._told.open(self._gateway.descriptors.files, self.view.directory)
+            self._told.open(self.link.partitions.descriptors.files, self.view.directory)
             self._opened, self._sure = True, False
         try:
             if not self._told.unchanged():
@@ -214,14 +214,14 @@ class Source:
         if known is None or _newer(told, known):
             self.state, self._ahead = told, True
             if known is None:
-                self._gateway.changed()
+                self._cluster.changed()
         return True
 
     # The standing watch ---------------------------------------------------------------------------------------------
 
     def watch(self) -> None:
         """Have the leader tell each new state, as soon as a leader serves. To be called unless ``watched``."""
-        link, gateway = self.link, self._gateway
+        link, cluster = self.link, self._cluster
         lane = link.lane
         if lane is None:
             link.need()
@@ -241,7 +241,7 @@ class Source:
             else:
                 self.watched = False  # a leader that resigns; the next lane wakes the sleepers
 
-        watch = Watch(epoch=link.epoch, offset=-1, standing=True, only_gateway=gateway.config.node.gateways == 1)
+        watch = Watch(epoch=link.epoch, offset=-1, standing=True, only_gateway=cluster.config.node.gateways == 1)
         lane.call(watch, on_reply=on_reply, timeout_s=WATCH_S)
 
     def learn(self, state: Advanced) -> None:
@@ -253,7 +253,7 @@ class Source:
         if known is None or not _newer(known, state):
             self.state, self._ahead = state, False
             if known is None:
-                self._gateway.changed()
+                self._cluster.changed()
         if self.sleepers:
             self.stir()
 

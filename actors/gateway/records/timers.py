@@ -6,16 +6,18 @@ import asyncio
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from ..state import GatewayState
+    from ..core.cluster_view import ClusterView
+    from .fetch import FetchCall
     from .links import Link
+    from .parked_fetches import ParkedFetches
 
 
 class Timers:
     """Wakes the gateway at the earliest deadline of its parked fetches and held batches."""
 
-    def __init__(self, gateway: GatewayState, loop: asyncio.AbstractEventLoop) -> None:
-        self._gateway = gateway
-        self._loop = loop
+    def __init__(self, cluster: ClusterView, parked_fetches: ParkedFetches[FetchCall]) -> None:
+        self._cluster = cluster
+        self._parked_fetches = parked_fetches
         self._handle: asyncio.TimerHandle | None = None
         self._at = 0
         self._holding: dict[Link, None] = {}
@@ -27,7 +29,7 @@ class Timers:
             self.arm(deadline_ms)
 
     def arm(self, deadline_ms: int) -> None:
-        """Wake the gateway at this time, in milliseconds of ``GatewayState.now_ms``, or earlier; 0 does nothing."""
+        """Wake the gateway at this time, in milliseconds of ``ClusterView.now_ms``, or earlier; 0 does nothing."""
         if not deadline_ms:
             return
         if self._handle is not None:
@@ -36,20 +38,19 @@ class Timers:
             self._handle.cancel()
         self._at = deadline_ms
         # One millisecond later, so that rounding never wakes the gateway before the deadline.
-        self._handle = self._loop.call_at(deadline_ms / 1000 + 0.001, self._fire)
+        self._handle = self._cluster.loop.call_at(deadline_ms / 1000 + 0.001, self._fire)
 
     def _fire(self) -> None:
         self._handle = None
-        gateway = self._gateway
-        now = gateway.now_ms()
-        for call in gateway.parked_fetches.due(now):
+        now = self._cluster.now_ms()
+        for call in self._parked_fetches.due(now):
             call.attempt(final=True)
         holding, self._holding = self._holding, {}
         for link in holding:
             if link.held_batches.holds:
                 link.expire(now)
                 self.holds(link, link.held_batches.next_deadline)
-        self.arm(gateway.parked_fetches.next_deadline or 0)
+        self.arm(self._parked_fetches.next_deadline or 0)
 
     def close(self) -> None:
         """Cancel the timer."""

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from logeion.wire.apis import (
     ZERO_UUID,
     TxnOffsetCommitRequest,
@@ -20,17 +18,16 @@ from logeion.wire.errors import (
 )
 
 from ... import messages as m
+from ...metadata.image import Key
 from ...rules.offsets_topic import OFFSETS_TOPIC
+from ..core.cluster_view import ClusterView
 from ..core.pace import paced
-from ..core.requests import Deadline, ask_partition
+from ..core.requests import Deadline
 from ..groups.offsets import COMMIT_S, TIMEOUT_S, Commit
-
-if TYPE_CHECKING:
-    from logeion.wire.codec import RequestHeader
-
-    from ...metadata.image import Key
-    from ..port.connection import Connection
-    from ..state import GatewayState
+from ..groups.routing import Groups
+from ..port.connection import Exchange
+from ..transactions.routing import Transactions
+from .partitions import Partitions, ask_partition
 
 # The first versions that know TRANSACTION_ABORTABLE, and that add the offsets partition themselves (KIP-890).
 ABORTABLE_SINCE, ADDS_SINCE = 4, 5
@@ -38,10 +35,16 @@ ATTEMPTS = 3
 
 
 async def txn_offset_commit(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: TxnOffsetCommitRequest
+    cluster: ClusterView,
+    partitions: Partitions,
+    groups: Groups,
+    transactions: Transactions,
+    exchange: Exchange,
+    request: TxnOffsetCommitRequest,
 ) -> TxnOffsetCommitResponse:
     """Handler of TxnOffsetCommit: the valid offsets become pending together, each invalid one gets its error code."""
-    response, commit = TxnOffsetCommitResponse(topics=[]), Commit(gateway, header.api_version)
+    header = exchange.header
+    response, commit = TxnOffsetCommitResponse(topics=[]), Commit(cluster, header.api_version)
     async for asked in paced(request.topics):
         rows = [
             TxnOffsetCommitResponsePartition(partition_index=partition.partition_index)
@@ -53,7 +56,9 @@ async def txn_offset_commit(
         if not request.group_id:
             raise InvalidGroupIdError("the group id is empty")
         if offsets := commit.checked(request.group_id):
-            answer = await _commit(gateway, request, offsets, add=header.api_version >= ADDS_SINCE)
+            answer = await _commit(
+                partitions, groups, transactions, request, offsets, add=header.api_version >= ADDS_SINCE
+            )
             commit.answer(answer.code, answer.codes)
     except KafkaError as error:
         abortable = isinstance(error, InvalidTxnStateError) and header.api_version == ABORTABLE_SINCE
@@ -62,7 +67,13 @@ async def txn_offset_commit(
 
 
 async def _commit(
-    gateway: GatewayState, request: TxnOffsetCommitRequest, offsets: list[m.OffsetToCommit], *, add: bool
+    partitions: Partitions,
+    groups: Groups,
+    transactions: Transactions,
+    request: TxnOffsetCommitRequest,
+    offsets: list[m.OffsetToCommit],
+    *,
+    add: bool,
 ) -> m.OffsetsCommitted:
     """The answer of the group's Coordinator. Raises ``KafkaError``.
 
@@ -77,34 +88,42 @@ async def _commit(
             member_id=request.member_id,
             instance_id=request.group_instance_id,
             offsets=offsets,
-            transaction=await _enlist(gateway, request, deadline, add=add),
+            transaction=await _enlist(partitions, groups, transactions, request, deadline, add=add),
         )
-        answer = await gateway.groups.ask(request.group_id, message, m.OffsetsCommitted, COMMIT_S)
+        answer = await groups.ask(request.group_id, message, m.OffsetsCommitted, COMMIT_S)
         if answer.code != InvalidTxnStateError.code:
             return answer
     raise CoordinatorNotAvailableError(f"{OFFSETS_TOPIC} refuses the offsets of an open transaction")
 
 
 async def _enlist(
-    gateway: GatewayState, request: TxnOffsetCommitRequest, deadline: Deadline, *, add: bool
+    partitions: Partitions,
+    groups: Groups,
+    transactions: Transactions,
+    request: TxnOffsetCommitRequest,
+    deadline: Deadline,
+    *,
+    add: bool,
 ) -> m.InTransaction:
     """Make sure that the group's offsets partition will get the transaction's marker. Raises ``KafkaError``."""
-    home = await gateway.groups.home(request.group_id, deadline)
+    home = await groups.home(request.group_id, deadline)
     producer_id, epoch, place = request.producer_id, request.producer_epoch, (OFFSETS_TOPIC, home[1])
-    enlisted_at = await _high_watermark(gateway, home, deadline)
-    refused = await gateway.transactions.enlist(request.transactional_id, producer_id, epoch, [place], add=add)
+    enlisted_at = await _high_watermark(partitions, groups, home, deadline)
+    refused = await transactions.enlist(request.transactional_id, producer_id, epoch, [place], add=add)
     if place in refused:
         error = refused[place]
         raise CoordinatorNotAvailableError(str(error)) if error.retriable else error
     return m.InTransaction(producer_id=producer_id, producer_epoch=epoch, enlisted_at=enlisted_at)
 
 
-async def _high_watermark(gateway: GatewayState, home: Key, deadline: Deadline) -> int:
-    source = gateway.link(await gateway.groups.topic(deadline), home[1]).source
+async def _high_watermark(partitions: Partitions, groups: Groups, home: Key, deadline: Deadline) -> int:
+    source = partitions.link(await groups.topic(deadline), home[1]).source
     if source.look() and source.state is not None:
         return source.state.high_watermark
     try:
-        state = await ask_partition(gateway, *home, lambda epoch: m.Watch(epoch=epoch, offset=-1), m.Advanced, deadline)
+        state = await ask_partition(
+            partitions, *home, lambda epoch: m.Watch(epoch=epoch, offset=-1), m.Advanced, deadline
+        )
     except KafkaError as error:
         raise CoordinatorNotAvailableError(f"{OFFSETS_TOPIC}-{home[1]} does not answer: {error}") from error
     return state.high_watermark

@@ -18,8 +18,8 @@ from ...messages import Done, Refused, VerifyTransaction
 from ...messages.transactions import NamedPartition
 
 if TYPE_CHECKING:
-    from ..state import GatewayState
     from .links import Link
+    from .partitions import Partitions
 
 # The first versions of Produce that know TRANSACTION_ABORTABLE, and that add their partitions.
 ABORTABLE_SINCE, ADDS_SINCE = 11, 12
@@ -47,8 +47,8 @@ class _Round:
 class Verification:
     """The questions for one Produce request. Those of one turn of the loop go to the coordinator together."""
 
-    def __init__(self, gateway: GatewayState, transactional_id: str, version: int) -> None:
-        self._gateway = gateway
+    def __init__(self, partitions: Partitions, transactional_id: str, version: int) -> None:
+        self._loop, self._transactions = partitions.cluster.loop, partitions.transactions
         self._transactional_id = transactional_id
         self._version = version
         # Whether each transaction has its own producer epoch, and so begins at sequence 0.
@@ -75,13 +75,13 @@ class Verification:
     def _join(self, producer: Producer, partition: NamedPartition) -> _Round:
         if producer not in self._next:
             self._next[producer] = _Round()
-            self._gateway.loop.call_soon(self._send, producer)
+            self._loop.call_soon(self._send, producer)
         self._next[producer].partitions[partition] = None
         return self._next[producer]
 
     def _send(self, producer: Producer) -> None:
         round_ = self._next.pop(producer)
-        self._gateway.transactions.enlist_then(
+        self._transactions.enlist_then(
             self._transactional_id,
             *producer,
             list(round_.partitions),
@@ -107,7 +107,7 @@ class Verification:
 
 def verify(link: Link, lane: Lane, request: int, message: VerifyTransaction) -> None:
     """Answer a leader's question about a batch that this link has sent to it."""
-    topic = link.gateway.image.topic_by_id(link.key[0])
+    topic = link.cluster.image.topic_by_id(link.key[0])
     for part in link.held_batches.unanswered():
         meant = part.sender is not None and part.sender.producer[1:] == (message.producer_id, message.producer_epoch)
         if meant and topic is not None and part.call.verification is not None:

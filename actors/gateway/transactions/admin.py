@@ -1,10 +1,9 @@
-"""WriteTxnMarkers (27), DescribeTransactions (65) and ListTransactions (66): the operator's tools (KIP-664)."""
+"""DescribeTransactions (65) and ListTransactions (66): the operator's tools (KIP-664)."""
 
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
-from itertools import groupby, islice
-from typing import TYPE_CHECKING
+from itertools import groupby
 
 from logeion.wire.apis import (
     DescribedTransaction,
@@ -14,98 +13,29 @@ from logeion.wire.apis import (
     ListedTransaction,
     ListTransactionsRequest,
     ListTransactionsResponse,
-    WritableTxnMarker,
-    WritableTxnMarkerPartitionResult,
-    WritableTxnMarkerResult,
-    WritableTxnMarkerTopicResult,
-    WriteTxnMarkersRequest,
-    WriteTxnMarkersResponse,
 )
 from logeion.wire.errors import (
     CoordinatorLoadInProgressError,
     InvalidRegularExpressionError,
-    InvalidRequestError,
-    InvalidTopicError,
     KafkaError,
     TransactionalIdNotFoundError,
-    UnknownTopicOrPartitionError,
 )
 
 from ... import messages as m
 from ...rules.topic_patterns import compiled
 from ...rules.transactions_topic import STATE_NAMES, TRANSACTIONS_TOPIC
+from ..core.cluster_view import ClusterView
 from ..core.pace import counted, paced
-from ..core.requests import Deadline, ask_partition, each
-
-if TYPE_CHECKING:
-    from logeion.wire.codec import RequestHeader
-
-    from ..port.connection import Connection
-    from ..state import GatewayState
+from ..core.requests import Deadline, each
+from ..port.connection import Exchange
+from .routing import Transactions
 
 # These requests carry no timeout; their clients wait 30 s.
 TIMEOUT_S = 10.0
 
 
-async def write_txn_markers(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: WriteTxnMarkersRequest
-) -> WriteTxnMarkersResponse:
-    """Handler of WriteTxnMarkers, by which an operator aborts a hanging transaction. Coordinators use lanes."""
-    deadline = Deadline(TIMEOUT_S)
-
-    async def write(which: tuple[WritableTxnMarker, str, int]) -> WritableTxnMarkerPartitionResult:
-        try:
-            await _write_marker(gateway, *which, deadline)
-        except KafkaError as error:
-            return WritableTxnMarkerPartitionResult(partition_index=which[2], error_code=error.code)
-        return WritableTxnMarkerPartitionResult(partition_index=which[2])
-
-    response = WriteTxnMarkersResponse(markers=[])
-    async for marker in paced(request.markers):
-        asked = [
-            (marker, topic.name, index)
-            async for topic in paced(marker.topics)
-            async for index in paced(topic.partition_indexes)
-        ]
-        results = iter(await each(asked, write))
-        topics = [
-            WritableTxnMarkerTopicResult(
-                name=topic.name, partitions=list(islice(results, len(topic.partition_indexes)))
-            )
-            async for topic in paced(marker.topics)
-        ]
-        response.markers.append(WritableTxnMarkerResult(producer_id=marker.producer_id, topics=topics))
-    return response
-
-
-async def _write_marker(
-    gateway: GatewayState, marker: WritableTxnMarker, name: str, index: int, deadline: Deadline
-) -> None:
-    gateway.transactions.check_enabled()
-    topic = gateway.image.topic(name)
-    if topic is None:
-        raise UnknownTopicOrPartitionError(f"there is no topic {name!r}")
-    if name == TRANSACTIONS_TOPIC:
-        raise InvalidTopicError(f"{name} is part of no transaction")
-    if marker.producer_id < 0 or marker.producer_epoch < 0:
-        raise InvalidRequestError("a marker needs a producer id and its epoch")
-
-    def make(epoch: int) -> m.WriteMarker:
-        return m.WriteMarker(
-            epoch=epoch,
-            producer_id=marker.producer_id,
-            producer_epoch=marker.producer_epoch,
-            commit=marker.transaction_result,
-            coordinator_epoch=marker.coordinator_epoch,
-            timeout_ms=int(deadline.left * 1000),
-            transaction_version=marker.transaction_version,
-        )
-
-    await ask_partition(gateway, topic.topic_id, index, make, m.Appended, deadline)
-
-
 async def describe_transactions(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: DescribeTransactionsRequest
+    transactions: Transactions, exchange: Exchange, request: DescribeTransactionsRequest
 ) -> DescribeTransactionsResponse:
     """Handler of DescribeTransactions."""
     deadline = Deadline(TIMEOUT_S)
@@ -114,7 +44,7 @@ async def describe_transactions(
         if not deadline.left:
             return DescribedTransaction(error_code=CoordinatorLoadInProgressError.code, transactional_id=name)
         try:
-            listed = await gateway.transactions.ask(name, m.ListTransactions(only=name), m.TransactionsListed)
+            listed = await transactions.ask(name, m.ListTransactions(only=name), m.TransactionsListed)
         except KafkaError as error:
             return DescribedTransaction(error_code=error.code, transactional_id=name)
         if not listed.entries:
@@ -141,14 +71,14 @@ def _described(entry: m.TransactionEntry) -> DescribedTransaction:
 
 
 async def list_transactions(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: ListTransactionsRequest
+    cluster: ClusterView, transactions: Transactions, exchange: Exchange, request: ListTransactionsRequest
 ) -> ListTransactionsResponse:
     """Handler of ListTransactions: the transactional ids that this node coordinates."""
     try:
-        is_wanted = _filter(request, gateway.system.now_ms())
+        is_wanted = _filter(request, cluster.system.now_ms())
         found = [
             ListedTransaction(entry.transactional_id, entry.producer_id, entry.state)
-            async for entry in _entries(gateway)
+            async for entry in _entries(cluster, transactions)
             if is_wanted(entry)
         ]
     except KafkaError as error:
@@ -173,10 +103,10 @@ def _filter(request: ListTransactionsRequest, now_ms: int) -> Callable[[m.Transa
     )
 
 
-async def _entries(gateway: GatewayState) -> AsyncIterator[m.TransactionEntry]:
-    topic = gateway.image.topic(TRANSACTIONS_TOPIC)
+async def _entries(cluster: ClusterView, transactions: Transactions) -> AsyncIterator[m.TransactionEntry]:
+    topic = cluster.image.topic(TRANSACTIONS_TOPIC)
     led = (
-        [partition.partition for partition in topic.partitions.values() if partition.leader == gateway.node]
+        [partition.partition for partition in topic.partitions.values() if partition.leader == cluster.node]
         if topic
         else []
     )
@@ -184,7 +114,7 @@ async def _entries(gateway: GatewayState) -> AsyncIterator[m.TransactionEntry]:
         after, more = "", True
         while more:
             message = m.ListTransactions(after=after)
-            page = await gateway.transactions.ask_partition(partition, message, m.TransactionsListed)
+            page = await transactions.ask_partition(partition, message, m.TransactionsListed)
             more = page.more
             async for entry in paced(page.entries):
                 after = entry.transactional_id

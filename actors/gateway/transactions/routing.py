@@ -31,7 +31,7 @@ from ..core.lane_errors import COORDINATOR, as_kafka, checked
 from ..core.requests import Deadline
 
 if TYPE_CHECKING:
-    from ..state import GatewayState
+    from ..core.cluster_view import ClusterView
 
 Reply = TypeVar("Reply", bound=m.Message)
 Result = TypeVar("Result")
@@ -55,7 +55,7 @@ CONFIGS: dict[str, str | None] = {
 class Transactions(CoordinatorTopic):
     """The TransactionCoordinators, as one gateway sees them."""
 
-    def __init__(self, gateway: GatewayState, run_dir: Path) -> None:
+    def __init__(self, gateway: ClusterView, run_dir: Path) -> None:
         settings = gateway.config.transactions
         configs = CONFIGS | {"min.insync.replicas": str(settings.state_min_isr)}
         super().__init__(

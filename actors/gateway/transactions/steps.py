@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from logeion.wire.apis import (
     AddOffsetsToTxnRequest,
     AddOffsetsToTxnResponse,
@@ -28,16 +26,13 @@ from ... import messages as m
 from ...metadata.features import EPOCH_PER_TRANSACTION
 from ...rules.offsets_topic import partition_of
 from ...rules.transactions_topic import LAST_EPOCH, TRANSACTIONS_TOPIC
+from ..core.cluster_view import ClusterView
 from ..core.pace import paced
 from ..core.requests import Deadline, each
-from .producer_ids import code_for, new_producer_id
-from .routing import ANSWER_S
-
-if TYPE_CHECKING:
-    from logeion.wire.codec import RequestHeader
-
-    from ..port.connection import Connection
-    from ..state import GatewayState
+from ..groups.routing import Groups
+from ..port.connection import Exchange
+from .producer_ids import ProducerIds, code_for
+from .routing import ANSWER_S, Transactions
 
 # The first version of these three APIs that knows PRODUCER_FENCED.
 FENCED_SINCE = 2
@@ -48,12 +43,12 @@ NEW_EPOCH_SINCE = 5
 
 
 async def add_partitions_to_txn(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: AddPartitionsToTxnRequest
+    cluster: ClusterView, transactions: Transactions, exchange: Exchange, request: AddPartitionsToTxnRequest
 ) -> AddPartitionsToTxnResponse:
     """Handler of AddPartitionsToTxn: a transaction gets all of the partitions or none."""
 
     async def add(asked: AddPartitionsToTxnTransaction) -> AddPartitionsToTxnResult:
-        codes = await _add(gateway, asked, header.api_version)
+        codes = await _add(cluster, transactions, asked, exchange.header.api_version)
         results = [
             AddPartitionsToTxnTopicResult(
                 name=topic.name,
@@ -66,7 +61,7 @@ async def add_partitions_to_txn(
         ]
         return AddPartitionsToTxnResult(transactional_id=asked.transactional_id, topic_results=results)
 
-    if header.api_version >= SEVERAL_SINCE:
+    if exchange.header.api_version >= SEVERAL_SINCE:
         return AddPartitionsToTxnResponse(results_by_transaction=await each(request.transactions, add))
     only = AddPartitionsToTxnTransaction(
         transactional_id=request.v3_and_below_transactional_id,
@@ -78,32 +73,33 @@ async def add_partitions_to_txn(
 
 
 async def _add(
-    gateway: GatewayState, asked: AddPartitionsToTxnTransaction, version: int
+    cluster: ClusterView, transactions: Transactions, asked: AddPartitionsToTxnTransaction, version: int
 ) -> dict[m.NamedPartition, int]:
     """The error codes of the partitions that have one."""
     codes = {
-        (topic.name, partition): _objection(gateway, topic.name, partition)
+        (topic.name, partition): _objection(cluster, topic.name, partition)
         async for topic in paced(asked.topics)
         async for partition in paced(topic.partitions)
     }
     if any(codes.values()):
         return {partition: code or OperationNotAttemptedError.code async for partition, code in paced(codes.items())}
     try:
-        enlisted = await _enlist(gateway, asked, list(codes), add=not asked.verify_only)
+        enlisted = await _enlist(cluster, transactions, asked, list(codes), add=not asked.verify_only)
     except KafkaError as error:
         return dict.fromkeys(codes, code_for(error, knows_fenced=version >= FENCED_SINCE))
     return dict.fromkeys(enlisted.missing, TransactionAbortableError.code)
 
 
-def _objection(gateway: GatewayState, name: str, partition: int) -> int:
-    topic = gateway.image.topic(name)
+def _objection(cluster: ClusterView, name: str, partition: int) -> int:
+    topic = cluster.image.topic(name)
     if topic is None or partition not in topic.partitions:
         return UnknownTopicOrPartitionError.code
     return InvalidTopicError.code if name == TRANSACTIONS_TOPIC else 0
 
 
 async def _enlist(
-    gateway: GatewayState,
+    cluster: ClusterView,
+    transactions: Transactions,
     asked: AddPartitionsToTxnTransaction | AddOffsetsToTxnRequest,
     partitions: list[m.NamedPartition],
     *,
@@ -115,28 +111,40 @@ async def _enlist(
         producer_epoch=asked.producer_epoch,
         partitions=partitions,
         add=add,
-        applied=gateway.applied,
+        applied=cluster.applied,
     )
-    return await gateway.transactions.ask(asked.transactional_id, message, m.Enlisted)
+    return await transactions.ask(asked.transactional_id, message, m.Enlisted)
 
 
 async def add_offsets_to_txn(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: AddOffsetsToTxnRequest
+    cluster: ClusterView,
+    groups: Groups,
+    transactions: Transactions,
+    exchange: Exchange,
+    request: AddOffsetsToTxnRequest,
 ) -> AddOffsetsToTxnResponse:
     """Handler of AddOffsetsToTxn: the transaction gets the group's partition of ``__consumer_offsets``."""
     try:
-        topic = await gateway.groups.topic(Deadline(ANSWER_S))
-        await _enlist(gateway, request, [(topic.name, partition_of(request.group_id, len(topic.partitions)))], add=True)
+        topic = await groups.topic(Deadline(ANSWER_S))
+        await _enlist(
+            cluster,
+            transactions,
+            request,
+            [(topic.name, partition_of(request.group_id, len(topic.partitions)))],
+            add=True,
+        )
     except KafkaError as error:
-        return AddOffsetsToTxnResponse(error_code=code_for(error, knows_fenced=header.api_version >= FENCED_SINCE))
+        return AddOffsetsToTxnResponse(
+            error_code=code_for(error, knows_fenced=exchange.header.api_version >= FENCED_SINCE)
+        )
     return AddOffsetsToTxnResponse()
 
 
 async def end_txn(
-    gateway: GatewayState, connection: Connection, header: RequestHeader, request: EndTxnRequest
+    transactions: Transactions, producer_ids: ProducerIds, exchange: Exchange, request: EndTxnRequest
 ) -> EndTxnResponse:
     """Handler of EndTxn. The answer says that the decision is durable; the markers follow."""
-    bumps = header.api_version >= NEW_EPOCH_SINCE
+    bumps = exchange.header.api_version >= NEW_EPOCH_SINCE
     try:
         message = m.EndTransaction(
             transactional_id=request.transactional_id,
@@ -144,9 +152,9 @@ async def end_txn(
             producer_epoch=request.producer_epoch,
             commit=request.committed,
             transaction_version=EPOCH_PER_TRANSACTION if bumps else 0,
-            spare_id=await new_producer_id(gateway) if bumps and request.producer_epoch == LAST_EPOCH else -1,
+            spare_id=await producer_ids.take() if bumps and request.producer_epoch == LAST_EPOCH else -1,
         )
-        granted = await gateway.transactions.ask(request.transactional_id, message, m.ProducerGranted)
+        granted = await transactions.ask(request.transactional_id, message, m.ProducerGranted)
     except KafkaError as error:
-        return EndTxnResponse(error_code=code_for(error, knows_fenced=header.api_version >= FENCED_SINCE))
+        return EndTxnResponse(error_code=code_for(error, knows_fenced=exchange.header.api_version >= FENCED_SINCE))
     return EndTxnResponse(producer_id=granted.producer_id, producer_epoch=granted.producer_epoch)

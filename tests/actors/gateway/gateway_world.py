@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
@@ -11,6 +12,7 @@ from typing import Any
 
 from logeion.actors import messages as m
 from logeion.actors.gateway.admin.metadata_cache import MetadataCache
+from logeion.actors.gateway.core.rights import EVERYTHING
 from logeion.actors.gateway.groups.routing import Groups
 from logeion.actors.gateway.transactions.producer_ids import ProducerIds
 from logeion.actors.gateway.transactions.routing import Transactions
@@ -75,6 +77,7 @@ class Client:
 
     listener = Config().listeners
     sasl = None
+    rights = EVERYTHING
     local = ("127.0.0.1", 9092)
     peer = ("127.0.0.1", 50000)
     client_id = "a client"
@@ -91,9 +94,10 @@ class Certain:
 
 
 class World:
-    """The part of a Gateway that the administrative handlers use."""
+    """The parts of a Gateway that the administrative handlers use; it plays the view and the partitions itself."""
 
     def __init__(self, data_dir: Path = Path("/"), config: Config | None = None) -> None:
+        self.cluster = self.partitions = self.clients = self
         self.node = self.controller_id = 1
         self.applied = 77
         self.config = config or Config(node=NodeSection(rack="r1"))
@@ -101,8 +105,8 @@ class World:
         self.image = MetadataImage(self.config.topic_defaults(), 1)
         self.image.apply_all(RECORDS)
         self.system = SimpleNamespace(now_ms=lambda: time.time_ns() // 1_000_000)
-        self.producer_ids = ProducerIds()
-        self.answers = MetadataCache()
+        self.producer_ids = ProducerIds(self)  # type: ignore[arg-type]
+        self.metadata_cache = MetadataCache()
         self.confirmation = Certain()
         self.suspicion = None
         self.transactions = Transactions(self, data_dir)  # type: ignore[arg-type]
@@ -171,4 +175,5 @@ class World:
     async def ask(self, handler: Any, key: int, version: int, request: Struct) -> tuple[Any, Any]:
         """A client's request through codec and handler: our decoder's answer and kio's."""
         header, decoded = received(key, version, request)
-        return answered(header, await handler(self, Client(), header, decoded))
+        parts = [getattr(self, name) for name in list(inspect.signature(handler).parameters)[:-2]]
+        return answered(header, await handler(*parts, SimpleNamespace(connection=Client(), header=header), decoded))

@@ -66,7 +66,7 @@ class CountedFiles(Files):
 class Named(System):
     """The system of one actor, whose lanes say who it is."""
 
-    def __init__(self, config: Config, process: processes.Exchange, hello: Hello) -> None:
+    def __init__(self, config: Config, process: processes.LaneTable, hello: Hello) -> None:
         super().__init__(asyncio.get_running_loop(), config, process)
         self.process, self.hello = process, hello
 
@@ -106,7 +106,7 @@ class Gateway:
 
     def __init__(self, node: Node, number: int) -> None:
         loop = asyncio.get_running_loop()
-        self.process = processes.Exchange(loop, socket_path(node.run_dir, f"gateway-{number}"))
+        self.process = processes.LaneTable(loop, socket_path(node.run_dir, f"gateway-{number}"))
         hello = Hello(actor=f"gateway/1.{number}", kind="gateway", node=1, pid=os.getpid())
         system = Named(node.config, self.process, hello)
         self.files = system.files = CountedFiles()
@@ -119,10 +119,10 @@ class Gateway:
             self.dialler.node_said(PartitionRunning(topic_id=TOPIC, partition=leader, epoch=EPOCH))
 
     def apply(self, *records: MetadataRecord) -> None:
-        self.state.apply(self.state.applied, self.state.applied + len(records), list(records), False)
+        self.state.apply(self.state.cluster.applied, self.state.cluster.applied + len(records), list(records), False)
 
     def source(self, index: int = 0) -> Source:
-        return self.state.link(self.state.image.topics[TOPIC], index).source
+        return self.state.partitions.link(self.state.cluster.image.topics[TOPIC], index).source
 
     async def watch(self, *indexes: int) -> None:
         """Let a reader come and go, so that these sources are current."""
@@ -142,7 +142,7 @@ class Gateway:
         """The offset that is acknowledged."""
         client, data = Client(), PartitionProduceData(index=index, records=records)
         topics = [TopicProduceData(name=NAME, partition_data=[data])]
-        produce(self.state, client, ProduceRequest(acks=-1, timeout_ms=HOUR_MS, topic_data=topics))  # type: ignore[arg-type]
+        produce(self.state.partitions, client, ProduceRequest(acks=-1, timeout_ms=HOUR_MS, topic_data=topics))  # type: ignore[arg-type]
         await until(lambda: client.answers)
         [row] = client.answers[0].responses[0].partition_responses  # type: ignore[attr-defined]
         assert row.error_code == 0, row
@@ -163,7 +163,7 @@ class Gateway:
             **{"min_bytes": 1, "max_bytes": 1 << 20} | options,
         )
         client = Client()
-        fetch(self.state, client, request)  # type: ignore[arg-type]
+        fetch(self.state.partitions, client, request)  # type: ignore[arg-type]
         return client
 
     async def end(self, offset: int, index: int = 0) -> int:
@@ -180,7 +180,7 @@ class Node:
         self.run_dir.mkdir()
         self.config = Config(node=NodeSection(gateways=gateways))
         self.log_config = LogConfig.from_topic({"logeion.flush": "os"} | configs)
-        self.worker = processes.Exchange(asyncio.get_running_loop(), socket_path(self.run_dir, "worker"))
+        self.worker = processes.LaneTable(asyncio.get_running_loop(), socket_path(self.run_dir, "worker"))
         self.leaders = {index: self.lead(index, EPOCH) for index in range(partitions)}
         self.gateways = [Gateway(self, number) for number in range(gateways)]
 

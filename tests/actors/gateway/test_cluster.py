@@ -61,11 +61,11 @@ def test_the_leader_of_the_quorum_is_the_controller(tmp_path: Path) -> None:
     async def run() -> None:
         gateway = GatewayState(node=1, config=Config(), data_dir=tmp_path, loop=asyncio.get_running_loop())
         gateway.apply(0, len(RECORDS), RECORDS, False)
-        assert gateway.controller_id == 1, "any node passes requests on"
-        gateway.quorum_leader = 2
-        assert gateway.controller_id == 2
-        gateway.image.apply(BrokerChanged(node=2, broker_epoch=2, fenced=True))
-        assert gateway.controller_id == 1, "clients cannot reach the fenced one"
+        assert gateway.cluster.controller_id == 1, "any node passes requests on"
+        gateway.cluster.quorum_leader = 2
+        assert gateway.cluster.controller_id == 2
+        gateway.cluster.image.apply(BrokerChanged(node=2, broker_epoch=2, fenced=True))
+        assert gateway.cluster.controller_id == 1, "clients cannot reach the fenced one"
         gateway.close()
 
     asyncio.run(run())

@@ -53,7 +53,7 @@ def in_cluster(tmp_path: Path, body: Body, *, voters: bool = True) -> None:
         gateway = GatewayState(node=1, config=config, data_dir=tmp_path, loop=asyncio.get_running_loop())
         gateway.apply(0, len(RECORDS), RECORDS, False)
         controller = Controller()
-        gateway.controller_connected(controller)  # type: ignore[arg-type]
+        gateway.cluster.controller_connected(controller)  # type: ignore[arg-type]
         await asyncio.wait_for(body(gateway, controller), 10)
         gateway.close()
 
@@ -62,7 +62,7 @@ def in_cluster(tmp_path: Path, body: Body, *, voters: bool = True) -> None:
 
 def test_a_node_that_is_alone_is_certain(tmp_path: Path) -> None:
     async def body(gateway: GatewayState, controller: Controller) -> None:
-        assert await gateway.confirmation.confirm(0.1) and controller.asked == 0
+        assert await gateway.cluster.confirmation.confirm(0.1) and controller.asked == 0
 
     in_cluster(tmp_path, body, voters=False)
 
@@ -70,11 +70,11 @@ def test_a_node_that_is_alone_is_certain(tmp_path: Path) -> None:
 def test_one_answer_serves_all_who_ask_for_half_a_session(tmp_path: Path) -> None:
     async def body(gateway: GatewayState, controller: Controller) -> None:
         controller.quorum = quorum(len(RECORDS), 20, 8_000)
-        assert all(await asyncio.gather(*(gateway.confirmation.confirm(5) for _ in range(20))))
-        assert gateway.confirmation.confirmed and controller.asked == 1
-        while gateway.confirmation.confirmed:
+        assert all(await asyncio.gather(*(gateway.cluster.confirmation.confirm(5) for _ in range(20))))
+        assert gateway.cluster.confirmation.confirmed and controller.asked == 1
+        while gateway.cluster.confirmation.confirmed:
             await asyncio.sleep(0.01)
-        assert await gateway.confirmation.confirm(5) and controller.asked == 2
+        assert await gateway.cluster.confirmation.confirm(5) and controller.asked == 2
 
     in_cluster(tmp_path, body)
 
@@ -83,15 +83,15 @@ def test_who_must_be_right_is_confirmed_by_a_question_that_was_asked_after_he_ca
     """A leader that lives may be replaced at any time: by a drain, or by a reassignment."""
 
     async def body(gateway: GatewayState, controller: Controller) -> None:
-        confirm, clock = gateway.confirmation.confirm, gateway.loop.time
+        confirm, clock = gateway.cluster.confirmation.confirm, gateway.cluster.loop.time
         controller.quorum = quorum(len(RECORDS), 20, 20)
         assert await confirm(5, began=clock()) and await confirm(5, began=clock()) and controller.asked == 2
         early = clock()
         controller.quorum = quorum(len(RECORDS) + 1, 20, 20)
         asked = [asyncio.ensure_future(confirm(5, began=early)) for _ in range(5)]
         await asyncio.sleep(0.05)  # nothing may happen
-        assert gateway.confirmation.confirmed and not any(task.done() for task in asked)
-        gateway.apply(gateway.applied, gateway.applied + 1, [], False)
+        assert gateway.cluster.confirmation.confirmed and not any(task.done() for task in asked)
+        gateway.apply(gateway.cluster.applied, gateway.cluster.applied + 1, [], False)
         assert all(await asyncio.gather(*asked)) and controller.asked == 3
 
     in_cluster(tmp_path, body)
@@ -102,9 +102,9 @@ def test_a_controller_that_refuses_at_once_is_not_asked_without_a_pause(tmp_path
 
     async def body(gateway: GatewayState, controller: Controller) -> None:
         controller.quorum = quorum(len(RECORDS), 20, 20)
-        assert await gateway.confirmation.confirm(5)
+        assert await gateway.cluster.confirmation.confirm(5)
         controller.quorum = quorum(len(RECORDS), -1, -1)
-        assert not await gateway.confirmation.confirm(0.1, began=gateway.loop.time())
+        assert not await gateway.cluster.confirmation.confirm(0.1, began=gateway.cluster.loop.time())
         assert 1 < controller.asked < 10
 
     in_cluster(tmp_path, body)
@@ -113,10 +113,10 @@ def test_a_controller_that_refuses_at_once_is_not_asked_without_a_pause(tmp_path
 def test_what_is_committed_must_be_known_here_first(tmp_path: Path) -> None:
     async def body(gateway: GatewayState, controller: Controller) -> None:
         controller.quorum = quorum(len(RECORDS) + 1, 20, 20)
-        asked = asyncio.ensure_future(gateway.confirmation.confirm(5))
+        asked = asyncio.ensure_future(gateway.cluster.confirmation.confirm(5))
         await asyncio.sleep(0.05)  # nothing may happen
         assert not asked.done()
-        gateway.apply(gateway.applied, gateway.applied + 1, [], False)
+        gateway.apply(gateway.cluster.applied, gateway.cluster.applied + 1, [], False)
         assert await asked
 
     in_cluster(tmp_path, body)
@@ -125,7 +125,7 @@ def test_what_is_committed_must_be_known_here_first(tmp_path: Path) -> None:
 def test_a_controller_that_was_stopped_itself_is_not_believed(tmp_path: Path) -> None:
     async def body(gateway: GatewayState, controller: Controller) -> None:
         controller.quorum = quorum(len(RECORDS), 8_000, -1)
-        asked = asyncio.ensure_future(gateway.confirmation.confirm(5))
+        asked = asyncio.ensure_future(gateway.cluster.confirmation.confirm(5))
         await asyncio.sleep(0.1)  # nothing may happen
         assert not asked.done() and controller.asked >= 1
         controller.quorum = quorum(len(RECORDS), 10, -1)
@@ -137,14 +137,14 @@ def test_a_controller_that_was_stopped_itself_is_not_believed(tmp_path: Path) ->
 def test_beyond_the_end_of_a_log_is_out_of_range_only_when_it_is_certain_whose_log_that_is(tmp_path: Path) -> None:
     async def body(gateway: GatewayState, controller: Controller) -> None:
         leader, exchange = Leader(), Exchange()
-        topic = gateway.image.topic_by_id(ORDERS)
+        topic = gateway.cluster.image.topic_by_id(ORDERS)
         assert topic is not None
-        link = gateway.link(topic, 0)
+        link = gateway.partitions.link(topic, 0)
         link.lane, link.epoch = leader, 3  # type: ignore[assignment]
         link.source.learn(state(0))
         leader.closed = False  # type: ignore[attr-defined]
         exchange.connection = None  # type: ignore[attr-defined]
-        fetch(gateway, exchange, fetching(50))  # type: ignore[arg-type]
+        fetch(gateway.partitions, exchange, fetching(50))  # type: ignore[arg-type]
         leader.answer(state(10))
         await asyncio.sleep(0.1)  # nothing may happen
         assert exchange.answers == [], "perhaps it is an old leader's log"

@@ -20,7 +20,7 @@ def test_requests_that_the_end_of_the_client_follows_at_once_are_started_and_ans
     async def serve(ours, peer):
         gateway = GatewayState(node=1, config=Config(), data_dir=tmp_path, loop=asyncio.get_running_loop())
         closed = asyncio.Event()
-        Connection(gateway, ours, peer, lambda _: closed.set())
+        Connection(gateway.clients, ours, peer, lambda _: closed.set())
         await asyncio.wait_for(closed.wait(), 30)
         gateway.close()
 

@@ -50,8 +50,8 @@ def leader(epoch: int) -> Hello:
 
 def park(gateway: GatewayState) -> Link:
     """Somebody waits for records, and so needs the leader."""
-    fetch(gateway, Exchange(), fetching(5))  # type: ignore[arg-type]
-    return gateway.links[ORDERS, 0]
+    fetch(gateway.partitions, Exchange(), fetching(5))  # type: ignore[arg-type]
+    return gateway.partitions.links[ORDERS, 0]
 
 
 def test_a_new_leader_that_node_names_before_the_old_ones_lane_is_gone_is_dialled_once(tmp_path: Path) -> None:
@@ -70,7 +70,9 @@ def test_a_new_leader_that_node_names_before_the_old_ones_lane_is_gone_is_dialle
             lane.on_message = lambda lane, request, message, frame: lane.reply(request, Refused(code=6, reason="no"))
 
         async def until_epoch(epoch: int) -> None:
-            while not (gateway.links.get((ORDERS, 0)) and gateway.links[ORDERS, 0].epoch == epoch):
+            while not (
+                gateway.partitions.links.get((ORDERS, 0)) and gateway.partitions.links[ORDERS, 0].epoch == epoch
+            ):
                 await asyncio.sleep(0.005)
 
         park(gateway)
@@ -148,14 +150,14 @@ class Silent:
 def test_a_controller_that_comes_and_goes_at_once_is_waited_for_again(tmp_path: Path) -> None:
     async def run() -> None:
         gateway = GatewayState(node=1, config=Config(), data_dir=tmp_path, loop=asyncio.get_running_loop())
-        asked = asyncio.ensure_future(gateway.ask_controller(Ping(), 5))
+        asked = asyncio.ensure_future(gateway.cluster.ask_controller(Ping(), 5))
         await asyncio.sleep(0)
-        gateway.controller_connected(Silent())  # type: ignore[arg-type]
-        gateway.controller_connected(None)
+        gateway.cluster.controller_connected(Silent())  # type: ignore[arg-type]
+        gateway.cluster.controller_connected(None)
         for _ in range(5):
             await asyncio.sleep(0)
         assert not asked.done()
-        gateway.controller_connected(Silent())  # type: ignore[arg-type]
+        gateway.cluster.controller_connected(Silent())  # type: ignore[arg-type]
         assert await asked == Refused(code=0, reason="reached")
         gateway.close()
 
@@ -166,19 +168,19 @@ def test_a_leader_that_comes_and_goes_at_once_is_waited_for_again(tmp_path: Path
     async def run() -> None:
         gateway = GatewayState(node=1, config=Config(), data_dir=tmp_path, loop=asyncio.get_running_loop())
         gateway.apply(0, len(RECORDS), RECORDS, False)
-        topic = gateway.image.topic_by_id(ORDERS)
+        topic = gateway.cluster.image.topic_by_id(ORDERS)
         assert topic is not None
-        link = gateway.link(topic, 0)
-        asked = asyncio.ensure_future(gateway.ask_partition(ORDERS, 0, lambda epoch: Ping(), 600))
+        link = gateway.partitions.link(topic, 0)
+        asked = asyncio.ensure_future(gateway.partitions.ask_partition(ORDERS, 0, lambda epoch: Ping(), 600))
         await asyncio.sleep(0)
         link.lane = Silent()  # type: ignore[assignment]
-        gateway.changed([link.key])
+        gateway.partitions.changed([link.key])
         link.lane = None
         for _ in range(5):
             await asyncio.sleep(0)
         assert not asked.done()
         link.lane = Silent()  # type: ignore[assignment]
-        gateway.changed([link.key])
+        gateway.partitions.changed([link.key])
         assert await asked == Refused(code=0, reason="reached")
         gateway.close()
 
@@ -222,7 +224,7 @@ def test_a_snapshot_that_leads_back_is_not_taken_and_its_lane_ends(tmp_path: Pat
         async with asyncio.timeout(5):
             while not over:
                 await asyncio.sleep(0.005)
-        assert gateway.applied == len(RECORDS) and gateway.image.topic_by_id(ORDERS) is not None
+        assert gateway.cluster.applied == len(RECORDS) and gateway.cluster.image.topic_by_id(ORDERS) is not None
         dialler.close()
         controller.close()
         gateway.close()
@@ -261,9 +263,9 @@ class OnDemand:
 
     @property
     def link(self) -> Link:
-        topic = self.gateway.image.topic_by_id(ORDERS)
+        topic = self.gateway.cluster.image.topic_by_id(ORDERS)
         assert topic is not None
-        return self.gateway.link(topic, 0)
+        return self.gateway.partitions.link(topic, 0)
 
     def close(self) -> None:
         self.dialler.close()
@@ -298,10 +300,12 @@ class Part:
 
 def test_a_leader_that_nothing_needs_runs_and_has_no_lane(tmp_path: Path) -> None:
     async def body(world: OnDemand) -> None:
-        assert world.gateway.running(ORDERS, 0) and not world.gateway.running(ORDERS, 1)
-        assert await world.gateway.wait_running([ORDERS], 0)
-        assert not world.gateway.links and not world.dialler._dialling
-        found = await world.gateway.ask_partition(ORDERS, 0, lambda epoch: m.Watch(epoch=epoch, offset=-1), 5)
+        assert world.gateway.cluster.running(ORDERS, 0) and not world.gateway.cluster.running(ORDERS, 1)
+        assert await world.gateway.cluster.wait_running([ORDERS], 0)
+        assert not world.gateway.partitions.links and not world.dialler._dialling
+        found = await world.gateway.partitions.ask_partition(
+            ORDERS, 0, lambda epoch: m.Watch(epoch=epoch, offset=-1), 5
+        )
         assert found == state(7) and len(world.lanes) == 1
 
     on_demand(tmp_path, body)
@@ -324,7 +328,7 @@ def test_batches_wait_in_order_while_their_leader_is_dialled(tmp_path: Path, ack
 def test_a_fetch_that_cannot_wait_is_told_the_state_of_a_leader_that_was_never_needed(tmp_path: Path) -> None:
     async def body(world: OnDemand) -> None:
         exchange = Exchange()
-        fetch(world.gateway, exchange, fetching(7, wait_ms=0))  # type: ignore[arg-type]
+        fetch(world.gateway.partitions, exchange, fetching(7, wait_ms=0))  # type: ignore[arg-type]
         await until(lambda: exchange.answers)
         [row] = exchange.answers[0].responses[0].partitions
         assert (row.error_code, row.high_watermark) == (0, 7)
@@ -355,7 +359,7 @@ def test_who_waits_for_a_leader_that_ends_while_it_is_dialled_gets_the_next_one(
         world.link.submit(Held(part, True, -1, 5_000))  # type: ignore[arg-type]
         world.link.source.refresh(told.append)
         world.dialler.node_said(PartitionStopped(topic_id=ORDERS, partition=0, epoch=3))
-        assert told == [False] and not world.gateway.running(ORDERS, 0) and not world.dialler._dialling
+        assert told == [False] and not world.gateway.cluster.running(ORDERS, 0) and not world.dialler._dialling
         introduce(leader(4))
         world.dialler.node_said(PartitionRunning(topic_id=ORDERS, partition=0, epoch=4))
         await until(lambda: part.answers)
@@ -368,10 +372,10 @@ def test_a_partition_is_offline_until_node_names_a_leader_again(tmp_path: Path) 
     async def body(world: OnDemand) -> None:
         gateway, part = world.gateway, Part()
         world.dialler.node_said(PartitionStopped(topic_id=ORDERS, partition=0, epoch=3, cause="its disk", code=56))
-        shown = gateway.shown
+        shown = gateway.cluster.shown
         world.link.submit(Held(part, True, -1, 5_000))  # type: ignore[arg-type]
-        assert gateway.offline(ORDERS, 0) and isinstance(part.answers[0], KafkaError)
+        assert gateway.cluster.offline(ORDERS, 0) and isinstance(part.answers[0], KafkaError)
         world.dialler.node_said(PartitionRunning(topic_id=ORDERS, partition=0, epoch=4))
-        assert not gateway.offline(ORDERS, 0) and gateway.shown != shown
+        assert not gateway.cluster.offline(ORDERS, 0) and gateway.cluster.shown != shown
 
     on_demand(tmp_path, body)

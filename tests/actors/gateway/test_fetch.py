@@ -29,10 +29,10 @@ def world(tmp_path: Path) -> tuple[GatewayState, Leader]:
     """A gateway that knows of a leader whose log was empty when last heard of."""
     gateway = GatewayState(node=1, config=Config(), data_dir=tmp_path, loop=asyncio.get_running_loop())
     gateway.apply(0, len(RECORDS), RECORDS, False)
-    topic = gateway.image.topic_by_id(ORDERS)
+    topic = gateway.cluster.image.topic_by_id(ORDERS)
     assert topic is not None
     leader = Leader()
-    gateway.link(topic, 0).connected(leader, 3)  # type: ignore[arg-type]
+    gateway.partitions.link(topic, 0).connected(leader, 3)  # type: ignore[arg-type]
     leader.answer(state(0))
     return gateway, leader
 
@@ -41,7 +41,7 @@ def test_an_offset_past_what_is_known_is_out_of_range_once_the_leader_has_said_s
     async def run() -> None:
         gateway, leader = world(tmp_path)
         exchange = Exchange()
-        fetch(gateway, exchange, fetching(500))  # type: ignore[arg-type]
+        fetch(gateway.partitions, exchange, fetching(500))  # type: ignore[arg-type]
         assert exchange.answers == []
         leader.answer(state(100))
         assert exchange.answers[0].responses[0].partitions[0].error_code == OUT_OF_RANGE
@@ -55,7 +55,7 @@ def test_a_leader_that_dies_over_the_question_does_not_put_the_consumers_offset_
         for failure in (LaneClosed("killed"), LaneTimeout("hung")):
             gateway, leader = world(tmp_path)
             exchange = Exchange()
-            fetch(gateway, exchange, fetching(500))  # type: ignore[arg-type]
+            fetch(gateway.partitions, exchange, fetching(500))  # type: ignore[arg-type]
             # A lane that closes tells those who asked before it tells the link.
             leader.answer(failure)
             assert exchange.answers == []
@@ -68,7 +68,7 @@ def test_a_fetch_that_does_not_wait_is_answered_though_the_leader_does_not(tmp_p
     async def run() -> None:
         gateway, leader = world(tmp_path)
         exchange = Exchange()
-        fetch(gateway, exchange, fetching(500, wait_ms=0))  # type: ignore[arg-type]
+        fetch(gateway.partitions, exchange, fetching(500, wait_ms=0))  # type: ignore[arg-type]
         leader.answer(LaneTimeout("hung"))
         assert [partition.error_code for partition in exchange.answers[0].responses[0].partitions] == [0]
         gateway.close()
@@ -79,9 +79,9 @@ def test_a_fetch_that_does_not_wait_is_answered_though_the_leader_does_not(tmp_p
 def test_a_batch_that_expires_may_make_its_client_speak_to_another_partition(tmp_path: Path) -> None:
     async def run() -> None:
         gateway, leader = world(tmp_path)
-        link = gateway.links[ORDERS, 0]
+        link = gateway.partitions.links[ORDERS, 0]
         link.disconnected(leader)  # type: ignore[arg-type]
-        topic = gateway.image.topic_by_id(ORDERS)
+        topic = gateway.cluster.image.topic_by_id(ORDERS)
         assert topic is not None
         failed: list[KafkaError] = []
 
@@ -90,12 +90,12 @@ def test_a_batch_that_expires_may_make_its_client_speak_to_another_partition(tmp
 
             def failed(self, error: KafkaError) -> None:
                 failed.append(error)
-                gateway.link(topic, 1)
+                gateway.partitions.link(topic, 1)
 
         link.submit(Held(Part(), True, -1, 0))  # type: ignore[arg-type]
-        gateway.timers._fire()
+        gateway.partitions.timers._fire()
         assert [error.code for error in failed] == [6]
-        assert (ORDERS, 1) in gateway.links
+        assert (ORDERS, 1) in gateway.partitions.links
         gateway.close()
 
     asyncio.run(run())

@@ -36,7 +36,7 @@ def play(folder: Path, known: int, scene: Scene, config: Config = CLUSTER) -> No
 
 
 def hear(gateway: GatewayState, *records: Any) -> None:
-    gateway.apply(gateway.applied, gateway.applied + len(records), list(records), False)
+    gateway.apply(gateway.cluster.applied, gateway.cluster.applied + len(records), list(records), False)
 
 
 def test_a_client_waits_while_its_groups_partition_has_no_leader(tmp_path: Path) -> None:
@@ -76,10 +76,10 @@ def test_the_first_client_of_all_waits_while_the_cluster_starts(
                 raise refusals.pop(0)
             hear(gateway, RECORDS[before], partition(INTERNAL, 0, leader=2))
             return m.TopicsChanged(
-                results=[m.TopicResult(name=OFFSETS_TOPIC, topic_id=INTERNAL)], committed=gateway.applied
+                results=[m.TopicResult(name=OFFSETS_TOPIC, topic_id=INTERNAL)], committed=gateway.cluster.applied
             )
 
-        monkeypatch.setattr(gateway, "ask_controller", controller)
+        monkeypatch.setattr(gateway.cluster, "ask_controller", controller)
         assert await gateway.groups.find("g", Deadline(10)) == 2
         assert not refusals
 
@@ -98,11 +98,11 @@ def test_a_node_that_is_alone_says_at_once_that_it_coordinates_and_has_the_topic
         async def controller(message: m.Message, timeout_s: float) -> m.AnyMessage:
             asked.set()
             await answer.wait()
-            gateway.leaders[INTERNAL, 0] = 0
+            gateway.cluster.leaders[INTERNAL, 0] = 0
             hear(gateway, RECORDS[before], partition(INTERNAL, 0, leader=1))
             return m.TopicsChanged(results=[m.TopicResult(name=OFFSETS_TOPIC, topic_id=INTERNAL)], committed=0)
 
-        monkeypatch.setattr(gateway, "ask_controller", controller)
+        monkeypatch.setattr(gateway.cluster, "ask_controller", controller)
         assert await gateway.groups.find("g", Deadline(10)) == 1
         await asyncio.wait_for(asked.wait(), 10)
         next_question = asyncio.create_task(gateway.groups.home("g", Deadline(10)))

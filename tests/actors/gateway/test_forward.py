@@ -182,7 +182,9 @@ class World:
 
     def say(self, *records: Any) -> None:
         """The controller commits this."""
-        self.gateway.apply(self.gateway.applied, self.gateway.applied + len(records), list(records), False)
+        self.gateway.apply(
+            self.gateway.cluster.applied, self.gateway.cluster.applied + len(records), list(records), False
+        )
 
     def lead(self, node: int, epoch: int, **more: Any) -> None:
         self.say(msgspec.structs.replace(partition(ORDERS, 0, node, epoch), **more))
@@ -192,9 +194,9 @@ class World:
         self.leaders.append(leader)
         if run_dir == self.here:
             self.dialler.node_said(PartitionRunning(topic_id=ORDERS, partition=0, epoch=epoch))
-            topic = self.gateway.image.topic_by_id(ORDERS)
+            topic = self.gateway.cluster.image.topic_by_id(ORDERS)
             assert topic is not None
-            link = self.gateway.link(topic, 0)
+            link = self.gateway.partitions.link(topic, 0)
             link.need()
             await until(lambda: link.lane is not None and link.epoch == epoch)
         return leader
@@ -209,14 +211,14 @@ class World:
         sock.setblocking(False)
         await self.loop.sock_connect(sock, self._server.getsockname())
         theirs, peer = await self.loop.sock_accept(self._server)
-        Connection(self.gateway, theirs, peer, lambda connection: None)
+        Connection(self.gateway.clients, theirs, peer, lambda connection: None)
         client = Client(sock)
         self.clients.append(client)
         return client
 
     @property
     def held(self) -> int:
-        link = self.gateway.links.get((ORDERS, 0))
+        link = self.gateway.partitions.links.get((ORDERS, 0))
         return 0 if link is None else len(link.held_batches._held)
 
     def close(self) -> None:
@@ -266,7 +268,7 @@ def test_what_was_held_goes_to_the_new_leader_in_order_and_newer_requests_are_se
         assert (row.current_leader.leader_id, row.current_leader.leader_epoch) == (2, 4)
         assert [(end.node_id, end.host, end.port) for end in one.answers[3].node_endpoints] == [(2, "other", 9093)]
         await until(lambda: not remote.listener.lanes)
-        assert (ORDERS, 0) not in world.gateway.links, "nothing is left to be forwarded"
+        assert (ORDERS, 0) not in world.gateway.partitions.links, "nothing is left to be forwarded"
 
     in_world(body)
 
@@ -297,7 +299,7 @@ def test_the_old_leaders_last_answer_counts_although_the_news_of_the_new_leader_
         lane, request = local.asked[0]
         lane.reply(request, Appended(base_offset=100, log_start=0))
         world.lead(2, 4)
-        await until(lambda: client.answers and not world.gateway.links)
+        await until(lambda: client.answers and not world.gateway.partitions.links)
         assert client.produced == [(0, 100)]
 
     in_world(body)
@@ -387,7 +389,7 @@ def test_a_host_that_is_not_reached_in_time_costs_an_error_that_names_the_leader
         await until(lambda: client.answers)
         assert client.produced == [(NOT_LEADER, -1)]
         assert client.answers[0].responses[0].partition_responses[0].current_leader.leader_id == 2
-        assert not world.gateway.links
+        assert not world.gateway.partitions.links
 
     in_world(body)
 
@@ -453,7 +455,7 @@ def test_a_parked_fetch_is_told_at_once_who_leads_now(in_world: Any) -> None:
         await client.ask(
             FETCH, FETCH_VERSION, FetchRequest(max_wait_ms=20_000, min_bytes=1, max_bytes=1000, topics=[asked])
         )
-        await until(lambda: len(world.gateway.parked_fetches))
+        await until(lambda: len(world.gateway.partitions.parked_fetches))
         world.lead(2, 4)
         await until(lambda: client.answers)
         [row] = client.answers[0].responses[0].partitions
@@ -469,7 +471,7 @@ def test_an_old_leader_that_still_runs_here_is_not_dialled(in_world: Any) -> Non
         world.lead(2, 4)
         await until(lambda: not local.listener.lanes)
         await asyncio.sleep(0.05)  # nothing may happen
-        assert not local.listener.lanes and not world.gateway.links
+        assert not local.listener.lanes and not world.gateway.partitions.links
         world.lead(1, 5)
         local.stop()
         await world.leader(world.here, 5)

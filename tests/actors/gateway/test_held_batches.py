@@ -111,9 +111,9 @@ def test_no_batch_of_a_producer_passes_an_earlier_one_that_was_held_too_long(tmp
     loop = asyncio.new_event_loop()
     gateway = GatewayState(node=1, config=Config(), data_dir=tmp_path, loop=loop)
     gateway.apply(0, len(RECORDS), RECORDS, False)
-    topic = gateway.image.topic_by_id(ORDERS)
+    topic = gateway.cluster.image.topic_by_id(ORDERS)
     assert topic is not None
-    link, failed = gateway.link(topic, 0), []
+    link, failed = gateway.partitions.link(topic, 0), []
 
     class Work:
         """What of a request's part a link needs."""
@@ -123,7 +123,7 @@ def test_no_batch_of_a_producer_passes_an_earlier_one_that_was_held_too_long(tmp
 
         def failed(self, error: KafkaError) -> None:
             failed.append(self.name)
-            gateway.note_refusal(self.sender.producer, self.sender.sequence)
+            gateway.partitions.note_refusal(self.sender.producer, self.sender.sequence)
 
     held: dict[str, Held[Any]] = {}
     for name, producer, sequence, hold_ms in (

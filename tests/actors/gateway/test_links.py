@@ -19,8 +19,8 @@ def linked(tmp_path: Path) -> tuple[GatewayState, list[Link]]:
     """Three links, each with a leader whose state file names the partition's number as the end."""
     gateway = GatewayState(node=1, config=Config(), data_dir=tmp_path, loop=asyncio.get_running_loop())
     gateway.apply(0, len(RECORDS), RECORDS, False)
-    gateway.leaders.update({(ORDERS, number): 3 for number in range(3)})
-    links = [gateway.link(gateway.image.topics[ORDERS], number) for number in range(3)]
+    gateway.cluster.leaders.update({(ORDERS, number): 3 for number in range(3)})
+    links = [gateway.partitions.link(gateway.cluster.image.topics[ORDERS], number) for number in range(3)]
     for number, link in enumerate(links):
         Path(link.source.view.directory).mkdir()
         tell(link, number)
@@ -40,7 +40,7 @@ def open_below(folder: Path) -> int:
 def test_few_state_files_are_open_and_a_closed_one_is_read_anew(tmp_path: Path) -> None:
     async def run() -> None:
         gateway, links = linked(tmp_path)
-        gateway.sources.open_states_max = 2
+        gateway.partitions.sources.open_states_max = 2
         assert all(link.source.look() for link in links) and open_below(tmp_path) == 2
         tell(links[0], 7)
         assert links[0].source.look() and links[0].source.state == state(7) and open_below(tmp_path) == 2
@@ -53,14 +53,14 @@ def test_links_of_a_deleted_topic_end_in_turns_but_before_its_name_is_used_again
     async def run() -> None:
         gateway, links = linked(tmp_path)
         assert all(link.source.look() for link in links)
-        gateway.system.pacer.turn_s, again = 0.0, "c" * 32
+        gateway.cluster.system.pacer.turn_s, again = 0.0, "c" * 32
         records = [TopicDeleted(topic_id=ORDERS), TopicCreated(topic_id=again, name="orders"), partition(again, 2)]
-        gateway.apply(gateway.applied, gateway.applied + len(records), records, False)
+        gateway.apply(gateway.cluster.applied, gateway.cluster.applied + len(records), records, False)
         assert open_below(tmp_path) == 3
-        new = gateway.link(gateway.image.topics[again], 2)
+        new = gateway.partitions.link(gateway.cluster.image.topics[again], 2)
         assert links[2].offline is not None and open_below(tmp_path) == 2
         async with asyncio.timeout(60):
-            while list(gateway.links.values()) != [new]:
+            while list(gateway.partitions.links.values()) != [new]:
                 await asyncio.sleep(0)
         assert all(link.offline is not None for link in links) and open_below(tmp_path) == 0
         gateway.close()
@@ -72,13 +72,13 @@ def test_a_request_behind_one_for_a_deleted_topic_gets_the_only_new_link_and_no_
     async def run() -> None:
         gateway, links = linked(tmp_path)
         assert links[2].source.look()
-        gateway.system.pacer.turn_s, again = 0.0, "c" * 32
+        gateway.cluster.system.pacer.turn_s, again = 0.0, "c" * 32
         records = [TopicDeleted(topic_id=ORDERS), TopicCreated(topic_id=again, name="orders"), partition(again, 2)]
-        gateway.apply(gateway.applied, gateway.applied + len(records), records, False)
-        topic, seen = gateway.image.topics[again], []
+        gateway.apply(gateway.cluster.applied, gateway.cluster.applied + len(records), records, False)
+        topic, seen = gateway.cluster.image.topics[again], []
         # An answer starts the next request of its connection at once.
-        links[2].source._asking.append(lambda _: seen.append((open_below(tmp_path), gateway.link(topic, 2))))
-        new = gateway.link(topic, 2)
+        links[2].source._asking.append(lambda _: seen.append((open_below(tmp_path), gateway.partitions.link(topic, 2))))
+        new = gateway.partitions.link(topic, 2)
         assert seen == [(0, new)]
         gateway.close()
 

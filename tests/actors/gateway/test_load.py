@@ -47,8 +47,8 @@ def test_a_frame_says_once_that_it_is_not_needed_any_more() -> None:
 def test_connections_stop_reading_while_too_much_of_all_of_them_waits_for_a_leader(tmp_path: Path) -> None:
     async def run() -> None:
         node = Node(tmp_path)
-        node.gateway.load = Load(2_000_000)
-        await until(lambda: node.leader._listener.lanes and (ORDERS, 0) in node.gateway.links)
+        node.gateway.clients.load = Load(2_000_000)
+        await until(lambda: node.leader._listener.lanes and (ORDERS, 0) in node.gateway.partitions.links)
         for lane in node.leader._listener.lanes:
             lane._multiplexer._stream.pause_reading()
         clients = [await node.client() for _ in range(30)]
@@ -58,11 +58,11 @@ def test_connections_stop_reading_while_too_much_of_all_of_them_waits_for_a_lead
             )
             for producer, sock in enumerate(clients)
         ]
-        await until(lambda: node.gateway.load.full)
+        await until(lambda: node.gateway.clients.load.full)
         highest = 0
         for _ in range(100):
             await asyncio.sleep(0.001)
-            highest = max(highest, node.gateway.load.bytes)
+            highest = max(highest, node.gateway.clients.load.bytes)
         # One frame a connection may have been on its way in.
         assert highest < 2_000_000 + 30 * 400_000 < sum(map(len, (request(p, n) for p in range(30) for n in range(5))))
         for lane in node.leader._listener.lanes:
@@ -70,7 +70,7 @@ def test_connections_stop_reading_while_too_much_of_all_of_them_waits_for_a_lead
         await asyncio.gather(*sending)
         await until(lambda: node.leader.log.end_offset == IN_FLIGHT * len(clients))
         assert contents(node.leader.log) == {producer: list(range(IN_FLIGHT)) for producer in range(len(clients))}
-        await until(lambda: node.gateway.load.bytes == 0)
+        await until(lambda: node.gateway.clients.load.bytes == 0)
         for sock in clients:
             sock.close()
         await until(lambda: node.connections == 0)

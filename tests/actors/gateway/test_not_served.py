@@ -10,8 +10,9 @@ import pytest
 
 from logeion.actors.gateway.access import acls
 from logeion.actors.gateway.admin.cluster import alter_replica_log_dirs
+from logeion.actors.gateway.core.log_limit import Said
 from logeion.actors.gateway.port import reauthentication, telemetry
-from logeion.actors.gateway.port.wrong_protocol import HTTP, PROXY, TLS, Said, recognise
+from logeion.actors.gateway.port.wrong_protocol import HTTP, PROXY, TLS, recognise
 from logeion.wire.apis import (
     ZERO_UUID,
     AclCreation,

@@ -7,15 +7,15 @@ import sys
 from collections.abc import Awaitable
 from itertools import pairwise
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 from unittest.mock import AsyncMock
 
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.gateway.access.rules import DIRECT, guarded
 from logeion.actors.gateway.core import pace, requests
-from logeion.actors.gateway.dispatch import HANDLERS
+from logeion.actors.gateway.core.rights import Rights
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.lanes.lane import RefusedError
 from logeion.actors.settings.config import AclsSection, Config
@@ -26,6 +26,7 @@ from tests.actors.gateway.gateway_world import RECORDS, Client, World
 from tests.harness.large_messages import arrays, filled, version_of
 
 ELEMENTS, STEP_LINES = 800, 200
+DIRECT = ("Produce", "Fetch")
 
 
 async def longest_turn(work: Awaitable[Any]) -> int:
@@ -66,15 +67,16 @@ def test_no_turn_has_a_line_for_each_element(
         config = Config(acls=AclsSection(enabled=True, allow_if_no_acl=allowed))
         gateway = GatewayState(node=1, config=config, data_dir=tmp_path, loop=asyncio.get_running_loop())
         gateway.apply(0, len(RECORDS), RECORDS, False)
-        gateway.ask_controller = AsyncMock(side_effect=RefusedError(42, "no"))
+        gateway.cluster.ask_controller = AsyncMock(side_effect=RefusedError(42, "no"))
 
         async def elsewhere(*arguments: object) -> None:
             raise NotCoordinatorError
 
         gateway.groups.home = gateway.groups.ask_all = elsewhere
         client, header = Client(), RequestHeader(api.key, version_of(api), 1, "c", 0)
-        client.principal = "User:u"
-        return await longest_turn(guarded(HANDLERS)[api.key](gateway, client, header, filled(api, path, ELEMENTS)))
+        client.rights = Rights(gateway.cluster.access, "User:u", client.peer[0])
+        exchange = SimpleNamespace(connection=client, header=header)
+        return await longest_turn(gateway.clients.handlers[api.key](exchange, filled(api, path, ELEMENTS)))
 
     for path in arrays(api.request, version_of(api)):
         assert asyncio.run(run(path)) < ELEMENTS, path

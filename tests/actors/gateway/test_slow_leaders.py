@@ -40,14 +40,14 @@ async def test_a_large_produce_sends_all_batches_in_time(tmp_path: Path) -> None
     gateway, sent = gateway_in(tmp_path), list[float]()
 
     def submit(held: Any) -> None:
-        sent.append(gateway.loop.time())
-        gateway.loop.call_later(0.08, held.work.call.part_done)
+        sent.append(gateway.cluster.loop.time())
+        gateway.cluster.loop.call_later(0.08, held.work.call.part_done)
 
-    gateway.link = Mock(return_value=Mock(submit=submit))
+    gateway.partitions.link = Mock(return_value=Mock(submit=submit))
     batches = [apis.PartitionProduceData(index=0, records=b"batch")] * 3_000
     topics = [apis.TopicProduceData(name="orders", partition_data=batches)]
     request = apis.ProduceRequest(acks=-1, timeout_ms=2_000, topic_data=topics)
-    await by_turns(produce_in_steps(gateway, Mock(header=Mock(api_version=9)), request))
+    await by_turns(produce_in_steps(gateway.partitions, Mock(header=Mock(api_version=9)), request))
     assert len(sent) == 3_000 and sent.count(sent[0]) == WINDOW and sent[-1] < 1.2
 
 
@@ -56,16 +56,16 @@ async def test_delete_records_goes_past_stalled_leaders(tmp_path: Path) -> None:
     gateway, asked = gateway_in(tmp_path), list[float]()
 
     async def ask_partition(topic_id: str, partition: int, make: Any, timeout_s: float) -> m.LogTrimmed:
-        asked.append(gateway.loop.time())
+        asked.append(gateway.cluster.loop.time())
         if make(0).offset < 10 or not timeout_s:
-            await asyncio.wait([gateway.loop.create_future()], timeout=timeout_s)
+            await asyncio.wait([gateway.cluster.loop.create_future()], timeout=timeout_s)
             raise LaneTimeout("no answer")
         return m.LogTrimmed(low_watermark=1)
 
-    gateway.ask_partition = ask_partition
+    gateway.partitions.ask_partition = ask_partition
     parts = [apis.DeleteRecordsPartition(partition_index=0, offset=number) for number in range(30)]
     topics = [apis.DeleteRecordsTopic(name="orders", partitions=parts)]
     request = apis.DeleteRecordsRequest(topics=topics, timeout_ms=1_000)
-    response = await by_turns(delete_records(gateway, Mock(), Mock(), request))
+    response = await by_turns(delete_records(gateway.cluster, gateway.partitions, Mock(), request))
     assert [partition.low_watermark for partition in response.topics[0].partitions] == [-1] * 10 + [1] * 20
     assert asked.count(asked[0]) == TRIMS

@@ -180,7 +180,7 @@ def test_deleted_records_are_not_served_from_the_tail(tmp_path: Path) -> None:
     async def body(node: Node, gateway: Gateway) -> None:
         await gateway.watch()
         await gateway.produce()
-        await gateway.state.ask_partition(TOPIC, 0, lambda epoch: TrimLog(epoch=epoch, offset=1), 60)
+        await gateway.state.partitions.ask_partition(TOPIC, 0, lambda epoch: TrimLog(epoch=epoch, offset=1), 60)
         [row] = await gateway.fetch({0: 0}).rows()
         assert row.error_code == OffsetOutOfRangeError.code and not row.records
 
@@ -205,7 +205,7 @@ def test_each_record_wakes_the_fetch_that_waits_also_when_watches_end(
         number, ends = opening.answers[0].session_id, {0: 0, 1: 0}
         for step in range(16):
             reader = reads.fetch(ends, wait_ms=HOUR_MS, session=(number, step + 1 if in_session else -1))
-            await until(lambda: reads.state.parked_fetches)
+            await until(lambda: reads.state.partitions.parked_fetches)
             await (reads if step % 3 else writes).produce(index=step % 2)
             assert [row.partition_index for row in await reader.rows() if row.records] == [step % 2]
             ends[step % 2] += 1
@@ -221,7 +221,9 @@ def test_a_fetch_that_waits_at_many_partitions_is_answered_once_and_leaves_them_
         await asyncio.gather(gateway.produce(index=0), gateway.produce(index=1))
         await reader.rows()
         assert (len(reader.answers), gone.answers) == (1, [])
-        assert not gateway.state.parked_fetches and not any(gateway.source(index).sleepers for index in range(3))
+        assert not gateway.state.partitions.parked_fetches and not any(
+            gateway.source(index).sleepers for index in range(3)
+        )
 
     on_node(tmp_path, body, partitions=3)
 
@@ -231,7 +233,7 @@ def test_a_fetch_waits_on_until_it_has_its_least_bytes(tmp_path: Path) -> None:
         await gateway.watch()
         reader = gateway.fetch({0: 0}, wait_ms=HOUR_MS, min_bytes=3 * len(batch()))
         for _ in range(3):
-            await until(lambda: gateway.state.parked_fetches)
+            await until(lambda: gateway.state.partitions.parked_fetches)
             await gateway.produce()
         assert (await reader.rows())[0].records == node.written()
 
@@ -262,7 +264,7 @@ def test_all_who_wait_at_a_partition_are_sent_away_when_it_goes(tmp_path: Path, 
         error = UnknownTopicOrPartitionError if deleted else NotLeaderOrFollowerError
         for reader in readers:
             assert [row.error_code for row in await reader.rows()] == [error.code]
-        assert not source.sleepers and not gateway.state.sources.current
+        assert not source.sleepers and not gateway.state.partitions.sources.current
 
     on_node(tmp_path, body)
 
@@ -318,7 +320,7 @@ def test_a_sleeping_partition_is_refused_once_its_right_is_gone(tmp_path: Path) 
         await gateway.watch()
         number = await session(gateway, 0)
         assert await gateway.fetch({}, session=(number, 1)).rows() == [] and gateway.source().sleepers
-        gateway.state.access = mock.Mock(denial=lambda *_: TopicAuthorizationFailedError("no"))
+        gateway.state.cluster.access = mock.Mock(denial=lambda *_: TopicAuthorizationFailedError("no"))
         gateway.apply(AclChanged(acl=Acl(2, 3, NAME, "User:a", "*", 3, 3), removed=True))
         [row] = await gateway.fetch({}, session=(number, 2)).rows()
         assert row.error_code == TopicAuthorizationFailedError.code

@@ -1,8 +1,10 @@
 from __future__ import annotations
 
+from unittest.mock import Mock
+
 import pytest
 
-from logeion.actors.gateway.dispatch import HANDLERS
+from logeion.actors.gateway.dispatch import api_rows
 from logeion.actors.gateway.port.versions import Features, advertised, answer
 from logeion.wire.apis import APIS, ApiVersionsRequest
 from tests.actors.wire_oracle import answered, received
@@ -50,9 +52,13 @@ def test_our_own_client_is_told_the_levels_that_are_stored() -> None:
 
 
 def test_what_is_advertised_is_dispatched() -> None:
-    assert set(HANDLERS) >= {api.key for api in APIS.values() if api.advertised}
+    names = api_rows(*[Mock()] * 5).keys()
+    assert names >= {api.name for api in APIS.values() if api.advertised}
     # Clients' metrics: Kafka without a telemetry reporter answers who asks, and lists neither.
-    assert set(HANDLERS) - {api.key for api in APIS.values() if api.advertised} == {71, 72}
+    assert names - {api.name for api in APIS.values() if api.advertised} == {
+        "GetTelemetrySubscriptions",
+        "PushTelemetry",
+    }
 
 
 def test_produce_is_advertised_from_0_because_librdkafka_decides_about_compression_by_it() -> None:

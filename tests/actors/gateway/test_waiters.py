@@ -37,17 +37,17 @@ async def turn() -> None:
 def test_a_topic_runs_once_each_of_its_leaders_here_has_run(tmp_path: Path) -> None:
     async def work(gateway: GatewayState) -> None:
         running: set[Key] = set()
-        gateway.running = lambda topic_id, index: (topic_id, index) in running  # type: ignore[method-assign]
-        waiting = asyncio.ensure_future(gateway.wait_running([TOPIC], 5))
+        gateway.cluster.running = lambda topic_id, index: (topic_id, index) in running  # type: ignore[method-assign]
+        waiting = asyncio.ensure_future(gateway.cluster.wait_running([TOPIC], 5))
         for key in ((OTHER, 0), (TOPIC, 0)):
             await turn()
             assert not waiting.done()
             running.add(key)
-            gateway.changed([key])
+            gateway.partitions.changed([key])
         await turn()
         assert not waiting.done()
         running.add((TOPIC, 1))
-        gateway.changed([(TOPIC, 1)])
+        gateway.partitions.changed([(TOPIC, 1)])
         assert await waiting
 
     run(tmp_path, work)
@@ -55,13 +55,13 @@ def test_a_topic_runs_once_each_of_its_leaders_here_has_run(tmp_path: Path) -> N
 
 def test_a_topic_that_is_deleted_is_not_waited_for(tmp_path: Path) -> None:
     async def work(gateway: GatewayState) -> None:
-        waiting = asyncio.ensure_future(gateway.wait_running([TOPIC], 5))
+        waiting = asyncio.ensure_future(gateway.cluster.wait_running([TOPIC], 5))
         await turn()
-        gateway.apply(gateway.applied, gateway.applied + 1, [TopicDeleted(topic_id=TOPIC)], False)
+        gateway.apply(gateway.cluster.applied, gateway.cluster.applied + 1, [TopicDeleted(topic_id=TOPIC)], False)
         assert await waiting
-        waiting = asyncio.ensure_future(gateway.wait_running([OTHER], 5))
+        waiting = asyncio.ensure_future(gateway.cluster.wait_running([OTHER], 5))
         await turn()
-        gateway.apply(0, gateway.applied + 1, [], True)
+        gateway.apply(0, gateway.cluster.applied + 1, [], True)
         assert await waiting, "a snapshot without it"
 
     run(tmp_path, work)
@@ -69,30 +69,30 @@ def test_a_topic_that_is_deleted_is_not_waited_for(tmp_path: Path) -> None:
 
 def test_cached_metadata_stays_right_while_leaders_come_and_go(tmp_path: Path) -> None:
     async def work(gateway: GatewayState) -> None:
-        shown = gateway.shown
-        gateway.changed([(TOPIC, 0)])
-        assert gateway.shown == shown
-        gateway.partition_offline(TOPIC, 0, "its disk failed", 56)
-        offline = gateway.shown
-        gateway.partition_offline(TOPIC, 0, "its disk failed", 56)
-        assert shown != gateway.shown == offline
-        gateway.links[TOPIC, 0].offline = None
-        gateway.changed([(TOPIC, 0)])
-        assert gateway.shown not in (shown, offline)
+        shown = gateway.cluster.shown
+        gateway.partitions.changed([(TOPIC, 0)])
+        assert gateway.cluster.shown == shown
+        gateway.partitions.partition_offline(TOPIC, 0, "its disk failed", 56)
+        offline = gateway.cluster.shown
+        gateway.partitions.partition_offline(TOPIC, 0, "its disk failed", 56)
+        assert shown != gateway.cluster.shown == offline
+        gateway.partitions.links[TOPIC, 0].offline = None
+        gateway.partitions.changed([(TOPIC, 0)])
+        assert gateway.cluster.shown not in (shown, offline)
 
     run(tmp_path, work)
 
 
 def test_the_metadata_log_is_waited_for_up_to_an_offset(tmp_path: Path) -> None:
     async def work(gateway: GatewayState) -> None:
-        first = gateway.applied
-        waiting = {ahead: asyncio.ensure_future(gateway.wait_applied(first + ahead, 5)) for ahead in (3, 1, 2)}
+        first = gateway.cluster.applied
+        waiting = {ahead: asyncio.ensure_future(gateway.cluster.wait_applied(first + ahead, 5)) for ahead in (3, 1, 2)}
         for at in range(3):
             await turn()
             assert [ahead for ahead, task in sorted(waiting.items()) if task.done()] == list(range(1, at + 1))
             gateway.apply(first + at, first + at + 1, [partition(OTHER, 0, epoch=9 + at)], False)
         assert all(await asyncio.gather(*waiting.values()))
-        assert not await gateway.wait_applied(gateway.applied + 1, 0.01)
+        assert not await gateway.cluster.wait_applied(gateway.cluster.applied + 1, 0.01)
 
     run(tmp_path, work)
 

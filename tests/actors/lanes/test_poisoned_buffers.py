@@ -83,7 +83,7 @@ class Node:
         self.gateway = GatewayState(node=1, config=config, data_dir=data_dir, loop=self.loop)
         self.gateway.apply(0, len(RECORDS), RECORDS, False)
         self.leader = LeaderService(
-            self.gateway.system,
+            self.gateway.cluster.system,
             log=Log.open(data_dir / "orders-0", LogConfig(), now_ms=0, topic_id=ORDERS),
             hello=hello,
             path=socket_path(data_dir, f"partition-{ORDERS}-0"),
@@ -91,9 +91,9 @@ class Node:
         )
         self.dialler = Dialler(self.gateway, data_dir)
         self.dialler.node_said(PartitionRunning(topic_id=ORDERS, partition=0, epoch=3))
-        topic = self.gateway.image.topic_by_id(ORDERS)
+        topic = self.gateway.cluster.image.topic_by_id(ORDERS)
         assert topic is not None
-        self.gateway.link(topic, 0).need()
+        self.gateway.partitions.link(topic, 0).need()
         self.connections = 0
         self._server = socket.create_server(("127.0.0.1", 0))
         self.address = self._server.getsockname()
@@ -105,7 +105,7 @@ class Node:
         await self.loop.sock_connect(sock, self.address)
         self._server.setblocking(False)
         theirs, peer = await self.loop.sock_accept(self._server)
-        Connection(self.gateway, theirs, peer, self._ended)
+        Connection(self.gateway.clients, theirs, peer, self._ended)
         self.connections += 1
         return sock
 
@@ -199,7 +199,7 @@ def test_every_batch_is_whole_though_lanes_are_cut_and_clients_leave(tmp_path: P
 def test_a_batch_whose_client_left_while_it_waited_in_the_lane_is_written_whole(tmp_path: Path) -> None:
     async def run() -> None:
         node = Node(tmp_path)
-        await until(lambda: node.leader._listener.lanes and (ORDERS, 0) in node.gateway.links)
+        await until(lambda: node.leader._listener.lanes and (ORDERS, 0) in node.gateway.partitions.links)
         for lane in node.leader._listener.lanes:
             lane._multiplexer._stream.pause_reading()
         # More than the lane's socket takes, so that some of it waits in the gateway.
@@ -210,7 +210,7 @@ def test_a_batch_whose_client_left_while_it_waited_in_the_lane_is_written_whole(
                 await node.loop.sock_sendall(sock, request(producer, number))
             sock.close()
         await until(lambda: node.connections == 0)
-        assert node.gateway.links[ORDERS, 0].lane._multiplexer._stream.waiting  # type: ignore[union-attr]
+        assert node.gateway.partitions.links[ORDERS, 0].lane._multiplexer._stream.waiting  # type: ignore[union-attr]
         assert node.leader.log.end_offset == 0
         for lane in node.leader._listener.lanes:
             lane._multiplexer._stream.resume_reading()

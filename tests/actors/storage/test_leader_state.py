@@ -26,11 +26,11 @@ def test_a_write_that_fails_leaves_nothing_that_a_gateway_takes_for_all_there_is
             GatewayState(node=1, config=Config(), data_dir=tmp_path, loop=asyncio.get_running_loop()),
             MemoryDisk(),
         )
-        gateway.descriptors.files = disk
+        gateway.partitions.descriptors.files = disk
         gateway.apply(0, len(RECORDS), RECORDS, False)
-        topic = gateway.image.topic_by_id(ORDERS)
+        topic = gateway.cluster.image.topic_by_id(ORDERS)
         assert topic is not None
-        link = gateway.link(topic, 0)
+        link = gateway.partitions.link(topic, 0)
         disk.mkdir(link.source.view.directory)
         told = StateFile(disk, link.source.view.directory)
         told.write(state(5))
@@ -56,9 +56,9 @@ def test_who_waits_is_woken_by_old_news_if_another_reader_has_found_newer(tmp_pa
     async def run() -> None:
         gateway = GatewayState(node=1, config=Config(), data_dir=tmp_path, loop=asyncio.get_running_loop())
         gateway.apply(0, len(RECORDS), RECORDS, False)
-        topic = gateway.image.topic_by_id(ORDERS)
+        topic = gateway.cluster.image.topic_by_id(ORDERS)
         assert topic is not None
-        link, leader, reader = gateway.link(topic, 0), Leader(), Exchange()
+        link, leader, reader = gateway.partitions.link(topic, 0), Leader(), Exchange()
         log = open_log(None, Path(link.source.view.directory))
         log.become_leader(3)
         told = StateFile(Files(), link.source.view.directory)
@@ -74,7 +74,7 @@ def test_who_waits_is_woken_by_old_news_if_another_reader_has_found_newer(tmp_pa
         told.write(now())
         link.connected(leader, 3)  # type: ignore[arg-type]
         leader.answer(now())
-        fetch(gateway, reader, fetching(0))  # type: ignore[arg-type]
+        fetch(gateway.partitions, reader, fetching(0))  # type: ignore[arg-type]
         [(notice, on_reply)] = leader.asked
         assert notice.standing and not reader.answers
         append(log, b"first")

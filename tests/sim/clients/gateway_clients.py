@@ -191,7 +191,7 @@ class GatewayClient(Client):
         if on_answer is not None:
             gateway = port.other
             assert isinstance(gateway, GatewayProcess)
-            if key != METADATA and gateway.gateway.image.topic_by_id(self.key[0]) is None:
+            if key != METADATA and gateway.gateway.cluster.image.topic_by_id(self.key[0]) is None:
                 # It may know an earlier topic of this name, and answers for that.
                 on_answer = self._foreign
             self._unanswered.append((number, key, version, on_answer))

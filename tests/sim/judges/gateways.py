@@ -49,17 +49,19 @@ class GatewayJudge:
 
     def stepped(self, process: GatewayProcess, gateway: GatewayState) -> None:
         """It may know more now, and never less."""
-        if self._changes.get(process) == gateway.changes:
+        if self._changes.get(process) == gateway.cluster.changes:
             return
-        self._changes[process] = gateway.changes
+        self._changes[process] = gateway.cluster.changes
         applied = self._applied.get(process, 0)
-        if gateway.applied < applied:
-            raise Violated(f"{process.name} goes back in the metadata log from {applied} to {gateway.applied}")
-        if gateway.applied > self.world.judge.committed:
-            raise Violated(f"{process.name} has applied {gateway.applied}, committed is {self.world.judge.committed}")
-        self._applied[process] = gateway.applied
+        if gateway.cluster.applied < applied:
+            raise Violated(f"{process.name} goes back in the metadata log from {applied} to {gateway.cluster.applied}")
+        if gateway.cluster.applied > self.world.judge.committed:
+            raise Violated(
+                f"{process.name} has applied {gateway.cluster.applied}, committed is {self.world.judge.committed}"
+            )
+        self._applied[process] = gateway.cluster.applied
         for key in self.world.judge.truths:
-            state = gateway.image.partition(*key)
+            state = gateway.cluster.image.partition(*key)
             known = self._epochs.get((process, key), -1)
             epoch = state.leader_epoch if state is not None else -1
             if epoch < known:
@@ -183,7 +185,7 @@ class GatewayJudge:
             if not process.serves or process.gateway is None:
                 return False
             for key in self.world.judge.truths:
-                mine, newest = process.gateway.image.partition(*key), image.partition(*key)
+                mine, newest = process.gateway.cluster.image.partition(*key), image.partition(*key)
                 if mine is None or newest is None:
                     return False
                 if (mine.leader, mine.leader_epoch) != (newest.leader, newest.leader_epoch):

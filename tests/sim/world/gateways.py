@@ -44,10 +44,10 @@ class GatewayProcess(ShellProcess):
         assert gateway is not None
         node = self.on.processes.get("node") if self.on is not None else None
         self.world.gateway_judge.count("starts")
-        if isinstance(node, NodeProcess) and node.serves and node.machine.state.applied > gateway.applied:
+        if isinstance(node, NodeProcess) and node.serves and node.machine.state.applied > gateway.cluster.applied:
             # Nothing promises more: a Controller that has just started may know less than this host's Node has heard.
             self.world.gateway_judge.count("starts behind its Node")
-        self.world.note(f"{self.name} listens, the metadata log read to {gateway.applied}")
+        self.world.note(f"{self.name} listens, the metadata log read to {gateway.cluster.applied}")
 
     def stepped(self) -> None:
         gateway = self.gateway
@@ -60,7 +60,7 @@ class GatewayProcess(ShellProcess):
         """A client has connected."""
         sock: Any = SimSocket(port)
         assert self.gateway is not None
-        connected = Connection(self.gateway, sock, (port.other.name, port.other.host), self._ended)
+        connected = Connection(self.gateway.clients, sock, (port.other.name, port.other.host), self._ended)
         self.connections[connected] = None
 
     def _ended(self, connected: Connection) -> None:

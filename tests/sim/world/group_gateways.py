@@ -47,7 +47,7 @@ class GroupGateway(GatewayProcess):
     def coordinator(self, group: str) -> int | None:
         """FindCoordinator: the node, or None while there is none."""
         gateway = self.gateway
-        topic = None if gateway is None else gateway.image.topic(OFFSETS_TOPIC)
+        topic = None if gateway is None else gateway.cluster.image.topic(OFFSETS_TOPIC)
         try:
             return None if topic is None or gateway is None else gateway.groups.node_of(topic, group)
         except KafkaError:
@@ -93,7 +93,7 @@ class GroupGateway(GatewayProcess):
     def _named(self, commit: m.OffsetToCommit) -> m.OffsetToCommit:
         """As it is handed on: a position goes with its topic."""
         assert self.gateway is not None
-        topic = self.gateway.image.topic(commit.topic)
+        topic = self.gateway.cluster.image.topic(commit.topic)
         return commit if topic is None else msgspec.structs.replace(commit, topic_id=topic.topic_id)
 
     async def _reply(self, message: m.AnyMessage) -> m.Message:

@@ -1,0 +1,226 @@
+"""The partitions that this host leads, as a gateway sees them: their links, and the requests that wait for them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Callable, Collection
+from typing import TYPE_CHECKING
+
+from logeion.log.steps import Steps
+from logeion.log.view import Descriptors, LogView
+from logeion.wire.errors import KafkaStorageError, NotLeaderOrFollowerError, RequestTimedOutError, for_code
+
+from ...lanes.lane import LaneError
+from ...messages import AnyMessage, DescribeLog, FindEpochEnd, FindOffset, Message, Traffic
+from ...metadata.image import Key, Topic
+from ...rules.refused_batches import AGE_S, Producer, Refusals
+from ...runtime.pacer import Line
+from ...storage.cold import ColdReads
+from ..core.cluster_view import ClusterView
+from ..core.lane_errors import PARTITION, Reply, as_kafka, checked
+from ..core.requests import Deadline, most_named
+from ..port.turn_end import TurnEnd
+from ..transactions.routing import Transactions
+from .fetch_sessions import Sessions
+from .links import Link
+from .parked_fetches import ParkedFetches
+from .sources import Sources
+from .timers import Timers
+
+if TYPE_CHECKING:
+    from .fetch import FetchCall
+
+# Requests that a healthy partition process answers at once.
+PROMPT = (FindOffset, FindEpochEnd, DescribeLog)
+
+# The news of a new leader can overtake the old leader's last answers. A batch without a producer id would then fail,
+# and its client would write it again. So a link with such a batch looks so often for the answers before it leaves.
+DEPOSED_LOOKS, DEPOSED_LOOK_S = 10, 0.002
+
+
+class Partitions:
+    """The part of the gateway's state for Produce, Fetch and the other requests to partitions."""
+
+    def __init__(self, cluster: ClusterView, transactions: Transactions, turn_end: TurnEnd) -> None:
+        loop, system = cluster.loop, cluster.system
+        self.cluster = cluster
+        self.transactions = transactions
+        self.turn_end = turn_end
+        self.failover_wait_ms: int = cluster.config.gateway.failover_wait_ms
+        # Has this partition's leader dialled as soon as one runs here; the dialler's.
+        self.want: Callable[[Key], None] = lambda key: None
+        self.links: dict[Key, Link] = {}
+        self.sources: Sources = Sources(cluster)
+        # The ids of deleted topics whose links wait for their end, by the topics' names.
+        self._deleted: dict[str, list[str]] = {}
+        self._ending = Line(system.pacer, loop)
+        self.parked_fetches: ParkedFetches[FetchCall] = ParkedFetches()
+        self.sessions: Sessions = Sessions(system.chance.randrange, largest=most_named(cluster.config))
+        self.timers: Timers = Timers(cluster, self.parked_fetches)
+        # By topic id.
+        self.traffic: dict[str, Traffic] = defaultdict(Traffic)
+        self.cold: ColdReads = ColdReads(system)
+        self.descriptors: Descriptors = Descriptors(system.files, later=loop.call_later)
+        self.refusals: Refusals = Refusals()
+        self._aging: asyncio.TimerHandle | None = None
+
+    def follow(self, touched: Collection[Key], deleted: Collection[Topic]) -> None:
+        """Adapt the links to the image, in which these partitions have changed and these topics are gone."""
+        for topic in deleted:
+            self.traffic.pop(topic.topic_id, None)
+            self._deleted.setdefault(topic.name, []).append(topic.topic_id)
+        for key in touched:
+            link = self.links.get(key)
+            if link is not None:
+                self._settle(link)
+        for topic in deleted:
+            self._ending.add(self._end_links(topic))
+
+    def changed(self, keys: Collection[Key]) -> None:
+        """These partitions have changed in the image, or their leaders' processes have: tell the cluster's view."""
+        for key in keys:
+            link = self.links.get(key)
+            self.cluster.set_offline(key, link is not None and link.offline is not None)
+        self.cluster.changed(keys)
+
+    def link(self, topic: Topic, partition: int) -> Link:
+        """The link of a partition in the image, created when it is first needed."""
+        key = (topic.topic_id, partition)
+        found = self.links.get(key)
+        if found is None:
+            # The open files of an earlier topic of this name must not be taken for the new topic's.
+            for deleted in self._deleted.get(topic.name, ()):
+                self._end_link((deleted, partition))
+            if key in self.links:
+                return self.links[key]
+            view = LogView(f"{self.cluster.data_dir}/{topic.name}-{partition}", descriptors=self.descriptors)
+            found = self.links[key] = Link(self, topic.topic_id, partition, view)
+        return found
+
+    def led(self, topic: Topic, partition: int) -> Link | None:
+        """The link of a partition that this host leads by the image; None if ``leader_code`` has an error for it."""
+        link = self.links.get((topic.topic_id, partition))
+        if link is None or link.led_at != self.cluster.image.version:
+            state = self.cluster.image.partition(topic.topic_id, partition)
+            if state is None or state.leader != self.cluster.node:
+                return None
+            link = self.link(topic, partition)
+            link.led_at, link.led_epoch = self.cluster.image.version, state.leader_epoch
+        return link
+
+    async def ask_partition(
+        self, topic_id: str, partition: int, make: Callable[[int], Message], timeout_s: float
+    ) -> AnyMessage:
+        """The answer of this host's leader to ``make(leader_epoch)``; waits while the leader is dialled or restarts.
+
+        Raises ``RefusedError``, ``LaneClosed``, ``LaneTimeout``, or a ``KafkaError``: NotLeaderOrFollower,
+        UnknownTopicOrPartition, KafkaStorage, RequestTimedOut.
+        """
+        deadline = self.cluster.loop.time() + timeout_s
+
+        def lacks() -> Key | None:
+            topic = self.cluster.image.topic_by_id(topic_id)
+            if topic is None or self.cluster.leader_code(topic_id, partition):
+                return None
+            link = self.link(topic, partition)
+            link.need()
+            return None if link.lane is not None or link.offline is not None else link.key
+
+        while True:
+            if not await self.cluster.waiters.wait(lacks, max(0.0, deadline - self.cluster.loop.time())):
+                raise RequestTimedOutError("the partition's leader does not serve yet")
+            code = self.cluster.leader_code(topic_id, partition)
+            if code:
+                raise for_code(code)(f"partition {partition} of topic {topic_id}")
+            link = self.links.get((topic_id, partition))
+            if link is not None and link.offline is not None:
+                raise link.offline
+            if link is not None and link.lane is not None:
+                break  # otherwise the lane has closed again: wait once more
+        message, left = make(link.epoch), max(0.05, deadline - self.cluster.loop.time())
+        if isinstance(message, PROMPT):
+            return await self.cluster.suspicion.request(link.lane, message, timeout_s=left)
+        return await link.lane.request(message, timeout_s=left)
+
+    def partition_offline(self, topic_id: str, partition: int, cause: str, code: int) -> None:
+        """Node has given this partition up; ``cause`` says why."""
+        topic = self.cluster.image.topic_by_id(topic_id)
+        if topic is None or partition not in topic.partitions:
+            return
+        error = for_code(code or KafkaStorageError.code)
+        self.link(topic, partition).give_up(error(cause))
+        self.changed([(topic_id, partition)])
+
+    def _settle(self, link: Link, looks: int = DEPOSED_LOOKS) -> None:
+        """Adapt a link to the image, which has a new state of its partition."""
+        partition = self.cluster.image.partition(*link.key)
+        if partition is None or self.links.get(link.key) is not link:
+            return
+        if partition.leader == self.cluster.node:
+            link.come_back()
+        elif looks and any(part.sender is None for part in link.held_batches.unanswered()):
+            self.cluster.loop.call_later(DEPOSED_LOOK_S, self._settle, link, looks - 1)
+        else:
+            link.leave(partition)
+
+    def _end_links(self, deleted: Topic) -> Steps[None]:
+        for partition in deleted.partitions:
+            self._end_link((deleted.topic_id, partition))
+            self.changed([(deleted.topic_id, partition)])
+            yield None
+        self._deleted[deleted.name].remove(deleted.topic_id)
+        if not self._deleted[deleted.name]:
+            del self._deleted[deleted.name]
+
+    def _end_link(self, key: Key) -> None:
+        link = self.links.pop(key, None)
+        if link is not None:
+            # The answers start further requests, which may make the link of a new topic of this name.
+            link.source.close_files()
+            link.give_up(NotLeaderOrFollowerError("the partition is gone"))
+            link.source.close_files()
+
+    def forget(self, link: Link) -> None:
+        """Remove this link and close its files."""
+        if self.links.get(link.key) is link:
+            del self.links[link.key]
+            link.source.close_files()
+
+    def note_refusal(self, producer: Producer, sequence: int) -> None:
+        """Note a refused batch, so that later batches of its producer are refused too."""
+        self.refusals.note(producer, sequence)
+        if self._aging is None:
+            self._aging = self.cluster.loop.call_later(AGE_S, self._age)
+
+    def _age(self) -> None:
+        self.refusals.grow_older()
+        self._aging = self.cluster.loop.call_later(AGE_S, self._age) if len(self.refusals) else None
+
+    def close(self) -> None:
+        """End timers and threads, and close all links and files."""
+        self.timers.close()
+        self._ending.close()
+        if self._aging is not None:
+            self._aging.cancel()
+        for link in self.links.values():
+            link.close()
+        self.sources.bell.close()
+        self.cold.close()
+        self.descriptors.close()
+
+
+async def ask_partition(
+    partitions: Partitions,
+    topic_id: str,
+    partition: int,
+    make: Callable[[int], Message],
+    expected: type[Reply],
+    deadline: Deadline,
+) -> Reply:
+    """The answer of this host's leader to ``make(leader_epoch)``; raises KafkaError."""
+    try:
+        reply = await partitions.ask_partition(topic_id, partition, make, deadline.left)
+    except LaneError as error:
+        raise as_kafka(error, PARTITION) from error
+    return checked(reply, expected)
