@@ -12,7 +12,7 @@ from ...metadata.features import check_security
 from ...metadata.security import SecurityRecord
 from ..core.cluster_view import ClusterView
 from ..core.pace import paced
-from ..core.requests import Deadline, ask_through, told, until_applied
+from ..core.requests import Deadline, ask_through, error_text, until_applied
 
 Item = TypeVar("Item")
 Reply = TypeVar("Reply", m.SecurityAltered, m.AclsDeleted)
@@ -63,12 +63,12 @@ async def alter_each(
             try:
                 changes[at] = records(item)
             except KafkaError as error:
-                results[at] = error.code, told(error)
+                results[at] = error.code, error_text(error)
         if changes and not validate_only:
             reply = await commit(cluster, m.AlterSecurity(changes=[*changes.values()]), m.SecurityAltered)
             async for at, (code, reason) in paced(zip(changes, reply.results, strict=True)):
-                results[at] = code, told(reason)
+                results[at] = code, error_text(reason)
     except KafkaError as error:
-        failure = error.code, told(error)
+        failure = error.code, error_text(error)
         return [result if result[0] else failure async for result in paced(results)]
     return results

@@ -12,7 +12,7 @@ from logeion.wire.errors import KafkaError
 
 from ..core.cluster_view import ClusterView
 from ..core.pace import paced
-from ..core.requests import told
+from ..core.requests import error_text
 from ..core.rights import CLUSTER, GROUP, TRANSACTIONAL_ID, Rights
 
 S = TypeVar("S", bound=Struct)
@@ -40,7 +40,7 @@ def failed(kind: type[S], error: KafkaError, **fields: Any) -> S:
     """A response or a result with the error's code, and with its text where the class has room for a text."""
     fields["error_code"] = error.code
     if "error_message" in kind.__struct_fields__:
-        fields["error_message"] = told(error)
+        fields["error_message"] = error_text(error)
     return kind(**fields)
 
 

@@ -17,7 +17,7 @@ from ...settings.config import Config, advertised, show_address
 from ...settings.resources import BROKER_CONFIGS
 from ..core.brokers import own_endpoint
 from ..core.cluster_view import ClusterView
-from .config_rows import TYPES, Layer, Row, Source, broker_layers, default_layers
+from .config_rows import TYPES, ConfigSource, Layer, Row, broker_layers, default_layers
 
 ADMIN_LISTENER = "logeion.admin.listener"
 BROKER_EPOCH = "logeion.broker.epoch"
@@ -29,14 +29,14 @@ def broker_rows(cluster: ClusterView, local: tuple[str, int]) -> list[Row]:
     rows = [
         Row(
             ADMIN_LISTENER,
-            [Layer(ADMIN_LISTENER, mine.admin if mine else "", Source.STATIC_BROKER)],
+            [Layer(ADMIN_LISTENER, mine.admin if mine else "", ConfigSource.STATIC_BROKER)],
             TYPES["string"],
             "where this node's admin HTTP listens, host:port",
             True,
         ),
         Row(
             BROKER_EPOCH,
-            [Layer(BROKER_EPOCH, str(mine.broker_epoch if mine else -1), Source.STATIC_BROKER)],
+            [Layer(BROKER_EPOCH, str(mine.broker_epoch if mine else -1), ConfigSource.STATIC_BROKER)],
             TYPES["long"],
             "the epoch of this node's registration, which grows with each start",
             True,
@@ -51,7 +51,7 @@ def broker_rows(cluster: ClusterView, local: tuple[str, int]) -> list[Row]:
 def brokers_rows(image: MetadataImage) -> list[Row]:
     """Only the settings that were set for all brokers while they ran."""
     return [
-        Row(key, [Layer(key, known.show(value), Source.BROKERS)], TYPES[known.type], known.doc)
+        Row(key, [Layer(key, known.show(value), ConfigSource.BROKERS)], TYPES[known.type], known.doc)
         for key, value in sorted(image.configs_of("broker", "").items())
         if (known := BROKER_CONFIGS.get(key)) is not None
     ]
@@ -68,7 +68,7 @@ def _changeable(cluster: ClusterView) -> list[Row]:
         else:
             layers = broker_layers(image, name, known)
         if name in own:
-            layers.insert(-1, Layer(name, str(own[name]), Source.STATIC_BROKER))
+            layers.insert(-1, Layer(name, str(own[name]), ConfigSource.STATIC_BROKER))
         rows.append(Row(name, layers, TYPES[known.type], known.doc))
     return rows
 
@@ -80,9 +80,9 @@ def _own(config: Config) -> list[Row]:
     for section, settings in msgspec.to_builtins(config).items():
         for key, value in settings.items():
             default = defaults[section][key]
-            layers = [Layer(f"logeion.{section}.{key}", _text(default), Source.DEFAULT)]
+            layers = [Layer(f"logeion.{section}.{key}", _text(default), ConfigSource.DEFAULT)]
             if value != default:
-                layers.insert(0, Layer(f"logeion.{section}.{key}", _text(value), Source.STATIC_BROKER))
+                layers.insert(0, Layer(f"logeion.{section}.{key}", _text(value), ConfigSource.STATIC_BROKER))
             doc = f"[{section}] {key} in the node's file, LOGEION_{section.upper()}__{key.upper()} in its environment"
             rows.append(Row(layers[0].name, layers, _type(default), doc, True))
     return rows
@@ -309,7 +309,7 @@ def _kafkas(cluster: ClusterView, local: tuple[str, int]) -> list[Row]:
     ]
     rows = []
     for name, kind, value, default, doc in settings:
-        source = Source.DEFAULT if value == default else Source.STATIC_BROKER
+        source = ConfigSource.DEFAULT if value == default else ConfigSource.STATIC_BROKER
         rows.append(Row(name, [Layer(name, _text(value), source)], TYPES[kind], doc, True))
     return rows
 

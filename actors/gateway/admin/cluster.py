@@ -31,7 +31,7 @@ from ... import messages as m
 from ..core.brokers import controller_among, endpoints
 from ..core.cluster_view import ClusterView
 from ..core.pace import in_order, paced
-from ..core.requests import Deadline, ask_replica, each, told
+from ..core.requests import Deadline, ask_replica, each, error_text
 from ..core.rights import CLUSTER, NOT_ASKED
 from ..port.connection import Exchange
 from ..records.partitions import Partitions, ask_partition
@@ -56,7 +56,7 @@ async def describe_cluster(
         else:
             error = UnsupportedEndpointTypeError(f"endpoint type {request.endpoint_type} is not known")
         return DescribeClusterResponse(
-            error_code=error.code, error_message=told(error), endpoint_type=request.endpoint_type
+            error_code=error.code, error_message=error_text(error), endpoint_type=request.endpoint_type
         )
     fenced = cluster.image.fenced
     brokers = [

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from ...settings.config import GroupsSection
 
 
-class Source(IntEnum):
+class ConfigSource(IntEnum):
     """Where a value comes from."""
 
     TOPIC = 1
@@ -41,7 +41,7 @@ class Layer(NamedTuple):
 
     name: str
     value: str | None
-    source: Source
+    source: ConfigSource
 
 
 class Row(NamedTuple):
@@ -56,8 +56,8 @@ class Row(NamedTuple):
 
 def broker_layers(image: MetadataImage, name: str, known: TopicConfig) -> list[Layer]:
     """The values of a broker's setting, the one in force first: of this broker, of all brokers, the default."""
-    layers = [Layer(name, known.default, Source.DEFAULT)]
-    for source, broker in ((Source.BROKERS, ""), (Source.BROKER, str(image.node))):
+    layers = [Layer(name, known.default, ConfigSource.DEFAULT)]
+    for source, broker in ((ConfigSource.BROKERS, ""), (ConfigSource.BROKER, str(image.node))):
         values = image.configs_of("broker", broker)
         if name in values:
             layers.insert(0, Layer(name, known.show(values[name]), source))
@@ -71,10 +71,12 @@ def topic_rows(image: MetadataImage, overrides: Mapping[str, str | None]) -> lis
         layers = default_layers(image, key) if known.broker or key in image.own_defaults else []
         own = overrides.get(key)
         if own is not None:
-            layers.insert(0, Layer(key, known.show(own), Source.TOPIC))
+            layers.insert(0, Layer(key, known.show(own), ConfigSource.TOPIC))
         # Logeion's own keys are shown as read-only, though they can be set: tools that copy topics to Kafka skip those.
         ours = key.startswith("logeion.")
-        rows.append(Row(key, layers or [Layer("", known.default, Source.DEFAULT)], TYPES[known.type], known.doc, ours))
+        rows.append(
+            Row(key, layers or [Layer("", known.default, ConfigSource.DEFAULT)], TYPES[known.type], known.doc, ours)
+        )
     return rows
 
 
@@ -84,7 +86,7 @@ def default_layers(image: MetadataImage, key: str) -> list[Layer]:
     name = known.broker or key
     layers = broker_layers(image, name, known)
     if key in image.own_defaults:
-        layers.insert(-1, Layer(name, known.show(image.own_defaults[key]), Source.STATIC_BROKER))
+        layers.insert(-1, Layer(name, known.show(image.own_defaults[key]), ConfigSource.STATIC_BROKER))
     return layers
 
 
@@ -98,10 +100,10 @@ def group_rows(image: MetadataImage, name: str, settings: GroupsSection) -> list
     rows = []
     for key, known in sorted(GROUP_CONFIGS.items()):
         default = of_node.get(key, known.default)
-        source = Source.DEFAULT if default == known.default else Source.STATIC_BROKER
+        source = ConfigSource.DEFAULT if default == known.default else ConfigSource.STATIC_BROKER
         layers = [Layer(f"group.{key}", default, source)]
         if key in own:
-            layers.insert(0, Layer(key, known.show(own[key]), Source.GROUP))
+            layers.insert(0, Layer(key, known.show(own[key]), ConfigSource.GROUP))
         rows.append(Row(key, layers, TYPES[known.type], known.doc))
     return rows
 
@@ -113,9 +115,9 @@ def client_metrics_rows(image: MetadataImage, name: str) -> list[Row]:
         Row(
             key,
             [
-                Layer(key, known.show(own[key]), Source.CLIENT_METRICS)
+                Layer(key, known.show(own[key]), ConfigSource.CLIENT_METRICS)
                 if key in own
-                else Layer("", known.default, Source.DEFAULT)
+                else Layer("", known.default, ConfigSource.DEFAULT)
             ],
             TYPES[known.type],
             known.doc,
@@ -127,10 +129,15 @@ def client_metrics_rows(image: MetadataImage, name: str) -> list[Row]:
 def logger_rows(image: MetadataImage, configured: str) -> list[Row]:
     """The log level of each part of this broker; ``configured`` is the node's setting log.level."""
     levels = effective(configured, image.configs_of(LOGGER, str(image.node)))
-    return [Row(name, [Layer("", level, Source.LOGGER)], 0, LOGGER_CONFIGS[name].doc) for name, level in levels.items()]
+    return [
+        Row(name, [Layer("", level, ConfigSource.LOGGER)], 0, LOGGER_CONFIGS[name].doc)
+        for name, level in levels.items()
+    ]
 
 
 def loss_rows(image: MetadataImage) -> list[Row]:
     """The unacknowledged losses of the cluster."""
     doc = "delete this key to acknowledge the loss"
-    return [Row(key, [Layer(key, text, Source.BROKERS)], TYPES["string"], doc) for key, text in image.losses.items()]
+    return [
+        Row(key, [Layer(key, text, ConfigSource.BROKERS)], TYPES["string"], doc) for key, text in image.losses.items()
+    ]

@@ -43,7 +43,7 @@ from ...rules.topic_names import check_name
 from ...settings import resources
 from ..core.cluster_view import ClusterView
 from ..core.pace import counted, paced
-from ..core.requests import Deadline, ask_through, most_named, told, until_applied
+from ..core.requests import Deadline, ask_through, error_text, most_named, until_applied
 from ..port.connection import Connection, Exchange
 from .broker_configs import broker_rows, brokers_rows
 from .config_rows import VALUE_MAX, Row, client_metrics_rows, group_rows, logger_rows, loss_rows, topic_rows
@@ -157,7 +157,7 @@ async def describe_configs(
                 shared(row) for row in _rows(cluster, exchange.connection, resource) if not keys or row.name in keys
             ]
         except KafkaError as error:
-            result.error_code, result.error_message = error.code, told(error)
+            result.error_code, result.error_message = error.code, error_text(error)
         results.append(result)
     return DescribeConfigsResponse(results=results)
 
@@ -223,7 +223,7 @@ async def _alter_all(
                 raise InvalidRequestError("this resource is listed more than once in this request")
             await _alter(cluster, kind, name, changes, validate_only=validate_only, replace=replace, deadline=deadline)
         except KafkaError as error:
-            response.error_code, response.error_message = error.code, told(error)
+            response.error_code, response.error_message = error.code, error_text(error)
     return responses
 
 

@@ -20,7 +20,7 @@ from ...settings.config import show_address
 from ..core.brokers import endpoints
 from ..core.cluster_view import ClusterView
 from ..core.pace import paced
-from ..core.requests import Deadline, told
+from ..core.requests import Deadline, error_text
 from ..groups.routing import Groups
 from ..port.connection import Connection, Exchange
 from ..transactions.routing import Transactions
@@ -87,5 +87,5 @@ async def _find(
         if isinstance(error, TransactionalIdAuthorizationFailedError):
             # Logged here, because Java's client shows only the name of the error.
             log.warning("client %r at %s: %s", connection.client_id, show_address(*connection.peer), error)
-        return Coordinator(key=key, node_id=-1, port=-1, error_code=error.code, error_message=told(error))
+        return Coordinator(key=key, node_id=-1, port=-1, error_code=error.code, error_message=error_text(error))
     return Coordinator(key=key, node_id=node, host=endpoint.host, port=endpoint.port, error_message=None)

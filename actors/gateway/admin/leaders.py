@@ -31,7 +31,7 @@ from logeion.wire.errors import (
 from ... import messages as m
 from ..core.cluster_view import ClusterView
 from ..core.pace import in_order, paced
-from ..core.requests import Deadline, ask_in_pieces, check_partitions, told
+from ..core.requests import Deadline, ask_in_pieces, check_partitions, error_text
 from ..port.connection import Exchange
 
 PREFERRED, UNCLEAN = 0, 1
@@ -73,7 +73,9 @@ async def _elected(results: list[m.PartitionResult]) -> list[ReplicaElectionResu
     async for result in paced(results):
         entry = topics.setdefault(result.topic, ReplicaElectionResult(topic=result.topic, partition_result=[]))
         entry.partition_result.append(
-            ElectedPartition(partition_id=result.partition, error_code=result.code, error_message=told(result.reason))
+            ElectedPartition(
+                partition_id=result.partition, error_code=result.code, error_message=error_text(result.reason)
+            )
         )
     return list(topics.values())
 
@@ -97,7 +99,7 @@ async def alter_partition_reassignments(
         results, again = await _decided(cluster, message, deadline)
     except KafkaError as error:
         return AlterPartitionReassignmentsResponse(
-            allow_replication_factor_change=allow, error_code=error.code, error_message=told(error)
+            allow_replication_factor_change=allow, error_code=error.code, error_message=error_text(error)
         )
     responses: dict[str, ReassignableTopicResponse] = {}
     async for asked, result in paced(zip(wanted, results, strict=True)):
@@ -106,7 +108,7 @@ async def alter_partition_reassignments(
         entry = responses.setdefault(asked.topic, ReassignableTopicResponse(name=asked.topic, partitions=[]))
         entry.partitions.append(
             ReassignablePartitionResponse(
-                partition_index=asked.partition, error_code=result.code, error_message=told(result.reason)
+                partition_index=asked.partition, error_code=result.code, error_message=error_text(result.reason)
             )
         )
     return AlterPartitionReassignmentsResponse(

@@ -37,7 +37,7 @@ from ... import messages as m
 from ...metadata.features import ours
 from ..core.cluster_view import ClusterView
 from ..core.pace import paced
-from ..core.requests import Deadline, ask_controller, ask_through, told, until_applied
+from ..core.requests import Deadline, ask_controller, ask_through, error_text, until_applied
 from ..port.connection import Exchange
 
 METADATA_TOPIC, METADATA_PARTITION = "__cluster_metadata", 0
@@ -66,7 +66,7 @@ async def describe_quorum(
             raise InvalidRequestError(f"only {METADATA_TOPIC}-{METADATA_PARTITION} can be described")
         quorum = await ask_controller(cluster, m.DescribeQuorum(), m.QuorumDescribed, Deadline(TIMEOUT_S))
     except KafkaError as error:
-        return DescribeQuorumResponse(error_code=error.code, error_message=told(error))
+        return DescribeQuorumResponse(error_code=error.code, error_message=error_text(error))
     nodes = [
         QuorumNode(
             node_id=voter.voter,
@@ -120,7 +120,7 @@ async def unregister_broker(
         reply, _ = await ask_through(cluster, m.UnregisterNode(node=request.broker_id), m.Recorded, deadline)
         await until_applied(cluster, reply.committed, deadline)
     except KafkaError as error:
-        return UnregisterBrokerResponse(error_code=error.code, error_message=told(error))
+        return UnregisterBrokerResponse(error_code=error.code, error_message=error_text(error))
     return UnregisterBrokerResponse(error_message=None)
 
 
@@ -153,7 +153,7 @@ async def update_features(
         reply, _ = await ask_through(cluster, message, m.Recorded, deadline)  # may safely be done twice
         await until_applied(cluster, reply.committed, deadline)
     except KafkaError as error:
-        return UpdateFeaturesResponse(error_code=error.code, error_message=told(error))
+        return UpdateFeaturesResponse(error_code=error.code, error_message=error_text(error))
     return UpdateFeaturesResponse(
         error_message=None,
         results=[UpdatableFeatureResult(feature=change.name, error_message=None) async for change in paced(changes)],
@@ -169,7 +169,7 @@ async def add_raft_voter(
         message = m.ChangeVoters(add=request.voter_id)
         await _change_voters(cluster, message, Deadline.of_request(request.timeout_ms))
     except KafkaError as error:
-        return AddRaftVoterResponse(error_code=error.code, error_message=told(error))
+        return AddRaftVoterResponse(error_code=error.code, error_message=error_text(error))
     return AddRaftVoterResponse(error_message=None)
 
 
@@ -181,7 +181,7 @@ async def remove_raft_voter(
         _check_voter(cluster, request.cluster_id, request.voter_id, request.voter_directory_id)
         await _change_voters(cluster, m.ChangeVoters(remove=request.voter_id), Deadline(TIMEOUT_S))
     except KafkaError as error:
-        return RemoveRaftVoterResponse(error_code=error.code, error_message=told(error))
+        return RemoveRaftVoterResponse(error_code=error.code, error_message=error_text(error))
     return RemoveRaftVoterResponse(error_message=None)
 
 

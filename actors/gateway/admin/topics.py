@@ -39,7 +39,7 @@ from logeion.wire.errors import (
 from ... import messages as m
 from ..core.cluster_view import ClusterView
 from ..core.pace import counted, paced
-from ..core.requests import Deadline, ask_in_pieces, check_count, told, until_running
+from ..core.requests import Deadline, ask_in_pieces, check_count, error_text, until_running
 from ..port.connection import Exchange
 from .config_rows import VALUE_MAX, topic_rows
 
@@ -90,7 +90,7 @@ def _created(topic: m.TopicToCreate, result: m.TopicResult, configurations: _Con
     """The controller's result in Kafka's form; from version 5 on it has the counts and the whole configuration."""
     if result.code:
         return CreatableTopicResult(
-            name=topic.name, error_code=result.code, error_message=told(result.reason), configs=None
+            name=topic.name, error_code=result.code, error_message=error_text(result.reason), configs=None
         )
     return CreatableTopicResult(
         name=topic.name,
@@ -151,7 +151,7 @@ def _as_it_is(cluster: ClusterView, result: m.TopicResult) -> m.TopicResult:
 
 
 def _refused_creation(name: str, error: KafkaError) -> CreatableTopicResult:
-    return CreatableTopicResult(name=name, error_code=error.code, error_message=told(error), configs=None)
+    return CreatableTopicResult(name=name, error_code=error.code, error_message=error_text(error), configs=None)
 
 
 async def delete_topics(cluster: ClusterView, exchange: Exchange, request: DeleteTopicsRequest) -> DeleteTopicsResponse:
@@ -193,7 +193,7 @@ async def delete_topics(cluster: ClusterView, exchange: Exchange, request: Delet
             async for response, result, topic in paced(zip(going, reply.results, present, strict=True)):
                 if again and topic is not None and result.code in _GONE:
                     result = m.TopicResult(name=topic.name, topic_id=topic.topic_id)
-                response.error_code, response.error_message = result.code, told(result.reason)
+                response.error_code, response.error_message = result.code, error_text(result.reason)
                 response.name = result.name or response.name
                 response.topic_id = result.topic_id or response.topic_id
     if exchange.header.api_version < 6:
@@ -203,7 +203,7 @@ async def delete_topics(cluster: ClusterView, exchange: Exchange, request: Delet
 
 
 def _fail(response: DeletableTopicResult | CreatePartitionsTopicResult, error: KafkaError) -> None:
-    response.error_code, response.error_message = error.code, told(error)
+    response.error_code, response.error_message = error.code, error_text(error)
 
 
 async def create_partitions(
@@ -241,7 +241,7 @@ async def create_partitions(
                 if again and grow.name in smaller and _count(cluster, grow.name) == grow.count:
                     continue  # grown by the first attempt, whose answer was lost with the controller
                 failed = results[grow.name]
-                failed.error_code, failed.error_message = outcome.code, told(outcome.reason)
+                failed.error_code, failed.error_message = outcome.code, error_text(outcome.reason)
             if not request.validate_only:
                 await until_running(
                     cluster, [result.topic_id async for result in paced(reply.results) if not result.code], deadline

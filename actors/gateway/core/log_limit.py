@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 
-class Said:
+class LogLimit:
     """Limits the log to one line a minute for each host and kind of complaint: such clients try again and again.
 
     Complaints are of one kind if they are the same up to the first colon.

@@ -54,7 +54,7 @@ TOGETHER = 64
 REASON_MAX = 1_000
 
 
-def told(reason: object) -> str | None:
+def error_text(reason: object) -> str | None:
     """The text of an error for a response, cut to ``REASON_MAX``; None if it is empty."""
     text = str(reason)
     return (text if len(text) <= REASON_MAX else text[:REASON_MAX] + "…") or None

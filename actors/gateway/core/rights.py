@@ -11,7 +11,7 @@ from logeion.wire.acls import CLUSTER_NAME, Operation, ResourceType
 from logeion.wire.errors import KafkaError
 
 from ...rules.authorizer import Authorizer
-from .log_limit import Said
+from .log_limit import LogLimit
 
 if TYPE_CHECKING:
     from ...metadata.security import SecurityImage
@@ -51,7 +51,7 @@ class Access:
 
     def __init__(self, settings: AclsSection, image: SecurityImage, clock: Callable[[], float]) -> None:
         self._settings = settings
-        self._said = Said(clock)
+        self._log_limit = LogLimit(clock)
         self.denials: int = 0
         self._begin(image)
 
@@ -89,7 +89,7 @@ class Access:
         """Log a denial, and return its error. The error has no name: a client may know only the id of a topic."""
         self.denials += 1
         right, what = operation.name, kind.name.lower().replace("_", " ")
-        if self._said.due(f"{principal} {host}", f"{right} {what}"):
+        if self._log_limit.due(f"{principal} {host}", f"{right} {what}"):
             log.warning("denied: %r at %s lacks the right %s on %s %r", principal, host, right, what, name[:NAME_MAX])
         return _ERRORS[kind](f"{principal[:NAME_MAX]} lacks the right {right} on this {what}")
 

@@ -80,7 +80,7 @@ def _topic(cluster: ClusterView, name: str, topic_id: str, version: int) -> Topi
 Row = OffsetCommitResponsePartition | TxnOffsetCommitResponsePartition
 
 
-class Commit:
+class ValidOffsets:
     """Collects the valid offsets of one request, and puts the error codes into the rows of its response."""
 
     def __init__(self, cluster: ClusterView, version: int) -> None:
@@ -141,7 +141,7 @@ async def offset_commit(
 ) -> OffsetCommitResponse:
     """Handler of OffsetCommit: the valid offsets are committed atomically, each invalid one gets its error code."""
     version = exchange.header.api_version
-    response, commit = OffsetCommitResponse(topics=[]), Commit(cluster, version)
+    response, commit = OffsetCommitResponse(topics=[]), ValidOffsets(cluster, version)
     async for asked in paced(request.topics):
         rows = [
             OffsetCommitResponsePartition(partition_index=partition.partition_index)

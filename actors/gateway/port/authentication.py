@@ -155,11 +155,11 @@ class Applicant:
         size = int.from_bytes(head)
         if size <= most:
             return await self.connection.read(size)
-        stranger = recognise(head)
-        if stranger is None:
+        protocol = recognise(head)
+        if protocol is None:
             raise RefusalError(f"a request before authentication is too large: {size} bytes, {most} are allowed")
-        await self.connection.write(stranger.answer)
-        raise self._wrong_protocol("the client uses TLS") if stranger is TLS else RefusalError(stranger.what)
+        await self.connection.write(protocol.answer)
+        raise self._wrong_protocol("the client uses TLS") if protocol is TLS else RefusalError(protocol.what)
 
     async def _answer(self, session: SaslSession, header: RequestHeader, frame: bytes) -> list[Any]:
         key = header.api_key

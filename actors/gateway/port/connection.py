@@ -265,11 +265,11 @@ class Connection:
     def _measure(self, head: memoryview) -> int:
         size: int = _LENGTH(head)[0]
         if not SHORTEST <= size <= self._frame_max:
-            stranger = recognise(bytes(head[:PREFIX])) if not self._stream.frames else None
-            if stranger is not None:
-                self.complaint = stranger.what
-                self._stream.write([stranger.answer])
-                raise FrameError(stranger.what)
+            protocol = recognise(bytes(head[:PREFIX])) if not self._stream.frames else None
+            if protocol is not None:
+                self.complaint = protocol.what
+                self._stream.write([protocol.answer])
+                raise FrameError(protocol.what)
             self.complaint = (
                 f"bad size: a request of {size} bytes; {SHORTEST} to {self._frame_max} are allowed (limits.frame_bytes)"
             )

@@ -13,7 +13,7 @@ from ...lanes.tls import listener_context
 from ...settings.config import Config
 from ...settings.listeners import Listener
 from .passwords import Passwords
-from .subjects import Rule, parse_rules
+from .subjects import PrincipalRule, parse_rules
 
 if TYPE_CHECKING:
     from .tokens import Tokens
@@ -27,7 +27,7 @@ class Identities:
         listeners = config.listeners.all()
         for listener in listeners:
             self._check(listener)
-        self.rules: list[Rule] = parse_rules(config.tls.principal_rules)
+        self.rules: list[PrincipalRule] = parse_rules(config.tls.principal_rules)
         self.passwords: Passwords = Passwords(config.sasl.users_file)
         self.tokens: Tokens | None = None
         if any(listener.uses_sasl and OAUTHBEARER in self.mechanisms(listener) for listener in listeners):

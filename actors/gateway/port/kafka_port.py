@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from ...settings.config import show_address
 from ...settings.listeners import Listener
 from ...settings.resources import ip_of, limits_by_address
-from ..core.log_limit import Said
+from ..core.log_limit import LogLimit
 from .clients import Clients
 from .connection import Connection
 
@@ -38,12 +38,12 @@ class Port:
         self._sockets = sockets
         self._addresses: Counter[str] = Counter()
         self.connections: set[Connection] = set()
-        self._said = Said(cluster.loop.time)
-        self._entrance: Authentication | None = None
+        self._log_limit = LogLimit(cluster.loop.time)
+        self._authentication: Authentication | None = None
         if cluster.config.listeners.secured:
             from . import authentication
 
-            self._entrance = authentication.Authentication(clients, self._admitted, self._left)
+            self._authentication = authentication.Authentication(clients, self._admitted, self._left)
         for sock in sockets:
             self._listen(sock)
         self._idle_s = self._limits.idle_ms / 1000
@@ -96,8 +96,8 @@ class Port:
         if listener.protocol == "PLAINTEXT":
             self.connections.add(Connection(self._clients, sock, peer, self._ended))
         else:
-            assert self._entrance is not None
-            self._entrance.take(listener, sock, peer)
+            assert self._authentication is not None
+            self._authentication.take(listener, sock, peer)
 
     def _admitted(self, client: Applicant) -> None:
         if len(self.connections) >= self._most("max.connections", self._limits.connections):
@@ -114,7 +114,7 @@ class Port:
         """Count a new connection, and say whether its address is above the quota connection_creation_rate."""
         if self._clients.buckets.admits(self._cluster.image.security.quotas, host, self._cluster.loop.time()):
             return False
-        if self._said.due(host, "too fast"):
+        if self._log_limit.due(host, "too fast"):
             log.warning("connections from %s are refused: the address is above its connection_creation_rate", host)
         return True
 
@@ -128,7 +128,7 @@ class Port:
 
     def _left(self, connection: Connection | Applicant) -> None:
         host = connection.peer[0]
-        if connection.complaint and self._said.due(host, connection.complaint):
+        if connection.complaint and self._log_limit.due(host, connection.complaint):
             log.warning("a client at %s was refused: %s", show_address(*connection.peer), connection.complaint)
         self._addresses[host] -= 1
         if not self._addresses[host]:
@@ -145,8 +145,8 @@ class Port:
         for sock in self._sockets:
             self._cluster.loop.remove_reader(sock.fileno())
             sock.close()
-        if self._entrance is not None:
-            self._entrance.close()
+        if self._authentication is not None:
+            self._authentication.close()
         for connection in list(self.connections):
             connection.close("the gateway stops")
         if self._idle_s:

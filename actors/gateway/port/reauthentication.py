@@ -1,6 +1,6 @@
 """SaslHandshake (17) and SaslAuthenticate (36) on a connection that is open already: re-authentication (KIP-368).
 
-The first authentication is ``entrance``'s. A connection without a session that expires gets Kafka's error, from which
+The first login is in ``authentication``. A connection without a session that expires gets Kafka's error, from which
 a client that is configured for another listener learns the cause.
 """
 

@@ -29,7 +29,7 @@ REFUSAL_DELAY_S = 0.1
 
 # What Kafka tells its clients. The true cause is only logged.
 _INVALID_TOKEN = '{"status":"invalid_token"}'
-_TOLD = {sasl.PLAIN: "Authentication failed: Invalid username or password", sasl.OAUTHBEARER: _INVALID_TOKEN}
+_REFUSAL_TEXTS = {sasl.PLAIN: "Authentication failed: Invalid username or password", sasl.OAUTHBEARER: _INVALID_TOKEN}
 
 
 class SaslSession:
@@ -97,11 +97,11 @@ class SaslSession:
             who = f" (user {self._claimed[:80]!r})" if self._claimed else ""
             self.failure = f"authentication with {self._mechanism} failed: {error}{who}"
             await asyncio.sleep(REFUSAL_DELAY_S)
-            return SaslAuthenticateResponse(error_code=error.code, error_message=self._told())
+            return SaslAuthenticateResponse(error_code=error.code, error_message=self._refusal_text())
         return SaslAuthenticateResponse(auth_bytes=answer, session_lifetime_ms=self._lifetime_ms)
 
-    def _told(self) -> str:
-        return _TOLD.get(self._mechanism) or (
+    def _refusal_text(self) -> str:
+        return _REFUSAL_TEXTS.get(self._mechanism) or (
             f"Authentication failed during {'re-' if self.user else ''}authentication "
             f"due to invalid credentials with SASL mechanism {self._mechanism}"
         )

@@ -16,7 +16,7 @@ _REFERENCE = r"\\(.)|\$\{(\w+)\}|\$([0-9]{1,9})"
 _KEYWORDS = frozenset(("CN", "L", "ST", "O", "OU", "C", "STREET", "DC", "UID"))
 
 
-class Rule(NamedTuple):
+class PrincipalRule(NamedTuple):
     """``RULE:pattern/replacement/`` with ``L`` or ``U`` for the case; ``DEFAULT`` has no pattern."""
 
     pattern: re.Pattern[str] | None
@@ -47,16 +47,18 @@ def _referred(reference: re.Match[str], found: re.Match[str]) -> str:
     return escaped or reference[0]
 
 
-def parse_rules(text: str) -> list[Rule]:
+def parse_rules(text: str) -> list[PrincipalRule]:
     """The rules of ``tls.principal_rules``; raises ``ConfigError``."""
-    rules: list[Rule] = []
+    rules: list[PrincipalRule] = []
     while text or not rules:
         found = re.match(_RULE, text)
         if found is None:
             raise ConfigError(
                 f"tls.principal_rules: {text!r} begins with neither DEFAULT nor RULE:pattern/replacement/"
             )
-        rules.append(Rule(None) if found[1] is None else Rule(_compiled(found[1]), found[2], found[3]))
+        rules.append(
+            PrincipalRule(None) if found[1] is None else PrincipalRule(_compiled(found[1]), found[2], found[3])
+        )
         text = text[found.end() :]
     return rules
 
@@ -68,7 +70,7 @@ def _compiled(pattern: str) -> re.Pattern[str]:
         raise ConfigError(f"tls.principal_rules: {pattern!r} is no regular expression: {error}") from error
 
 
-def user_of(rules: list[Rule], subject: str) -> str | None:
+def user_of(rules: list[PrincipalRule], subject: str) -> str | None:
     """The name that the first matching rule gives; None if no rule matches."""
     return next((user for rule in rules if (user := rule.apply(subject)) is not None), None)
 
@@ -91,9 +93,8 @@ def subject_of(certificate: bytes) -> str:
 
 def _escaped(value: str) -> str:
     special = r'[,=+<>#;"\\]|\A[ \r]+|[ \r]+\Z'
-    return re.sub(special, lambda found: "".join(f"\\{attribute}" for attribute in found[0]), value).replace(
-        "\0", "\\00"
-    )
+    escaped = re.sub(special, lambda found: "".join(f"\\{character}" for character in found[0]), value)
+    return escaped.replace("\0", "\\00")
 
 
 def _only_value(name: bytes) -> bytes:

@@ -26,26 +26,26 @@ _HTTP_ANSWER = (
 _PROXY = (b"PROX", b"\r\n\r\n")
 
 
-class Stranger(NamedTuple):
+class OtherProtocol(NamedTuple):
     """A protocol other than Kafka's: a sentence about it for the log, and an answer that its clients understand."""
 
     what: str
     answer: bytes
 
 
-TLS = Stranger(
+TLS = OtherProtocol(
     "the client uses TLS, which this port does not support: set the client's security.protocol to PLAINTEXT", _TLS_ALERT
 )
-HTTP = Stranger(
+HTTP = OtherProtocol(
     "the client uses HTTP, but this port is for Kafka clients: the console is at --admin-port", _HTTP_ANSWER
 )
-PROXY = Stranger(
+PROXY = OtherProtocol(
     "a load balancer sends PROXY protocol headers, which this port does not support: turn the headers off there",
     b"",
 )
 
 
-def recognise(head: bytes) -> Stranger | None:
+def recognise(head: bytes) -> OtherProtocol | None:
     """The protocol of a connection that begins with these four bytes; None if it is Kafka's or unknown."""
     if head.startswith(_TLS):
         return TLS

@@ -14,7 +14,7 @@ from logeion.wire.errors import KafkaError, UnknownTopicOrPartitionError, for_co
 from ...messages import ListProducers, ProducersListed
 from ..core.cluster_view import ClusterView
 from ..core.pace import paced
-from ..core.requests import Deadline, each_once, told
+from ..core.requests import Deadline, each_once, error_text
 from ..port.connection import Exchange
 from .list_offsets import DEFAULT_MS
 from .partitions import Partitions, ask_partition
@@ -31,7 +31,7 @@ async def describe_producers(
         try:
             result.active_producers = await _producers(cluster, partitions, *item, deadline)
         except KafkaError as error:
-            result.error_code, result.error_message = error.code, told(error)
+            result.error_code, result.error_message = error.code, error_text(error)
         return result
 
     items = [

@@ -206,7 +206,7 @@ class FetchCall:
         """Ask these leaders for their state, then try again."""
         self._asked = len(links)
         for link in links:
-            link.source.refresh(self._told(link.key))
+            link.source.refresh(self._on_state(link.key))
 
     def _be_certain(self, timeout_s: float, *, final: bool = False) -> None:
         """Have it confirmed that this node leads, then try again."""
@@ -237,14 +237,14 @@ class FetchCall:
         """
         return reading.beyond or not (self.patient or self.cluster.confirmation.since(self.began))
 
-    def _told(self, key: Key) -> Callable[[bool], None]:
-        def told(answered: bool) -> None:
+    def _on_state(self, key: Key) -> Callable[[bool], None]:
+        def on_state(answered: bool) -> None:
             self.heard[key] = answered or self.heard.get(key, False)
             self._asked -= 1
             if not self._asked:
                 self.attempt()
 
-        return told
+        return on_state
 
     def _park(self) -> None:
         if self._woken:
@@ -282,7 +282,7 @@ class LargeFetchCall(FetchCall):
     def _ask(self, links: list[Link]) -> None:
         async def ask() -> None:
             async for link in paced(distinct):
-                link.source.refresh(self._told(link.key))
+                link.source.refresh(self._on_state(link.key))
 
         distinct = dict.fromkeys(links)
         self._asked = len(distinct)

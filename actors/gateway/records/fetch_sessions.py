@@ -46,7 +46,7 @@ Bed = dict[Any, Any]
 """The sleepers of a source, each with its note."""
 
 
-class Part(msgspec.Struct, gc=False):
+class SessionPart(msgspec.Struct, gc=False):
     """One partition of a session: what the client asks for, and what it was told last (-1: nothing that holds)."""
 
     asked: FetchPartition
@@ -89,9 +89,9 @@ class Session:
         self.epoch: int = 1
         self.created_ms: int = now_ms
         self.used_ms: int = now_ms
-        self.parts: dict[Place, Part] = {}
+        self.parts: dict[Place, SessionPart] = {}
         # In the order in which they are served.
-        self.due: dict[Place, Part] = {}
+        self.due: dict[Place, SessionPart] = {}
         self.beds: dict[Place, Bed] = {}
         # The version of the metadata by which the sleeping partitions were judged.
         self.version: int = -1
@@ -179,7 +179,7 @@ class Visit:
     def settle(self, response: FetchResponse, now_ms: int) -> None:
         """Set the response's session id, and leave out what the client knows already."""
         if self._opens:
-            response.session_id = self._sessions.open(self._by_id, self._told(response), now_ms)
+            response.session_id = self._sessions.open(self._by_id, self._parts_of(response), now_ms)
             return
         session = self._session
         response.session_id = self._number
@@ -187,7 +187,7 @@ class Visit:
             if self._number:
                 response.responses, response.error_code = [], InvalidFetchSessionEpochError.code
             return
-        due, told = session.due, []
+        due, with_news = session.due, []
         for topic, (name, _) in zip(response.responses, self.topics, strict=True):
             kept = []
             for result in topic.partitions:
@@ -201,14 +201,14 @@ class Visit:
                         due[place] = part
             if kept:
                 topic.partitions = kept
-                told.append(topic)
-        response.responses = told
+                with_news.append(topic)
+        response.responses = with_news
 
-    def _told(self, response: FetchResponse) -> dict[Place, Part]:
-        parts: dict[Place, Part] = {}
+    def _parts_of(self, response: FetchResponse) -> dict[Place, SessionPart]:
+        parts: dict[Place, SessionPart] = {}
         for topic, (name, wanted) in zip(response.responses, self.topics, strict=True):
             for asked, result in zip(wanted, topic.partitions, strict=True):
-                part = parts[name, asked.partition] = Part(asked)
+                part = parts[name, asked.partition] = SessionPart(asked)
                 part.tells(result)
         return parts
 
@@ -297,7 +297,7 @@ class Sessions:
                 place = (name, asked.partition)
                 part = parts.get(place)
                 if part is None:
-                    parts[place] = session.due[place] = Part(asked)
+                    parts[place] = session.due[place] = SessionPart(asked)
                 else:
                     part.asked = asked
                     if place in session.beds:
@@ -311,7 +311,7 @@ class Sessions:
                 session.due.pop((name, number), None)
         self.partitions += len(parts) - before
 
-    def open(self, by_id: bool, parts: dict[Place, Part], now_ms: int) -> int:
+    def open(self, by_id: bool, parts: dict[Place, SessionPart], now_ms: int) -> int:
         """Begin a session with these partitions; its id, or 0 if there is no room."""
         if not parts or any(len(name) > NAME_MAX for name, _ in parts) or not self._make_room(1, len(parts), now_ms):
             return NONE
@@ -355,7 +355,7 @@ class Sessions:
             session.wake_all()
 
 
-def _grouped(parts: dict[Place, Part]) -> list[tuple[str, list[FetchPartition]]]:
+def _grouped(parts: dict[Place, SessionPart]) -> list[tuple[str, list[FetchPartition]]]:
     """The partitions in their order, with one entry for each run of partitions of the same topic."""
     topics: list[tuple[str, list[FetchPartition]]] = []
     last = None

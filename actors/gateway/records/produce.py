@@ -41,7 +41,7 @@ from ...rules.refused_batches import Producer
 from ..core.brokers import tell_leader
 from ..core.lane_errors import PARTITION, as_kafka
 from ..core.pace import paced
-from ..core.requests import Deadline, told
+from ..core.requests import Deadline, error_text
 from ..core.rights import TOPIC, TRANSACTIONAL_ID, WRITE
 from ..port.connection import Exchange
 from .held_batches import Held
@@ -174,9 +174,7 @@ class ProduceCall:
         if self.acks != 0:
             self.exchange.answer(self.response)
             return
-        codes = {response.error_code for topic in self.response.responses for response in topic.partition_responses} - {
-            0
-        }
+        codes = {part.error_code for topic in self.response.responses for part in topic.partition_responses} - {0}
         self.frame.release()
         self.exchange.drop()
         if codes:
@@ -195,7 +193,7 @@ class ProduceCall:
             traffic.produces += 1
             traffic.failed_produces += 1
         response.error_code = error.code
-        response.error_message = told(error)
+        response.error_message = error_text(error)
         if error.records:
             response.record_errors = [
                 BatchIndexAndErrorMessage(batch_index=number, batch_index_error_message=reason)

@@ -82,7 +82,7 @@ class Source:
         self._cluster = link.cluster
         self._all = link.partitions.sources
         self._slot = slot_of(*link.key)
-        self._told = StateReader()
+        self._state_file = StateReader()
         # The epoch of the newest leader that Node has named. No older state in the file is believed: after a restart of
         # the host it may tell of records that the log has lost.
         self._named: int = link.cluster.leaders.get(link.key, -1)
@@ -135,7 +135,7 @@ class Source:
     def close(self) -> None:
         """The gateway ends."""
         self._take_asking()
-        self._told.close()
+        self._state_file.close()
 
     def close_files(self) -> None:
         """Close the log's files: this source serves no more fetches for now."""
@@ -145,7 +145,7 @@ class Source:
     def close_state(self) -> None:
         """Close the leader's state file until the next ``look``."""
         self._all.open_states.pop(self, None)
-        self._told.close()
+        self._state_file.close()
         self._opened = self._sure = False
 
     # Asking the leader ----------------------------------------------------------------------------------------------
@@ -195,10 +195,10 @@ class Source:
             if self.link.key not in self._cluster.leaders and self.link.lane is None:
                 return False
             self._all.make_room_for_state(self)
-            self._told.open(self.link.partitions.descriptors.files, self.view.directory)
+            self._state_file.open(self.link.partitions.descriptors.files, self.view.directory)
             self._opened, self._sure = True, False
         try:
-            if not self._told.unchanged():
+            if not self._state_file.unchanged():
                 self._sure = self._look_again()
         except OSError:
             return False
@@ -208,11 +208,11 @@ class Source:
         return self._sure
 
     def _look_again(self) -> bool:
-        told, known = self._told.read(), self.state
-        if told is None or told.epoch < self._named:
+        read, known = self._state_file.read(), self.state
+        if read is None or read.epoch < self._named:
             return False
-        if known is None or _newer(told, known):
-            self.state, self._ahead = told, True
+        if known is None or _newer(read, known):
+            self.state, self._ahead = read, True
             if known is None:
                 self._cluster.changed()
         return True
@@ -276,7 +276,7 @@ class Source:
 
 
 def _newer(state: Advanced, other: Advanced) -> bool:
-    """Whether ``one`` is the later state; False if they are equal."""
+    """Whether ``state`` is later than ``other``; False if they are equal."""
     if state.epoch != other.epoch:
         return state.epoch > other.epoch
     if state.high_watermark != other.high_watermark:

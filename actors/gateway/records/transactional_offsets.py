@@ -23,7 +23,7 @@ from ...rules.offsets_topic import OFFSETS_TOPIC
 from ..core.cluster_view import ClusterView
 from ..core.pace import paced
 from ..core.requests import Deadline
-from ..groups.offsets import COMMIT_S, TIMEOUT_S, Commit
+from ..groups.offsets import COMMIT_S, TIMEOUT_S, ValidOffsets
 from ..groups.routing import Groups
 from ..port.connection import Exchange
 from ..transactions.routing import Transactions
@@ -44,7 +44,7 @@ async def txn_offset_commit(
 ) -> TxnOffsetCommitResponse:
     """Handler of TxnOffsetCommit: the valid offsets become pending together, each invalid one gets its error code."""
     header = exchange.header
-    response, commit = TxnOffsetCommitResponse(topics=[]), Commit(cluster, header.api_version)
+    response, commit = TxnOffsetCommitResponse(topics=[]), ValidOffsets(cluster, header.api_version)
     async for asked in paced(request.topics):
         rows = [
             TxnOffsetCommitResponsePartition(partition_index=partition.partition_index)

@@ -10,7 +10,7 @@ import pytest
 
 from logeion.actors.gateway.access import acls
 from logeion.actors.gateway.admin.cluster import alter_replica_log_dirs
-from logeion.actors.gateway.core.log_limit import Said
+from logeion.actors.gateway.core.log_limit import LogLimit
 from logeion.actors.gateway.port import reauthentication, telemetry
 from logeion.actors.gateway.port.wrong_protocol import HTTP, PROXY, TLS, recognise
 from logeion.wire.apis import (
@@ -99,11 +99,11 @@ def test_who_speaks_tls_or_http_is_recognised_by_the_first_bytes() -> None:
 
 def test_a_client_that_tries_again_and_again_fills_no_log() -> None:
     now = [0.0]
-    said = Said(lambda: now[0])
-    assert [said.due("a", "old: 1"), said.due("b", "old: 1"), said.due("a", "old: 2")] == [True, True, False]
-    assert said.due("a", "TLS: it is")
-    now[0] = Said.EVERY_S
-    assert said.due("a", "old: 1")
-    for number in range(Said.MOST * 2):
-        assert said.due(str(number), "old: 1")
-    assert len(said._at) == Said.MOST
+    limit = LogLimit(lambda: now[0])
+    assert [limit.due("a", "old: 1"), limit.due("b", "old: 1"), limit.due("a", "old: 2")] == [True, True, False]
+    assert limit.due("a", "TLS: it is")
+    now[0] = LogLimit.EVERY_S
+    assert limit.due("a", "old: 1")
+    for number in range(LogLimit.MOST * 2):
+        assert limit.due(str(number), "old: 1")
+    assert len(limit._at) == LogLimit.MOST
