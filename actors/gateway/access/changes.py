@@ -12,7 +12,7 @@ from ...metadata.features import check_security
 from ...metadata.security import SecurityRecord
 from ..core.cluster_view import ClusterView
 from ..core.pace import paced
-from ..core.requests import Deadline, ask_through, error_text, until_applied
+from ..core.requests import Deadline, ask_applied, error_text
 
 Item = TypeVar("Item")
 Reply = TypeVar("Reply", m.SecurityAltered, m.AclsDeleted)
@@ -41,10 +41,7 @@ async def commit(cluster: ClusterView, message: m.Message, expected: type[Reply]
     """The Controller's answer, once this gateway obeys the change. Raises KafkaError."""
     # The Controller of an older release could not even read the message.
     check_security(cluster.image)
-    deadline = Deadline(TIMEOUT_S)
-    reply, _ = await ask_through(cluster, message, expected, deadline)
-    await until_applied(cluster, reply.committed, deadline)
-    return reply
+    return await ask_applied(cluster, message, expected, Deadline(TIMEOUT_S))
 
 
 async def alter_each(

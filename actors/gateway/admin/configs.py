@@ -43,7 +43,7 @@ from ...rules.topic_names import check_name
 from ...settings import resources
 from ..core.cluster_view import ClusterView
 from ..core.pace import counted, paced
-from ..core.requests import Deadline, ask_through, error_text, most_named, until_applied
+from ..core.requests import Deadline, ask_applied, error_text, most_named
 from ..port.connection import Connection, Exchange
 from .broker_configs import broker_rows, brokers_rows
 from .config_rows import VALUE_MAX, Row, client_metrics_rows, group_rows, logger_rows, loss_rows, topic_rows
@@ -199,8 +199,7 @@ async def _alter(
         validate_only=validate_only,
         replace=replace,
     )
-    reply, _ = await ask_through(cluster, message, m.ConfigsAltered, deadline)  # may safely be done twice
-    await until_applied(cluster, reply.committed, deadline)
+    await ask_applied(cluster, message, m.ConfigsAltered, deadline)
 
 
 async def _alter_all(

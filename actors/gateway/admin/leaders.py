@@ -31,7 +31,7 @@ from logeion.wire.errors import (
 from ... import messages as m
 from ..core.cluster_view import ClusterView
 from ..core.pace import in_order, paced
-from ..core.requests import Deadline, ask_in_pieces, check_partitions, error_text
+from ..core.requests import Deadline, ask_in_pieces, check_count, error_text
 from ..port.connection import Exchange
 
 PREFERRED, UNCLEAN = 0, 1
@@ -49,7 +49,7 @@ async def elect_leaders(cluster: ClusterView, exchange: Exchange, request: Elect
     try:
         if request.election_type not in (PREFERRED, UNCLEAN):
             raise InvalidRequestError(f"{request.election_type} is not a type of election")
-        check_partitions(cluster, len(asked))
+        check_count(cluster, len(asked), "partitions")
         partitions = [m.PartitionToElect(topic=name, partition=index) async for name, index in paced(asked)]
         message = m.ElectLeaders(
             partitions=None if everything else partitions, unclean=request.election_type == UNCLEAN
@@ -92,7 +92,7 @@ async def alter_partition_reassignments(
         async for partition in paced(topic.partitions)
     ]
     try:
-        check_partitions(cluster, len(wanted))
+        check_count(cluster, len(wanted), "partitions")
         if len({(partition.topic, partition.partition) async for partition in paced(wanted)}) < len(wanted):
             raise InvalidRequestError("a partition is listed more than once in this request")
         message = m.ReassignPartitions(partitions=wanted, allow_factor_change=allow)

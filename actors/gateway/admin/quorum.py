@@ -37,7 +37,7 @@ from ... import messages as m
 from ...metadata.features import ours
 from ..core.cluster_view import ClusterView
 from ..core.pace import paced
-from ..core.requests import Deadline, ask_controller, ask_through, error_text, until_applied
+from ..core.requests import Deadline, ask_applied, ask_controller, error_text
 from ..port.connection import Exchange
 
 METADATA_TOPIC, METADATA_PARTITION = "__cluster_metadata", 0
@@ -117,8 +117,7 @@ async def unregister_broker(
     """Handler of UnregisterBroker (KIP-500): removes the registration of a node that will not return."""
     deadline = Deadline(TIMEOUT_S)
     try:
-        reply, _ = await ask_through(cluster, m.UnregisterNode(node=request.broker_id), m.Recorded, deadline)
-        await until_applied(cluster, reply.committed, deadline)
+        await ask_applied(cluster, m.UnregisterNode(node=request.broker_id), m.Recorded, deadline)
     except KafkaError as error:
         return UnregisterBrokerResponse(error_code=error.code, error_message=error_text(error))
     return UnregisterBrokerResponse(error_message=None)
@@ -150,8 +149,7 @@ async def update_features(
         if len({change.name async for change in paced(changes)}) < len(changes):
             raise InvalidRequestError("a feature is listed more than once in this request")
         message = m.UpdateFeatures(changes=changes, validate_only=request.validate_only)
-        reply, _ = await ask_through(cluster, message, m.Recorded, deadline)  # may safely be done twice
-        await until_applied(cluster, reply.committed, deadline)
+        await ask_applied(cluster, message, m.Recorded, deadline)
     except KafkaError as error:
         return UpdateFeaturesResponse(error_code=error.code, error_message=error_text(error))
     return UpdateFeaturesResponse(
@@ -167,7 +165,7 @@ async def add_raft_voter(
     try:
         _check_voter(cluster, request.cluster_id, request.voter_id, request.voter_directory_id)
         message = m.ChangeVoters(add=request.voter_id)
-        await _change_voters(cluster, message, Deadline.of_request(request.timeout_ms))
+        await ask_applied(cluster, message, m.Recorded, Deadline.of_request(request.timeout_ms))
     except KafkaError as error:
         return AddRaftVoterResponse(error_code=error.code, error_message=error_text(error))
     return AddRaftVoterResponse(error_message=None)
@@ -179,7 +177,7 @@ async def remove_raft_voter(
     """Handler of RemoveRaftVoter (KIP-853)."""
     try:
         _check_voter(cluster, request.cluster_id, request.voter_id, request.voter_directory_id)
-        await _change_voters(cluster, m.ChangeVoters(remove=request.voter_id), Deadline(TIMEOUT_S))
+        await ask_applied(cluster, m.ChangeVoters(remove=request.voter_id), m.Recorded, Deadline(TIMEOUT_S))
     except KafkaError as error:
         return RemoveRaftVoterResponse(error_code=error.code, error_message=error_text(error))
     return RemoveRaftVoterResponse(error_message=None)
@@ -192,8 +190,3 @@ def _check_voter(cluster: ClusterView, cluster_id: str | None, voter: int, direc
     broker = cluster.image.brokers.get(voter)
     if broker is not None and directory not in (ZERO_UUID, broker.directory_id):
         raise VoterNotFoundError(f"node {voter} has the directory id {broker.directory_id}, not {directory}")
-
-
-async def _change_voters(cluster: ClusterView, message: m.ChangeVoters, deadline: Deadline) -> None:
-    reply, _ = await ask_through(cluster, message, m.Recorded, deadline)
-    await until_applied(cluster, reply.committed, deadline)

@@ -110,7 +110,7 @@ async def create_topics(cluster: ClusterView, exchange: Exchange, request: Creat
     count = await counted(map(attrgetter("name"), request.topics))
     async for topic in paced(request.topics):
         try:
-            check_count(cluster, len(count))
+            check_count(cluster, len(count), "topics")
             if count[topic.name] > 1:
                 raise InvalidRequestError(f"topic {topic.name!r} is listed more than once in this request")
             wanted.append(await _creation(topic))
@@ -184,7 +184,7 @@ async def delete_topics(cluster: ClusterView, exchange: Exchange, request: Delet
             async for topic in paced(going)
         ]
         try:
-            check_count(cluster, len(going))
+            check_count(cluster, len(going), "topics")
             reply, again = await ask_in_pieces(cluster, message, ["names", "topic_ids"], m.TopicsChanged, deadline)
         except KafkaError as error:
             async for response in paced(going):
@@ -229,7 +229,7 @@ async def create_partitions(
             growing.append(m.GrowTopic(name=topic.name, count=topic.count, assignments=assignments))
     if growing:
         try:
-            check_count(cluster, len(growing))
+            check_count(cluster, len(growing), "topics")
             message = m.CreatePartitions(topics=growing, validate_only=request.validate_only)
             smaller = {grow.name async for grow in paced(growing) if _count(cluster, grow.name) < grow.count}
             reply, again = await ask_in_pieces(cluster, message, ["topics"], m.TopicsChanged, deadline)

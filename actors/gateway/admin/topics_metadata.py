@@ -146,7 +146,7 @@ async def _create(cluster: ClusterView, names: list[str]) -> dict[str, int]:
     deadline = Deadline(CREATION_S)
     failed: dict[str, int] = {}
     try:
-        check_count(cluster, len(names))
+        check_count(cluster, len(names), "topics")
         message = m.CreateTopics(topics=[m.TopicToCreate(name=name) async for name in paced(names)])
         reply, _ = await ask_in_pieces(cluster, message, ["topics"], m.TopicsChanged, deadline)
     except KafkaError as error:

@@ -25,6 +25,7 @@ from .pace import paced
 
 Reply = TypeVar("Reply", bound=m.Message)
 Results = TypeVar("Results", m.TopicsChanged, m.PartitionsDecided)
+Change = TypeVar("Change", m.Recorded, m.ConfigsAltered, m.SecurityAltered, m.AclsDeleted)
 Item = TypeVar("Item")
 Result = TypeVar("Result")
 
@@ -102,18 +103,11 @@ def most_named(config: Config) -> int:
     return max(config.limits.partitions, NAMED_MIN)
 
 
-def check_count(cluster: ClusterView, topics: int) -> None:
-    """Raise PolicyViolationError for more topics in one request than the cluster could have."""
+def check_count(cluster: ClusterView, count: int, what: str) -> None:
+    """Raise PolicyViolationError for more topics or partitions in one request than the cluster could have."""
     most = cluster.config.limits.partitions
-    if topics > most:
-        raise PolicyViolationError(f"{topics} topics in one request, {most} are allowed: split it into several")
-
-
-def check_partitions(cluster: ClusterView, partitions: int) -> None:
-    """Raise PolicyViolationError for more partitions in one request than the cluster could have."""
-    most = cluster.config.limits.partitions
-    if partitions > most:
-        raise PolicyViolationError(f"{partitions} partitions in one request, {most} are allowed: split it into several")
+    if count > most:
+        raise PolicyViolationError(f"{count} {what} in one request, {most} are allowed: split it into several")
 
 
 async def ask_through(
@@ -137,6 +131,13 @@ async def ask_through(
             if deadline.left < AGAIN_S:
                 raise
         await asyncio.sleep(AGAIN_S)
+
+
+async def ask_applied(cluster: ClusterView, message: m.Message, expected: type[Change], deadline: Deadline) -> Change:
+    """``ask_through`` and ``until_applied``. The Controller may get the message twice."""
+    reply, _ = await ask_through(cluster, message, expected, deadline)
+    await until_applied(cluster, reply.committed, deadline)
+    return reply
 
 
 async def ask_in_pieces(
