@@ -4,20 +4,7 @@ from __future__ import annotations
 
 import os
 
-from logeion.wire.apis import (
-    AlterReplicaLogDirPartitionResult,
-    AlterReplicaLogDirsRequest,
-    AlterReplicaLogDirsResponse,
-    AlterReplicaLogDirTopicResult,
-    DescribeClusterBroker,
-    DescribeClusterRequest,
-    DescribeClusterResponse,
-    DescribeLogDirsPartition,
-    DescribeLogDirsRequest,
-    DescribeLogDirsResponse,
-    DescribeLogDirsResult,
-    DescribeLogDirsTopic,
-)
+from logeion.wire import apis
 from logeion.wire.errors import (
     KafkaError,
     LogDirNotFoundError,
@@ -43,8 +30,8 @@ TIMEOUT_S = 10.0
 
 
 async def describe_cluster(
-    cluster: ClusterView, exchange: Exchange, request: DescribeClusterRequest
-) -> DescribeClusterResponse:
+    cluster: ClusterView, exchange: Exchange, request: apis.DescribeClusterRequest
+) -> apis.DescribeClusterResponse:
     """Handler of DescribeCluster; only brokers have a port that speaks Kafka (KIP-919)."""
     rights = exchange.connection.rights
     if request.endpoint_type != BROKERS:
@@ -55,12 +42,12 @@ async def describe_cluster(
             )
         else:
             error = UnsupportedEndpointTypeError(f"endpoint type {request.endpoint_type} is not known")
-        return DescribeClusterResponse(
+        return apis.DescribeClusterResponse(
             error_code=error.code, error_message=error_text(error), endpoint_type=request.endpoint_type
         )
     fenced = cluster.image.fenced
     brokers = [
-        DescribeClusterBroker(
+        apis.DescribeClusterBroker(
             broker_id=endpoint.node,
             host=endpoint.host,
             port=endpoint.port,
@@ -69,7 +56,7 @@ async def describe_cluster(
         )
         for endpoint in endpoints(cluster, exchange.connection.local, fenced=request.include_fenced_brokers)
     ]
-    return DescribeClusterResponse(
+    return apis.DescribeClusterResponse(
         cluster_id=cluster.image.cluster_id,
         controller_id=controller_among(cluster, endpoints(cluster, exchange.connection.local)),
         brokers=brokers,
@@ -80,8 +67,8 @@ async def describe_cluster(
 
 
 async def describe_log_dirs(
-    cluster: ClusterView, partitions: Partitions, exchange: Exchange, request: DescribeLogDirsRequest
-) -> DescribeLogDirsResponse:
+    cluster: ClusterView, partitions: Partitions, exchange: Exchange, request: apis.DescribeLogDirsRequest
+) -> apis.DescribeLogDirsResponse:
     """Handler of DescribeLogDirs: this node's one data directory with the replicas asked for (null means all).
 
     Partitions without a replica here are left out, as in Kafka, and so are those whose process does not answer.
@@ -116,28 +103,28 @@ async def describe_log_dirs(
             return None
 
     figures = await each(wanted, describe)
-    topics: dict[str, DescribeLogDirsTopic] = {}
+    topics: dict[str, apis.DescribeLogDirsTopic] = {}
     async for (name, _, partition), figure in paced(zip(wanted, figures, strict=True)):
         if figure is not None:
-            entry = topics.setdefault(name, DescribeLogDirsTopic(name=name, partitions=[]))
+            entry = topics.setdefault(name, apis.DescribeLogDirsTopic(name=name, partitions=[]))
             lag = max(0, figure.high_watermark - figure.end)
             entry.partitions.append(
-                DescribeLogDirsPartition(partition_index=partition, partition_size=figure.size, offset_lag=lag)
+                apis.DescribeLogDirsPartition(partition_index=partition, partition_size=figure.size, offset_lag=lag)
             )
     disk = os.statvfs(cluster.data_dir)
-    result = DescribeLogDirsResult(
+    result = apis.DescribeLogDirsResult(
         log_dir=str(cluster.data_dir),
         topics=list(topics.values()),
         total_bytes=disk.f_blocks * disk.f_frsize,
         usable_bytes=disk.f_bavail * disk.f_frsize,
         is_cordoned=image.cordoned(cluster.node),
     )
-    return DescribeLogDirsResponse(results=[result])
+    return apis.DescribeLogDirsResponse(results=[result])
 
 
 async def alter_replica_log_dirs(
-    cluster: ClusterView, exchange: Exchange, request: AlterReplicaLogDirsRequest
-) -> AlterReplicaLogDirsResponse:
+    cluster: ClusterView, exchange: Exchange, request: apis.AlterReplicaLogDirsRequest
+) -> apis.AlterReplicaLogDirsResponse:
     """Handler of AlterReplicaLogDirs (KIP-113). A node has one data directory, so no replica can move to another."""
     codes: dict[str, dict[int, int]] = {}
     async for wanted in paced(request.dirs):
@@ -145,12 +132,12 @@ async def alter_replica_log_dirs(
             async for partition in paced(topic.partitions):
                 code = _placing_code(cluster, wanted.path, topic.name, partition)
                 codes.setdefault(topic.name, {})[partition] = code
-    return AlterReplicaLogDirsResponse(
+    return apis.AlterReplicaLogDirsResponse(
         results=[
-            AlterReplicaLogDirTopicResult(
+            apis.AlterReplicaLogDirTopicResult(
                 topic_name=name,
                 partitions=[
-                    AlterReplicaLogDirPartitionResult(partition_index=partition, error_code=code)
+                    apis.AlterReplicaLogDirPartitionResult(partition_index=partition, error_code=code)
                     async for partition, code in paced(partitions.items())
                 ],
             )

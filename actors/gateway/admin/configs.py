@@ -12,22 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from logeion.wire.apis import (
-    AlterConfigsRequest,
-    AlterConfigsResourceResponse,
-    AlterConfigsResponse,
-    ConfigResource,
-    DescribeConfigsRequest,
-    DescribeConfigsResource,
-    DescribeConfigsResourceResult,
-    DescribeConfigsResponse,
-    DescribeConfigsResult,
-    DescribeConfigsSynonym,
-    IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResponse,
-    ListConfigResourcesRequest,
-    ListConfigResourcesResponse,
-)
+from logeion.wire import apis
 from logeion.wire.errors import (
     InvalidConfigError,
     InvalidRequestError,
@@ -66,7 +51,7 @@ OPERATIONS = {SET: "set", DELETE: "delete", 2: "append", 3: "subtract"}
 TIMEOUT_S = 15.0
 
 
-def _rows(cluster: ClusterView, connection: Connection, resource: DescribeConfigsResource) -> list[Row]:
+def _rows(cluster: ClusterView, connection: Connection, resource: apis.DescribeConfigsResource) -> list[Row]:
     image, name = cluster.image, resource.resource_name
     match resource.resource_type:
         case 2:
@@ -114,14 +99,14 @@ def _check_count(cluster: ClusterView, named: int) -> None:
         raise PolicyViolationError(f"{named} resources in one request, {most} are allowed: split it into several")
 
 
-def _result(row: Row, synonyms: bool, documentation: bool) -> DescribeConfigsResourceResult:
-    return DescribeConfigsResourceResult(
+def _result(row: Row, synonyms: bool, documentation: bool) -> apis.DescribeConfigsResourceResult:
+    return apis.DescribeConfigsResourceResult(
         name=row.name,
         value=row.layers[0].value,
         read_only=row.read_only,
         config_source=row.layers[0].source,
         synonyms=[
-            DescribeConfigsSynonym(name=layer.name, value=layer.value, source=layer.source)
+            apis.DescribeConfigsSynonym(name=layer.name, value=layer.value, source=layer.source)
             for layer in row.layers
             if layer.name and layer.value is not None
         ]
@@ -133,12 +118,12 @@ def _result(row: Row, synonyms: bool, documentation: bool) -> DescribeConfigsRes
 
 
 async def describe_configs(
-    cluster: ClusterView, exchange: Exchange, request: DescribeConfigsRequest
-) -> DescribeConfigsResponse:
+    cluster: ClusterView, exchange: Exchange, request: apis.DescribeConfigsRequest
+) -> apis.DescribeConfigsResponse:
     """Handler of DescribeConfigs: the named keys of each resource, or all keys (null or an empty list)."""
-    known: dict[tuple[object, ...], DescribeConfigsResourceResult] = {}
+    known: dict[tuple[object, ...], apis.DescribeConfigsResourceResult] = {}
 
-    def shared(row: Row) -> DescribeConfigsResourceResult:
+    def shared(row: Row) -> apis.DescribeConfigsResourceResult:
         # Most rows are the same for all topics. A million objects would hold up the garbage collector.
         key = (row.name, row.type, row.doc, row.read_only, *row.layers)
         if key not in known:
@@ -147,7 +132,7 @@ async def describe_configs(
 
     results = []
     async for resource in paced(request.resources):
-        result = DescribeConfigsResult(
+        result = apis.DescribeConfigsResult(
             error_message=None, resource_type=resource.resource_type, resource_name=resource.resource_name
         )
         try:
@@ -159,7 +144,7 @@ async def describe_configs(
         except KafkaError as error:
             result.error_code, result.error_message = error.code, error_text(error)
         results.append(result)
-    return DescribeConfigsResponse(results=results)
+    return apis.DescribeConfigsResponse(results=results)
 
 
 def _change(key: str, operation: int, value: str | None) -> m.ConfigChange:
@@ -208,13 +193,13 @@ async def _alter_all(
     *,
     validate_only: bool,
     replace: bool,
-) -> list[AlterConfigsResourceResponse]:
+) -> list[apis.AlterConfigsResourceResponse]:
     """One response for each resource (kind, name, changes); a resource listed twice is refused, as in Kafka."""
     deadline = Deadline(TIMEOUT_S)
     count = await counted(resource[:2] for resource in resources)
     responses = []
     async for kind, name, changes in paced(resources):
-        response = AlterConfigsResourceResponse(error_message=None, resource_type=kind, resource_name=name)
+        response = apis.AlterConfigsResourceResponse(error_message=None, resource_type=kind, resource_name=name)
         responses.append(response)
         try:
             _check_count(cluster, len(resources))
@@ -226,7 +211,9 @@ async def _alter_all(
     return responses
 
 
-async def alter_configs(cluster: ClusterView, exchange: Exchange, request: AlterConfigsRequest) -> AlterConfigsResponse:
+async def alter_configs(
+    cluster: ClusterView, exchange: Exchange, request: apis.AlterConfigsRequest
+) -> apis.AlterConfigsResponse:
     """Handler of AlterConfigs, the old form: named keys are set, all others go back to their defaults."""
     resources = [
         (
@@ -240,12 +227,12 @@ async def alter_configs(cluster: ClusterView, exchange: Exchange, request: Alter
         async for resource in paced(request.resources)
     ]
     responses = await _alter_all(cluster, resources, validate_only=request.validate_only, replace=True)
-    return AlterConfigsResponse(responses=responses)
+    return apis.AlterConfigsResponse(responses=responses)
 
 
 async def incremental_alter_configs(
-    cluster: ClusterView, exchange: Exchange, request: IncrementalAlterConfigsRequest
-) -> IncrementalAlterConfigsResponse:
+    cluster: ClusterView, exchange: Exchange, request: apis.IncrementalAlterConfigsRequest
+) -> apis.IncrementalAlterConfigsResponse:
     """Handler of IncrementalAlterConfigs (KIP-339): set, delete, append and subtract; other keys stay as they are."""
     resources = [
         (
@@ -256,12 +243,12 @@ async def incremental_alter_configs(
         async for resource in paced(request.resources)
     ]
     responses = await _alter_all(cluster, resources, validate_only=request.validate_only, replace=False)
-    return IncrementalAlterConfigsResponse(responses=responses)
+    return apis.IncrementalAlterConfigsResponse(responses=responses)
 
 
 async def list_config_resources(
-    cluster: ClusterView, exchange: Exchange, request: ListConfigResourcesRequest
-) -> ListConfigResourcesResponse:
+    cluster: ClusterView, exchange: Exchange, request: apis.ListConfigResourcesRequest
+) -> apis.ListConfigResourcesResponse:
     """Handler of ListConfigResources: all topics and brokers, and the groups and client metrics that have settings.
 
     Version 0 lists only client metrics. From version 1 on, an empty list of kinds means every kind.
@@ -273,8 +260,10 @@ async def list_config_resources(
         named[kind] = sorted(image.configured(KINDS[kind]))
     wanted = ([CLIENT_METRICS] if exchange.header.api_version == 0 else request.resource_types) or list(named)
     if not named.keys() >= set(wanted):
-        return ListConfigResourcesResponse(error_code=UnsupportedVersionError.code)
+        return apis.ListConfigResourcesResponse(error_code=UnsupportedVersionError.code)
     found = [(kind, name) for kind in sorted(set(wanted)) for name in named[kind]]
-    return ListConfigResourcesResponse(
-        config_resources=[ConfigResource(resource_name=name, resource_type=kind) async for kind, name in paced(found)]
+    return apis.ListConfigResourcesResponse(
+        config_resources=[
+            apis.ConfigResource(resource_name=name, resource_type=kind) async for kind, name in paced(found)
+        ]
     )

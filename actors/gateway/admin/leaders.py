@@ -7,20 +7,7 @@ that there is nothing to do, the first request was carried out, and the client g
 
 from __future__ import annotations
 
-from logeion.wire.apis import (
-    AlterPartitionReassignmentsRequest,
-    AlterPartitionReassignmentsResponse,
-    ElectedPartition,
-    ElectLeadersRequest,
-    ElectLeadersResponse,
-    ListPartitionReassignmentsRequest,
-    ListPartitionReassignmentsResponse,
-    OngoingPartitionReassignment,
-    OngoingTopicReassignment,
-    ReassignablePartitionResponse,
-    ReassignableTopicResponse,
-    ReplicaElectionResult,
-)
+from logeion.wire import apis
 from logeion.wire.errors import (
     ElectionNotNeededError,
     InvalidRequestError,
@@ -37,7 +24,9 @@ from ..port.connection import Exchange
 PREFERRED, UNCLEAN = 0, 1
 
 
-async def elect_leaders(cluster: ClusterView, exchange: Exchange, request: ElectLeadersRequest) -> ElectLeadersResponse:
+async def elect_leaders(
+    cluster: ClusterView, exchange: Exchange, request: apis.ElectLeadersRequest
+) -> apis.ElectLeadersResponse:
     """Handler of ElectLeaders (KIP-183, KIP-460). For "all partitions" the results name only those that needed it."""
     asked = {
         (topic.topic, index): None
@@ -60,20 +49,20 @@ async def elect_leaders(cluster: ClusterView, exchange: Exchange, request: Elect
             m.PartitionResult(topic=name, partition=index, code=error.code, reason=str(error))
             async for name, index in paced(asked)
         ]
-        return ElectLeadersResponse(error_code=error.code, replica_election_results=await _elected(results))
+        return apis.ElectLeadersResponse(error_code=error.code, replica_election_results=await _elected(results))
     if again:
         results = [_forgiven(result, ElectionNotNeededError.code) async for result in paced(results)]
     if everything:
         results = [result async for result in paced(results) if result.code != ElectionNotNeededError.code]
-    return ElectLeadersResponse(replica_election_results=await _elected(results))
+    return apis.ElectLeadersResponse(replica_election_results=await _elected(results))
 
 
-async def _elected(results: list[m.PartitionResult]) -> list[ReplicaElectionResult]:
-    topics: dict[str, ReplicaElectionResult] = {}
+async def _elected(results: list[m.PartitionResult]) -> list[apis.ReplicaElectionResult]:
+    topics: dict[str, apis.ReplicaElectionResult] = {}
     async for result in paced(results):
-        entry = topics.setdefault(result.topic, ReplicaElectionResult(topic=result.topic, partition_result=[]))
+        entry = topics.setdefault(result.topic, apis.ReplicaElectionResult(topic=result.topic, partition_result=[]))
         entry.partition_result.append(
-            ElectedPartition(
+            apis.ElectedPartition(
                 partition_id=result.partition, error_code=result.code, error_message=error_text(result.reason)
             )
         )
@@ -81,8 +70,8 @@ async def _elected(results: list[m.PartitionResult]) -> list[ReplicaElectionResu
 
 
 async def alter_partition_reassignments(
-    cluster: ClusterView, exchange: Exchange, request: AlterPartitionReassignmentsRequest
-) -> AlterPartitionReassignmentsResponse:
+    cluster: ClusterView, exchange: Exchange, request: apis.AlterPartitionReassignmentsRequest
+) -> apis.AlterPartitionReassignmentsResponse:
     """Handler of AlterPartitionReassignments (KIP-455): new replicas for partitions; null cancels a reassignment."""
     deadline = Deadline.of_request(request.timeout_ms)
     allow = request.allow_replication_factor_change
@@ -98,27 +87,27 @@ async def alter_partition_reassignments(
         message = m.ReassignPartitions(partitions=wanted, allow_factor_change=allow)
         results, again = await _decided(cluster, message, deadline)
     except KafkaError as error:
-        return AlterPartitionReassignmentsResponse(
+        return apis.AlterPartitionReassignmentsResponse(
             allow_replication_factor_change=allow, error_code=error.code, error_message=error_text(error)
         )
-    responses: dict[str, ReassignableTopicResponse] = {}
+    responses: dict[str, apis.ReassignableTopicResponse] = {}
     async for asked, result in paced(zip(wanted, results, strict=True)):
         if again and asked.replicas is None:
             result = _forgiven(result, NoReassignmentInProgressError.code)
-        entry = responses.setdefault(asked.topic, ReassignableTopicResponse(name=asked.topic, partitions=[]))
+        entry = responses.setdefault(asked.topic, apis.ReassignableTopicResponse(name=asked.topic, partitions=[]))
         entry.partitions.append(
-            ReassignablePartitionResponse(
+            apis.ReassignablePartitionResponse(
                 partition_index=asked.partition, error_code=result.code, error_message=error_text(result.reason)
             )
         )
-    return AlterPartitionReassignmentsResponse(
+    return apis.AlterPartitionReassignmentsResponse(
         allow_replication_factor_change=allow, error_message=None, responses=list(responses.values())
     )
 
 
 async def list_partition_reassignments(
-    cluster: ClusterView, exchange: Exchange, request: ListPartitionReassignmentsRequest
-) -> ListPartitionReassignmentsResponse:
+    cluster: ClusterView, exchange: Exchange, request: apis.ListPartitionReassignmentsRequest
+) -> apis.ListPartitionReassignmentsResponse:
     """Handler of ListPartitionReassignments: only partitions with a reassignment under way."""
     image = cluster.image
     if request.topics is None:
@@ -131,7 +120,7 @@ async def list_partition_reassignments(
         if found is None:
             continue
         partitions = [
-            OngoingPartitionReassignment(
+            apis.OngoingPartitionReassignment(
                 partition_index=index,
                 replicas=state.replicas,
                 adding_replicas=state.adding,
@@ -141,8 +130,8 @@ async def list_partition_reassignments(
             if (state := found.partitions[index]).adding or state.removing
         ]
         if partitions:
-            topics.append(OngoingTopicReassignment(name=name, partitions=partitions))
-    return ListPartitionReassignmentsResponse(error_message=None, topics=topics)
+            topics.append(apis.OngoingTopicReassignment(name=name, partitions=partitions))
+    return apis.ListPartitionReassignmentsResponse(error_message=None, topics=topics)
 
 
 async def _decided(

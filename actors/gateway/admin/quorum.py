@@ -5,26 +5,7 @@ The quorum's members do not speak Kafka's protocol; every broker passes these re
 
 from __future__ import annotations
 
-from logeion.wire.apis import (
-    ZERO_UUID,
-    AddRaftVoterRequest,
-    AddRaftVoterResponse,
-    DescribedQuorumPartition,
-    DescribedQuorumTopic,
-    DescribeQuorumRequest,
-    DescribeQuorumResponse,
-    QuorumListener,
-    QuorumNode,
-    QuorumReplica,
-    QuorumTopic,
-    RemoveRaftVoterRequest,
-    RemoveRaftVoterResponse,
-    UnregisterBrokerRequest,
-    UnregisterBrokerResponse,
-    UpdatableFeatureResult,
-    UpdateFeaturesRequest,
-    UpdateFeaturesResponse,
-)
+from logeion.wire import apis
 from logeion.wire.errors import (
     InconsistentClusterIdError,
     InvalidRequestError,
@@ -58,34 +39,34 @@ UPGRADE, SAFE_DOWNGRADE, UNSAFE_DOWNGRADE = 1, 2, 3
 
 
 async def describe_quorum(
-    cluster: ClusterView, exchange: Exchange, request: DescribeQuorumRequest
-) -> DescribeQuorumResponse:
+    cluster: ClusterView, exchange: Exchange, request: apis.DescribeQuorumRequest
+) -> apis.DescribeQuorumResponse:
     """Handler of DescribeQuorum (KIP-595); the only partition is the one of the metadata log."""
     try:
         if sum([len(topic.partitions) or 1 async for topic in paced(request.topics)]) > ASKED_MAX:
             raise InvalidRequestError(f"only {METADATA_TOPIC}-{METADATA_PARTITION} can be described")
         quorum = await ask_controller(cluster, m.DescribeQuorum(), m.QuorumDescribed, Deadline(TIMEOUT_S))
     except KafkaError as error:
-        return DescribeQuorumResponse(error_code=error.code, error_message=error_text(error))
+        return apis.DescribeQuorumResponse(error_code=error.code, error_message=error_text(error))
     nodes = [
-        QuorumNode(
+        apis.QuorumNode(
             node_id=voter.voter,
-            listeners=[QuorumListener(name=LISTENER, host=broker.cluster_host, port=broker.cluster_port)],
+            listeners=[apis.QuorumListener(name=LISTENER, host=broker.cluster_host, port=broker.cluster_port)],
         )
         for voter in quorum.voters
         if (broker := cluster.image.brokers.get(voter.voter)) is not None
     ]
-    return DescribeQuorumResponse(
+    return apis.DescribeQuorumResponse(
         error_message=None,
         topics=[_described(cluster, quorum, topic) async for topic in paced(request.topics)],
         nodes=nodes,
     )
 
 
-def _described(cluster: ClusterView, quorum: m.QuorumDescribed, topic: QuorumTopic) -> DescribedQuorumTopic:
-    described = DescribedQuorumTopic(topic_name=topic.topic_name, partitions=[])
+def _described(cluster: ClusterView, quorum: m.QuorumDescribed, topic: apis.QuorumTopic) -> apis.DescribedQuorumTopic:
+    described = apis.DescribedQuorumTopic(topic_name=topic.topic_name, partitions=[])
     for asked in topic.partitions:
-        entry = DescribedQuorumPartition(partition_index=asked.partition_index, error_message=None)
+        entry = apis.DescribedQuorumPartition(partition_index=asked.partition_index, error_message=None)
         described.partitions.append(entry)
         if (topic.topic_name, asked.partition_index) != (METADATA_TOPIC, METADATA_PARTITION):
             entry.error_code = UnknownTopicOrPartitionError.code
@@ -98,13 +79,13 @@ def _described(cluster: ClusterView, quorum: m.QuorumDescribed, topic: QuorumTop
     return described
 
 
-def _replica(cluster: ClusterView, voter: m.VoterState, quorum: m.QuorumDescribed, now_ms: int) -> QuorumReplica:
+def _replica(cluster: ClusterView, voter: m.VoterState, quorum: m.QuorumDescribed, now_ms: int) -> apis.QuorumReplica:
     broker = cluster.image.brokers.get(voter.voter)
     # The leader has no contact time of its own; like Kafka, show the time of this request for it.
     heard = now_ms if voter.voter == quorum.leader else now_ms - voter.contact_ms if voter.contact_ms >= 0 else -1
-    return QuorumReplica(
+    return apis.QuorumReplica(
         replica_id=voter.voter,
-        replica_directory_id=broker.directory_id if broker is not None else ZERO_UUID,
+        replica_directory_id=broker.directory_id if broker is not None else apis.ZERO_UUID,
         log_end_offset=voter.end,
         last_fetch_timestamp=heard,
         last_caught_up_timestamp=heard if voter.end >= quorum.committed else -1,
@@ -112,25 +93,25 @@ def _replica(cluster: ClusterView, voter: m.VoterState, quorum: m.QuorumDescribe
 
 
 async def unregister_broker(
-    cluster: ClusterView, exchange: Exchange, request: UnregisterBrokerRequest
-) -> UnregisterBrokerResponse:
+    cluster: ClusterView, exchange: Exchange, request: apis.UnregisterBrokerRequest
+) -> apis.UnregisterBrokerResponse:
     """Handler of UnregisterBroker (KIP-500): removes the registration of a node that will not return."""
     deadline = Deadline(TIMEOUT_S)
     try:
         await ask_applied(cluster, m.UnregisterNode(node=request.broker_id), m.Recorded, deadline)
     except KafkaError as error:
-        return UnregisterBrokerResponse(error_code=error.code, error_message=error_text(error))
-    return UnregisterBrokerResponse(error_message=None)
+        return apis.UnregisterBrokerResponse(error_code=error.code, error_message=error_text(error))
+    return apis.UnregisterBrokerResponse(error_message=None)
 
 
 async def update_features(
-    cluster: ClusterView, exchange: Exchange, request: UpdateFeaturesRequest
-) -> UpdateFeaturesResponse:
+    cluster: ClusterView, exchange: Exchange, request: apis.UpdateFeaturesRequest
+) -> apis.UpdateFeaturesResponse:
     """Handler of UpdateFeatures (KIP-584): all of the changes or none."""
     deadline = Deadline.of_request(request.timeout_ms)
     if len(request.feature_updates) > FEATURES_MAX:
         reason = f"{len(request.feature_updates)} features in one request, {FEATURES_MAX} are allowed"
-        return UpdateFeaturesResponse(error_code=InvalidRequestError.code, error_message=reason)
+        return apis.UpdateFeaturesResponse(error_code=InvalidRequestError.code, error_message=reason)
     changes = [
         m.FeatureChange(
             name=update.feature,
@@ -151,36 +132,38 @@ async def update_features(
         message = m.UpdateFeatures(changes=changes, validate_only=request.validate_only)
         await ask_applied(cluster, message, m.Recorded, deadline)
     except KafkaError as error:
-        return UpdateFeaturesResponse(error_code=error.code, error_message=error_text(error))
-    return UpdateFeaturesResponse(
+        return apis.UpdateFeaturesResponse(error_code=error.code, error_message=error_text(error))
+    return apis.UpdateFeaturesResponse(
         error_message=None,
-        results=[UpdatableFeatureResult(feature=change.name, error_message=None) async for change in paced(changes)],
+        results=[
+            apis.UpdatableFeatureResult(feature=change.name, error_message=None) async for change in paced(changes)
+        ],
     )
 
 
 async def add_raft_voter(
-    cluster: ClusterView, exchange: Exchange, request: AddRaftVoterRequest
-) -> AddRaftVoterResponse:
+    cluster: ClusterView, exchange: Exchange, request: apis.AddRaftVoterRequest
+) -> apis.AddRaftVoterResponse:
     """Handler of AddRaftVoter (KIP-853): a registered node becomes a voter, at its registered cluster address."""
     try:
         _check_voter(cluster, request.cluster_id, request.voter_id, request.voter_directory_id)
         message = m.ChangeVoters(add=request.voter_id)
         await ask_applied(cluster, message, m.Recorded, Deadline.of_request(request.timeout_ms))
     except KafkaError as error:
-        return AddRaftVoterResponse(error_code=error.code, error_message=error_text(error))
-    return AddRaftVoterResponse(error_message=None)
+        return apis.AddRaftVoterResponse(error_code=error.code, error_message=error_text(error))
+    return apis.AddRaftVoterResponse(error_message=None)
 
 
 async def remove_raft_voter(
-    cluster: ClusterView, exchange: Exchange, request: RemoveRaftVoterRequest
-) -> RemoveRaftVoterResponse:
+    cluster: ClusterView, exchange: Exchange, request: apis.RemoveRaftVoterRequest
+) -> apis.RemoveRaftVoterResponse:
     """Handler of RemoveRaftVoter (KIP-853)."""
     try:
         _check_voter(cluster, request.cluster_id, request.voter_id, request.voter_directory_id)
         await ask_applied(cluster, m.ChangeVoters(remove=request.voter_id), m.Recorded, Deadline(TIMEOUT_S))
     except KafkaError as error:
-        return RemoveRaftVoterResponse(error_code=error.code, error_message=error_text(error))
-    return RemoveRaftVoterResponse(error_message=None)
+        return apis.RemoveRaftVoterResponse(error_code=error.code, error_message=error_text(error))
+    return apis.RemoveRaftVoterResponse(error_message=None)
 
 
 def _check_voter(cluster: ClusterView, cluster_id: str | None, voter: int, directory: str) -> None:
@@ -188,5 +171,5 @@ def _check_voter(cluster: ClusterView, cluster_id: str | None, voter: int, direc
     if cluster_id and cluster_id != cluster.image.cluster_id:
         raise InconsistentClusterIdError(f"this is cluster {cluster.image.cluster_id}, not {cluster_id}")
     broker = cluster.image.brokers.get(voter)
-    if broker is not None and directory not in (ZERO_UUID, broker.directory_id):
+    if broker is not None and directory not in (apis.ZERO_UUID, broker.directory_id):
         raise VoterNotFoundError(f"node {voter} has the directory id {broker.directory_id}, not {directory}")

@@ -12,20 +12,7 @@ from __future__ import annotations
 
 from operator import attrgetter
 
-from logeion.wire.apis import (
-    ZERO_UUID,
-    CreatableTopic,
-    CreatableTopicConfigs,
-    CreatableTopicResult,
-    CreatePartitionsRequest,
-    CreatePartitionsResponse,
-    CreatePartitionsTopicResult,
-    CreateTopicsRequest,
-    CreateTopicsResponse,
-    DeletableTopicResult,
-    DeleteTopicsRequest,
-    DeleteTopicsResponse,
-)
+from logeion.wire import apis
 from logeion.wire.errors import (
     InvalidConfigError,
     InvalidReplicaAssignmentError,
@@ -46,7 +33,7 @@ from .config_rows import VALUE_MAX, topic_rows
 _GONE = (UnknownTopicOrPartitionError.code, UnknownTopicIdError.code)
 
 
-async def _creation(topic: CreatableTopic) -> m.TopicToCreate:
+async def _creation(topic: apis.CreatableTopic) -> m.TopicToCreate:
     """One topic of the request in the controller's form; raises KafkaError if the topic contradicts itself."""
     assignments: dict[int, list[int]] = {}
     async for entry in paced(topic.assignments):
@@ -72,29 +59,31 @@ class _Configurations:
 
     def __init__(self, cluster: ClusterView) -> None:
         self._cluster = cluster
-        self._known: dict[frozenset[tuple[str, str | None]], list[CreatableTopicConfigs]] = {}
+        self._known: dict[frozenset[tuple[str, str | None]], list[apis.CreatableTopicConfigs]] = {}
 
-    def of(self, topic: m.TopicToCreate) -> list[CreatableTopicConfigs]:
+    def of(self, topic: m.TopicToCreate) -> list[apis.CreatableTopicConfigs]:
         """That of this topic."""
         given = frozenset(topic.configs.items())
         found = self._known.get(given)
         if found is None:
             found = self._known[given] = [
-                CreatableTopicConfigs(name=row.name, value=row.layers[0].value, config_source=row.layers[0].source)
+                apis.CreatableTopicConfigs(name=row.name, value=row.layers[0].value, config_source=row.layers[0].source)
                 for row in topic_rows(self._cluster.image, topic.configs)
             ]
         return found
 
 
-def _created(topic: m.TopicToCreate, result: m.TopicResult, configurations: _Configurations) -> CreatableTopicResult:
+def _created(
+    topic: m.TopicToCreate, result: m.TopicResult, configurations: _Configurations
+) -> apis.CreatableTopicResult:
     """The controller's result in Kafka's form; from version 5 on it has the counts and the whole configuration."""
     if result.code:
-        return CreatableTopicResult(
+        return apis.CreatableTopicResult(
             name=topic.name, error_code=result.code, error_message=error_text(result.reason), configs=None
         )
-    return CreatableTopicResult(
+    return apis.CreatableTopicResult(
         name=topic.name,
-        topic_id=result.topic_id or ZERO_UUID,
+        topic_id=result.topic_id or apis.ZERO_UUID,
         error_message=None,
         num_partitions=result.partitions,
         replication_factor=result.replication_factor,
@@ -102,10 +91,12 @@ def _created(topic: m.TopicToCreate, result: m.TopicResult, configurations: _Con
     )
 
 
-async def create_topics(cluster: ClusterView, exchange: Exchange, request: CreateTopicsRequest) -> CreateTopicsResponse:
+async def create_topics(
+    cluster: ClusterView, exchange: Exchange, request: apis.CreateTopicsRequest
+) -> apis.CreateTopicsResponse:
     """Handler of CreateTopics: one result for each name; a name that is listed twice is refused, as in Kafka."""
     deadline = Deadline.of_request(request.timeout_ms)
-    results: dict[str, CreatableTopicResult] = {}
+    results: dict[str, apis.CreatableTopicResult] = {}
     wanted: list[m.TopicToCreate] = []
     count = await counted(map(attrgetter("name"), request.topics))
     async for topic in paced(request.topics):
@@ -117,7 +108,7 @@ async def create_topics(cluster: ClusterView, exchange: Exchange, request: Creat
         except KafkaError as error:
             results[topic.name] = _refused_creation(topic.name, error)
         else:
-            results[topic.name] = CreatableTopicResult(name=topic.name)  # keeps the order of the request
+            results[topic.name] = apis.CreatableTopicResult(name=topic.name)  # keeps the order of the request
     if wanted:
         message = m.CreateTopics(topics=wanted, validate_only=request.validate_only)
         absent = {topic.name async for topic in paced(wanted) if cluster.image.topic(topic.name) is None}
@@ -134,7 +125,7 @@ async def create_topics(cluster: ClusterView, exchange: Exchange, request: Creat
             if not request.validate_only:
                 ids = [result.topic_id async for result in paced(reply.results) if not result.code]
                 await until_running(cluster, ids, deadline)
-    return CreateTopicsResponse(topics=list(results.values()))
+    return apis.CreateTopicsResponse(topics=list(results.values()))
 
 
 def _as_it_is(cluster: ClusterView, result: m.TopicResult) -> m.TopicResult:
@@ -150,26 +141,28 @@ def _as_it_is(cluster: ClusterView, result: m.TopicResult) -> m.TopicResult:
     )
 
 
-def _refused_creation(name: str, error: KafkaError) -> CreatableTopicResult:
-    return CreatableTopicResult(name=name, error_code=error.code, error_message=error_text(error), configs=None)
+def _refused_creation(name: str, error: KafkaError) -> apis.CreatableTopicResult:
+    return apis.CreatableTopicResult(name=name, error_code=error.code, error_message=error_text(error), configs=None)
 
 
-async def delete_topics(cluster: ClusterView, exchange: Exchange, request: DeleteTopicsRequest) -> DeleteTopicsResponse:
+async def delete_topics(
+    cluster: ClusterView, exchange: Exchange, request: apis.DeleteTopicsRequest
+) -> apis.DeleteTopicsResponse:
     """Handler of DeleteTopics: by name, from version 6 also by id; a topic listed twice is refused, as in Kafka."""
     deadline = Deadline.of_request(request.timeout_ms)
-    asked: list[tuple[str | None, str]] = [(name, ZERO_UUID) async for name in paced(request.topic_names)]
+    asked: list[tuple[str | None, str]] = [(name, apis.ZERO_UUID) async for name in paced(request.topic_names)]
     asked += [(state.name, state.topic_id) async for state in paced(request.topics)]
     count = await counted(asked)
     responses = {
-        (name, topic_id): DeletableTopicResult(name=name or None, topic_id=topic_id)
+        (name, topic_id): apis.DeletableTopicResult(name=name or None, topic_id=topic_id)
         async for name, topic_id in paced(asked)
     }
-    by_name: list[DeletableTopicResult] = []
-    by_id: list[DeletableTopicResult] = []
+    by_name: list[apis.DeletableTopicResult] = []
+    by_id: list[apis.DeletableTopicResult] = []
     async for (name, topic_id), response in paced(responses.items()):
         if count[name, topic_id] > 1:
             _fail(response, InvalidRequestError("this topic is listed more than once in this request"))
-        elif bool(name) == (topic_id != ZERO_UUID):
+        elif bool(name) == (topic_id != apis.ZERO_UUID):
             _fail(response, InvalidRequestError("give either the topic's name or its id"))
         else:
             (by_name if name else by_id).append(response)
@@ -199,25 +192,25 @@ async def delete_topics(cluster: ClusterView, exchange: Exchange, request: Delet
     if exchange.header.api_version < 6:
         async for response in paced(responses.values()):
             response.name = response.name or ""
-    return DeleteTopicsResponse(responses=list(responses.values()))
+    return apis.DeleteTopicsResponse(responses=list(responses.values()))
 
 
-def _fail(response: DeletableTopicResult | CreatePartitionsTopicResult, error: KafkaError) -> None:
+def _fail(response: apis.DeletableTopicResult | apis.CreatePartitionsTopicResult, error: KafkaError) -> None:
     response.error_code, response.error_message = error.code, error_text(error)
 
 
 async def create_partitions(
-    cluster: ClusterView, exchange: Exchange, request: CreatePartitionsRequest
-) -> CreatePartitionsResponse:
+    cluster: ClusterView, exchange: Exchange, request: apis.CreatePartitionsRequest
+) -> apis.CreatePartitionsResponse:
     """Handler of CreatePartitions: sets new partition counts, with one result for each name."""
     deadline = Deadline.of_request(request.timeout_ms)
     count = await counted(map(attrgetter("name"), request.topics))
-    results: dict[str, CreatePartitionsTopicResult] = {}
+    results: dict[str, apis.CreatePartitionsTopicResult] = {}
     growing: list[m.GrowTopic] = []
     async for topic in paced(request.topics):
         if topic.name in results:
             continue
-        result = results[topic.name] = CreatePartitionsTopicResult(name=topic.name)
+        result = results[topic.name] = apis.CreatePartitionsTopicResult(name=topic.name)
         if count[topic.name] > 1:
             _fail(result, InvalidRequestError("this topic is listed more than once in this request"))
         else:
@@ -246,7 +239,7 @@ async def create_partitions(
                 await until_running(
                     cluster, [result.topic_id async for result in paced(reply.results) if not result.code], deadline
                 )
-    return CreatePartitionsResponse(results=list(results.values()))
+    return apis.CreatePartitionsResponse(results=list(results.values()))
 
 
 def _count(cluster: ClusterView, name: str) -> int:

@@ -4,20 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from logeion.wire.apis import (
-    ZERO_UUID,
-    Cursor,
-    DescribeTopicPartitionsRequest,
-    DescribeTopicPartitionsResponse,
-    DescribeTopicPartitionsResponsePartition,
-    DescribeTopicPartitionsResponseTopic,
-    MetadataRequest,
-    MetadataRequestTopic,
-    MetadataResponse,
-    MetadataResponseBroker,
-    MetadataResponsePartition,
-    MetadataResponseTopic,
-)
+from logeion.wire import apis
 from logeion.wire.buffers import Buffer
 from logeion.wire.codec import encode_response_in_steps
 from logeion.wire.errors import (
@@ -106,12 +93,12 @@ def leadership(cluster: ClusterView, topic: Topic, index: int) -> PartitionLeade
     )
 
 
-async def _described(cluster: ClusterView, topic: Topic) -> MetadataResponseTopic:
+async def _described(cluster: ClusterView, topic: Topic) -> apis.MetadataResponseTopic:
     partitions = []
     async for index in paced(sorted(topic.partitions)):
         now = leadership(cluster, topic, index)
         partitions.append(
-            MetadataResponsePartition(
+            apis.MetadataResponsePartition(
                 error_code=now.error_code,
                 partition_index=index,
                 leader_id=now.leader,
@@ -121,7 +108,7 @@ async def _described(cluster: ClusterView, topic: Topic) -> MetadataResponseTopi
                 offline_replicas=now.offline,
             )
         )
-    return MetadataResponseTopic(
+    return apis.MetadataResponseTopic(
         name=topic.name,
         topic_id=topic.topic_id,
         is_internal=topic.internal,
@@ -129,13 +116,13 @@ async def _described(cluster: ClusterView, topic: Topic) -> MetadataResponseTopi
     )
 
 
-def _missing(asked: MetadataRequestTopic, version: int) -> MetadataResponseTopic:
+def _missing(asked: apis.MetadataRequestTopic, version: int) -> apis.MetadataResponseTopic:
     """The response's entry for a topic that does not exist, with its error code."""
-    by_id = asked.topic_id != ZERO_UUID
+    by_id = asked.topic_id != apis.ZERO_UUID
     if version >= IDS_SINCE and by_id:
-        return MetadataResponseTopic(error_code=UnknownTopicIdError.code, name=None, topic_id=asked.topic_id)
+        return apis.MetadataResponseTopic(error_code=UnknownTopicIdError.code, name=None, topic_id=asked.topic_id)
     code = InvalidRequestError.code if by_id or asked.name is None else _code_for(asked.name)
-    return MetadataResponseTopic(error_code=code, name=asked.name or "")
+    return apis.MetadataResponseTopic(error_code=code, name=asked.name or "")
 
 
 async def _create(cluster: ClusterView, names: list[str]) -> dict[str, int]:
@@ -161,7 +148,7 @@ async def _create(cluster: ClusterView, names: list[str]) -> dict[str, int]:
 
 
 async def metadata(
-    cluster: ClusterView, metadata_cache: MetadataCache, exchange: Exchange, request: MetadataRequest
+    cluster: ClusterView, metadata_cache: MetadataCache, exchange: Exchange, request: apis.MetadataRequest
 ) -> list[Buffer]:
     """Handler of Metadata: all topics (null; in version 0 an empty list), none, or those named by name or id."""
     header, rights = exchange.header, exchange.connection.rights
@@ -169,7 +156,7 @@ async def metadata(
     by_id = header.api_version >= IDS_SINCE
     # A name beside an id does not count: one large topic could be asked for under many names.
     asked = {
-        (topic.topic_id, None if by_id and topic.topic_id != ZERO_UUID else topic.name): topic
+        (topic.topic_id, None if by_id and topic.topic_id != apis.ZERO_UUID else topic.name): topic
         async for topic in paced(request.topics or ())
     }
     failed: dict[str, int] = {}
@@ -177,7 +164,10 @@ async def metadata(
         absent = [
             name
             async for topic_id, name in paced(asked)
-            if name is not None and topic_id == ZERO_UUID and cluster.image.topic(name) is None and _creatable(name)
+            if name is not None
+            and topic_id == apis.ZERO_UUID
+            and cluster.image.topic(name) is None
+            and _creatable(name)
         ]
         async for name in paced(absent):
             if error := rights.denial(DESCRIBE, TOPIC, name) or rights.creation_denial(name):
@@ -210,9 +200,9 @@ async def metadata(
     brokers = endpoints(cluster, exchange.connection.local)
     if len(brokers) < len(cluster.image.brokers) or shown != cluster.shown:
         await _hide_unreachable(topics, {broker.node for broker in brokers}, header.api_version)
-    response = MetadataResponse(
+    response = apis.MetadataResponse(
         brokers=[
-            MetadataResponseBroker(node_id=broker.node, host=broker.host, port=broker.port, rack=broker.rack)
+            apis.MetadataResponseBroker(node_id=broker.node, host=broker.host, port=broker.port, rack=broker.rack)
             for broker in brokers
         ],
         cluster_id=cluster.image.cluster_id,
@@ -228,7 +218,7 @@ async def metadata(
     return frame
 
 
-async def _hide_unreachable(topics: list[MetadataResponseTopic], reachable: set[int], version: int) -> None:
+async def _hide_unreachable(topics: list[apis.MetadataResponseTopic], reachable: set[int], version: int) -> None:
     """A leader that lacks the client's listener is no leader for that client."""
     error = ListenerNotFoundError if version >= LISTENER_ERROR_SINCE else LeaderNotAvailableError
     async for topic in paced(topics):
@@ -238,14 +228,14 @@ async def _hide_unreachable(topics: list[MetadataResponseTopic], reachable: set[
 
 
 async def _answer(
-    cluster: ClusterView, asked: MetadataRequestTopic, version: int, rights: Rights, failed: dict[str, int]
-) -> MetadataResponseTopic:
+    cluster: ClusterView, asked: apis.MetadataRequestTopic, version: int, rights: Rights, failed: dict[str, int]
+) -> apis.MetadataResponseTopic:
     topic = _find(cluster, asked, version)
-    by_id = asked.topic_id != ZERO_UUID
+    by_id = asked.topic_id != apis.ZERO_UUID
     name = topic.name if topic is not None else None if by_id else asked.name
     if name is not None and (error := rights.denial(DESCRIBE, TOPIC, name)):
         # The client learns neither the name for an id, nor the id for a name, nor whether a name exists.
-        return MetadataResponseTopic(error_code=error.code, name=None if by_id else name, topic_id=asked.topic_id)
+        return apis.MetadataResponseTopic(error_code=error.code, name=None if by_id else name, topic_id=asked.topic_id)
     if topic is not None:
         return await _described(cluster, topic)
     entry = _missing(asked, version)
@@ -254,8 +244,8 @@ async def _answer(
     return entry
 
 
-def _find(cluster: ClusterView, asked: MetadataRequestTopic, version: int) -> Topic | None:
-    if asked.topic_id != ZERO_UUID:
+def _find(cluster: ClusterView, asked: apis.MetadataRequestTopic, version: int) -> Topic | None:
+    if asked.topic_id != apis.ZERO_UUID:
         return cluster.image.topic_by_id(asked.topic_id) if version >= IDS_SINCE else None
     return cluster.image.topic(asked.name) if asked.name is not None else None
 
@@ -271,8 +261,8 @@ async def _visible(cluster: ClusterView, rights: Rights) -> list[Topic]:
 
 
 async def describe_topic_partitions(
-    cluster: ClusterView, exchange: Exchange, request: DescribeTopicPartitionsRequest
-) -> DescribeTopicPartitionsResponse:
+    cluster: ClusterView, exchange: Exchange, request: apis.DescribeTopicPartitionsRequest
+) -> apis.DescribeTopicPartitionsResponse:
     """Handler of DescribeTopicPartitions (KIP-966): topics in the order of their names, in pages.
 
     An empty list means all topics. A page ends after ``response_partition_limit`` partitions, and ``next_cursor`` says
@@ -281,8 +271,10 @@ async def describe_topic_partitions(
     rights = exchange.connection.rights
     cursor = request.cursor
     if cursor is not None and cursor.partition_index < 0:
-        return DescribeTopicPartitionsResponse(
-            topics=[DescribeTopicPartitionsResponseTopic(error_code=InvalidRequestError.code, name=cursor.topic_name)]
+        return apis.DescribeTopicPartitionsResponse(
+            topics=[
+                apis.DescribeTopicPartitionsResponseTopic(error_code=InvalidRequestError.code, name=cursor.topic_name)
+            ]
         )
     every = not request.topics
     names = (
@@ -291,7 +283,7 @@ async def describe_topic_partitions(
         else {topic.name async for topic in paced(request.topics)}
     )
     room = min(max(request.response_partition_limit, 1), MOST_PARTITIONS)
-    response = DescribeTopicPartitionsResponse()
+    response = apis.DescribeTopicPartitionsResponse()
     async for name in paced(await in_order(names)):
         first = 0
         if cursor is not None:
@@ -300,18 +292,18 @@ async def describe_topic_partitions(
             if name == cursor.topic_name:
                 first = cursor.partition_index
         if error := rights.denial(DESCRIBE, TOPIC, name):
-            response.topics.append(DescribeTopicPartitionsResponseTopic(error_code=error.code, name=name))
+            response.topics.append(apis.DescribeTopicPartitionsResponseTopic(error_code=error.code, name=name))
             continue
         topic = cluster.image.topic(name)
         if topic is None:
-            response.topics.append(DescribeTopicPartitionsResponseTopic(error_code=_code_for(name), name=name))
+            response.topics.append(apis.DescribeTopicPartitionsResponseTopic(error_code=_code_for(name), name=name))
             continue
         if not room:
-            response.next_cursor = Cursor(topic_name=name, partition_index=first)
+            response.next_cursor = apis.Cursor(topic_name=name, partition_index=first)
             break
         left = [index async for index in paced(sorted(topic.partitions)) if index >= first]
         response.topics.append(
-            DescribeTopicPartitionsResponseTopic(
+            apis.DescribeTopicPartitionsResponseTopic(
                 name=name,
                 topic_id=topic.topic_id,
                 is_internal=topic.internal,
@@ -320,15 +312,15 @@ async def describe_topic_partitions(
             )
         )
         if len(left) > room:
-            response.next_cursor = Cursor(topic_name=name, partition_index=left[room])
+            response.next_cursor = apis.Cursor(topic_name=name, partition_index=left[room])
             break
         room -= len(left)
     return response
 
 
-def _paged(cluster: ClusterView, topic: Topic, index: int) -> DescribeTopicPartitionsResponsePartition:
+def _paged(cluster: ClusterView, topic: Topic, index: int) -> apis.DescribeTopicPartitionsResponsePartition:
     now = leadership(cluster, topic, index)
-    return DescribeTopicPartitionsResponsePartition(
+    return apis.DescribeTopicPartitionsResponsePartition(
         error_code=now.error_code,
         partition_index=index,
         leader_id=now.leader,

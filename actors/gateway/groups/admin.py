@@ -2,24 +2,7 @@
 
 from __future__ import annotations
 
-from logeion.wire.apis import (
-    ConsumerGroupAssignment,
-    ConsumerGroupDescribedGroup,
-    ConsumerGroupDescribeRequest,
-    ConsumerGroupDescribeResponse,
-    ConsumerGroupMember,
-    ConsumerGroupTopicPartitions,
-    DeletableGroupResult,
-    DeleteGroupsRequest,
-    DeleteGroupsResponse,
-    DescribedGroup,
-    DescribedGroupMember,
-    DescribeGroupsRequest,
-    DescribeGroupsResponse,
-    ListedGroup,
-    ListGroupsRequest,
-    ListGroupsResponse,
-)
+from logeion.wire import apis
 from logeion.wire.errors import GroupIdNotFoundError, InvalidGroupIdError, KafkaError
 
 from ... import messages as m
@@ -52,12 +35,14 @@ async def _describe(groups: Groups, group: str, group_type: str, deadline: Deadl
     return described
 
 
-async def describe_groups(groups: Groups, exchange: Exchange, request: DescribeGroupsRequest) -> DescribeGroupsResponse:
+async def describe_groups(
+    groups: Groups, exchange: Exchange, request: apis.DescribeGroupsRequest
+) -> apis.DescribeGroupsResponse:
     """Handler of DescribeGroups: only classic groups; for this API others do not exist."""
     rights = exchange.connection.rights
     deadline = Deadline(TIMEOUT_S)
 
-    async def describe(group: str) -> DescribedGroup:
+    async def describe(group: str) -> apis.DescribedGroup:
         operations = rights.operations(GROUP, group) if request.include_authorized_operations else NOT_ASKED
         try:
             found = await _describe(groups, group, CLASSIC, deadline)
@@ -65,20 +50,20 @@ async def describe_groups(groups: Groups, exchange: Exchange, request: DescribeG
             code = error.code
             if code == GroupIdNotFoundError.code and exchange.header.api_version < NOT_FOUND_SINCE:
                 code = 0
-            return DescribedGroup(
+            return apis.DescribedGroup(
                 group_id=group,
                 error_code=code,
                 error_message=str(error) if code else None,
                 group_state="Dead" if error.code == GroupIdNotFoundError.code else "",
                 authorized_operations=operations if not code else NOT_ASKED,
             )
-        return DescribedGroup(
+        return apis.DescribedGroup(
             group_id=group,
             group_state=found.state,
             protocol_type=found.protocol_type,
             protocol_data=found.protocol,
             members=[
-                DescribedGroupMember(
+                apis.DescribedGroupMember(
                     member_id=member.member_id,
                     group_instance_id=member.instance_id,
                     client_id=member.client_id,
@@ -91,20 +76,20 @@ async def describe_groups(groups: Groups, exchange: Exchange, request: DescribeG
             authorized_operations=operations,
         )
 
-    return DescribeGroupsResponse(groups=await each_once(request.groups, describe))
+    return apis.DescribeGroupsResponse(groups=await each_once(request.groups, describe))
 
 
-async def list_groups(groups: Groups, exchange: Exchange, request: ListGroupsRequest) -> ListGroupsResponse:
+async def list_groups(groups: Groups, exchange: Exchange, request: apis.ListGroupsRequest) -> apis.ListGroupsResponse:
     """Handler of ListGroups: the groups of the offsets partitions this node leads, by state (KIP-518) and type."""
     try:
         entries = await groups.ask_all(m.ListGroups(), Deadline(TIMEOUT_S))
     except KafkaError as error:
-        return ListGroupsResponse(error_code=error.code)
+        return apis.ListGroupsResponse(error_code=error.code)
     states = {state.lower() async for state in paced(request.states_filter)}
     types = {kind.lower() async for kind in paced(request.types_filter)}
-    return ListGroupsResponse(
+    return apis.ListGroupsResponse(
         groups=[
-            ListedGroup(
+            apis.ListedGroup(
                 group_id=group.group,
                 protocol_type=group.protocol_type,
                 group_state=group.state,
@@ -116,57 +101,61 @@ async def list_groups(groups: Groups, exchange: Exchange, request: ListGroupsReq
     )
 
 
-async def delete_groups(groups: Groups, exchange: Exchange, request: DeleteGroupsRequest) -> DeleteGroupsResponse:
+async def delete_groups(
+    groups: Groups, exchange: Exchange, request: apis.DeleteGroupsRequest
+) -> apis.DeleteGroupsResponse:
     """Handler of DeleteGroups: deletes empty groups with their offsets.
 
     The group is described first, so that no Coordinator is started for a group that does not exist.
     """
     deadline = Deadline(TIMEOUT_S)
 
-    async def delete(group: str) -> DeletableGroupResult:
+    async def delete(group: str) -> apis.DeletableGroupResult:
         try:
             message = m.DescribeGroup(group=group)
             described = await groups.ask_reader(group, message, m.GroupDescribed, deadline)
             if described.code:
-                return DeletableGroupResult(group_id=group, error_code=described.code)
+                return apis.DeletableGroupResult(group_id=group, error_code=described.code)
             deleted = await groups.ask(group, m.DeleteGroup(group=group), m.GroupAnswered, DELETE_S)
         except KafkaError as error:
-            return DeletableGroupResult(group_id=group, error_code=error.code)
-        return DeletableGroupResult(group_id=group, error_code=deleted.code)
+            return apis.DeletableGroupResult(group_id=group, error_code=error.code)
+        return apis.DeletableGroupResult(group_id=group, error_code=deleted.code)
 
-    return DeleteGroupsResponse(results=await each(request.groups_names, delete))
+    return apis.DeleteGroupsResponse(results=await each(request.groups_names, delete))
 
 
-async def _assignment(partitions: list[m.TopicPartitions]) -> ConsumerGroupAssignment:
-    return ConsumerGroupAssignment(
+async def _assignment(partitions: list[m.TopicPartitions]) -> apis.ConsumerGroupAssignment:
+    return apis.ConsumerGroupAssignment(
         topic_partitions=[
-            ConsumerGroupTopicPartitions(topic_id=topic.topic_id, topic_name=topic.name, partitions=topic.partitions)
+            apis.ConsumerGroupTopicPartitions(
+                topic_id=topic.topic_id, topic_name=topic.name, partitions=topic.partitions
+            )
             async for topic in paced(partitions)
         ]
     )
 
 
 async def consumer_group_describe(
-    groups: Groups, exchange: Exchange, request: ConsumerGroupDescribeRequest
-) -> ConsumerGroupDescribeResponse:
+    groups: Groups, exchange: Exchange, request: apis.ConsumerGroupDescribeRequest
+) -> apis.ConsumerGroupDescribeResponse:
     """Handler of ConsumerGroupDescribe (KIP-848): only consumer groups; for this API classic ones do not exist."""
     rights = exchange.connection.rights
     deadline = Deadline(TIMEOUT_S)
 
-    async def describe(group: str) -> ConsumerGroupDescribedGroup:
+    async def describe(group: str) -> apis.ConsumerGroupDescribedGroup:
         operations = rights.operations(GROUP, group) if request.include_authorized_operations else NOT_ASKED
         try:
             found = await _describe(groups, group, CONSUMER, deadline)
         except KafkaError as error:
-            return ConsumerGroupDescribedGroup(group_id=group, error_code=error.code, error_message=str(error))
-        return ConsumerGroupDescribedGroup(
+            return apis.ConsumerGroupDescribedGroup(group_id=group, error_code=error.code, error_message=str(error))
+        return apis.ConsumerGroupDescribedGroup(
             group_id=group,
             group_state=found.state,
             group_epoch=found.group_epoch,
             assignment_epoch=found.assignment_epoch,
             assignor_name=found.assignor,
             members=[
-                ConsumerGroupMember(
+                apis.ConsumerGroupMember(
                     member_id=member.member_id,
                     instance_id=member.instance_id,
                     rack_id=member.rack_id,
@@ -184,4 +173,4 @@ async def consumer_group_describe(
             authorized_operations=operations,
         )
 
-    return ConsumerGroupDescribeResponse(groups=await each_once(request.group_ids, describe))
+    return apis.ConsumerGroupDescribeResponse(groups=await each_once(request.group_ids, describe))

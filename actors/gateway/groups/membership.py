@@ -8,22 +8,7 @@ from __future__ import annotations
 
 import logging
 
-from logeion.wire.apis import (
-    ConsumerGroupHeartbeatAssignment,
-    ConsumerGroupHeartbeatRequest,
-    ConsumerGroupHeartbeatResponse,
-    ConsumerGroupHeartbeatTopicPartitions,
-    HeartbeatRequest,
-    HeartbeatResponse,
-    JoinGroupRequest,
-    JoinGroupResponse,
-    JoinGroupResponseMember,
-    LeaveGroupRequest,
-    LeaveGroupResponse,
-    MemberResponse,
-    SyncGroupRequest,
-    SyncGroupResponse,
-)
+from logeion.wire import apis
 from logeion.wire.errors import (
     CoordinatorLoadInProgressError,
     InvalidGroupIdError,
@@ -87,8 +72,8 @@ def _check_size(size: int, what: str) -> None:
 
 
 async def join_group(
-    cluster: ClusterView, groups: Groups, exchange: Exchange, request: JoinGroupRequest
-) -> JoinGroupResponse:
+    cluster: ClusterView, groups: Groups, exchange: Exchange, request: apis.JoinGroupRequest
+) -> apis.JoinGroupResponse:
     """Handler of JoinGroup: answered when the next generation is complete."""
     version = exchange.header.api_version
     rebalance_ms = request.rebalance_timeout_ms if version >= 1 else request.session_timeout_ms
@@ -119,7 +104,7 @@ async def join_group(
         joined = await groups.ask(request.group_id, message, m.GroupJoined, timeout_s)
     except KafkaError as error:
         joined = m.GroupJoined(code=error.code, member_id=request.member_id)
-    return JoinGroupResponse(
+    return apis.JoinGroupResponse(
         error_code=joined.code,
         generation_id=joined.generation,
         protocol_type=joined.protocol_type,
@@ -128,7 +113,7 @@ async def join_group(
         skip_assignment=joined.skip_assignment,
         member_id=joined.member_id,
         members=[
-            JoinGroupResponseMember(
+            apis.JoinGroupResponseMember(
                 member_id=member.member_id, group_instance_id=member.instance_id, metadata=member.metadata
             )
             async for member in paced(joined.members)
@@ -137,8 +122,8 @@ async def join_group(
 
 
 async def sync_group(
-    cluster: ClusterView, groups: Groups, exchange: Exchange, request: SyncGroupRequest
-) -> SyncGroupResponse:
+    cluster: ClusterView, groups: Groups, exchange: Exchange, request: apis.SyncGroupRequest
+) -> apis.SyncGroupResponse:
     """Handler of SyncGroup: answered when the group's leader has sent the assignments."""
     message = m.SyncGroup(
         group=request.group_id,
@@ -158,7 +143,7 @@ async def sync_group(
         synced = await groups.ask(request.group_id, message, m.GroupSynced, SYNC_S)
     except KafkaError as error:
         synced = m.GroupSynced(code=error.code)
-    return SyncGroupResponse(
+    return apis.SyncGroupResponse(
         error_code=synced.code,
         protocol_type=synced.protocol_type,
         protocol_name=synced.protocol,
@@ -166,7 +151,7 @@ async def sync_group(
     )
 
 
-async def heartbeat(groups: Groups, exchange: Exchange, request: HeartbeatRequest) -> HeartbeatResponse:
+async def heartbeat(groups: Groups, exchange: Exchange, request: apis.HeartbeatRequest) -> apis.HeartbeatResponse:
     """Handler of Heartbeat.
 
     While the group's coordinator still loads, the answer is a success, as in Kafka: some clients take
@@ -182,15 +167,15 @@ async def heartbeat(groups: Groups, exchange: Exchange, request: HeartbeatReques
         _check_group(request.group_id)
         answer = await groups.ask(request.group_id, message, m.GroupAnswered, ANSWER_S)
     except CoordinatorLoadInProgressError:
-        return HeartbeatResponse()
+        return apis.HeartbeatResponse()
     except KafkaError as error:
-        return HeartbeatResponse(error_code=error.code)
-    return HeartbeatResponse(error_code=answer.code)
+        return apis.HeartbeatResponse(error_code=error.code)
+    return apis.HeartbeatResponse(error_code=answer.code)
 
 
 async def leave_group(
-    cluster: ClusterView, groups: Groups, exchange: Exchange, request: LeaveGroupRequest
-) -> LeaveGroupResponse:
+    cluster: ClusterView, groups: Groups, exchange: Exchange, request: apis.LeaveGroupRequest
+) -> apis.LeaveGroupResponse:
     """Handler of LeaveGroup: one member before version 3, several since then; static members by their instance id."""
     several = exchange.header.api_version >= SEVERAL_LEAVE_SINCE
     if several:
@@ -200,7 +185,7 @@ async def leave_group(
         ]
     else:
         leaving = [m.LeavingMember(member_id=request.member_id)]
-    members: list[MemberResponse] = []
+    members: list[apis.MemberResponse] = []
     try:
         _check_group(request.group_id)
         _check_count(cluster, len(leaving), "members")
@@ -208,16 +193,18 @@ async def leave_group(
             message = m.LeaveGroup(group=request.group_id, members=piece)
             left = await groups.ask(request.group_id, message, m.GroupLeft, ANSWER_S)
             members += [
-                MemberResponse(member_id=member.member_id, group_instance_id=member.instance_id, error_code=member.code)
+                apis.MemberResponse(
+                    member_id=member.member_id, group_instance_id=member.instance_id, error_code=member.code
+                )
                 async for member in paced(left.members)
             ]
             if left.code:
                 break
     except KafkaError as error:
-        return LeaveGroupResponse(error_code=error.code)
+        return apis.LeaveGroupResponse(error_code=error.code)
     if not several:
-        return LeaveGroupResponse(error_code=left.code or left.members[0].code)
-    return LeaveGroupResponse(error_code=left.code, members=members)
+        return apis.LeaveGroupResponse(error_code=left.code or left.members[0].code)
+    return apis.LeaveGroupResponse(error_code=left.code, members=members)
 
 
 async def _pieces(leaving: list[m.LeavingMember]) -> list[list[m.LeavingMember]]:
@@ -234,8 +221,8 @@ async def _pieces(leaving: list[m.LeavingMember]) -> list[list[m.LeavingMember]]
 
 
 async def consumer_group_heartbeat(
-    cluster: ClusterView, groups: Groups, exchange: Exchange, request: ConsumerGroupHeartbeatRequest
-) -> ConsumerGroupHeartbeatResponse:
+    cluster: ClusterView, groups: Groups, exchange: Exchange, request: apis.ConsumerGroupHeartbeatRequest
+) -> apis.ConsumerGroupHeartbeatResponse:
     """Handler of ConsumerGroupHeartbeat (KIP-848)."""
     rights = exchange.connection.rights
     owned = request.topic_partitions
@@ -268,18 +255,18 @@ async def consumer_group_heartbeat(
         _check_size(sum([len(name) async for name in paced(request.subscribed_topic_names or ())]), "a subscription")
         answer = await groups.ask(request.group_id, message, m.ConsumerHeartbeatAnswered, ANSWER_S)
     except KafkaError as error:
-        return ConsumerGroupHeartbeatResponse(error_code=error.code, error_message=str(error))
+        return apis.ConsumerGroupHeartbeatResponse(error_code=error.code, error_message=str(error))
     if answer.code:
-        return ConsumerGroupHeartbeatResponse(error_code=answer.code, error_message=answer.reason)
+        return apis.ConsumerGroupHeartbeatResponse(error_code=answer.code, error_message=answer.reason)
     assignment = None
     if answer.assignment is not None:
-        assignment = ConsumerGroupHeartbeatAssignment(
+        assignment = apis.ConsumerGroupHeartbeatAssignment(
             topic_partitions=[
-                ConsumerGroupHeartbeatTopicPartitions(topic_id=topic.topic_id, partitions=topic.partitions)
+                apis.ConsumerGroupHeartbeatTopicPartitions(topic_id=topic.topic_id, partitions=topic.partitions)
                 async for topic in paced(answer.assignment)
             ]
         )
-    return ConsumerGroupHeartbeatResponse(
+    return apis.ConsumerGroupHeartbeatResponse(
         member_id=answer.member_id,
         member_epoch=answer.member_epoch,
         heartbeat_interval_ms=answer.heartbeat_interval_ms,

@@ -7,28 +7,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from logeion.wire.apis import (
-    ZERO_UUID,
-    OffsetCommitRequest,
-    OffsetCommitRequestPartition,
-    OffsetCommitResponse,
-    OffsetCommitResponsePartition,
-    OffsetCommitResponseTopic,
-    OffsetDeleteRequest,
-    OffsetDeleteResponse,
-    OffsetDeleteResponsePartition,
-    OffsetDeleteResponseTopic,
-    OffsetFetchRequest,
-    OffsetFetchRequestGroup,
-    OffsetFetchResponse,
-    OffsetFetchResponseGroup,
-    OffsetFetchResponsePartition,
-    OffsetFetchResponsePartitions,
-    OffsetFetchResponseTopic,
-    OffsetFetchResponseTopics,
-    TxnOffsetCommitRequestPartition,
-    TxnOffsetCommitResponsePartition,
-)
+from logeion.wire import apis
 from logeion.wire.errors import (
     GroupIdNotFoundError,
     IllegalGenerationError,
@@ -77,7 +56,7 @@ def _topic(cluster: ClusterView, name: str, topic_id: str, version: int) -> Topi
     return topic
 
 
-Row = OffsetCommitResponsePartition | TxnOffsetCommitResponsePartition
+Row = apis.OffsetCommitResponsePartition | apis.TxnOffsetCommitResponsePartition
 
 
 class ValidOffsets:
@@ -93,7 +72,7 @@ class ValidOffsets:
         self,
         name: str,
         topic_id: str,
-        partitions: Sequence[OffsetCommitRequestPartition | TxnOffsetCommitRequestPartition],
+        partitions: Sequence[apis.OffsetCommitRequestPartition | apis.TxnOffsetCommitRequestPartition],
         rows: Sequence[Row],
     ) -> None:
         """Take the offsets of one topic. An invalid offset gets its error code at once."""
@@ -137,17 +116,19 @@ class ValidOffsets:
 
 
 async def offset_commit(
-    cluster: ClusterView, groups: Groups, exchange: Exchange, request: OffsetCommitRequest
-) -> OffsetCommitResponse:
+    cluster: ClusterView, groups: Groups, exchange: Exchange, request: apis.OffsetCommitRequest
+) -> apis.OffsetCommitResponse:
     """Handler of OffsetCommit: the valid offsets are committed atomically, each invalid one gets its error code."""
     version = exchange.header.api_version
-    response, commit = OffsetCommitResponse(topics=[]), ValidOffsets(cluster, version)
+    response, commit = apis.OffsetCommitResponse(topics=[]), ValidOffsets(cluster, version)
     async for asked in paced(request.topics):
         rows = [
-            OffsetCommitResponsePartition(partition_index=partition.partition_index)
+            apis.OffsetCommitResponsePartition(partition_index=partition.partition_index)
             async for partition in paced(asked.partitions)
         ]
-        response.topics.append(OffsetCommitResponseTopic(name=asked.name, topic_id=asked.topic_id, partitions=rows))
+        response.topics.append(
+            apis.OffsetCommitResponseTopic(name=asked.name, topic_id=asked.topic_id, partitions=rows)
+        )
         await commit.add(asked.name, asked.topic_id, asked.partitions, rows)
     try:
         message = m.CommitOffsets(
@@ -177,21 +158,21 @@ class _Wanted(NamedTuple):
 
 
 async def offset_fetch(
-    cluster: ClusterView, groups: Groups, exchange: Exchange, request: OffsetFetchRequest
-) -> OffsetFetchResponse:
+    cluster: ClusterView, groups: Groups, exchange: Exchange, request: apis.OffsetFetchRequest
+) -> apis.OffsetFetchResponse:
     """Handler of OffsetFetch: the Coordinator answers if one runs or a member asks, otherwise the group index."""
     version = exchange.header.api_version
     deadline = Deadline(TIMEOUT_S)
     if version >= GROUPS_SINCE:
 
-        async def fetch(asked: OffsetFetchRequestGroup) -> OffsetFetchResponseGroup:
+        async def fetch(asked: apis.OffsetFetchRequestGroup) -> apis.OffsetFetchResponseGroup:
             return await _fetch(cluster, groups, asked, version, deadline, request.require_stable)
 
-        return OffsetFetchResponse(groups=await each_once(request.groups, fetch))
+        return apis.OffsetFetchResponse(groups=await each_once(request.groups, fetch))
     topics = None
     if request.topics is not None:
         topics = [
-            _Wanted(topic.name, ZERO_UUID, list(topic.partition_indexes)) async for topic in paced(request.topics)
+            _Wanted(topic.name, apis.ZERO_UUID, list(topic.partition_indexes)) async for topic in paced(request.topics)
         ]
     try:
         message = m.FetchOffsets(
@@ -199,26 +180,28 @@ async def offset_fetch(
         )
         found = await _ask(cluster, groups, message, deadline)
     except KafkaError as error:
-        return OffsetFetchResponse(
+        return apis.OffsetFetchResponse(
             error_code=error.code,
             topics=[
-                OffsetFetchResponseTopic(
+                apis.OffsetFetchResponseTopic(
                     name=topic.name,
                     partitions=[
                         # Some clients (aiokafka) look for an error only here. Without it they would start at offset 0.
-                        OffsetFetchResponsePartition(partition_index=number, committed_offset=-1, error_code=error.code)
+                        apis.OffsetFetchResponsePartition(
+                            partition_index=number, committed_offset=-1, error_code=error.code
+                        )
                         async for number in paced(topic.partitions)
                     ],
                 )
                 async for topic in paced(topics or [])
             ],
         )
-    return OffsetFetchResponse(
+    return apis.OffsetFetchResponse(
         topics=[
-            OffsetFetchResponseTopic(
+            apis.OffsetFetchResponseTopic(
                 name=name,
                 partitions=[
-                    OffsetFetchResponsePartition(
+                    apis.OffsetFetchResponsePartition(
                         partition_index=offset.partition,
                         committed_offset=offset.offset,
                         committed_leader_epoch=offset.leader_epoch,
@@ -275,17 +258,17 @@ def _pieces(message: m.FetchOffsets) -> Iterator[m.FetchOffsets]:
 async def _fetch(
     cluster: ClusterView,
     groups: Groups,
-    asked: OffsetFetchRequestGroup,
+    asked: apis.OffsetFetchRequestGroup,
     version: int,
     deadline: Deadline,
     require_stable: bool,
-) -> OffsetFetchResponseGroup:
+) -> apis.OffsetFetchResponseGroup:
     """The committed offsets of one group. Unknown topic ids get an error code.
 
     If topics are named by id, those that no longer exist are left out.
     """
     topics: list[_Wanted] | None = None
-    unknown: list[OffsetFetchResponseTopics] = []
+    unknown: list[apis.OffsetFetchResponseTopics] = []
     if asked.topics is not None:
         topics = []
         async for asked_topic in paced(asked.topics):
@@ -297,10 +280,10 @@ async def _fetch(
                 )
             except UnknownTopicIdError as error:
                 unknown.append(
-                    OffsetFetchResponseTopics(
+                    apis.OffsetFetchResponseTopics(
                         topic_id=asked_topic.topic_id,
                         partitions=[
-                            OffsetFetchResponsePartitions(
+                            apis.OffsetFetchResponsePartitions(
                                 partition_index=number, committed_offset=-1, error_code=error.code
                             )
                             async for number in paced(asked_topic.partition_indexes)
@@ -319,16 +302,16 @@ async def _fetch(
     try:
         found = await _grouped(await _ask(cluster, groups, message, deadline))
     except KafkaError as error:
-        return OffsetFetchResponseGroup(group_id=asked.group_id, topics=[], error_code=error.code)
+        return apis.OffsetFetchResponseGroup(group_id=asked.group_id, topics=[], error_code=error.code)
     ids = {name: topic.topic_id async for name in paced(found) if (topic := cluster.image.topic(name)) is not None}
-    return OffsetFetchResponseGroup(
+    return apis.OffsetFetchResponseGroup(
         group_id=asked.group_id,
         topics=[
-            OffsetFetchResponseTopics(
+            apis.OffsetFetchResponseTopics(
                 name=name,
-                topic_id=ids.get(name, ZERO_UUID),
+                topic_id=ids.get(name, apis.ZERO_UUID),
                 partitions=[
-                    OffsetFetchResponsePartitions(
+                    apis.OffsetFetchResponsePartitions(
                         partition_index=offset.partition,
                         committed_offset=offset.offset,
                         committed_leader_epoch=offset.leader_epoch,
@@ -346,20 +329,20 @@ async def _fetch(
 
 
 async def offset_delete(
-    cluster: ClusterView, groups: Groups, exchange: Exchange, request: OffsetDeleteRequest
-) -> OffsetDeleteResponse:
+    cluster: ClusterView, groups: Groups, exchange: Exchange, request: apis.OffsetDeleteRequest
+) -> apis.OffsetDeleteResponse:
     """Handler of OffsetDelete (KIP-496): refused for topics the group subscribes to."""
     deadline = Deadline(TIMEOUT_S)
-    response = OffsetDeleteResponse(topics=[])
+    response = apis.OffsetDeleteResponse(topics=[])
     wanted: list[tuple[str, int]] = []
-    places: list[OffsetDeleteResponsePartition] = []
+    places: list[apis.OffsetDeleteResponsePartition] = []
     async for asked in paced(request.topics):
         topic = cluster.image.topic(asked.name)
         rows = [
-            OffsetDeleteResponsePartition(partition_index=partition.partition_index)
+            apis.OffsetDeleteResponsePartition(partition_index=partition.partition_index)
             async for partition in paced(asked.partitions)
         ]
-        response.topics.append(OffsetDeleteResponseTopic(name=asked.name, partitions=rows))
+        response.topics.append(apis.OffsetDeleteResponseTopic(name=asked.name, partitions=rows))
         async for row in paced(rows):
             if topic is None or row.partition_index not in topic.partitions:
                 row.error_code = UnknownTopicOrPartitionError.code
@@ -377,9 +360,9 @@ async def offset_delete(
         message = m.DeleteOffsets(group=request.group_id, partitions=wanted)
         answer = await groups.ask(request.group_id, message, m.OffsetsDeleted, COMMIT_S)
     except KafkaError as error:
-        return OffsetDeleteResponse(error_code=error.code)
+        return apis.OffsetDeleteResponse(error_code=error.code)
     if answer.code:
-        return OffsetDeleteResponse(error_code=answer.code)
+        return apis.OffsetDeleteResponse(error_code=answer.code)
     async for row, code in paced(zip(places, answer.codes, strict=True)):
         row.error_code = code
     return response

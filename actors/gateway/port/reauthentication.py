@@ -6,23 +6,20 @@ a client that is configured for another listener learns the cause.
 
 from __future__ import annotations
 
-from logeion.wire.apis import (
-    SaslAuthenticateRequest,
-    SaslAuthenticateResponse,
-    SaslHandshakeRequest,
-    SaslHandshakeResponse,
-)
+from logeion.wire import apis
 from logeion.wire.errors import IllegalSaslStateError
 
 from .clients import Clients
 from .connection import Exchange
 
 
-async def sasl_handshake(clients: Clients, exchange: Exchange, request: SaslHandshakeRequest) -> SaslHandshakeResponse:
+async def sasl_handshake(
+    clients: Clients, exchange: Exchange, request: apis.SaslHandshakeRequest
+) -> apis.SaslHandshakeResponse:
     """Handler of SaslHandshake."""
     connection = exchange.connection
     if connection.sasl is None or exchange.header.api_version == 0:
-        return SaslHandshakeResponse(error_code=IllegalSaslStateError.code, mechanisms=[])
+        return apis.SaslHandshakeResponse(error_code=IllegalSaslStateError.code, mechanisms=[])
     response = connection.sasl.handshake(request.mechanism)
     if connection.sasl.failure:
         clients.failed_logins[connection.listener.label] += 1
@@ -31,15 +28,15 @@ async def sasl_handshake(clients: Clients, exchange: Exchange, request: SaslHand
 
 
 async def sasl_authenticate(
-    clients: Clients, exchange: Exchange, request: SaslAuthenticateRequest
-) -> SaslAuthenticateResponse:
+    clients: Clients, exchange: Exchange, request: apis.SaslAuthenticateRequest
+) -> apis.SaslAuthenticateResponse:
     """Handler of SaslAuthenticate."""
     connection = exchange.connection
     if connection.sasl is None:
         listener = connection.listener
         without = f"this port takes clients without SASL: set security.protocol to {listener.protocol}"
         cause = "the client is authenticated already" if listener.uses_sasl else without
-        return SaslAuthenticateResponse(error_code=IllegalSaslStateError.code, error_message=cause)
+        return apis.SaslAuthenticateResponse(error_code=IllegalSaslStateError.code, error_message=cause)
     response = await connection.sasl.authenticate(request.auth_bytes)
     if connection.sasl.failure:
         clients.failed_logins[connection.listener.label] += 1

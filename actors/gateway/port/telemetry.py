@@ -9,13 +9,7 @@ from __future__ import annotations
 import uuid
 import zlib
 
-from logeion.wire.apis import (
-    ZERO_UUID,
-    GetTelemetrySubscriptionsRequest,
-    GetTelemetrySubscriptionsResponse,
-    PushTelemetryRequest,
-    PushTelemetryResponse,
-)
+from logeion.wire import apis
 from logeion.wire.errors import InvalidRequestError, TelemetryTooLargeError, UnknownSubscriptionIdError
 
 from .connection import Exchange
@@ -33,11 +27,11 @@ def subscription_of(client: str) -> int:
 
 
 async def get_telemetry_subscriptions(
-    exchange: Exchange, request: GetTelemetrySubscriptionsRequest
-) -> GetTelemetrySubscriptionsResponse:
+    exchange: Exchange, request: apis.GetTelemetrySubscriptionsRequest
+) -> apis.GetTelemetrySubscriptionsResponse:
     """Handler of GetTelemetrySubscriptions: a client without an id gets one."""
-    client = uuid.uuid4().hex if request.client_instance_id == ZERO_UUID else request.client_instance_id
-    return GetTelemetrySubscriptionsResponse(
+    client = uuid.uuid4().hex if request.client_instance_id == apis.ZERO_UUID else request.client_instance_id
+    return apis.GetTelemetrySubscriptionsResponse(
         client_instance_id=client,
         subscription_id=subscription_of(client),
         accepted_compression_types=[ZSTD, LZ4, GZIP, SNAPPY],
@@ -48,13 +42,13 @@ async def get_telemetry_subscriptions(
     )
 
 
-async def push_telemetry(exchange: Exchange, request: PushTelemetryRequest) -> PushTelemetryResponse:
+async def push_telemetry(exchange: Exchange, request: apis.PushTelemetryRequest) -> apis.PushTelemetryResponse:
     """Handler of PushTelemetry: checks the request as Kafka does, and discards the metrics."""
     code = 0
-    if request.client_instance_id == ZERO_UUID:
+    if request.client_instance_id == apis.ZERO_UUID:
         code = InvalidRequestError.code
     elif request.subscription_id != subscription_of(request.client_instance_id):
         code = UnknownSubscriptionIdError.code
     elif len(request.metrics) > MAX_BYTES:
         code = TelemetryTooLargeError.code
-    return PushTelemetryResponse(error_code=code)
+    return apis.PushTelemetryResponse(error_code=code)

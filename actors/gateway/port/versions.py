@@ -12,14 +12,7 @@ from collections.abc import Container, Mapping
 from functools import lru_cache
 from typing import NamedTuple
 
-from logeion.wire.apis import (
-    APIS,
-    ApiVersion,
-    ApiVersionsRequest,
-    ApiVersionsResponse,
-    FinalizedFeatureKey,
-    SupportedFeatureKey,
-)
+from logeion.wire import apis
 from logeion.wire.codec import RequestHeader
 from logeion.wire.errors import InvalidRequestError
 
@@ -39,11 +32,11 @@ ZERO_SINCE = 4
 
 
 @lru_cache(maxsize=4)
-def advertised(served: frozenset[int]) -> tuple[ApiVersion, ...]:
+def advertised(served: frozenset[int]) -> tuple[apis.ApiVersion, ...]:
     """The rows of the answer, by key: the APIs that are advertised and have a handler (``served``)."""
     return tuple(
-        ApiVersion(api_key=api.key, min_version=api.advertised_min, max_version=api.max_version)
-        for api in sorted(APIS.values(), key=lambda api: api.key)
+        apis.ApiVersion(api_key=api.key, min_version=api.advertised_min, max_version=api.max_version)
+        for api in sorted(apis.APIS.values(), key=lambda api: api.key)
         if api.advertised and api.key in served
     )
 
@@ -60,25 +53,25 @@ NO_FEATURES = Features()
 
 
 def answer(
-    request: ApiVersionsRequest, version: int, served: Container[int], features: Features = NO_FEATURES
-) -> ApiVersionsResponse:
+    request: apis.ApiVersionsRequest, version: int, served: Container[int], features: Features = NO_FEATURES
+) -> apis.ApiVersionsResponse:
     """The answer to a request of a known version; from version 3 on the client's name must be valid (KIP-511)."""
     if version >= NAMED_SINCE and not (
         _SOFTWARE.fullmatch(request.client_software_name) and _SOFTWARE.fullmatch(request.client_software_version)
     ):
-        return ApiVersionsResponse(error_code=InvalidRequestError.code)
-    keys = frozenset(key for key in APIS if key in served)
-    response = ApiVersionsResponse(api_keys=list(advertised(keys)))
+        return apis.ApiVersionsResponse(error_code=InvalidRequestError.code)
+    keys = frozenset(key for key in apis.APIS if key in served)
+    response = apis.ApiVersionsResponse(api_keys=list(advertised(keys)))
     own = request.client_software_name == OURS
     if features.finalised:
         response.finalized_features_epoch = features.epoch
         response.finalized_features = [
-            FinalizedFeatureKey(name=name, min_version_level=number, max_version_level=number)
+            apis.FinalizedFeatureKey(name=name, min_version_level=number, max_version_level=number)
             for name, level in sorted(features.finalised.items())
             for number in [level if own else kafkas(name, level)]
         ]
     response.supported_features = [
-        SupportedFeatureKey(
+        apis.SupportedFeatureKey(
             name=name,
             min_version=lowest if own else kafkas(name, lowest),
             max_version=highest if own else kafkas(name, highest),
@@ -89,12 +82,14 @@ def answer(
     return response
 
 
-async def api_versions(clients: Clients, exchange: Exchange, request: ApiVersionsRequest) -> ApiVersionsResponse:
+async def api_versions(
+    clients: Clients, exchange: Exchange, request: apis.ApiVersionsRequest
+) -> apis.ApiVersionsResponse:
     """Handler of ApiVersions."""
     return versions_of(clients, exchange.header, request)
 
 
-def versions_of(clients: Clients, header: RequestHeader, request: ApiVersionsRequest) -> ApiVersionsResponse:
+def versions_of(clients: Clients, header: RequestHeader, request: apis.ApiVersionsRequest) -> apis.ApiVersionsResponse:
     """This gateway's answer, which is the same before and after authentication."""
     cluster = clients.cluster
     own = cluster.image.brokers.get(cluster.node)

@@ -2,13 +2,7 @@
 
 from __future__ import annotations
 
-from logeion.wire.apis import (
-    ActiveProducer,
-    DescribeProducersPartitionResult,
-    DescribeProducersRequest,
-    DescribeProducersResponse,
-    DescribeProducersTopicResult,
-)
+from logeion.wire import apis
 from logeion.wire.errors import KafkaError, UnknownTopicOrPartitionError, for_code
 
 from ...messages import ListProducers, ProducersListed
@@ -21,13 +15,13 @@ from .partitions import Partitions, ask_partition
 
 
 async def describe_producers(
-    cluster: ClusterView, partitions: Partitions, exchange: Exchange, request: DescribeProducersRequest
-) -> DescribeProducersResponse:
+    cluster: ClusterView, partitions: Partitions, exchange: Exchange, request: apis.DescribeProducersRequest
+) -> apis.DescribeProducersResponse:
     """Handler of DescribeProducers."""
     deadline = Deadline.of_request(DEFAULT_MS)
 
-    async def describe(item: tuple[str, int]) -> DescribeProducersPartitionResult:
-        result = DescribeProducersPartitionResult(partition_index=item[1])
+    async def describe(item: tuple[str, int]) -> apis.DescribeProducersPartitionResult:
+        result = apis.DescribeProducersPartitionResult(partition_index=item[1])
         try:
             result.active_producers = await _producers(cluster, partitions, *item, deadline)
         except KafkaError as error:
@@ -38,9 +32,9 @@ async def describe_producers(
         (topic.name, index) async for topic in paced(request.topics) async for index in paced(topic.partition_indexes)
     ]
     results = iter(await each_once(items, describe))
-    return DescribeProducersResponse(
+    return apis.DescribeProducersResponse(
         topics=[
-            DescribeProducersTopicResult(
+            apis.DescribeProducersTopicResult(
                 name=topic.name, partitions=[next(results) async for _ in paced(topic.partition_indexes)]
             )
             async for topic in paced(request.topics)
@@ -50,7 +44,7 @@ async def describe_producers(
 
 async def _producers(
     cluster: ClusterView, partitions: Partitions, name: str, index: int, deadline: Deadline
-) -> list[ActiveProducer]:
+) -> list[apis.ActiveProducer]:
     topic = cluster.image.topic(name)
     if topic is None:
         raise UnknownTopicOrPartitionError("there is no such topic")
@@ -61,7 +55,7 @@ async def _producers(
         partitions, topic.topic_id, index, lambda epoch: ListProducers(epoch=epoch), ProducersListed, deadline
     )
     return [
-        ActiveProducer(
+        apis.ActiveProducer(
             producer_id=producer.producer_id,
             producer_epoch=producer.producer_epoch,
             last_sequence=producer.last_sequence,

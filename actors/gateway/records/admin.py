@@ -6,23 +6,7 @@ import asyncio
 from itertools import islice
 
 from logeion.log.config import LogConfig
-from logeion.wire.apis import (
-    DeleteRecordsPartitionResult,
-    DeleteRecordsRequest,
-    DeleteRecordsResponse,
-    DeleteRecordsTopicResult,
-    OffsetForLeaderEpochRequest,
-    OffsetForLeaderEpochResponse,
-    OffsetForLeaderPartition,
-    OffsetForLeaderPartitionResult,
-    OffsetForLeaderTopicResult,
-    WritableTxnMarker,
-    WritableTxnMarkerPartitionResult,
-    WritableTxnMarkerResult,
-    WritableTxnMarkerTopicResult,
-    WriteTxnMarkersRequest,
-    WriteTxnMarkersResponse,
-)
+from logeion.wire import apis
 from logeion.wire.errors import (
     FencedLeaderEpochError,
     InvalidRequestError,
@@ -64,12 +48,12 @@ def _partition(cluster: ClusterView, name: str, index: int) -> tuple[Topic, Part
 
 
 async def delete_records(
-    cluster: ClusterView, partitions: Partitions, exchange: Exchange, request: DeleteRecordsRequest
-) -> DeleteRecordsResponse:
+    cluster: ClusterView, partitions: Partitions, exchange: Exchange, request: apis.DeleteRecordsRequest
+) -> apis.DeleteRecordsResponse:
     """Handler of DeleteRecords: answers each partition's new log start once that is on disk; offset -1 deletes all."""
     deadline = Deadline.of_request(request.timeout_ms)
 
-    async def trim(which: tuple[str, int, int]) -> DeleteRecordsPartitionResult:
+    async def trim(which: tuple[str, int, int]) -> apis.DeleteRecordsPartitionResult:
         name, index, offset = which
         try:
             topic, _ = _partition(cluster, name, index)
@@ -87,8 +71,8 @@ async def delete_records(
                 deadline,
             )
         except KafkaError as error:
-            return DeleteRecordsPartitionResult(partition_index=index, low_watermark=-1, error_code=error.code)
-        return DeleteRecordsPartitionResult(partition_index=index, low_watermark=trimmed.low_watermark)
+            return apis.DeleteRecordsPartitionResult(partition_index=index, low_watermark=-1, error_code=error.code)
+        return apis.DeleteRecordsPartitionResult(partition_index=index, low_watermark=trimmed.low_watermark)
 
     asked = [
         (topic.name, part.partition_index, part.offset)
@@ -97,7 +81,7 @@ async def delete_records(
     ]
     places, patience_s = asyncio.Semaphore(TRIMS), min(STUCK_S, TRIMS * deadline.share(len(asked)))
 
-    async def trim_in_turn(which: tuple[str, int, int]) -> DeleteRecordsPartitionResult:
+    async def trim_in_turn(which: tuple[str, int, int]) -> apis.DeleteRecordsPartitionResult:
         def make_way() -> None:
             if not timer.cancelled():
                 timer.cancel()
@@ -111,21 +95,21 @@ async def delete_records(
             make_way()
 
     results = iter(await each(asked, trim_in_turn))
-    return DeleteRecordsResponse(
+    return apis.DeleteRecordsResponse(
         topics=[
-            DeleteRecordsTopicResult(name=topic.name, partitions=list(islice(results, len(topic.partitions))))
+            apis.DeleteRecordsTopicResult(name=topic.name, partitions=list(islice(results, len(topic.partitions))))
             async for topic in paced(request.topics)
         ]
     )
 
 
 async def offset_for_leader_epoch(
-    cluster: ClusterView, partitions: Partitions, exchange: Exchange, request: OffsetForLeaderEpochRequest
-) -> OffsetForLeaderEpochResponse:
+    cluster: ClusterView, partitions: Partitions, exchange: Exchange, request: apis.OffsetForLeaderEpochRequest
+) -> apis.OffsetForLeaderEpochResponse:
     """Handler of OffsetForLeaderEpoch (KIP-320): an epoch's end offset, by which a consumer notices a truncation."""
     deadline = Deadline(TIMEOUT_S)
 
-    async def end_of(which: tuple[str, OffsetForLeaderPartition]) -> OffsetForLeaderPartitionResult:
+    async def end_of(which: tuple[str, apis.OffsetForLeaderPartition]) -> apis.OffsetForLeaderPartitionResult:
         name, asked = which
         try:
             topic, partition = _partition(cluster, name, asked.partition)
@@ -143,8 +127,8 @@ async def offset_for_leader_epoch(
                 deadline,
             )
         except KafkaError as error:
-            return OffsetForLeaderPartitionResult(error_code=error.code, partition=asked.partition)
-        return OffsetForLeaderPartitionResult(
+            return apis.OffsetForLeaderPartitionResult(error_code=error.code, partition=asked.partition)
+        return apis.OffsetForLeaderPartitionResult(
             partition=asked.partition, leader_epoch=found.leader_epoch, end_offset=found.end_offset
         )
 
@@ -154,9 +138,9 @@ async def offset_for_leader_epoch(
             end_of,
         )
     )
-    return OffsetForLeaderEpochResponse(
+    return apis.OffsetForLeaderEpochResponse(
         topics=[
-            OffsetForLeaderTopicResult(topic=topic.topic, partitions=list(islice(results, len(topic.partitions))))
+            apis.OffsetForLeaderTopicResult(topic=topic.topic, partitions=list(islice(results, len(topic.partitions))))
             async for topic in paced(request.topics)
         ]
     )
@@ -167,19 +151,19 @@ async def write_txn_markers(
     partitions: Partitions,
     transactions: Transactions,
     exchange: Exchange,
-    request: WriteTxnMarkersRequest,
-) -> WriteTxnMarkersResponse:
+    request: apis.WriteTxnMarkersRequest,
+) -> apis.WriteTxnMarkersResponse:
     """Handler of WriteTxnMarkers, by which an operator aborts a hanging transaction. Coordinators use lanes."""
     deadline = Deadline(TIMEOUT_S)
 
-    async def write(which: tuple[WritableTxnMarker, str, int]) -> WritableTxnMarkerPartitionResult:
+    async def write(which: tuple[apis.WritableTxnMarker, str, int]) -> apis.WritableTxnMarkerPartitionResult:
         try:
             await _write_marker(cluster, partitions, transactions, *which, deadline)
         except KafkaError as error:
-            return WritableTxnMarkerPartitionResult(partition_index=which[2], error_code=error.code)
-        return WritableTxnMarkerPartitionResult(partition_index=which[2])
+            return apis.WritableTxnMarkerPartitionResult(partition_index=which[2], error_code=error.code)
+        return apis.WritableTxnMarkerPartitionResult(partition_index=which[2])
 
-    response = WriteTxnMarkersResponse(markers=[])
+    response = apis.WriteTxnMarkersResponse(markers=[])
     async for marker in paced(request.markers):
         asked = [
             (marker, topic.name, index)
@@ -188,12 +172,12 @@ async def write_txn_markers(
         ]
         results = iter(await each(asked, write))
         topics = [
-            WritableTxnMarkerTopicResult(
+            apis.WritableTxnMarkerTopicResult(
                 name=topic.name, partitions=list(islice(results, len(topic.partition_indexes)))
             )
             async for topic in paced(marker.topics)
         ]
-        response.markers.append(WritableTxnMarkerResult(producer_id=marker.producer_id, topics=topics))
+        response.markers.append(apis.WritableTxnMarkerResult(producer_id=marker.producer_id, topics=topics))
     return response
 
 
@@ -201,7 +185,7 @@ async def _write_marker(
     cluster: ClusterView,
     partitions: Partitions,
     transactions: Transactions,
-    marker: WritableTxnMarker,
+    marker: apis.WritableTxnMarker,
     name: str,
     index: int,
     deadline: Deadline,

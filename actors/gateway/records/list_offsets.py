@@ -3,15 +3,7 @@
 from __future__ import annotations
 
 from logeion.log.records_end import RECORDS_END
-from logeion.wire.apis import (
-    PROBE_REPLICA_ID,
-    RECORDS_END_REPLICA_ID,
-    ListOffsetsPartition,
-    ListOffsetsPartitionResponse,
-    ListOffsetsRequest,
-    ListOffsetsResponse,
-    ListOffsetsTopicResponse,
-)
+from logeion.wire import apis
 from logeion.wire.errors import (
     KafkaError,
     NotLeaderOrFollowerError,
@@ -46,13 +38,13 @@ NOT_AVAILABLE_SINCE = 5
 
 
 async def list_offsets(
-    cluster: ClusterView, partitions: Partitions, exchange: Exchange, request: ListOffsetsRequest
-) -> ListOffsetsResponse:
+    cluster: ClusterView, partitions: Partitions, exchange: Exchange, request: apis.ListOffsetsRequest
+) -> apis.ListOffsetsResponse:
     """Handler of ListOffsets. With ``read_committed`` the log ends at its last stable offset."""
     deadline = Deadline.of_request(request.timeout_ms or DEFAULT_MS)
     version, began = exchange.header.api_version, cluster.loop.time()
 
-    async def find(item: tuple[Topic | None, ListOffsetsPartition]) -> ListOffsetsPartitionResponse:
+    async def find(item: tuple[Topic | None, apis.ListOffsetsPartition]) -> apis.ListOffsetsPartitionResponse:
         topic, asked = item
         try:
             found = await _find(cluster, partitions, topic, asked, version, deadline, began, request)
@@ -60,8 +52,8 @@ async def list_offsets(
             code = error.code
             if code == OffsetNotAvailableError.code and version < NOT_AVAILABLE_SINCE:
                 code = NotLeaderOrFollowerError.code
-            return ListOffsetsPartitionResponse(partition_index=asked.partition_index, error_code=code)
-        return ListOffsetsPartitionResponse(
+            return apis.ListOffsetsPartitionResponse(partition_index=asked.partition_index, error_code=code)
+        return apis.ListOffsetsPartitionResponse(
             partition_index=asked.partition_index,
             timestamp=found.timestamp,
             offset=found.offset,
@@ -74,9 +66,11 @@ async def list_offsets(
         async for asked in paced(topic.partitions)
     ]
     results = iter(await each(items, find))
-    return ListOffsetsResponse(
+    return apis.ListOffsetsResponse(
         topics=[
-            ListOffsetsTopicResponse(name=topic.name, partitions=[next(results) async for _ in paced(topic.partitions)])
+            apis.ListOffsetsTopicResponse(
+                name=topic.name, partitions=[next(results) async for _ in paced(topic.partitions)]
+            )
             async for topic in paced(request.topics)
         ]
     )
@@ -86,11 +80,11 @@ async def _find(
     cluster: ClusterView,
     partitions: Partitions,
     topic: Topic | None,
-    asked: ListOffsetsPartition,
+    asked: apis.ListOffsetsPartition,
     version: int,
     deadline: Deadline,
     began: float,
-    request: ListOffsetsRequest,
+    request: apis.ListOffsetsRequest,
 ) -> OffsetFound:
     if topic is None:
         raise UnknownTopicOrPartitionError("there is no such topic")
@@ -106,7 +100,7 @@ async def _find(
     if error is not None:
         raise error
 
-    if request.replica_id == RECORDS_END_REPLICA_ID:
+    if request.replica_id == apis.RECORDS_END_REPLICA_ID:
         timestamp = RECORDS_END
     needed = -1
     if timestamp not in OLDEST:
@@ -118,7 +112,7 @@ async def _find(
     def message(epoch: int) -> FindOffset:
         if epoch < needed:
             raise NotLeaderOrFollowerError("the partition's new leader is not ready yet")
-        read_committed, probe = request.isolation_level == READ_COMMITTED, request.replica_id == PROBE_REPLICA_ID
+        read_committed, probe = request.isolation_level == READ_COMMITTED, request.replica_id == apis.PROBE_REPLICA_ID
         return FindOffset(epoch=epoch, timestamp=timestamp, read_committed=read_committed, probe=probe)
 
     return await ask_partition(partitions, topic.topic_id, asked.partition_index, message, OffsetFound, deadline)

@@ -2,13 +2,7 @@
 
 from __future__ import annotations
 
-from logeion.wire.apis import (
-    ZERO_UUID,
-    TxnOffsetCommitRequest,
-    TxnOffsetCommitResponse,
-    TxnOffsetCommitResponsePartition,
-    TxnOffsetCommitResponseTopic,
-)
+from logeion.wire import apis
 from logeion.wire.errors import (
     CoordinatorNotAvailableError,
     InvalidGroupIdError,
@@ -40,18 +34,18 @@ async def txn_offset_commit(
     groups: Groups,
     transactions: Transactions,
     exchange: Exchange,
-    request: TxnOffsetCommitRequest,
-) -> TxnOffsetCommitResponse:
+    request: apis.TxnOffsetCommitRequest,
+) -> apis.TxnOffsetCommitResponse:
     """Handler of TxnOffsetCommit: the valid offsets become pending together, each invalid one gets its error code."""
     header = exchange.header
-    response, commit = TxnOffsetCommitResponse(topics=[]), ValidOffsets(cluster, header.api_version)
+    response, commit = apis.TxnOffsetCommitResponse(topics=[]), ValidOffsets(cluster, header.api_version)
     async for asked in paced(request.topics):
         rows = [
-            TxnOffsetCommitResponsePartition(partition_index=partition.partition_index)
+            apis.TxnOffsetCommitResponsePartition(partition_index=partition.partition_index)
             async for partition in paced(asked.partitions)
         ]
-        response.topics.append(TxnOffsetCommitResponseTopic(name=asked.name, partitions=rows))
-        await commit.add(asked.name, ZERO_UUID, asked.partitions, rows)
+        response.topics.append(apis.TxnOffsetCommitResponseTopic(name=asked.name, partitions=rows))
+        await commit.add(asked.name, apis.ZERO_UUID, asked.partitions, rows)
     try:
         if not request.group_id:
             raise InvalidGroupIdError("the group id is empty")
@@ -70,7 +64,7 @@ async def _commit(
     partitions: Partitions,
     groups: Groups,
     transactions: Transactions,
-    request: TxnOffsetCommitRequest,
+    request: apis.TxnOffsetCommitRequest,
     offsets: list[m.OffsetToCommit],
     *,
     add: bool,
@@ -100,7 +94,7 @@ async def _enlist(
     partitions: Partitions,
     groups: Groups,
     transactions: Transactions,
-    request: TxnOffsetCommitRequest,
+    request: apis.TxnOffsetCommitRequest,
     deadline: Deadline,
     *,
     add: bool,

@@ -5,15 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable
 from itertools import groupby
 
-from logeion.wire.apis import (
-    DescribedTransaction,
-    DescribedTransactionTopic,
-    DescribeTransactionsRequest,
-    DescribeTransactionsResponse,
-    ListedTransaction,
-    ListTransactionsRequest,
-    ListTransactionsResponse,
-)
+from logeion.wire import apis
 from logeion.wire.errors import (
     CoordinatorLoadInProgressError,
     InvalidRegularExpressionError,
@@ -35,28 +27,28 @@ TIMEOUT_S = 10.0
 
 
 async def describe_transactions(
-    transactions: Transactions, exchange: Exchange, request: DescribeTransactionsRequest
-) -> DescribeTransactionsResponse:
+    transactions: Transactions, exchange: Exchange, request: apis.DescribeTransactionsRequest
+) -> apis.DescribeTransactionsResponse:
     """Handler of DescribeTransactions."""
     deadline = Deadline(TIMEOUT_S)
 
-    async def describe(name: str) -> DescribedTransaction:
+    async def describe(name: str) -> apis.DescribedTransaction:
         if not deadline.left:
-            return DescribedTransaction(error_code=CoordinatorLoadInProgressError.code, transactional_id=name)
+            return apis.DescribedTransaction(error_code=CoordinatorLoadInProgressError.code, transactional_id=name)
         try:
             listed = await transactions.ask(name, m.ListTransactions(only=name), m.TransactionsListed)
         except KafkaError as error:
-            return DescribedTransaction(error_code=error.code, transactional_id=name)
+            return apis.DescribedTransaction(error_code=error.code, transactional_id=name)
         if not listed.entries:
-            return DescribedTransaction(error_code=TransactionalIdNotFoundError.code, transactional_id=name)
+            return apis.DescribedTransaction(error_code=TransactionalIdNotFoundError.code, transactional_id=name)
         return _described(listed.entries[0])
 
     names = list(await counted(request.transactional_ids))
-    return DescribeTransactionsResponse(transaction_states=await each(names, describe))
+    return apis.DescribeTransactionsResponse(transaction_states=await each(names, describe))
 
 
-def _described(entry: m.TransactionEntry) -> DescribedTransaction:
-    return DescribedTransaction(
+def _described(entry: m.TransactionEntry) -> apis.DescribedTransaction:
+    return apis.DescribedTransaction(
         transactional_id=entry.transactional_id,
         transaction_state=entry.state,
         transaction_timeout_ms=entry.timeout_ms,
@@ -64,32 +56,32 @@ def _described(entry: m.TransactionEntry) -> DescribedTransaction:
         producer_id=entry.producer_id,
         producer_epoch=entry.producer_epoch,
         topics=[
-            DescribedTransactionTopic(topic=topic, partitions=[index for _, index in partitions])
+            apis.DescribedTransactionTopic(topic=topic, partitions=[index for _, index in partitions])
             for topic, partitions in groupby(entry.partitions, key=lambda item: item[0])
         ],
     )
 
 
 async def list_transactions(
-    cluster: ClusterView, transactions: Transactions, exchange: Exchange, request: ListTransactionsRequest
-) -> ListTransactionsResponse:
+    cluster: ClusterView, transactions: Transactions, exchange: Exchange, request: apis.ListTransactionsRequest
+) -> apis.ListTransactionsResponse:
     """Handler of ListTransactions: the transactional ids that this node coordinates."""
     try:
         is_wanted = _filter(request, cluster.system.now_ms())
         found = [
-            ListedTransaction(entry.transactional_id, entry.producer_id, entry.state)
+            apis.ListedTransaction(entry.transactional_id, entry.producer_id, entry.state)
             async for entry in _entries(cluster, transactions)
             if is_wanted(entry)
         ]
     except KafkaError as error:
         # Clients ask each node, and ask again only after this code.
         code = CoordinatorLoadInProgressError.code if error.retriable else error.code
-        return ListTransactionsResponse(error_code=code)
+        return apis.ListTransactionsResponse(error_code=code)
     unknown = [name async for name in paced(request.state_filters) if name not in STATE_NAMES]
-    return ListTransactionsResponse(unknown_state_filters=unknown, transaction_states=found)
+    return apis.ListTransactionsResponse(unknown_state_filters=unknown, transaction_states=found)
 
 
-def _filter(request: ListTransactionsRequest, now_ms: int) -> Callable[[m.TransactionEntry], bool]:
+def _filter(request: apis.ListTransactionsRequest, now_ms: int) -> Callable[[m.TransactionEntry], bool]:
     states, producers = set(STATE_NAMES).intersection(request.state_filters), set(request.producer_id_filters)
     try:
         pattern = compiled(request.transactional_id_pattern) if request.transactional_id_pattern else None

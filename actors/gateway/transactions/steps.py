@@ -2,18 +2,7 @@
 
 from __future__ import annotations
 
-from logeion.wire.apis import (
-    AddOffsetsToTxnRequest,
-    AddOffsetsToTxnResponse,
-    AddPartitionsToTxnPartitionResult,
-    AddPartitionsToTxnRequest,
-    AddPartitionsToTxnResponse,
-    AddPartitionsToTxnResult,
-    AddPartitionsToTxnTopicResult,
-    AddPartitionsToTxnTransaction,
-    EndTxnRequest,
-    EndTxnResponse,
-)
+from logeion.wire import apis
 from logeion.wire.errors import (
     InvalidTopicError,
     KafkaError,
@@ -43,37 +32,37 @@ NEW_EPOCH_SINCE = 5
 
 
 async def add_partitions_to_txn(
-    cluster: ClusterView, transactions: Transactions, exchange: Exchange, request: AddPartitionsToTxnRequest
-) -> AddPartitionsToTxnResponse:
+    cluster: ClusterView, transactions: Transactions, exchange: Exchange, request: apis.AddPartitionsToTxnRequest
+) -> apis.AddPartitionsToTxnResponse:
     """Handler of AddPartitionsToTxn: a transaction gets all of the partitions or none."""
 
-    async def add(asked: AddPartitionsToTxnTransaction) -> AddPartitionsToTxnResult:
+    async def add(asked: apis.AddPartitionsToTxnTransaction) -> apis.AddPartitionsToTxnResult:
         codes = await _add(cluster, transactions, asked, exchange.header.api_version)
         results = [
-            AddPartitionsToTxnTopicResult(
+            apis.AddPartitionsToTxnTopicResult(
                 name=topic.name,
                 results_by_partition=[
-                    AddPartitionsToTxnPartitionResult(partition, codes.get((topic.name, partition), 0))
+                    apis.AddPartitionsToTxnPartitionResult(partition, codes.get((topic.name, partition), 0))
                     async for partition in paced(topic.partitions)
                 ],
             )
             async for topic in paced(asked.topics)
         ]
-        return AddPartitionsToTxnResult(transactional_id=asked.transactional_id, topic_results=results)
+        return apis.AddPartitionsToTxnResult(transactional_id=asked.transactional_id, topic_results=results)
 
     if exchange.header.api_version >= SEVERAL_SINCE:
-        return AddPartitionsToTxnResponse(results_by_transaction=await each(request.transactions, add))
-    only = AddPartitionsToTxnTransaction(
+        return apis.AddPartitionsToTxnResponse(results_by_transaction=await each(request.transactions, add))
+    only = apis.AddPartitionsToTxnTransaction(
         transactional_id=request.v3_and_below_transactional_id,
         producer_id=request.v3_and_below_producer_id,
         producer_epoch=request.v3_and_below_producer_epoch,
         topics=request.v3_and_below_topics,
     )
-    return AddPartitionsToTxnResponse(results_by_topic_v3_and_below=(await add(only)).topic_results)
+    return apis.AddPartitionsToTxnResponse(results_by_topic_v3_and_below=(await add(only)).topic_results)
 
 
 async def _add(
-    cluster: ClusterView, transactions: Transactions, asked: AddPartitionsToTxnTransaction, version: int
+    cluster: ClusterView, transactions: Transactions, asked: apis.AddPartitionsToTxnTransaction, version: int
 ) -> dict[m.NamedPartition, int]:
     """The error codes of the partitions that have one."""
     codes = {
@@ -100,7 +89,7 @@ def _objection(cluster: ClusterView, name: str, partition: int) -> int:
 async def _enlist(
     cluster: ClusterView,
     transactions: Transactions,
-    asked: AddPartitionsToTxnTransaction | AddOffsetsToTxnRequest,
+    asked: apis.AddPartitionsToTxnTransaction | apis.AddOffsetsToTxnRequest,
     partitions: list[m.NamedPartition],
     *,
     add: bool,
@@ -121,8 +110,8 @@ async def add_offsets_to_txn(
     groups: Groups,
     transactions: Transactions,
     exchange: Exchange,
-    request: AddOffsetsToTxnRequest,
-) -> AddOffsetsToTxnResponse:
+    request: apis.AddOffsetsToTxnRequest,
+) -> apis.AddOffsetsToTxnResponse:
     """Handler of AddOffsetsToTxn: the transaction gets the group's partition of ``__consumer_offsets``."""
     try:
         topic = await groups.topic(Deadline(ANSWER_S))
@@ -134,15 +123,15 @@ async def add_offsets_to_txn(
             add=True,
         )
     except KafkaError as error:
-        return AddOffsetsToTxnResponse(
+        return apis.AddOffsetsToTxnResponse(
             error_code=code_for(error, knows_fenced=exchange.header.api_version >= FENCED_SINCE)
         )
-    return AddOffsetsToTxnResponse()
+    return apis.AddOffsetsToTxnResponse()
 
 
 async def end_txn(
-    transactions: Transactions, producer_ids: ProducerIds, exchange: Exchange, request: EndTxnRequest
-) -> EndTxnResponse:
+    transactions: Transactions, producer_ids: ProducerIds, exchange: Exchange, request: apis.EndTxnRequest
+) -> apis.EndTxnResponse:
     """Handler of EndTxn. The answer says that the decision is durable; the markers follow."""
     bumps = exchange.header.api_version >= NEW_EPOCH_SINCE
     try:
@@ -156,5 +145,5 @@ async def end_txn(
         )
         granted = await transactions.ask(request.transactional_id, message, m.ProducerGranted)
     except KafkaError as error:
-        return EndTxnResponse(error_code=code_for(error, knows_fenced=exchange.header.api_version >= FENCED_SINCE))
-    return EndTxnResponse(producer_id=granted.producer_id, producer_epoch=granted.producer_epoch)
+        return apis.EndTxnResponse(error_code=code_for(error, knows_fenced=exchange.header.api_version >= FENCED_SINCE))
+    return apis.EndTxnResponse(producer_id=granted.producer_id, producer_epoch=granted.producer_epoch)
