@@ -6,7 +6,7 @@ from logeion.wire import apis
 from logeion.wire.errors import KafkaError
 
 from ..core.pace import in_order, paced
-from .guards import failed
+from .guards import failed, failed_partitions
 
 
 def create_acls(request: apis.CreateAclsRequest, error: KafkaError) -> apis.CreateAclsResponse:
@@ -42,10 +42,7 @@ async def alter_log_dirs(
     """The error for each partition."""
     response = apis.AlterReplicaLogDirsResponse()
     async for topic in paced([topic async for folder in paced(request.dirs) async for topic in paced(folder.topics)]):
-        rows = [
-            failed(apis.AlterReplicaLogDirPartitionResult, error, partition_index=at)
-            async for at in paced(topic.partitions)
-        ]
+        rows = await failed_partitions(apis.AlterReplicaLogDirPartitionResult, error, topic.partitions)
         response.results.append(apis.AlterReplicaLogDirTopicResult(topic_name=topic.name, partitions=rows))
     return response
 

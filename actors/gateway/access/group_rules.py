@@ -11,7 +11,7 @@ from ..admin import find_coordinator as coordinators
 from ..core.pace import paced
 from ..core.rights import CLUSTER, CLUSTER_ACTION, DELETE, DESCRIBE, GROUP, READ, TOPIC, TRANSACTIONAL_ID
 from ..groups.offsets import GROUPS_SINCE, IDS_SINCE
-from .guards import Call, Rule, each, failed, named, on_group, whole
+from .guards import Call, Rule, each, failed, failed_partitions, named, on_group, whole
 
 
 def _may_find(call: Call, key: str) -> KafkaError | None:
@@ -104,10 +104,7 @@ def _may_commit(call: Call, asked: apis.OffsetCommitRequestTopic) -> KafkaError 
 
 
 async def _not_committed(topic: apis.OffsetCommitRequestTopic, error: KafkaError) -> apis.OffsetCommitResponseTopic:
-    kind = apis.OffsetCommitResponsePartition
-    rows = [
-        failed(kind, error, partition_index=partition.partition_index) async for partition in paced(topic.partitions)
-    ]
+    rows = await failed_partitions(apis.OffsetCommitResponsePartition, error, topic.partitions)
     return apis.OffsetCommitResponseTopic(name=topic.name, topic_id=topic.topic_id, partitions=rows)
 
 
@@ -123,10 +120,7 @@ offset_commit: Rule = whole(
 
 
 async def _not_deleted(topic: apis.OffsetDeleteRequestTopic, error: KafkaError) -> apis.OffsetDeleteResponseTopic:
-    kind = apis.OffsetDeleteResponsePartition
-    rows = [
-        failed(kind, error, partition_index=partition.partition_index) async for partition in paced(topic.partitions)
-    ]
+    rows = await failed_partitions(apis.OffsetDeleteResponsePartition, error, topic.partitions)
     return apis.OffsetDeleteResponseTopic(name=topic.name, partitions=rows)
 
 
@@ -150,11 +144,9 @@ async def _hide_offsets(call: Call, asked: Any, answer: Any) -> None:
 
 
 async def _not_fetched(topic: apis.OffsetFetchRequestTopic, error: KafkaError) -> apis.OffsetFetchResponseTopic:
-    kind = apis.OffsetFetchResponsePartition
-    rows = [
-        failed(kind, error, partition_index=index, committed_offset=-1)
-        async for index in paced(topic.partition_indexes)
-    ]
+    rows = await failed_partitions(
+        apis.OffsetFetchResponsePartition, error, topic.partition_indexes, committed_offset=-1
+    )
     return apis.OffsetFetchResponseTopic(name=topic.name, partitions=rows)
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from typing import Any, NamedTuple, TypeVar
 
 from logeion.wire.acls import Operation, ResourceType
@@ -42,6 +42,12 @@ def failed(kind: type[S], error: KafkaError, **fields: Any) -> S:
     if "error_message" in kind.__struct_fields__:
         fields["error_message"] = error_text(error)
     return kind(**fields)
+
+
+async def failed_partitions(kind: type[S], error: KafkaError, partitions: Iterable[Any], **fields: Any) -> list[S]:
+    """``failed`` for each partition, which is a ``partition_index`` or has one."""
+    indexes = (partition if isinstance(partition, int) else partition.partition_index for partition in partitions)
+    return [failed(kind, error, partition_index=index, **fields) async for index in paced(indexes)]
 
 
 def on_cluster(operation: Operation) -> Check:

@@ -26,17 +26,14 @@ from ..core.rights import (
     GROUP,
     TOPIC,
 )
-from .guards import Call, Rule, each, failed, named
+from .guards import Call, Rule, each, failed, failed_partitions, named
 
 # The first version of DeleteTopics that can name topics by id.
 DELETE_IDS_SINCE = 6
 
 
 async def _no_offsets(topic: apis.ListOffsetsTopic, error: KafkaError) -> apis.ListOffsetsTopicResponse:
-    kind = apis.ListOffsetsPartitionResponse
-    rows = [
-        failed(kind, error, partition_index=partition.partition_index) async for partition in paced(topic.partitions)
-    ]
+    rows = await failed_partitions(apis.ListOffsetsPartitionResponse, error, topic.partitions)
     return apis.ListOffsetsTopicResponse(name=topic.name, partitions=rows)
 
 
@@ -44,11 +41,7 @@ list_offsets: Rule = each("topics", named(DESCRIBE, TOPIC), "topics", _no_offset
 
 
 async def _not_trimmed(topic: apis.DeleteRecordsTopic, error: KafkaError) -> apis.DeleteRecordsTopicResult:
-    kind = apis.DeleteRecordsPartitionResult
-    rows = [
-        failed(kind, error, partition_index=partition.partition_index, low_watermark=-1)
-        async for partition in paced(topic.partitions)
-    ]
+    rows = await failed_partitions(apis.DeleteRecordsPartitionResult, error, topic.partitions, low_watermark=-1)
     return apis.DeleteRecordsTopicResult(name=topic.name, partitions=rows)
 
 

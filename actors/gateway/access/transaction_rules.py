@@ -19,7 +19,7 @@ from ..core.rights import (
     TRANSACTIONAL_ID,
     WRITE,
 )
-from .guards import Call, Rule, each, failed, named, on_cluster, on_group, on_transactional_id, whole
+from .guards import Call, Rule, each, failed, failed_partitions, named, on_cluster, on_group, on_transactional_id, whole
 
 # From this version on, AddPartitionsToTxn is a request between brokers (KIP-890).
 BROKERS_SINCE = 4
@@ -64,8 +64,7 @@ def _may_write_markers(call: Call) -> KafkaError | None:
 
 async def _no_markers(request: apis.WriteTxnMarkersRequest, error: KafkaError) -> apis.WriteTxnMarkersResponse:
     async def refused(topic: apis.WritableTxnMarkerTopic) -> apis.WritableTxnMarkerTopicResult:
-        kind = apis.WritableTxnMarkerPartitionResult
-        rows = [failed(kind, error, partition_index=index) async for index in paced(topic.partition_indexes)]
+        rows = await failed_partitions(apis.WritableTxnMarkerPartitionResult, error, topic.partition_indexes)
         return apis.WritableTxnMarkerTopicResult(name=topic.name, partitions=rows)
 
     return apis.WriteTxnMarkersResponse(
@@ -84,10 +83,7 @@ write_txn_markers: Rule = whole(_may_write_markers, refusal=_no_markers)
 async def _not_committed(
     topic: apis.TxnOffsetCommitRequestTopic, error: KafkaError
 ) -> apis.TxnOffsetCommitResponseTopic:
-    kind = apis.TxnOffsetCommitResponsePartition
-    rows = [
-        failed(kind, error, partition_index=partition.partition_index) async for partition in paced(topic.partitions)
-    ]
+    rows = await failed_partitions(apis.TxnOffsetCommitResponsePartition, error, topic.partitions)
     return apis.TxnOffsetCommitResponseTopic(name=topic.name, partitions=rows)
 
 
