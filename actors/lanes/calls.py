@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import math
 from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Protocol
@@ -13,6 +12,7 @@ import msgspec
 from logeion.wire.buffers import Buffer
 
 from ..messages import AnyMessage, Message, Refused
+from .alarm import Alarm
 from .errors import LaneBusy, LaneClosed, LaneError, LaneTimeout, RefusedError
 from .frames import HEADER_MAX, LANE_SHIFT, OWN_REQUEST_MAX, pack, too_large
 from .multiplexer import Multiplexer
@@ -47,18 +47,7 @@ class _Call(msgspec.Struct):
 class Calls:
     """The requests of one lane: at most REQUESTS_MAX and BYTES_MAX are in flight, and QUEUED_MAX wait behind them."""
 
-    __slots__ = (
-        "_at",
-        "_calls",
-        "_flight",
-        "_lane",
-        "_look_at",
-        "_multiplexer",
-        "_number",
-        "_queue",
-        "_requests",
-        "_timer",
-    )
+    __slots__ = ("_alarm", "_at", "_calls", "_flight", "_lane", "_multiplexer", "_number", "_queue", "_requests")
 
     def __init__(self, lane: Asker, multiplexer: Multiplexer, at: int) -> None:
         """``at`` is the lane's number on its connection."""
@@ -70,8 +59,7 @@ class Calls:
         self._queue: deque[tuple[int, list[Buffer], OnSent | None]] | None = None
         self._flight = self._requests = 0
         self._number = 0
-        self._look_at = math.inf
-        self._timer: asyncio.TimerHandle | None = None
+        self._alarm = Alarm(lane.loop, self._overdue)
 
     def ask(
         self, message: Message, payload: Sequence[Buffer], on_reply: OnReply, timeout_s: float, on_sent: OnSent | None
@@ -89,8 +77,8 @@ class Calls:
         self._number = number
         now = lane.loop.time()
         call = _Call(on_reply, sum(map(len, payload)), now + timeout_s)
-        if call.deadline < self._look_at:
-            self._arm(min(call.deadline, now + FIRST_LOOK_S))
+        if call.deadline < self._alarm.at:
+            self._alarm.set(min(call.deadline, now + FIRST_LOOK_S))
         if not queue and self._fits(call.size) and self._multiplexer.bundle(self._at, number, message, payload):
             calls[number] = call
             self._count(call)
@@ -129,8 +117,7 @@ class Calls:
 
     def fail(self, reason: str) -> None:
         """The lane is closed: no request will be answered."""
-        if self._timer is not None:
-            self._timer.cancel()
+        self._alarm.close()
         calls, self._calls = self._calls, {}
         queue, self._queue = self._queue, None
         for _, _, on_sent in queue or ():
@@ -175,13 +162,7 @@ class Calls:
                 break
         return call
 
-    def _arm(self, at: float) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
-        self._look_at, self._timer = at, self._lane.loop.call_at(at, self._overdue)
-
     def _overdue(self) -> None:
-        self._look_at, self._timer = math.inf, None
         now = self._lane.loop.time()
         for _, number in sorted(
             (call.deadline, number) for number, call in self._calls.items() if call.deadline <= now
@@ -190,4 +171,4 @@ class Calls:
                 call.on_reply(LaneTimeout("no answer in time"))
         if self._calls:
             earliest = min(call.deadline for call in self._calls.values())
-            self._arm(max(earliest, now + (len(self._calls) - 1) * LOOK_EACH_S))
+            self._alarm.set(max(earliest, now + (len(self._calls) - 1) * LOOK_EACH_S))

@@ -22,7 +22,7 @@ from ..messages import AnyMessage, Bundle, Hello, LaneEnded, Message, Refused
 from .bundles import BETWEEN_HOSTS, PARTS_MAX, PAYLOAD_MAX, WITHIN_HOST, NextBundle, is_whole
 from .errors import LaneClosed, LaneError
 from .frames import ANSWER, LANE_MAX, LANE_SHIFT, REQUEST_MAX, measure, pack, unpack
-from .send_order import SendOrder, Waiting
+from .send_order import QueuedFrame, SendOrder
 from .stream import SOCKET_BUFFER, Frame
 from .tls_stream import stream_over
 
@@ -86,7 +86,7 @@ class Multiplexer:
         self._receive = receive
         self._on_begun, self._on_closed = on_begun, on_closed
         self._lanes: dict[int, Carried] = {}
-        self._turns = SendOrder()
+        self._order = SendOrder()
         # The bundle that leaves after this turn of the loop, and the messages that it takes.
         self._bundle = NextBundle()
         self._bundled = WITHIN_HOST if sock.family == socket.AF_UNIX else BETWEEN_HOSTS
@@ -147,10 +147,10 @@ class Multiplexer:
             return
         self._stream.read_files()
         leaves = not self.congested(number)
-        for frame in self._turns.drop(number):
+        for frame in self._order.drop(number):
             leaves = leaves and FileRange not in map(type, frame.buffers)
             if leaves:
-                self._turns.put(number, frame)
+                self._order.put(number, frame)
             elif frame.on_sent is not None:
                 frame.on_sent()
         self.say(number, LaneEnded(reason=reason))
@@ -165,13 +165,13 @@ class Multiplexer:
         """Send a frame of this lane after those before it; ``on_sent`` as in ``FrameStream.write``."""
         if self._bundle.parts:
             self._send_bundle()
-        stream, turns = self._stream, self._turns
-        if not self.shared or not (stream.waiting or turns):
+        stream, order = self._stream, self._order
+        if not self.shared or not (stream.waiting or order.waiting):
             stream.write(buffers, on_sent)
             return
-        if not turns:
+        if not order.waiting:
             stream.write((), self._next)
-        turns.put(lane, Waiting(buffers, size, on_sent))
+        order.put(lane, QueuedFrame(buffers, size, on_sent))
 
     def bundle(self, lane: int, number: int, message: Message, payload: Sequence[Buffer]) -> bool:
         """Put the message, with a copy of its payload, into the ``Bundle`` that leaves after this turn of the loop.
@@ -179,7 +179,7 @@ class Multiplexer:
         ``number`` is as in ``Carried.heard``. False: the message needs a frame of its own. Such frames take turns on a
         connection that is behind, so that large ones hold back no other partition.
         """
-        if type(message) not in self._bundled or not self.shared or self._stream.waiting or self._turns.frames:
+        if type(message) not in self._bundled or not self.shared or self._stream.waiting or self._order.waiting:
             return False
         bundle = self._bundle
         if not bundle.add(number & ANSWER | (number & LANE_MAX) << LANE_SHIFT | lane, message, payload):
@@ -196,17 +196,17 @@ class Multiplexer:
 
     def congested(self, lane: int) -> bool:
         """Whether this lane has so many unsent bytes that the peer cannot be reading."""
-        return self._turns.size(lane) > CONGESTED if self.shared else self._stream.congested
+        return self._order.size(lane) > CONGESTED if self.shared else self._stream.congested
 
     def _next(self) -> None:
-        stream, turns, room = self._stream, self._turns, ROOM
+        stream, order, room = self._stream, self._order, ROOM
         if stream.closed:
             return
-        while turns and room > 0:
-            frame = turns.take()
+        while order.waiting and room > 0:
+            frame = order.take()
             room -= frame.size
             stream.write(frame.buffers, frame.on_sent)
-        if turns:
+        if order.waiting:
             stream.write((), self._next)
 
     # In
@@ -341,10 +341,10 @@ class Multiplexer:
     def _closed(self, reason: str) -> None:
         if self._timer is not None:
             self._timer.cancel()
-        turns, self._turns = self._turns, SendOrder()
+        order, self._order = self._order, SendOrder()
         awaited, self._awaited = self._awaited, {}
         lanes, self._lanes = self._lanes, {}
-        for frame in turns.all():
+        for frame in order.all():
             if frame.on_sent is not None:
                 frame.on_sent()
         for _, dialled in awaited.values():

@@ -14,7 +14,7 @@ from typing import NamedTuple
 from logeion.wire.buffers import Buffer
 
 
-class Waiting(NamedTuple):
+class QueuedFrame(NamedTuple):
     """A frame that waits for its turn."""
 
     buffers: list[Buffer]
@@ -23,57 +23,59 @@ class Waiting(NamedTuple):
 
 
 class SendOrder:
-    """The frames that wait, by the number of their lane. True while there are any."""
+    """The frames that wait, by the number of their lane."""
 
     def __init__(self) -> None:
-        self.frames: dict[int, deque[Waiting]] = {}
+        # Whether any frame waits. Each small message reads this, so it is no property.
+        self.waiting: bool = False
+        self._frames: dict[int, deque[QueuedFrame]] = {}
         self._sizes: dict[int, int] = {}
         # Each lane with frames is in one queue: ``_fresh`` until its first turn, then ``_served``.
         self._fresh: deque[int] = deque()
         self._served: deque[int] = deque()
         self._fresh_turn = True
 
-    def __bool__(self) -> bool:
-        return bool(self.frames)
-
     def size(self, lane: int) -> int:
         """How many bytes of this lane wait."""
         return self._sizes.get(lane, 0)
 
-    def put(self, lane: int, frame: Waiting) -> None:
+    def put(self, lane: int, frame: QueuedFrame) -> None:
         """This frame leaves after those that the lane has waiting."""
-        frames = self.frames.get(lane)
+        frames = self._frames.get(lane)
         if frames is None:
-            self.frames[lane] = deque((frame,))
+            self._frames[lane] = deque((frame,))
             self._sizes[lane] = frame.size
             self._fresh.append(lane)
+            self.waiting = True
         else:
             frames.append(frame)
             self._sizes[lane] += frame.size
 
-    def take(self) -> Waiting:
+    def take(self) -> QueuedFrame:
         """The frame whose turn it is."""
         lanes = self._fresh if self._fresh and (self._fresh_turn or not self._served) else self._served
         self._fresh_turn = lanes is self._served
         lane = lanes.popleft()
-        frames = self.frames[lane]
+        frames = self._frames[lane]
         frame = frames.popleft()
         if frames:
             self._sizes[lane] -= frame.size
             self._served.append(lane)
         else:
-            del self.frames[lane], self._sizes[lane]
+            del self._frames[lane], self._sizes[lane]
+            self.waiting = bool(self._frames)
         return frame
 
-    def drop(self, lane: int) -> list[Waiting]:
+    def drop(self, lane: int) -> list[QueuedFrame]:
         """Forget the frames of this lane."""
-        frames = self.frames.pop(lane, None)
+        frames = self._frames.pop(lane, None)
         if frames is None:
             return []
         del self._sizes[lane]
+        self.waiting = bool(self._frames)
         (self._fresh if lane in self._fresh else self._served).remove(lane)
         return list(frames)
 
-    def all(self) -> Iterator[Waiting]:
+    def all(self) -> Iterator[QueuedFrame]:
         """Every frame that waits."""
-        return chain.from_iterable(self.frames.values())
+        return chain.from_iterable(self._frames.values())

@@ -10,20 +10,18 @@ from __future__ import annotations
 import asyncio
 import itertools
 from collections.abc import Callable, Sequence
-from typing import TypeVar
 
 from logeion.wire.buffers import Buffer
 
 from ..messages import AnyMessage, Message, Suspect
-from .lane import Lane, LaneError
+from .alarm import Alarm
+from .lane import Lane, LaneError, OnReply
 
 PATIENCE_S = 0.5
 PROBE_AFTER_S = 0.1
 
 # How long the answer to a probe is waited for; by then its lane has closed, or the peer was found alive.
 PROBE_S = 10.0
-
-Reply = TypeVar("Reply")
 
 
 class Suspicion:
@@ -35,16 +33,15 @@ class Suspicion:
         self._numbers = itertools.count()
         # For each number: the deadline, the lane, and the probe to send first (None: suspect the peer without a probe).
         self._waiting: dict[int, tuple[float, Lane, Message | None]] = {}
-        self._timer: asyncio.TimerHandle | None = None
-        self._due = 0.0
+        self._alarm = Alarm(loop, self._look)
 
     def begin(self, lane: Lane, probe: Message | None = None) -> int:
         """A request was sent on this lane; the result is for ``end``. ``probe`` is what to ask before suspecting."""
         number = next(self._numbers)
         due = self._loop.time() + (PATIENCE_S if probe is None else PROBE_AFTER_S)
         self._waiting[number] = (due, lane, probe)
-        if self._timer is None or due < self._due:
-            self._arm(due)
+        if due < self._alarm.at:
+            self._alarm.set(due)
         return number
 
     def end(self, number: int) -> None:
@@ -52,16 +49,23 @@ class Suspicion:
         self._waiting.pop(number, None)
 
     def call(
-        self, lane: Lane, message: Message, *, on_reply: Callable[[AnyMessage | LaneError], None], timeout_s: float
+        self,
+        lane: Lane,
+        message: Message,
+        payload: Sequence[Buffer] = (),
+        *,
+        on_reply: OnReply,
+        timeout_s: float,
+        probe: Message | None = None,
     ) -> None:
-        """``lane.call`` for a request that a healthy peer answers at once."""
-        number = self.begin(lane)
+        """``lane.call`` for a request that a healthy peer answers at once. Another request needs a ``probe``."""
+        number = self.begin(lane, probe)
 
         def answered(reply: AnyMessage | LaneError) -> None:
             self.end(number)
             on_reply(reply)
 
-        lane.call(message, on_reply=answered, timeout_s=timeout_s)
+        lane.call(message, payload, on_reply=answered, timeout_s=timeout_s)
 
     async def request(
         self, lane: Lane, message: Message, payload: Sequence[Buffer] = (), *, timeout_s: float
@@ -75,18 +79,10 @@ class Suspicion:
 
     def close(self) -> None:
         """Forget all requests, and stop the timer."""
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
+        self._alarm.cancel()
         self._waiting.clear()
 
-    def _arm(self, due: float) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
-        self._timer, self._due = self._loop.call_at(due, self._look), due
-
     def _look(self) -> None:
-        self._timer = None
         now = self._loop.time()
         late: dict[Lane, Message | None] = {}
         for number, (due, lane, probe) in list(self._waiting.items()):
@@ -105,4 +101,4 @@ class Suspicion:
             elif lane.peer is not None:
                 self.tell(Suspect(actor=lane.peer.actor, incarnation=lane.peer.incarnation))
         if self._waiting:
-            self._arm(min(due for due, _, _ in self._waiting.values()))
+            self._alarm.set(min(due for due, _, _ in self._waiting.values()))

@@ -29,6 +29,7 @@ from logeion.wire.errors import (
     for_code,
 )
 
+from ..lanes.alarm import Alarm
 from ..lanes.lane import Lane, LaneListener
 from ..lanes.stream import Frame
 from ..messages import (
@@ -62,7 +63,7 @@ from ..runtime.system import System
 from ..storage.room import Room
 from ..storage.shared_syncs import SharedSyncs
 from ..storage.syncer import LogSyncer
-from ..storage.upkeep import Alarm, Upkeep
+from ..storage.upkeep import Upkeep
 from .early import EarlyMessages
 from .effects import (
     Answer,

@@ -16,6 +16,7 @@ from logeion.log.log import Log
 from logeion.log.store import is_full
 from logeion.wire.errors import CorruptMessageError, InvalidRequestError, StorageError, WireError
 
+from ..lanes.alarm import Alarm
 from ..lanes.kept_lane import raise_errors
 from ..lanes.lane import Lane, LaneError, OnClosed, OnMessage
 from ..lanes.stream import Frame
@@ -38,7 +39,7 @@ from ..runtime.system import System
 from ..settings.config import ReplicaSection
 from ..storage.shared_syncs import SharedSyncs
 from ..storage.syncer import LogSyncer
-from ..storage.upkeep import Alarm, Upkeep
+from ..storage.upkeep import Upkeep
 from .machine import (
     Append,
     Commit,

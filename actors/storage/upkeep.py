@@ -9,6 +9,7 @@ from collections.abc import Callable
 from logeion.log.log import Log
 from logeion.wire.errors import StorageError
 
+from ..lanes.alarm import Alarm
 from ..runtime.pacer import Line
 from ..runtime.system import System
 from .compaction import Compaction
@@ -159,33 +160,3 @@ class Upkeep:
             self._syncer.background()
         if config.flush == "interval" and self._log.synced_end < self._log.end_offset:
             self._late = self._loop.call_later(config.flush_ms / 1000, self._sync_late)
-
-
-class Alarm:
-    """The deadline of a state machine, as a timer of the event loop.
-
-    An earlier deadline replaces the timer, a later one does not: the timer then goes off too early, and the machine
-    sets the right deadline.
-    """
-
-    def __init__(self, loop: asyncio.AbstractEventLoop, due: Callable[[], None]) -> None:
-        self._loop = loop
-        self._due = due
-        self._timer: asyncio.TimerHandle | None = None
-        self._at = 0.0
-
-    def set(self, at: float | None) -> None:
-        """Call ``due`` at this time of the loop's clock at the latest. None changes nothing."""
-        if at is not None and (self._timer is None or at < self._at):
-            self.cancel()
-            self._timer, self._at = self._loop.call_at(at, self._ring), at
-
-    def cancel(self) -> None:
-        """Stop the timer."""
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
-
-    def _ring(self) -> None:
-        self._timer = None
-        self._due()

@@ -4,69 +4,69 @@ from __future__ import annotations
 
 import random
 
-from logeion.actors.lanes.send_order import SendOrder, Waiting
+from logeion.actors.lanes.send_order import QueuedFrame, SendOrder
 
 
-def frame(name: str, size: int = 1) -> Waiting:
-    return Waiting([name.encode()], size, None)
+def frame(name: str, size: int = 1) -> QueuedFrame:
+    return QueuedFrame([name.encode()], size, None)
 
 
-def taken(turns: SendOrder) -> list[str]:
+def taken(order: SendOrder) -> list[str]:
     names: list[str] = []
-    while turns:
-        (name,) = turns.take().buffers
+    while order.waiting:
+        (name,) = order.take().buffers
         names.append(bytes(name).decode())  # type: ignore[arg-type]
     return names
 
 
 def test_a_lane_with_one_frame_does_not_wait_for_all_of_a_busy_one() -> None:
-    turns = SendOrder()
+    order = SendOrder()
     for number in range(3):
-        turns.put(1, frame(f"busy{number}"))
-        turns.put(2, frame(f"other{number}"))
-    assert turns.take().buffers == [b"busy0"]
-    turns.put(3, frame("small"))
-    turns.put(4, frame("late"))
-    assert taken(turns) == ["busy1", "other0", "busy2", "small", "other1", "late", "other2"]
+        order.put(1, frame(f"busy{number}"))
+        order.put(2, frame(f"other{number}"))
+    assert order.take().buffers == [b"busy0"]
+    order.put(3, frame("small"))
+    order.put(4, frame("late"))
+    assert taken(order) == ["busy1", "other0", "busy2", "small", "other1", "late", "other2"]
 
 
 def test_no_lane_is_kept_from_sending_by_lanes_that_are_always_new() -> None:
-    turns = SendOrder()
-    turns.put(0, frame("first"))
-    turns.put(0, frame("second"))
-    turns.take()
+    order = SendOrder()
+    order.put(0, frame("first"))
+    order.put(0, frame("second"))
+    order.take()
     for lane in range(1, 100):
-        turns.put(lane, frame(str(lane)))
-    assert "second" in [bytes(turns.take().buffers[0]).decode() for _ in range(2)]  # type: ignore[arg-type]
+        order.put(lane, frame(str(lane)))
+    assert "second" in [bytes(order.take().buffers[0]).decode() for _ in range(2)]  # type: ignore[arg-type]
 
 
 def test_every_frame_leaves_once_and_in_its_lanes_order() -> None:
     chance = random.Random(7)
-    turns = SendOrder()
+    order = SendOrder()
     put: dict[int, list[str]] = {}
     got: dict[int, list[str]] = {}
     for number in range(5000):
         lane = chance.randrange(12)
         if chance.random() < 0.55:
-            turns.put(lane, frame(f"{lane}:{number}", number))
+            order.put(lane, frame(f"{lane}:{number}", number))
             put.setdefault(lane, []).append(f"{lane}:{number}")
-        elif turns:
-            name = bytes(turns.take().buffers[0]).decode()  # type: ignore[arg-type]
+        elif order.waiting:
+            name = bytes(order.take().buffers[0]).decode()  # type: ignore[arg-type]
             got.setdefault(int(name.split(":")[0]), []).append(name)
-    for name in taken(turns):
+    for name in taken(order):
         got.setdefault(int(name.split(":")[0]), []).append(name)
     assert got == put
-    assert [turns.size(lane) for lane in range(12)] == [0] * 12
+    assert [order.size(lane) for lane in range(12)] == [0] * 12
 
 
 def test_what_is_dropped_leaves_no_turn_behind() -> None:
-    turns = SendOrder()
+    order = SendOrder()
     for lane in (1, 2, 3):
-        turns.put(lane, frame(f"{lane}a", 10))
-        turns.put(lane, frame(f"{lane}b", 5))
-    turns.take()
-    assert (turns.size(1), turns.size(2)) == (5, 15)
-    assert [waiting.size for waiting in turns.drop(2)] == [10, 5]
-    assert turns.drop(2) == []
-    assert len(turns.drop(1)) == 1
-    assert taken(turns) == ["3a", "3b"]
+        order.put(lane, frame(f"{lane}a", 10))
+        order.put(lane, frame(f"{lane}b", 5))
+    order.take()
+    assert (order.size(1), order.size(2)) == (5, 15)
+    assert [waiting.size for waiting in order.drop(2)] == [10, 5]
+    assert order.drop(2) == []
+    assert len(order.drop(1)) == 1
+    assert taken(order) == ["3a", "3b"]
