@@ -4,37 +4,23 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
 from functools import partial
+from typing import Any
 
 from logeion.log.steps import aside
-from logeion.wire.errors import RequestTimedOutError, UnknownServerError
+from logeion.wire.errors import RequestTimedOutError
 
-from ..lanes.lane import Lane, LaneListener, socket_path
+from ..lanes.lane import Lane, socket_path
 from ..lanes.stream import Frame
-from ..messages import (
-    AnyMessage,
-    ConsumerHeartbeat,
-    GroupChanged,
-    GroupRead,
-    Message,
-    OpenWriter,
-    ReadGroup,
-    TopicsGone,
-    UseKafkaFormat,
-    WriterOpened,
-    leader_socket,
-)
+from ..messages import AnyMessage, ConsumerHeartbeat, GroupChanged, GroupRead, ReadGroup, TopicsGone, UseKafkaFormat
 from ..messages.exit_codes import EXIT_IDLE
 from ..messages.groups import IDLE, KAFKA_FORMAT, UPKEEP
 from ..metadata.features import GROUP_VERSION, MIGRATING, all_support
 from ..rules.offsets_topic import coordinator_socket, index_socket
-from ..runtime.companion import START_S, CompanionShell
 from ..runtime.pacer import Line
-from ..runtime.shell import ActorSpec
-from ..runtime.system import System
 from ..runtime.topics import Topics
 from ..settings.config import Config
+from ..storage.state_log import StateLogShell
 from .consumer import ConsumerGroup
 from .group_service import GroupService
 from .index_service import IndexService
@@ -65,20 +51,14 @@ def settings_of(config: Config, topics: Topics | None = None) -> Settings:
     )
 
 
-class CoordinatorShell(CompanionShell):
+class CoordinatorShell(StateLogShell):
     """Runs a ``GroupService``, or an ``IndexService`` if the spec names no group."""
 
-    def __init__(
-        self,
-        spec: ActorSpec,
-        loop: asyncio.AbstractEventLoop,
-        tell_supervisor: Callable[[Message], None],
-        system: System | None = None,
-    ) -> None:
-        super().__init__(spec, loop, tell_supervisor, system)
+    def __init__(self, *surroundings: Any) -> None:
+        super().__init__(*surroundings)
         self.index: IndexService | None = None
         self.service: GroupService | None = None
-        self.topics: Topics = Topics(self.system, spec.run_dir, self._topics_changed)
+        self.topics: Topics = Topics(self.system, self.spec.run_dir, self._topics_changed)
         # Heartbeats of a consumer group that wait until the topics are known.
         self._early: list[tuple[Lane, int, ConsumerHeartbeat]] = []
         # The topics that were deleted while the group was loaded.
@@ -86,57 +66,41 @@ class CoordinatorShell(CompanionShell):
         self._kafka_format = KAFKA_FORMAT in self.spec.configs
 
     async def start(self) -> None:
-        """Open the session, load, listen."""
+        """Load the group or the index, and listen. The index only reads, so it fences no writer."""
         spec = self.spec
         assert spec.topic_id is not None and spec.partition is not None
-        deadline = self.loop.time() + START_S
-        name = leader_socket(spec.topic_id, spec.partition)
-        partition = await self._dial(name, deadline)
+        index_name = index_socket(spec.topic_id, spec.partition)
         if spec.group is None:
-            self.index = IndexService(self, partition, settings_of(self.config), self.topics)
+            self.index = IndexService(self, await self.dial_partition(), settings_of(self.config), self.topics)
             await self.index.start()
-            path = socket_path(spec.run_dir, index_socket(spec.topic_id, spec.partition))
-            self.listener: LaneListener | None = self.system.listen(path, self.index.on_lane)
+            self.listener = self.system.listen(socket_path(spec.run_dir, index_name), self.index.on_lane)
         else:
-            await self._load(partition, spec.group, deadline)
-            path = socket_path(spec.run_dir, coordinator_socket(spec.group))
-            self.listener = self.system.listen(path, self._on_lane)
+            end = await self.fence(spec.group)
+            await self._load(spec.group, await self.dial(index_name, self._on_index_message), end)
+            self.listen(coordinator_socket(spec.group))
 
     def on_node(self, request: int, message: AnyMessage) -> None:
         """Ignore Node's word that a Coordinator runs: the index learns that when the Coordinator reads its group."""
 
     # The partition and its index
 
-    async def _load(self, partition: Lane, group: str, deadline: float) -> None:
-        spec = self.spec
-        assert spec.epoch is not None
+    async def _load(self, group: str, index: Lane, end: int) -> None:
+        """Many groups share the partition. So the index replays the log for all, and gives each group its records."""
         machine = GroupMachine(group, settings_of(self.config, self.topics))
-        opened = await self._ask(
-            partition, OpenWriter(epoch=spec.epoch, writer=group, incarnation=spec.incarnation), deadline
-        )
-        if not isinstance(opened, WriterOpened):
-            raise UnknownServerError(f"{type(opened).__name__} came where WriterOpened was due")
-        assert spec.topic_id is not None and spec.partition is not None
-        index = await self._dial(index_socket(spec.topic_id, spec.partition), deadline, self._on_index_message)
-        store, gone = await self._read(index, machine, opened.end, deadline)
+        store, gone = await self._read(index, machine, end)
         if isinstance(machine.membership, ConsumerGroup):
-            await self._know_topics(machine, deadline)
+            await self._know_topics(machine)
         service = GroupService(
             self.system,
-            partition,
+            self.writer,
             machine,
             store=store,
             index=index,
-            epoch=spec.epoch,
-            writer=group,
-            incarnation=spec.incarnation,
             idle_s=self.config.groups.idle_exit_ms / 1000,
-            fatal=self.lost,
             went_idle=self._went_idle,
-            suspicion=self.suspicion,
         )
         service.on_state = self._tell_state
-        service.start(upkeep=UPKEEP in spec.configs)
+        service.start(upkeep=UPKEEP in self.spec.configs)
         self.service = service
         if self._kafka_format or store.began_to_migrate:
             service.migrate()
@@ -145,17 +109,13 @@ class CoordinatorShell(CompanionShell):
         if self.topics.known.is_set():
             self._topics_changed()
 
-    async def _read(
-        self, index: Lane, machine: GroupMachine, end: int, deadline: float
-    ) -> tuple[GroupStore, list[str]]:
+    async def _read(self, index: Lane, machine: GroupMachine, end: int) -> tuple[GroupStore, list[str]]:
         """Restore the machine from the index. Returns the group's store, and the deleted topics with positions."""
         settled: list[Stored] = []
         pending: list[Stored] = []
         at, gone = 0, list[str]()
         while at >= 0:
-            read = await self._ask(index, ReadGroup(group=machine.group, end=end, at=at), deadline)
-            if not isinstance(read, GroupRead):
-                raise UnknownServerError(f"{type(read).__name__} came where GroupRead was due")
+            read = await self.ask(index, ReadGroup(group=machine.group, end=end, at=at), GroupRead)
             for record, is_pending in unpack(read.records):
                 (pending if is_pending else settled).append(record)
             at, gone = read.next, read.gone
@@ -167,10 +127,10 @@ class CoordinatorShell(CompanionShell):
         steps = aside(restore, long=len(settled) + len(pending) > LARGE_GROUP)
         return await Line(self.system.pacer, self.loop).run(steps), gone
 
-    async def _know_topics(self, machine: GroupMachine, deadline: float) -> None:
+    async def _know_topics(self, machine: GroupMachine) -> None:
         self.topics.start()
         try:
-            await asyncio.wait_for(self.topics.known.wait(), max(0.1, deadline - self.loop.time()))
+            await asyncio.wait_for(self.topics.known.wait(), max(0.1, self.start_deadline - self.loop.time()))
         except TimeoutError as error:
             raise RequestTimedOutError("the metadata log cannot be followed") from error
         machine.topics = self._configure(machine)
@@ -185,10 +145,8 @@ class CoordinatorShell(CompanionShell):
 
     # The group
 
-    def _on_lane(self, lane: Lane) -> None:
-        lane.on_message = self._on_message
-
-    def _on_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
+    def on_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
+        """Take a request from a gateway."""
         assert self.service is not None
         if isinstance(message, ConsumerHeartbeat) and not self.topics.known.is_set():
             # The first heartbeat of a consumer group: the server assigns, so it must know the topics first.

@@ -1,7 +1,6 @@
 """A Coordinator's service for one group: its machine decides, the records are committed, then the answers are sent.
 
-Records made in one turn of the loop are one batch and one append. The next append need not wait for it, because the
-partition keeps their order. An answer waits for every record made before it (``Step``).
+An answer waits for every record made before it (``Step``).
 
 The positions of a transaction are a batch of their own. The group index answers fetches of such positions.
 """
@@ -11,30 +10,21 @@ from __future__ import annotations
 import asyncio
 import itertools
 import math
-from collections import deque
 from collections.abc import Callable, Mapping
 from functools import partial
 
-from msgspec.structs import replace
-
 from logeion.log.steps import Steps, aside
-from logeion.wire.batch import HEADER_SIZE, pack_batch, read_header
 from logeion.wire.errors import (
     CoordinatorLoadInProgressError,
-    InvalidProducerEpochError,
     InvalidRequestError,
     InvalidTxnStateError,
     NotCoordinatorError,
-    NotEnoughReplicasError,
 )
-from logeion.wire.records import build_batch
+from logeion.wire.records import Record
 
-from ..lanes.lane import Lane, LaneError, RefusedError
-from ..lanes.suspicion import Suspicion
+from ..lanes.lane import Lane, LaneError
 from ..messages import (
     AnyMessage,
-    Append,
-    Appended,
     CommitOffsets,
     ConsumerHeartbeat,
     DeleteGroup,
@@ -51,14 +41,14 @@ from ..messages import (
     OffsetsFetched,
     Refused,
     SyncGroup,
-    Watch,
 )
 from ..runtime.pacer import Line
 from ..runtime.system import System
+from ..storage.state_log import STEP_RECORDS, StateWriter
 from .machine import MANY, GroupMachine, Request
 from .records import ConsumerValue, GroupRecord, MemberValue, OffsetKey, OffsetValue
-from .step import Now, PendingRecords, Step, Token
-from .stored import GroupStore, Stored
+from .step import Now, Step, Token
+from .stored import GroupStore
 
 REQUESTS = (
     HeartbeatGroup,
@@ -73,17 +63,6 @@ REQUESTS = (
     DeleteOffsets,
 )
 
-# Limit for the appends under way; what is decided meanwhile is the next batch.
-APPENDS = 4
-# Transactions cannot share a batch, so more of their appends may be under way.
-PENDING_APPENDS = 64
-APPEND_S = 10.0
-# A waiting batch takes in further decisions up to this size; one decision is never split.
-BATCH_BYTES = 4 * 1024 * 1024
-# With these codes the partition refuses a transactional batch, and writes nothing of it.
-NOT_WRITTEN: tuple[int, ...] = (InvalidProducerEpochError.code, InvalidTxnStateError.code, NotEnoughReplicasError.code)
-# The records that are encoded in one step.
-STEP_RECORDS = 100
 # The most requests that wait while a thread decides an earlier one.
 WAITING_MAX = 100_000
 INDEX_S = 10.0
@@ -91,46 +70,9 @@ INDEX_S = 10.0
 SETTLE_S = 60.0
 
 
-class _Batch:
-    """Stored records of one or more whole decisions."""
-
-    def __init__(self, number: int, pending: PendingRecords | None) -> None:
-        self.number = number
-        self.pending = pending
-        self.records: list[Stored] = []
-        self.size = 0
-
-    def build(self, timestamp: int) -> Steps[bytes]:
-        part = self._part(0, timestamp)
-        if len(self.records) <= STEP_RECORDS:
-            return part
-        body = bytearray(part[HEADER_SIZE:])
-        for first in range(STEP_RECORDS, len(self.records), STEP_RECORDS):
-            yield None
-            part = self._part(first, timestamp)
-            body += part[HEADER_SIZE:]
-        return pack_batch(replace(read_header(part), count=len(self.records)), body)
-
-    def _part(self, first: int, timestamp: int) -> bytes:
-        some = self.records[first : first + STEP_RECORDS]
-        records = [stored_record.record(offset, timestamp) for offset, stored_record in enumerate(some, first)]
-        if self.pending is None:
-            return build_batch(records, base_offset=0)
-        of = self.pending.transaction
-        return build_batch(
-            records,
-            base_offset=0,
-            producer_id=of.producer_id,
-            producer_epoch=of.producer_epoch,
-            base_sequence=0,
-            transactional=True,
-        )
-
-
 class GroupService:
-    """One group. ``writer`` and ``incarnation`` name the session that ``OpenWriter`` opened on ``partition``.
+    """One group. ``writer`` has fenced the group's earlier Coordinators.
 
-    ``fatal(reason, cause)`` ends the process: after a failed or doubtful append the content of the log is unknown.
     ``went_idle()`` is called once, when the group needs no process any more. By then requests are refused, so that
     gateways ask the next Coordinator.
     """
@@ -138,48 +80,32 @@ class GroupService:
     def __init__(
         self,
         system: System,
-        partition: Lane,
+        writer: StateWriter,
         machine: GroupMachine,
         *,
         store: GroupStore,
         index: Lane,
-        epoch: int,
-        writer: str,
-        incarnation: int,
         idle_s: float,
-        fatal: Callable[[str, object], None],
         went_idle: Callable[[], None],
-        suspicion: Suspicion,
     ) -> None:
         self.machine = machine
         self.leaving: bool = False
-        # Is told each new state of the group.
+        # Is called with each new state of the group.
         self.on_state: Callable[[str], None] = lambda state: None
         self._state = machine.entry().state if machine.exists else "Empty"
         self._system = system
         self._loop: asyncio.AbstractEventLoop = system.loop
-        self._partition, self._index, self._store = partition, index, store
-        self._epoch, self._writer, self._incarnation = epoch, writer, incarnation
-        self._fatal, self._went_idle = fatal, went_idle
-        self._suspicion = suspicion
-        self._probe = Watch(epoch=epoch, offset=-1)
+        self._writer, self._index, self._store = writer, index, store
+        self._went_idle = went_idle
         # Only the jobs of this line touch the machine, because a long decision runs in a thread.
         self._deciding = Line(system.pacer, system.loop)
         # Decisions are carried out in their order, large ones in steps. The machine may be ahead meanwhile.
-        self._line = Line(system.pacer, system.loop)
+        self._line = writer.line
         self._tokens = itertools.count(1)
         self._waiting: dict[Token, tuple[Lane, int]] = {}
         # Fetches that the index must answer, and commits that the partition has refused.
         self._referred: dict[Token, FetchOffsets] = {}
         self._refused: set[Token] = set()
-        # Batches are numbered; ``_made`` is the newest. All up to ``_done`` are committed or refused. A refusal may
-        # overtake the answers for earlier batches, and waits in ``_finished``.
-        self._finished: set[int] = set()
-        self._unsent: deque[_Batch] = deque()
-        self._made = self._done = 0
-        self._flushing = False
-        # Answers, each with the batch it waits for, in order.
-        self._replies: deque[tuple[int, Token, Message]] = deque()
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = math.inf
         self._settling = self._topics_due = False
@@ -284,16 +210,14 @@ class GroupService:
 
     def _carry_out(self, step: Step) -> Steps[None]:
         if step.records:
-            self._queue((yield from self._stored(step.records)))
-        if step.pending is not None:
+            self._writer.write((yield from self._encode(step.records)))
+        if (pending := step.pending) is not None:
             # A transaction shows that the feature is finalised. No tombstone of the migration may abort with it.
             yield from self._migrate()
-            self._queue((yield from self._stored(step.pending.records)), step.pending)
+            records = yield from self._encode(pending.records)
+            self._writer.write(records, pending.transaction, partial(self._refused.add, pending.token))
         for token, reply in step.replies:
-            if self._made == self._done:
-                self._answer(token, reply)
-            else:
-                self._replies.append((self._made, token, reply))
+            self._writer.when_committed(partial(self._answer, token, reply))
 
     def _answer(self, token: Token, reply: Message) -> None:
         fetch = self._referred.pop(token, None)
@@ -323,11 +247,11 @@ class GroupService:
     def _plan_settling(self, asked: dict[tuple[str, int], OffsetValue]) -> Steps[None]:
         """A job behind those that put these writes into batches."""
         yield None
-        self._loop.call_later(SETTLE_S, self._deciding.call, partial(self._settle, asked, self._made))
+        self._loop.call_later(SETTLE_S, self._deciding.call, partial(self._settle, asked, self._writer.made))
 
     def _settle(self, asked: dict[tuple[str, int], OffsetValue], made: int) -> None:
         """Ask the index about these writes, which are in the batches up to ``made``."""
-        if self._done >= made:
+        if self._writer.done >= made:
             fetch = FetchOffsets(group=self.machine.group, partitions=list(asked), require_stable=True)
             settle = self.machine.offsets.settle
             self._ask_index(fetch, lambda found: self._deciding.call(partial(settle, asked, found.offsets)))
@@ -342,76 +266,20 @@ class GroupService:
 
     def _migrate(self) -> Steps[None]:
         for stored in self._store.migrate():
-            self._queue(stored)
+            self._writer.write([part.record() for part in stored])
             yield None
 
-    def _stored(self, records: list[GroupRecord]) -> Steps[list[Stored]]:
-        stored: list[Stored] = []
+    def _encode(self, records: list[GroupRecord]) -> Steps[list[Record]]:
+        encoded: list[Record] = []
         for number, record in enumerate(records, 1):
             if self.machine.partitions > MANY and isinstance(record.value, (ConsumerValue, MemberValue)):
-                stored += yield from aside(partial(self._store.write, record))
+                stored = yield from aside(partial(self._store.write, record))
             else:
-                stored += self._store.write(record)
+                stored = self._store.write(record)
+            encoded += [part.record() for part in stored]
             if not number % STEP_RECORDS:
                 yield None
-        return stored
-
-    def _queue(self, stored: list[Stored], pending: PendingRecords | None = None) -> None:
-        if not stored:
-            return
-        size = sum(stored_record.size for stored_record in stored)
-        batch = self._unsent[-1] if self._unsent else None
-        if batch is None or pending or batch.pending or batch.size + size > BATCH_BYTES:
-            self._made += 1
-            batch = _Batch(self._made, pending)
-            self._unsent.append(batch)
-        batch.records += stored
-        batch.size += size
-        if not self._flushing:
-            self._flushing = True
-            self._loop.call_soon(self._flush)
-
-    def _flush(self) -> None:
-        self._flushing = False
-        while self._unsent:
-            if self._unsent[0].number - self._done > (PENDING_APPENDS if self._unsent[0].pending else APPENDS):
-                return
-            self._line.add(self._send(self._unsent.popleft()))
-
-    def _send(self, batch: _Batch) -> Steps[None]:
-        data, pending = (yield from batch.build(self._system.now_ms())), batch.pending
-        message = Append(
-            epoch=self._epoch,
-            acks=-1,
-            timeout_ms=int(APPEND_S * 1000),
-            writer=self._writer,
-            incarnation=self._incarnation,
-            enlisted_at=pending.transaction.enlisted_at if pending else -1,
-        )
-
-        number = self._suspicion.begin(self._partition, self._probe)
-
-        def on_reply(reply: AnyMessage | LaneError) -> None:
-            self._suspicion.end(number)
-            if isinstance(reply, Appended):
-                self._finish(batch.number)
-            elif pending and isinstance(reply, RefusedError) and reply.code in NOT_WRITTEN:
-                self._refused.add(pending.token)
-                self._finish(batch.number)
-            else:
-                self._fatal(f"an append to the offsets partition failed: {reply}", reply)
-
-        self._partition.call(message, (data,), on_reply=on_reply, timeout_s=APPEND_S + 1.0)
-
-    def _finish(self, number: int) -> None:
-        self._finished.add(number)
-        while self._done + 1 in self._finished:
-            self._done += 1
-            self._finished.remove(self._done)
-        while self._replies and self._replies[0][0] <= self._done:
-            _, token, reply = self._replies.popleft()
-            self._answer(token, reply)
-        self._flush()
+        return encoded
 
     # Time
 
@@ -447,7 +315,7 @@ class GroupService:
         self._leave()
 
     def _leave(self) -> None:
-        if self._done == self._made and not self._waiting and not self._line.jobs:
+        if self._writer.done == self._writer.made and not self._waiting and not self._line.jobs:
             self._went_idle()
         else:
             self._loop.call_later(0.01, self._leave)

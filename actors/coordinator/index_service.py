@@ -12,7 +12,7 @@ import logging
 from collections.abc import Coroutine
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from logeion.log.steps import Steps
 from logeion.log.view import Descriptors, LogView
@@ -38,6 +38,7 @@ from ..messages import (
 )
 from ..messages.groups import KAFKA_FORMAT
 from ..metadata.features import writes_kafka_format
+from ..runtime.companion import CompanionShell
 from ..runtime.pacer import Line
 from ..runtime.topics import Topics
 from ..storage.tail import Tail
@@ -45,9 +46,6 @@ from .index import GroupIndex
 from .machine import OFFSETS_CHECK_MS
 from .step import Now, Settings
 from .stored import Stored, pack
-
-if TYPE_CHECKING:
-    from .actor import CoordinatorShell
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -64,7 +62,7 @@ UPKEEP_S = 20.0
 class IndexService:
     """One index. ``start`` returns when everything is read that the partition's leader knew to be committed."""
 
-    def __init__(self, shell: CoordinatorShell, partition: Lane, settings: Settings, topics: Topics) -> None:
+    def __init__(self, shell: CompanionShell, partition: Lane, settings: Settings, topics: Topics) -> None:
         spec = shell.spec
         assert spec.topic is not None and spec.partition is not None and spec.epoch is not None
         self.index: GroupIndex = GroupIndex(settings)
@@ -234,7 +232,7 @@ class IndexService:
         assert spec.topic_id is not None and spec.partition is not None
         while len(self._asked) >= UPKEEPS:
             now = self._loop.time()
-            for late in [question for question, since in self._asked.items() if now - since > UPKEEP_S]:
+            for late in [asked for asked, since in self._asked.items() if now - since > UPKEEP_S]:
                 del self._asked[late]
             await asyncio.sleep(0.05)
         lane = self._shell.node_lane

@@ -40,7 +40,7 @@ class Stored(msgspec.Struct, frozen=True, array_like=True, gc=False):
         """A record that was read from a batch."""
         return cls(record.key or b"", record.value, dict(record.headers).get(HEADER) or b"")
 
-    def record(self, offset: int, timestamp: int) -> Record:
+    def record(self, offset: int = 0, timestamp: int = -1) -> Record:
         """The record for a batch."""
         return Record(offset, timestamp, self.key, self.value, [(HEADER, self.extra)] if self.extra else [])
 

@@ -4,19 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from functools import partial
-from typing import Any, NoReturn
+from functools import cached_property, partial
+from typing import Any, NoReturn, TypeVar
 
-from logeion.wire.errors import FencedLeaderEpochError, NotLeaderOrFollowerError
+from logeion.wire.errors import FencedLeaderEpochError, NotLeaderOrFollowerError, UnknownServerError
 
 from ..lanes.kept_lane import reach
 from ..lanes.lane import Lane, LaneClosed, LaneError, LaneListener, OnMessage, RefusedError, socket_path
 from ..lanes.suspicion import Suspicion
-from ..messages import Message
+from ..messages import Message, leader_socket
 from ..messages.exit_codes import EXIT_LOST
 from .shell import Shell
 
 log: logging.Logger = logging.getLogger(__name__)
+
+Reply = TypeVar("Reply", bound=Message)
 
 # The longest pause between two attempts to dial.
 RETRY_S = 0.01
@@ -42,7 +44,17 @@ class CompanionShell(Shell):
         if self.node_lane is not None:
             self.node_lane.tell(message)
 
-    async def _dial(self, name: str, deadline: float, on_message: OnMessage | None = None) -> Lane:
+    @cached_property
+    def start_deadline(self) -> float:
+        """When the start is given up. The time counts from the first dial."""
+        return self.loop.time() + START_S
+
+    async def dial_partition(self) -> Lane:
+        """A lane to the leader beside which this actor lives."""
+        assert self.spec.topic_id is not None and self.spec.partition is not None
+        return await self.dial(leader_socket(self.spec.topic_id, self.spec.partition))
+
+    async def dial(self, name: str, on_message: OnMessage | None = None) -> Lane:
         """A lane to the actor behind that socket, once that actor has this leader epoch.
 
         The process ends when that lane closes.
@@ -50,7 +62,7 @@ class CompanionShell(Shell):
         path = socket_path(self.spec.run_dir, name)
         dial = partial(self.system.dial, path, on_message=on_message, on_closed=self._lost)
         try:
-            async with asyncio.timeout_at(deadline):
+            async with asyncio.timeout_at(self.start_deadline):
                 return await reach(dial, self._is_ours, longest_s=RETRY_S)
         except TimeoutError as error:
             self.lost(f"{name} of epoch {self.spec.epoch} does not answer", error)
@@ -85,8 +97,12 @@ class CompanionShell(Shell):
             self.lost(str(error), error)
         super().fail(error, starting=starting)
 
-    async def _ask(self, lane: Lane, message: Message, deadline: float) -> Any:
+    async def ask(self, lane: Lane, message: Message, expected: type[Reply]) -> Reply:
+        """The answer to a request of the start. The process ends if no answer comes."""
         try:
-            return await lane.request(message, timeout_s=max(0.1, deadline - self.loop.time()))
+            reply = await lane.request(message, timeout_s=max(0.1, self.start_deadline - self.loop.time()))
         except LaneError as error:
             self.lost(f"{type(message).__name__} was not answered: {error}", error)
+        if not isinstance(reply, expected):
+            raise UnknownServerError(f"{type(reply).__name__} came where {expected.__name__} was due")
+        return reply

@@ -1,4 +1,4 @@
-"""How a group index reads its partition's log: from the files, up to the high watermark that the leader reports.
+"""How a companion reads its partition's log: from the files, up to the high watermark that the leader reports.
 
 Only committed records are read. Without requests the log is read a few times a second at most, so that a busy offsets
 partition does not pay for an index that is not used.
@@ -92,7 +92,7 @@ class Tail:
                 except LaneTimeout:
                     state = None
                 if state is None:
-                    raise RequestTimedOutError(f"offset {end} of the offsets partition is not committed in time")
+                    raise RequestTimedOutError(f"offset {end} of the partition is not committed in time")
                 await self._read(state)
 
     async def follow(self) -> None:

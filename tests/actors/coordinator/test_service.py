@@ -15,8 +15,10 @@ from logeion.actors.coordinator.machine import MANY, GroupMachine
 from logeion.actors.coordinator.step import Settings
 from logeion.actors.coordinator.stored import GroupStore
 from logeion.actors.lanes.lane import RefusedError
-from logeion.actors.messages import Appended, CommitOffsets, ConsumerHeartbeat, FetchOffsets, OffsetsFetched
+from logeion.actors.lanes.suspicion import Suspicion
+from logeion.actors.messages import Appended, CommitOffsets, ConsumerHeartbeat, FetchOffsets, OffsetsFetched, OpenWriter
 from logeion.actors.runtime.pacer import Pacer
+from logeion.actors.storage.state_log import StateWriter
 from logeion.wire.batch import read_header
 from logeion.wire.errors import InvalidTxnStateError
 from tests.actors.coordinator.test_pending import TRANSACTION, at
@@ -31,23 +33,15 @@ async def serving(*requests: Any) -> tuple[group_service.GroupService, Mock]:
     lanes, loop = Mock(), asyncio.get_running_loop()
     pacer = Pacer(loop, ThreadPoolExecutor)
     pacer.turn_s = 60  # or a pause puts off to the next turn what the tests expect at once
+    system, session = Mock(loop=loop, now_ms=lambda: 1, pacer=pacer), OpenWriter(epoch=1, writer="g", incarnation=1)
+    writer = StateWriter(system, lanes.partition, session, Suspicion(loop), pytest.fail)
+    machine = GroupMachine("g", Settings())
     service = group_service.GroupService(
-        Mock(loop=loop, now_ms=lambda: 1, pacer=pacer),
-        lanes.partition,
-        GroupMachine("g", Settings()),
-        store=GroupStore(),
-        index=lanes.index,
-        epoch=1,
-        writer="g",
-        incarnation=1,
-        idle_s=60,
-        fatal=pytest.fail,
-        went_idle=Mock(),
-        suspicion=Mock(),
+        system, writer, machine, store=GroupStore(), index=lanes.index, idle_s=60, went_idle=Mock()
     )
     for number, request in enumerate(requests):
         service.on_message(lanes.gateway, number, request)
-    while not lanes.partition.call.called or service._line.jobs or service._flushing:
+    while not lanes.partition.call.called or writer.line.jobs or writer._flushing:
         await asyncio.sleep(0)
     return service, lanes
 

@@ -1,0 +1,261 @@
+"""The shell of an actor whose state is the log of a partition, as for a consumer group or for transactions.
+
+Such an actor takes four steps:
+
+1. Fence. After ``fence`` the partition refuses the appends of the earlier incarnations.
+2. Replay. The actor reads all that they have written, once that is committed. Only then does the actor listen.
+3. Append. The machine decides a request, and ``writer.write`` appends the records.
+4. Answer at commit. ``writer.when_committed`` holds an answer back until the records before it are committed.
+
+After a failed or doubtful append the content of the log is unknown. So the actor ends, and the next one replays.
+
+    class RegistryShell(StateLogShell):
+        async def start(self):
+            self.machine = RegistryMachine()
+            await self.replay(await self.fence("registry"), self.machine.load)
+            self.listen("registry")
+
+        def on_message(self, lane, request, message, frame):
+            records, answer = self.machine.handle(message)
+            self.writer.write(records)
+            self.writer.when_committed(partial(lane.reply, request, answer))
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections import deque
+from collections.abc import Callable
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from logeion.log.steps import Steps
+from logeion.log.view import Descriptors, LogView
+from logeion.wire.batch import HEADER_SIZE, pack_batch, read_header
+from logeion.wire.errors import (
+    InvalidProducerEpochError,
+    InvalidTxnStateError,
+    NotEnoughReplicasError,
+    RequestTimedOutError,
+)
+from logeion.wire.records import Record, build_batch
+
+from ..lanes.lane import Lane, LaneError, OnReply, RefusedError, socket_path
+from ..lanes.stream import Frame
+from ..lanes.suspicion import Suspicion
+from ..messages import AnyMessage, Append, Appended, OpenWriter, Watch, WriterOpened
+from ..messages.groups import InTransaction
+from ..runtime.companion import START_S, CompanionShell
+from ..runtime.pacer import Line
+from ..runtime.system import System
+from .tail import Tail
+
+# Limit for the appends under way; what is decided meanwhile is the next batch.
+APPENDS = 4
+# Transactions cannot share a batch, so more of their appends may be under way.
+TRANSACTIONAL_APPENDS = 64
+APPEND_MS = 10_000
+# A waiting batch takes in further decisions up to this size; one decision is never split.
+BATCH_BYTES = 4 * 1024 * 1024
+# With these codes the partition refuses a transactional batch, and writes nothing of it.
+NOT_WRITTEN: tuple[int, ...] = (InvalidProducerEpochError.code, InvalidTxnStateError.code, NotEnoughReplicasError.code)
+# The records that are encoded in one step.
+STEP_RECORDS = 100
+
+
+class StateLogShell(CompanionShell, ABC):
+    """A subclass calls ``fence``, ``replay`` and ``listen`` in its ``start``, in this order."""
+
+    writer: StateWriter
+    _partition: Lane
+
+    async def fence(self, name: str) -> int:
+        """Become the only writer of this name, and make ``writer``. Returns the end of the log at that moment."""
+        assert self.spec.epoch is not None
+        self._partition = await self.dial_partition()
+        session = OpenWriter(epoch=self.spec.epoch, writer=name, incarnation=self.spec.incarnation)
+        opened = await self.ask(self._partition, session, WriterOpened)
+        self.writer = StateWriter(self.system, self._partition, session, self.suspicion, self._append_failed)
+        return opened.end
+
+    async def replay(self, end: int, on_record: Callable[[bytes, bytes | None], None]) -> None:
+        """Call ``on_record(key, value)`` for each record, until the log is committed and read up to ``end``."""
+        spec = self.spec
+        assert spec.epoch is not None
+        view = LogView(
+            Path(spec.data_dir) / f"{spec.topic}-{spec.partition}", descriptors=Descriptors(self.system.files)
+        )
+        line = Line(self.system.pacer, self.loop)
+        tail = Tail(
+            self._partition, epoch=spec.epoch, view=view, line=line, on_record=on_record, suspicion=self.suspicion
+        )
+        try:
+            await tail.reach(end, START_S)
+        except (LaneError, RequestTimedOutError) as error:
+            self.lost(f"the log cannot be read: {error}", error)
+        tail.close()
+
+    def listen(self, name: str) -> None:
+        """Take requests at the socket of this name."""
+        self.listener = self.system.listen(socket_path(self.spec.run_dir, name), self._on_lane)
+
+    @abstractmethod
+    def on_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
+        """Take a request. The answer goes to ``lane.reply(request, ...)``."""
+
+    def _on_lane(self, lane: Lane) -> None:
+        lane.on_message = self.on_message
+
+    def _append_failed(self, reply: AnyMessage | LaneError) -> None:
+        self.lost(f"an append to {self.spec.topic}-{self.spec.partition} failed: {reply}", reply)
+
+
+class _Batch:
+    """The records of one or more whole decisions."""
+
+    def __init__(self, number: int, transaction: InTransaction | None, on_refused: Callable[[], None] | None) -> None:
+        self.number = number
+        self.transaction = transaction
+        self.on_refused = on_refused
+        self.records: list[Record] = []
+        self.size = 0
+
+    def build(self, timestamp: int) -> Steps[bytes]:
+        part = self._part(0, timestamp)
+        if len(self.records) <= STEP_RECORDS:
+            return part
+        body = bytearray(part[HEADER_SIZE:])
+        for first in range(STEP_RECORDS, len(self.records), STEP_RECORDS):
+            yield None
+            part = self._part(first, timestamp)
+            body += part[HEADER_SIZE:]
+        return pack_batch(replace(read_header(part), count=len(self.records)), body)
+
+    def _part(self, first: int, timestamp: int) -> bytes:
+        records = self.records[first : first + STEP_RECORDS]
+        for offset, record in enumerate(records, first):
+            record.offset, record.timestamp = offset, timestamp
+        if self.transaction is None:
+            return build_batch(records, base_offset=0)
+        return build_batch(
+            records,
+            base_offset=0,
+            producer_id=self.transaction.producer_id,
+            producer_epoch=self.transaction.producer_epoch,
+            base_sequence=0,
+            transactional=True,
+        )
+
+
+class StateWriter:
+    """Appends in the ``session`` that is open on ``partition``. ``on_failed(reply)`` must end the actor.
+
+    Records that are written in one turn of the loop are one batch and one append. The next append need not wait for it,
+    because the partition keeps their order.
+    """
+
+    def __init__(
+        self, system: System, partition: Lane, session: OpenWriter, suspicion: Suspicion, on_failed: OnReply
+    ) -> None:
+        # Batches are numbered; ``made`` is the newest. All up to ``done`` are committed or refused.
+        self.made: int = 0
+        self.done: int = 0
+        # Batches are built and sent by the jobs of this line, in their order, large ones in steps.
+        self.line: Line = Line(system.pacer, system.loop)
+        self._system = system
+        self._partition = partition
+        self._suspicion = suspicion
+        self._on_failed = on_failed
+        self._append = Append(
+            epoch=session.epoch, acks=-1, timeout_ms=APPEND_MS, writer=session.writer, incarnation=session.incarnation
+        )
+        self._probe = Watch(epoch=session.epoch, offset=-1)
+        self._unsent: deque[_Batch] = deque()
+        self._flushing = False
+        # A refusal may overtake the answers for earlier batches, and waits here.
+        self._finished: set[int] = set()
+        # The calls of ``when_committed``, each with the batch that it waits for, in order.
+        self._waiting: deque[tuple[int, Callable[[], None]]] = deque()
+
+    @property
+    def has_room(self) -> bool:
+        """Whether a new batch could be sent at once."""
+        return self.made - self.done < APPENDS
+
+    def write(
+        self,
+        records: list[Record],
+        transaction: InTransaction | None = None,
+        on_refused: Callable[[], None] | None = None,
+        *,
+        at_once: bool = False,
+    ) -> None:
+        """Append these records atomically, ``at_once`` or after this turn of the loop. They get offsets and timestamps.
+
+        The records of a producer's ``transaction`` are a batch of their own. If the partition refuses that batch and
+        has written nothing, ``on_refused`` is called. The batch then holds back no answer.
+        """
+        if not records:
+            return
+        size = sum(map(_size, records))
+        batch = self._unsent[-1] if self._unsent else None
+        if batch is None or transaction or batch.transaction or batch.size + size > BATCH_BYTES:
+            self.made += 1
+            batch = _Batch(self.made, transaction, on_refused)
+            self._unsent.append(batch)
+        batch.records += records
+        batch.size += size
+        if at_once:
+            self._flush()
+        elif not self._flushing:
+            self._flushing = True
+            self._system.loop.call_soon(self._flush)
+
+    def when_committed(self, call: Callable[[], None]) -> None:
+        """Make this call once all that was written so far is committed. That may be now."""
+        if self.made == self.done:
+            call()
+        else:
+            self._waiting.append((self.made, call))
+
+    def _flush(self) -> None:
+        self._flushing = False
+        while self._unsent:
+            if self._unsent[0].number - self.done > (TRANSACTIONAL_APPENDS if self._unsent[0].transaction else APPENDS):
+                return
+            self.line.add(self._send(self._unsent.popleft()))
+
+    def _send(self, batch: _Batch) -> Steps[None]:
+        data = yield from batch.build(self._system.now_ms())
+        append = replace(self._append, enlisted_at=batch.transaction.enlisted_at) if batch.transaction else self._append
+
+        def on_reply(reply: AnyMessage | LaneError) -> None:
+            if isinstance(reply, Appended):
+                self._finish(batch.number)
+            elif batch.on_refused and isinstance(reply, RefusedError) and reply.code in NOT_WRITTEN:
+                batch.on_refused()
+                self._finish(batch.number)
+            else:
+                self._on_failed(reply)
+
+        timeout_s = APPEND_MS / 1000 + 1.0
+        self._suspicion.call(
+            self._partition, append, (data,), on_reply=on_reply, timeout_s=timeout_s, probe=self._probe
+        )
+
+    def _finish(self, number: int) -> None:
+        self._finished.add(number)
+        while self.done + 1 in self._finished:
+            self.done += 1
+            self._finished.remove(self.done)
+        while self._waiting and self._waiting[0][0] <= self.done:
+            self._waiting.popleft()[1]()
+        self._flush()
+
+
+def _size(record: Record) -> int:
+    size = len(record.key or b"") + len(record.value or b"")
+    for _, value in record.headers:
+        size += len(value or b"")
+    return size
