@@ -11,6 +11,7 @@ from typing import cast, get_args
 from logeion.log.store import is_full
 from logeion.wire.errors import InvalidRequestError, KafkaStorageError, NotControllerError, StorageError
 
+from ..lanes.errors import LaneBusy, NotReached
 from ..lanes.kept_lane import raise_errors
 from ..lanes.lane import Lane, LaneError, LaneListener, OnClosed, OnMessage, RefusedError, socket_path
 from ..lanes.stream import Frame
@@ -36,7 +37,7 @@ from .history_file import HistoryFile
 from .machine import ControllerMachine
 from .member import Member, Surroundings
 from .observer import Observer
-from .peers import NotReached, Peers
+from .peers import PeerLanes
 from .probe import Probe
 from .raft.state import Settings
 from .storage import VoterStorage
@@ -105,7 +106,7 @@ class ControllerShell(Shell):
         # Lanes on which other nodes' Controllers send messages as voters. One that only subscribes takes no such
         # messages.
         self._callers: dict[int, Lane] = {}
-        self.peers: Peers = Peers(
+        self.peers: PeerLanes = PeerLanes(
             self.loop, self._dial, self._addresses, self._callers.get, self._on_told, self._broken
         )
         self.probe: Probe = Probe(
@@ -422,7 +423,7 @@ class ControllerShell(Shell):
         ticket = relay.ticket
 
         def on_reply(reply: AnyMessage | LaneError) -> None:
-            if isinstance(reply, NotReached):
+            if isinstance(reply, NotReached | LaneBusy):
                 self._post(NotRelayed(ticket))
             elif isinstance(reply, RefusedError):
                 if reply.code == NotControllerError.code:

@@ -15,6 +15,10 @@ class LaneClosed(LaneError):
     """The lane closed before the answer came; whether the request was carried out is unknown."""
 
 
+class NotReached(LaneClosed):
+    """No lane could be opened; the request was not sent."""
+
+
 class LaneTimeout(LaneError):
     """No answer in time; whether the request was carried out is unknown."""
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
+from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
@@ -21,6 +22,7 @@ from logeion.wire.errors import (
 
 from ... import messages as m
 from ...lanes.lane import Lane, LaneClosed, LaneError, RefusedError, socket_path
+from ...lanes.pool import LanePool
 from ...rules.offsets_topic import OFFSETS_TOPIC, coordinator_socket, index_socket
 from ..core.coordinator_topic import CoordinatorTopic
 from ..core.lane_errors import COORDINATOR, as_kafka, checked
@@ -58,22 +60,13 @@ OFFSETS_CONFIGS: dict[str, str | None] = {
 
 
 class Site:
-    """One running Coordinator or group index, and the lane to it, which is opened when it is first needed."""
+    """One running Coordinator or group index."""
 
     def __init__(self, incarnation: int, path: Path) -> None:
         self.incarnation = incarnation
         self.path = path
-        self.lane: Lane | None = None
-        # Set while the process is being dialled, so that all requests wait for the same lane.
-        self.dialling: asyncio.Task[Lane | None] | None = None
         # Whether it refuses requests because it is about to end.
         self.leaving: bool = False
-
-    def close(self) -> None:
-        """The process has ended: close the lane to it, after its last answers."""
-        self.leaving = True
-        if self.lane is not None:
-            self.lane.retire("this coordinator has ended")
 
 
 class Groups(CoordinatorTopic):
@@ -89,6 +82,10 @@ class Groups(CoordinatorTopic):
         self._coordinators: dict[str, Site] = {}
         self._indexes: dict[Key, Site] = {}
         self._failed: dict[str, str] = {}
+
+    @cached_property
+    def _pool(self) -> LanePool[Site]:
+        return LanePool(self._gateway.loop, self._dial, on_closed=self._closed)
 
     @property
     def running(self) -> list[str]:
@@ -120,53 +117,45 @@ class Groups(CoordinatorTopic):
         site: Site | None = sites.get(key)  # type: ignore[arg-type]
         if site is None or site.incarnation < incarnation:
             if site is not None:
-                site.close()
+                self._retire(site)
             sites[key] = Site(incarnation, socket_path(self._run_dir, name))  # type: ignore[index]
 
     def _ended(self, sites: dict[str, Site] | dict[Key, Site], key: str | Key, incarnation: int) -> None:
         site: Site | None = sites.get(key)  # type: ignore[arg-type]
         if site is not None and site.incarnation <= incarnation:
             del sites[key]  # type: ignore[arg-type]
-            site.close()
+            self._retire(site)
+
+    def _retire(self, site: Site) -> None:
+        """The process has ended: close the lane to it, after its last answers."""
+        site.leaving = True
+        self._pool.retire(site, "this coordinator has ended")
 
     async def _lane(self, site: Site) -> Lane | None:
         """The lane to this process, dialled if need be; None if the process does not answer."""
-        if site.lane is not None:
-            return site.lane
-        if site.dialling is None:
-            site.dialling = self._gateway.loop.create_task(self._dial(site))
-        return await asyncio.shield(site.dialling)
-
-    async def _dial(self, site: Site) -> Lane | None:
         try:
-            lane = await self._gateway.system.dial(site.path, on_closed=self._closed)
-        except (OSError, LaneError):
+            return self._pool.get(site) or await self._pool.lane(site)
+        except LaneError:
             return None
-        finally:
-            site.dialling = None
+
+    async def _dial(self, site: Site) -> Lane:
+        lane = await self._gateway.system.dial(site.path)
         assert lane.peer is not None
         if site.leaving or lane.peer.incarnation != site.incarnation:
             lane.close("not the coordinator that was dialled")
-            return None
+            raise LaneClosed("the coordinator has ended")
         lane.requests_max = PARKED_MAX
-        site.lane = lane
         return lane
 
-    def _closed(self, lane: Lane, reason: str) -> None:
-        """Forget the Coordinator or the lane: most likely the process has ended, and Node will name the next one."""
-        for group in [group for group, site in self._coordinators.items() if site.lane is lane]:
+    def _closed(self, site: Site) -> None:
+        """Forget a Coordinator whose lane has closed: most likely it has ended, and Node will name the next one."""
+        for group in [group for group, known in self._coordinators.items() if known is site]:
             del self._coordinators[group]
-        for site in self._indexes.values():
-            if site.lane is lane:
-                site.lane = None
         self._gateway.changed()
 
     def close(self) -> None:
         """Close all lanes."""
-        for site in [*self._coordinators.values(), *self._indexes.values()]:
-            site.leaving = True
-            if site.lane is not None:
-                site.lane.close()
+        self._pool.close()
 
     # Asking
 
@@ -196,8 +185,8 @@ class Groups(CoordinatorTopic):
     async def _coordinator(self, group: str, deadline: Deadline) -> tuple[Site, Lane]:
         gateway = self._gateway
         site = self._coordinators.get(group)
-        if site is not None and not site.leaving and site.lane is not None:
-            return site, site.lane
+        if site is not None and not site.leaving and (lane := self._pool.get(site)) is not None:
+            return site, lane
         topic_id, partition = await self.home(group, deadline)
         while deadline.left:
             site = self._coordinators.get(group)

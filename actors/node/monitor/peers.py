@@ -8,9 +8,10 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TypeVar
 
-from logeion.console.time_slices import retrieve
+from logeion.wire.errors import ConfigError
 
 from ...lanes.lane import Lane, LaneError, socket_path
+from ...lanes.pool import LanePool
 from ...messages import Message
 from ...metadata.features import SETTINGS, supports
 from ...metadata.image import MetadataImage
@@ -35,8 +36,7 @@ class Peers:
         self.image: Callable[[], MetadataImage] = image
         self._run_dir = run_dir
         self._alone = alone
-        self._lanes: dict[tuple[int, str], asyncio.Task[Lane]] = {}
-        self._timers: dict[tuple[int, str], asyncio.TimerHandle] = {}
+        self._pool = LanePool(system.loop, self._dial, idle_s=IDLE_S)
 
     def others(self) -> list[int]:
         """The other nodes that are not fenced."""
@@ -47,10 +47,10 @@ class Peers:
         """The answer of the actor whose socket is called ``target``. Raises ``LaneError``."""
         try:
             async with asyncio.timeout(timeout_s):
-                lane = await asyncio.shield(self._lane((node, target)))
+                lane = await self._pool.lane((node, target))
                 reply = await lane.request(message, timeout_s=timeout_s)
-        except OSError as error:
-            raise LaneError(f"node {node} does not answer: {str(error) or 'timed out'}") from error
+        except TimeoutError as error:
+            raise _no_answer(node, error) from error
         if not isinstance(reply, kind):
             raise LaneError(f"node {node} answered {type(reply).__name__}")
         return reply
@@ -65,33 +65,24 @@ class Peers:
             log.debug("%s of node %d is left out: %s", target, node, error)
             return None
 
-    def _lane(self, key: tuple[int, str]) -> asyncio.Task[Lane]:
-        loop, dial = self.system.loop, self._lanes.get(key)
-        if dial is not None:
-            self._timers[key].cancel()
-        if dial is None or (dial.done() and (dial.exception() is not None or dial.result().closed)):
-            dial = self._lanes[key] = loop.create_task(self._dial(*key))
-            dial.add_done_callback(retrieve)
-        self._timers[key] = loop.call_later(IDLE_S, self._hang_up, key)
-        return dial
-
-    async def _dial(self, node: int, target: str) -> Lane:
-        if node == self.node:
-            return await self.system.dial(socket_path(self._run_dir, target))
-        broker = self.image().brokers.get(node)
-        if broker is None:
-            raise LaneError("the partition has no leader")
-        if self._alone or not supports(broker.features, SETTINGS, 1):
-            raise LaneError(f"node {node} is of a release that does not tell offsets")
-        return await self.system.dial_host(broker.cluster_host, broker.cluster_port, target)
-
-    def _hang_up(self, key: tuple[int, str]) -> None:
-        self._timers.pop(key).cancel()
-        dial = self._lanes.pop(key)
-        if not dial.cancel() and dial.exception() is None:
-            dial.result().close("no more questions")
+    async def _dial(self, key: tuple[int, str]) -> Lane:
+        node, target = key
+        try:
+            if node == self.node:
+                return await self.system.dial(socket_path(self._run_dir, target))
+            broker = self.image().brokers.get(node)
+            if broker is None:
+                raise LaneError("the partition has no leader")
+            if self._alone or not supports(broker.features, SETTINGS, 1):
+                raise LaneError(f"node {node} is of a release that does not tell offsets")
+            return await self.system.dial_host(broker.cluster_host, broker.cluster_port, target)
+        except (OSError, ConfigError) as error:
+            raise _no_answer(node, error) from error
 
     def close(self) -> None:
         """Close all lanes."""
-        for key in list(self._lanes):
-            self._hang_up(key)
+        self._pool.close()
+
+
+def _no_answer(node: int, error: Exception) -> LaneError:
+    return LaneError(f"node {node} does not answer: {str(error) or 'timed out'}")

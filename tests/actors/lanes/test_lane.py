@@ -13,7 +13,6 @@ from pathlib import Path
 
 import pytest
 
-from logeion.actors.gateway.groups.routing import Site
 from logeion.actors.lanes import calls, multiplexer
 from logeion.actors.lanes import lane as lanes
 from logeion.actors.lanes.blocking_lane import BlockingLane
@@ -28,6 +27,7 @@ from logeion.actors.lanes.lane import (
     dial,
     introduce,
 )
+from logeion.actors.lanes.pool import LanePool
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.messages import AnyMessage, Done, Hello, Message, Ping, Pong, Refused, StateChanged
 from tests.harness import async_polling
@@ -321,8 +321,8 @@ def test_a_command_without_a_loop_can_ask(tmp_path: Path) -> None:
 @pytest.mark.parametrize("news", ["from Node", "by a write that fails"])
 def test_the_last_answer_of_an_actor_arrives_although_the_news_of_its_end_is_faster(tmp_path: Path, news: str) -> None:
     async def body(server: Server, path: Path) -> None:
-        site = Site(1, path)
-        lane = site.lane = await connected(path)
+        pool = LanePool(asyncio.get_running_loop(), connected)
+        lane = await pool.lane(path)
         replies: list[object] = []
         for _ in range(2):
             lane.call(StateChanged(state="silent"), on_reply=replies.append, timeout_s=60)
@@ -330,7 +330,7 @@ def test_the_last_answer_of_an_actor_arrives_although_the_news_of_its_end_is_fas
         far, request = server.unanswered[0]
         far.reply(request, Done())
         if news == "from Node":
-            site.close()
+            pool.retire(path, "this coordinator has ended")
         else:
             far.close()
             lane.tell(Ping())

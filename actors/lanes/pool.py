@@ -1,0 +1,177 @@
+"""Lanes that are dialled when they are first needed, and then shared. ``kept_lane`` has those that are always open."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections import deque
+from collections.abc import Awaitable, Callable, Hashable
+from functools import partial
+from typing import Generic, TypeVar
+
+from ..messages import Message
+from .calls import QUEUED_MAX, OnReply
+from .errors import LaneBusy, LaneClosed, LaneError, NotReached
+from .kept_lane import raise_errors
+from .lane import Lane, OnLane
+
+Key = TypeVar("Key", bound=Hashable)
+OnError = Callable[[LaneError], None]
+
+# Limit for the messages of ``tell`` that wait for a dial. The oldest is dropped first.
+MESSAGES_MAX = 8
+
+
+class _Dialling:
+    """A dial under way, and what waits for its lane."""
+
+    task: asyncio.Task[None]
+
+    def __init__(self) -> None:
+        self.messages: deque[Message] = deque(maxlen=MESSAGES_MAX)
+        self.users: list[tuple[OnLane, OnError]] = []
+
+
+class LanePool(Generic[Key]):
+    """One lane for each key in use. ``dial(key)`` opens it, or raises ``OSError`` or ``LaneError``.
+
+    ``waiting_max`` limits the requests that wait for one dial. After a failed dial, the key is not dialled again for
+    ``redial_s``. A lane that has not been used for ``idle_s`` is closed. ``on_closed`` gets the key of a lane that has
+    closed, unless the pool has closed it.
+    """
+
+    def __init__(
+        self,
+        loop: asyncio.AbstractEventLoop,
+        dial: Callable[[Key], Awaitable[Lane]],
+        *,
+        waiting_max: int = QUEUED_MAX,
+        redial_s: float = 0.0,
+        idle_s: float | None = None,
+        on_closed: Callable[[Key], None] = lambda key: None,
+    ) -> None:
+        self._loop = loop
+        self._dial = dial
+        self._waiting_max, self._redial_s, self._idle_s = waiting_max, redial_s, idle_s
+        self._on_closed = on_closed
+        self._lanes: dict[Key, Lane] = {}
+        self._dialling: dict[Key, _Dialling] = {}
+        self._redial_at: dict[Key, float] = {}
+        self._idle: dict[Key, asyncio.TimerHandle] = {}
+        self._closed = False
+
+    @property
+    def in_use(self) -> list[Key]:
+        """The keys whose lanes are open or being dialled."""
+        return [*self._lanes, *self._dialling]
+
+    def get(self, key: Key) -> Lane | None:
+        """The lane, if it is open. This dials nothing, and does not count as a use."""
+        lane = self._lanes.get(key)
+        return None if lane is None or lane.closed else lane
+
+    def use(self, key: Key, on_lane: OnLane, on_error: OnError) -> None:
+        """Call ``on_lane`` with the open lane, now or after the dial.
+
+        Otherwise ``on_error`` gets ``NotReached`` or ``LaneBusy``, never before this returns.
+        """
+        if (lane := self._need(key)) is not None:
+            on_lane(lane)
+        elif (dialling := self._dialling.get(key)) is None:
+            self._loop.call_soon(on_error, NotReached("there is no lane now"))
+        elif len(dialling.users) < self._waiting_max:
+            dialling.users.append((on_lane, on_error))
+        else:
+            self._loop.call_soon(on_error, LaneBusy(f"{self._waiting_max} requests wait"))
+
+    async def lane(self, key: Key) -> Lane:
+        """``use`` for a task: the open lane, or the error. The dial goes on if the task is cancelled."""
+        outcome: asyncio.Future[Lane | LaneError] = self._loop.create_future()
+
+        def settle(result: Lane | LaneError) -> None:
+            if not outcome.done():
+                outcome.set_result(result)
+
+        self.use(key, settle, settle)
+        if isinstance(result := await outcome, LaneError):
+            raise result
+        return result
+
+    def call(self, key: Key, message: Message, on_reply: OnReply, timeout_s: float) -> None:
+        """``Lane.call``, with the errors of ``use``. The time-out begins when the lane is open."""
+        self.use(key, lambda lane: lane.call(message, on_reply=on_reply, timeout_s=timeout_s), on_reply)
+
+    def tell(self, key: Key, message: Message) -> None:
+        """Send a message that may be lost, now or after the dial. A peer that does not read its lane gets none."""
+        if (lane := self._need(key)) is not None:
+            if not lane.congested:
+                lane.tell(message)
+        elif key in self._dialling:
+            self._dialling[key].messages.append(message)
+
+    def retire(self, key: Key, reason: str) -> None:
+        """Give up the dial, or close the lane after its last answers. The next use dials again."""
+        if key in self._idle:
+            self._idle.pop(key).cancel()
+        if key in self._dialling:
+            self._dialling[key].task.cancel()
+            self._give_up(key, reason)
+        if key in self._lanes:
+            self._lanes.pop(key).retire(reason)
+
+    def close(self) -> None:
+        """Close all lanes now, and dial no more."""
+        self._closed = True
+        lanes, self._lanes = self._lanes, {}
+        for key in [*self._dialling, *self._idle]:
+            self.retire(key, "closed here")
+        for lane in lanes.values():
+            lane.close()
+
+    def _need(self, key: Key) -> Lane | None:
+        """The open lane. If there is none, a dial is begun where that is allowed."""
+        if self._closed:
+            return None
+        if self._idle_s is not None:
+            if key in self._idle:
+                self._idle[key].cancel()
+            self._idle[key] = self._loop.call_later(self._idle_s, self.retire, key, "not needed for a while")
+        lane = self.get(key)
+        if lane is None and key not in self._dialling and self._loop.time() >= self._redial_at.get(key, -math.inf):
+            dialling = self._dialling[key] = _Dialling()
+            dialling.task = self._loop.create_task(self._connect(key, dialling))
+            dialling.task.add_done_callback(raise_errors)
+        return lane
+
+    async def _connect(self, key: Key, dialling: _Dialling) -> None:
+        try:
+            lane = await self._dial(key)
+            # A dial that was given up may still end, if it has missed its cancellation.
+            if lane.closed or self._dialling.get(key) is not dialling:
+                lane.close("given up")
+                raise LaneClosed("the lane has closed at once")
+        except (OSError, LaneError) as error:
+            if self._dialling.get(key) is dialling:
+                if self._redial_s:
+                    self._redial_at[key] = self._loop.time() + self._redial_s
+                self._give_up(key, str(error))
+            return
+        del self._dialling[key]
+        self._lanes[key] = lane
+        lane.on_closed = partial(self._ended, key)
+        for message in dialling.messages:
+            lane.tell(message)
+        for on_lane, on_error in dialling.users:
+            if self.get(key) is None:
+                self._loop.call_soon(on_error, NotReached("the lane is closed"))
+            else:
+                on_lane(lane)
+
+    def _give_up(self, key: Key, reason: str) -> None:
+        for _, on_error in self._dialling.pop(key).users:
+            self._loop.call_soon(on_error, NotReached(reason))
+
+    def _ended(self, key: Key, lane: Lane, reason: str) -> None:
+        if self._lanes.get(key) is lane:
+            del self._lanes[key]
+            self._on_closed(key)
