@@ -9,7 +9,7 @@ from ..lanes.lane import Lane, LaneError, OnClosed, OnMessage
 from ..lanes.metadata_lane import MetadataLane
 from ..messages import Committed
 from ..metadata.image import MetadataImage
-from .peers import Dial
+from .peers import DialController
 
 FIRST_RETRY_S, LAST_RETRY_S = 0.05, 1.0
 SUBSCRIBE_S = 5.0
@@ -26,7 +26,7 @@ class Observer:
     def __init__(
         self,
         loop: asyncio.AbstractEventLoop,
-        dial: Dial,
+        dial: DialController,
         addresses: Callable[[], list[tuple[str, int]]],
         image: Callable[[], MetadataImage],
         applied: Callable[[], int],

@@ -22,7 +22,7 @@ WAITING_MAX = 1_000
 REDIAL_S = 0.05
 
 
-class Dial(Protocol):
+class DialController(Protocol):
     """Dials the Controller of the host that has this cluster port."""
 
     def __call__(
@@ -40,7 +40,7 @@ class PeerLanes(LanePool[int]):
     def __init__(
         self,
         loop: asyncio.AbstractEventLoop,
-        dial: Dial,
+        dial: DialController,
         addresses: Callable[[int], list[tuple[str, int]]],
         caller: Callable[[int], Lane | None],
         on_message: OnMessage,

@@ -52,7 +52,7 @@ class State(StrEnum):
     """Every member has its assignment or can ask for it. A join, a leave or a lapsed session begins a rebalance."""
 
 
-class Member(msgspec.Struct, kw_only=True):
+class ClassicMember(msgspec.Struct, kw_only=True):
     """One member; ``joining`` and ``syncing`` hold its parked request."""
 
     member_id: str
@@ -89,7 +89,7 @@ class ClassicGroup:
         self.protocol_type: str = ""
         self.protocol: str | None = None
         self.leader: str = ""
-        self.members: dict[str, Member] = {}
+        self.members: dict[str, ClassicMember] = {}
         self.static: dict[str, str] = {}
         self.pending: dict[str, float] = {}
         """Member ids that were given out (KIP-394) and not used yet, each with the time at which it is forgotten."""
@@ -211,7 +211,7 @@ class ClassicGroup:
             return False
 
     def _add(self, token: Token, request: JoinGroup, member_id: str, now: Now, step: Step) -> None:
-        member = Member(
+        member = ClassicMember(
             member_id=member_id,
             instance_id=request.instance_id,
             client_id=request.client_id,
@@ -228,7 +228,7 @@ class ClassicGroup:
         self._initial_joined = True
         self._rejoin(token, member, request, now, step)
 
-    def _rejoin(self, token: Token, member: Member, request: JoinGroup, now: Now, step: Step) -> None:
+    def _rejoin(self, token: Token, member: ClassicMember, request: JoinGroup, now: Now, step: Step) -> None:
         self._describe(member, request)
         if member.joining is not None:
             # The same member joins again on another connection; its first request must not stay unanswered.
@@ -241,7 +241,7 @@ class ClassicGroup:
             self._prepare(now, step)
 
     @staticmethod
-    def _describe(member: Member, request: JoinGroup) -> None:
+    def _describe(member: ClassicMember, request: JoinGroup) -> None:
         member.client_id, member.client_host = request.client_id, request.client_host
         member.session_timeout_ms = request.session_timeout_ms
         member.rebalance_timeout_ms = request.rebalance_timeout_ms
@@ -323,7 +323,7 @@ class ClassicGroup:
             votes[choice] = votes.get(choice, 0) + 1
         return max(sorted(votes), key=lambda name: votes[name])
 
-    def _joined(self, member: Member, *, skip: bool = False) -> GroupJoined:
+    def _joined(self, member: ClassicMember, *, skip: bool = False) -> GroupJoined:
         members = []
         if member.member_id == self.leader:
             members = [
@@ -373,7 +373,7 @@ class ClassicGroup:
                     other.syncing = None
                     self._touch(other, now)
 
-    def _synced(self, member: Member) -> GroupSynced:
+    def _synced(self, member: ClassicMember) -> GroupSynced:
         return GroupSynced(protocol_type=self.protocol_type, protocol=self.protocol, assignment=member.assignment)
 
     def heartbeat(self, token: Token, request: HeartbeatGroup, now: Now, step: Step) -> None:
@@ -416,7 +416,7 @@ class ClassicGroup:
         self._dismiss(self.members[member_id], step)
         self._shrunk(now, step)
 
-    def _dismiss(self, member: Member, step: Step) -> None:
+    def _dismiss(self, member: ClassicMember, step: Step) -> None:
         """Remove a member, and answer the requests that it still waits for."""
         if member.joining is not None:
             step.reply(member.joining, GroupJoined(code=UNKNOWN_MEMBER, member_id=member.member_id))
@@ -424,7 +424,7 @@ class ClassicGroup:
             step.reply(member.syncing, GroupSynced(code=UNKNOWN_MEMBER))
         self._forget(member)
 
-    def _forget(self, member: Member) -> None:
+    def _forget(self, member: ClassicMember) -> None:
         del self.members[member.member_id]
         self.unsynced.discard(member.member_id)
         if member.instance_id is not None:
@@ -469,7 +469,7 @@ class ClassicGroup:
             self._touch(self.members[member_id], now)
         return code
 
-    def _touch(self, member: Member, now: Now) -> None:
+    def _touch(self, member: ClassicMember, now: Now) -> None:
         member.expires = now.mono + member.session_timeout_ms / 1000
         self._wake_at(member.expires)
 
@@ -557,7 +557,7 @@ class ClassicGroup:
         self.generation = value.generation
         self.protocol_type, self.protocol, self.leader = value.protocol_type, value.protocol, value.leader
         self.members = {
-            m.member_id: Member(
+            m.member_id: ClassicMember(
                 member_id=m.member_id,
                 instance_id=m.instance_id,
                 client_id=m.client_id,

@@ -26,7 +26,7 @@ from ..messages import (
 )
 from ..rules.consumer_protocol import PROTOCOL_TYPE, Subscription, by_id, by_name, read_subscription, write_assignment
 from .consumer import ConsumerGroup
-from .members import Member
+from .members import ConsumerMember
 from .step import Now, Step, Token
 
 UNKNOWN_MEMBER = errors.UnknownMemberIdError.code
@@ -115,13 +115,13 @@ def _refuse(group: ConsumerGroup, request: JoinGroup) -> int:
     return errors.GroupMaxSizeReachedError.code if is_new and len(group.members) >= settings.consumer_max_size else 0
 
 
-def _admit(group: ConsumerGroup, request: JoinGroup, member_id: str, step: Step) -> Member:
+def _admit(group: ConsumerGroup, request: JoinGroup, member_id: str, step: Step) -> ConsumerMember:
     """Add a new member. A static member under a new id takes its old place at once, as always in the classic
     protocol."""
     holder = group.static.get(request.instance_id or "")
     if holder is not None:
         return group.replace_static(group.members[holder], member_id, step)
-    member = Member(member_id=member_id, client_id=request.client_id, client_host=request.client_host)
+    member = ConsumerMember(member_id=member_id, client_id=request.client_id, client_host=request.client_host)
     group.members[member_id] = member
     if request.instance_id is not None:
         member.instance_id = request.instance_id
@@ -129,7 +129,7 @@ def _admit(group: ConsumerGroup, request: JoinGroup, member_id: str, step: Step)
     return member
 
 
-def _reconcile(group: ConsumerGroup, member: Member, subscription: Subscription, known: Known) -> None:
+def _reconcile(group: ConsumerGroup, member: ConsumerMember, subscription: Subscription, known: Known) -> None:
     """Move the member towards its target.
 
     The member has given up all partitions that its request does not name: it joins only after that.
@@ -200,7 +200,7 @@ def heartbeat(group: ConsumerGroup, token: Token, request: HeartbeatGroup, now: 
     step.reply(token, GroupAnswered(code=code))
 
 
-def _has_to_join(group: ConsumerGroup, member: Member) -> bool:
+def _has_to_join(group: ConsumerGroup, member: ConsumerMember) -> bool:
     if member.epoch != group.assignment_epoch or member.revoking:
         return True
     missing = group.target(member) - member.owned
@@ -208,7 +208,7 @@ def _has_to_join(group: ConsumerGroup, member: Member) -> bool:
     return bool(missing) and group.free(member, missing) == missing
 
 
-def _touch(group: ConsumerGroup, member: Member, now: Now) -> None:
+def _touch(group: ConsumerGroup, member: ConsumerMember, now: Now) -> None:
     member.expires = now.mono + member.session_timeout_ms / 1000
     group.wake_at(member.expires)
 

@@ -23,7 +23,7 @@ from ..messages import (
 )
 from ..rules.topic_patterns import Patterns, compiled
 from .assignors import ASSIGNORS, DEFAULT, Partitions
-from .members import Member, as_lists, as_set
+from .members import ConsumerMember, as_lists, as_set
 from .records import ConsumerValue, GroupKey, GroupRecord, MemberKey, MemberValue
 from .step import Now, Settings, Step, Token
 
@@ -39,7 +39,7 @@ class ConsumerGroup:
         self.group_epoch: int = 0
         self.assignment_epoch: int = 0
         self.assignor: str = DEFAULT
-        self.members: dict[str, Member] = {}
+        self.members: dict[str, ConsumerMember] = {}
         self.static: dict[str, str] = {}
         self.targets: dict[str, Partitions] = {}
         self.topics: dict[str, tuple[str, int]] = {}
@@ -66,7 +66,7 @@ class ConsumerGroup:
         """Whether the group has members, but none of the consumer protocol. Then it must become a classic group."""
         return bool(self.members) and all(member.classic for member in self.members.values())
 
-    def _settled(self, member: Member) -> bool:
+    def _settled(self, member: ConsumerMember) -> bool:
         return (
             member.epoch == self.assignment_epoch
             and not member.revoking
@@ -126,7 +126,7 @@ class ConsumerGroup:
 
     def _join(
         self, request: ConsumerHeartbeat, now: Now, fresh_id: str, step: Step
-    ) -> Member | ConsumerHeartbeatAnswered:
+    ) -> ConsumerMember | ConsumerHeartbeatAnswered:
         member_id = request.member_id or fresh_id
         if request.instance_id is not None:
             holder = self.static.get(request.instance_id)
@@ -146,7 +146,7 @@ class ConsumerGroup:
                     code=errors.GroupMaxSizeReachedError.code,
                     reason=f"the group has {len(self.members)} members, and may not have more",
                 )
-            member = Member(member_id=member_id, client_id=request.client_id, client_host=request.client_host)
+            member = ConsumerMember(member_id=member_id, client_id=request.client_id, client_host=request.client_host)
             member.instance_id = request.instance_id
             self.members[member_id] = member
             if request.instance_id is not None:
@@ -158,7 +158,7 @@ class ConsumerGroup:
         member.protocols, member.session_timeout_ms = [], 0
         return member
 
-    def replace_static(self, old: Member, member_id: str, step: Step) -> Member:
+    def replace_static(self, old: ConsumerMember, member_id: str, step: Step) -> ConsumerMember:
         """Give a static member that is back under a new id its old place and partitions (KIP-848)."""
         assert old.instance_id is not None
         del self.members[old.member_id]
@@ -173,7 +173,7 @@ class ConsumerGroup:
         self.static[old.instance_id] = member_id
         return member
 
-    def _check(self, request: ConsumerHeartbeat) -> Member | ConsumerHeartbeatAnswered:
+    def _check(self, request: ConsumerHeartbeat) -> ConsumerMember | ConsumerHeartbeatAnswered:
         member = self.members.get(request.member_id)
         if member is None or member.left or member.classic:
             return ConsumerHeartbeatAnswered(
@@ -222,7 +222,7 @@ class ConsumerGroup:
             self.shrunk(known, now, step)
         step.reply(token, ConsumerHeartbeatAnswered(member_id=member.member_id, member_epoch=request.member_epoch))
 
-    def remove(self, member: Member, now: Now, step: Step) -> None:
+    def remove(self, member: ConsumerMember, now: Now, step: Step) -> None:
         """Remove a member. The caller must call ``shrunk`` afterwards."""
         del self.members[member.member_id]
         self.targets.pop(member.member_id, None)
@@ -232,7 +232,7 @@ class ConsumerGroup:
         if not self.members:
             self.empty_since_ms = now.wall_ms
 
-    def _describe(self, member: Member, request: ConsumerHeartbeat) -> bool:
+    def _describe(self, member: ConsumerMember, request: ConsumerHeartbeat) -> bool:
         """Take over what the request says about the member. Returns whether the target may change by it."""
         before = (member.subscribed_topics, member.subscribed_regex, member.assignor, member.rack_id)
         member.client_id, member.client_host = request.client_id, request.client_host
@@ -292,13 +292,13 @@ class ConsumerGroup:
         names = {topic_id: name for name, (topic_id, _) in self.topics.items()}
         return any(names.get(partition[0]) not in wanted[m] for m in wanted for partition in self.targets.get(m, ()))
 
-    def _subscription(self, member: Member, known: Mapping[str, tuple[str, int]]) -> set[str]:
+    def _subscription(self, member: ConsumerMember, known: Mapping[str, tuple[str, int]]) -> set[str]:
         names = {name for name in member.subscribed_topics if name in known}
         if member.subscribed_regex:
             names |= self._visible(member, self.patterns.matching(member.subscribed_regex, known))
         return names
 
-    def _visible(self, member: Member, names: frozenset[str]) -> frozenset[str]:
+    def _visible(self, member: ConsumerMember, names: frozenset[str]) -> frozenset[str]:
         """Those of a pattern's topics that the member may describe. A member of an unknown user gets no new topic."""
         may_describe, host = self.settings.may_describe, member.client_host.removeprefix("/")
         if may_describe is None:
@@ -314,7 +314,7 @@ class ConsumerGroup:
                 votes[member.assignor] = votes.get(member.assignor, 0) + 1
         return max(sorted(votes), key=lambda name: votes[name]) if votes else DEFAULT
 
-    def _reconcile(self, member: Member, reported: list[TopicPartitions] | None, now: Now) -> None:
+    def _reconcile(self, member: ConsumerMember, reported: list[TopicPartitions] | None, now: Now) -> None:
         """Move the member towards its target: first it gives up, then it reaches the epoch, then it takes what is
         free."""
         if member.revoking:
@@ -330,17 +330,17 @@ class ConsumerGroup:
             return
         self.advance(member)
 
-    def target(self, member: Member) -> Partitions:
+    def target(self, member: ConsumerMember) -> Partitions:
         """The partitions that the member shall own."""
         return self.targets.get(member.member_id, set())
 
-    def advance(self, member: Member) -> None:
+    def advance(self, member: ConsumerMember) -> None:
         """Raise the member to the epoch of its target, and give it what no other member holds of that target."""
         if member.epoch != self.assignment_epoch:
             member.previous_epoch, member.epoch = member.epoch, self.assignment_epoch
         member.own(member.owned | self.free(member, self.target(member) - member.owned))
 
-    def free(self, member: Member, partitions: Partitions) -> Partitions:
+    def free(self, member: ConsumerMember, partitions: Partitions) -> Partitions:
         """Those of the partitions that no other member holds."""
         if not partitions:
             return set()
@@ -392,7 +392,7 @@ class ConsumerGroup:
         self.deadline = min([min(m.expires, m.due) for m in self.members.values()] + [*self.pending.values(), math.inf])
 
     @staticmethod
-    def image(member: Member) -> tuple[object, ...]:
+    def image(member: ConsumerMember) -> tuple[object, ...]:
         """What the log has to hold of the member."""
         return (
             member.epoch,
@@ -407,7 +407,7 @@ class ConsumerGroup:
             member.session_timeout_ms,
         )
 
-    def save(self, member: Member, step: Step) -> None:
+    def save(self, member: ConsumerMember, step: Step) -> None:
         """Write the member's record to the log."""
         step.records.append(GroupRecord(MemberKey(self.group, member.member_id), member.value()))
 
@@ -434,7 +434,7 @@ class ConsumerGroup:
         if value is None:
             self.members.pop(member_id, None)
             return
-        self.members[member_id] = Member.of(member_id, value)
+        self.members[member_id] = ConsumerMember.of(member_id, value)
         if value.instance_id is not None:
             self.static[value.instance_id] = member_id
 

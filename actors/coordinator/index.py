@@ -106,8 +106,8 @@ class GroupIndex:
 
     def read(self, group: str) -> list[tuple[Stored, bool]]:
         """The group's records as stored, each with whether it is pending; none if the group does not exist."""
-        settled = [(stored_record, False) for stored_record in self._settled(group)]
-        return settled + [(stored_record, True) for stored_record in self._pending.of(group).values()]
+        settled = [(stored, False) for stored in self._settled(group)]
+        return settled + [(stored, True) for stored in self._pending.of(group).values()]
 
     def _settled(self, group: str) -> Collection[Stored]:
         return self.groups.get(group, {}).values()

@@ -14,7 +14,7 @@ from .records import MemberValue
 DEFAULT_REBALANCE_TIMEOUT_MS = 300_000
 
 
-class Member(msgspec.Struct, kw_only=True):
+class ConsumerMember(msgspec.Struct, kw_only=True):
     """One member. ``owned`` is what it may consume, ``revoking`` what it was told to give up and still holds."""
 
     member_id: str
@@ -84,7 +84,7 @@ class Member(msgspec.Struct, kw_only=True):
         )
 
     @classmethod
-    def of(cls, member_id: str, value: MemberValue) -> Member:
+    def of(cls, member_id: str, value: MemberValue) -> ConsumerMember:
         """The member from its record in the log; its clocks do not run yet."""
         owned, revoking = as_set(value.owned), as_set(value.revoking)
         held = sorted(owned | revoking)

@@ -18,10 +18,9 @@ from ..rules.consumer_protocol import (
     read_subscription,
     write_assignment,
 )
-from .classic import ClassicGroup
-from .classic import Member as ClassicMember
+from .classic import ClassicGroup, ClassicMember
 from .consumer import ConsumerGroup
-from .members import Member
+from .members import ConsumerMember
 from .records import ClassicValue, GroupKey, GroupRecord, SavedMember
 from .step import Now, Step, Token
 
@@ -52,7 +51,7 @@ def upgraded(classic: ClassicGroup, known: Known, now: Now, step: Step) -> Consu
     return group
 
 
-def _upgraded_member(classic: ClassicGroup, old: ClassicMember, known: Known) -> Member:
+def _upgraded_member(classic: ClassicGroup, old: ClassicMember, known: Known) -> ConsumerMember:
     metadata = old.metadata(classic.protocol) or old.protocols[0].metadata
     try:
         subscription, assignment = read_subscription(metadata), read_assignment(old.assignment)
@@ -60,7 +59,7 @@ def _upgraded_member(classic: ClassicGroup, old: ClassicMember, known: Known) ->
         raise ValueError(f"the metadata of member {old.member_id} cannot be read: {error}") from error
     if assignment.user_data:
         raise ValueError("the members' assignor adds its own data to assignments")
-    member = Member(
+    member = ConsumerMember(
         member_id=old.member_id,
         client_id=old.client_id,
         client_host=old.client_host,

@@ -85,17 +85,15 @@ def assemble(records: Iterable[Stored]) -> list[GroupRecord]:
     """
     whole: dict[Key, GroupRecord] = {}
     parts: dict[Key, list[Part]] = {}
-    for stored_record in records:
-        if stored_record.value is None:
+    for stored in records:
+        if stored.value is None:
             continue
-        if is_msgpack(stored_record.key):
-            record = decode(stored_record.key, stored_record.value)
+        if is_msgpack(stored.key):
+            record = decode(stored.key, stored.value)
             whole[record.key] = record
         else:
-            kind, key = kafka.read_key(stored_record.key)
-            parts.setdefault(owner(kind, key), []).append(
-                Part(key, kafka.read_value(kind, stored_record.value), stored_record.extra)
-            )
+            kind, key = kafka.read_key(stored.key)
+            parts.setdefault(owner(kind, key), []).append(Part(key, kafka.read_value(kind, stored.value), stored.extra))
     joined = [GroupRecord(key, join(some)) for key, some in parts.items() if key not in whole]
     return [*(record for record in joined if record.value is not None), *whole.values()]
 
@@ -106,8 +104,8 @@ class GroupStore:
     def __init__(self, held: Iterable[Stored] = ()) -> None:
         self.kafka_format: bool = False
         self._held: dict[Key, dict[bytes, Stored]] = {}
-        for stored_record in held:
-            self._held.setdefault(key_of(stored_record.key), {})[stored_record.key] = stored_record
+        for stored in held:
+            self._held.setdefault(key_of(stored.key), {})[stored.key] = stored
 
     @property
     def began_to_migrate(self) -> bool:
@@ -117,14 +115,14 @@ class GroupStore:
     def write(self, record: GroupRecord) -> list[Stored]:
         """What to append in one batch: tombstones for the keys that are no longer used, then the changed parts."""
         before = self._held.pop(record.key, {})
-        after = {stored_record.key: stored_record for stored_record in self._encode(record)}
+        after = {stored.key: stored for stored in self._encode(record)}
         if after:
             self._held[record.key] = after
         tombstones = [Stored(key, None) for key in reversed(before) if key not in after]
         if type(record.key) is OffsetKey:
             # An equal position is written again, because the earlier one may belong to a transaction that aborts.
             return [*tombstones, *after.values()]
-        return tombstones + [stored_record for key, stored_record in after.items() if before.get(key) != stored_record]
+        return tombstones + [stored for key, stored in after.items() if before.get(key) != stored]
 
     def _encode(self, record: GroupRecord) -> list[Stored]:
         if record.value is None:

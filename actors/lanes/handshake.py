@@ -83,8 +83,8 @@ def read_claim(secret: bytes, nonce: bytes, data: bytes) -> tuple[bytes, bytes]:
 
 def answer(secret: bytes, nonce: bytes, theirs: bytes, target: bytes, status: int = OK, reason: str = "") -> bytes:
     """The port's last message; from then on the connection is a lane (status 0), or closed."""
-    told = reason.encode()[:REASON_MAX]
-    tail = bytes([status, len(told)]) + told
+    text = reason.encode()[:REASON_MAX]
+    tail = bytes([status, len(text)]) + text
     return _mac(secret, b"port", nonce, theirs, target, tail) + tail
 
 

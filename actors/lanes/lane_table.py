@@ -35,7 +35,7 @@ class LaneTable:
         self.path = path
         self._listeners: dict[str, SharedListener] = {}
         # What each actor has: listeners, lanes that it has dialled, and attempts to dial.
-        self._belongings: dict[asyncio.AbstractEventLoop, set[Any]] = {}
+        self._owned: dict[asyncio.AbstractEventLoop, set[Any]] = {}
         self._multiplexers: set[Multiplexer] = set()
         # The connection to each process, by the path of its socket, and the dials that wait until a connection is known
         # to be shared.
@@ -141,24 +141,19 @@ class LaneTable:
 
     def lanes(self) -> list[Lane]:
         """The open lanes of all actors of the process."""
-        dialled = [
-            belonging
-            for belongings in self._belongings.values()
-            for belonging in belongings
-            if isinstance(belonging, Lane)
-        ]
+        dialled = [item for owned in self._owned.values() for item in owned if isinstance(item, Lane)]
         return dialled + [lane for listener in self._listeners.values() for lane in listener.lanes]
 
     def end(self, loop: asyncio.AbstractEventLoop, reason: str = "the actor has ended") -> None:
         """Close all that the actor with this loop has opened, and listen for it no more."""
-        for belonging in list(self._belongings.pop(loop, ())):
-            belonging.close(reason)
+        for item in list(self._owned.pop(loop, ())):
+            item.close(reason)
 
     def close(self) -> None:
         """End every lane of the process, and remove its sockets."""
         self._acceptor.close()
         Path(self._pattern).unlink(missing_ok=True)
-        for loop in list(self._belongings):
+        for loop in list(self._owned):
             self.end(loop, "the process ends")
         for multiplexer in list(self._multiplexers):
             multiplexer.close("the process ends")
@@ -186,7 +181,7 @@ class LaneTable:
     # Connections
 
     def _of(self, loop: asyncio.AbstractEventLoop) -> set[Any]:
-        return self._belongings.setdefault(loop, set())
+        return self._owned.setdefault(loop, set())
 
     def _carry(
         self,
@@ -240,7 +235,7 @@ class LaneTable:
 
     def leave(self, listener: SharedListener) -> bool:
         """Forget a closed listener. False if another listener has taken its name."""
-        self._belongings.get(listener.loop, set()).discard(listener)
+        self._owned.get(listener.loop, set()).discard(listener)
         if self._listeners.get(listener.path.stem) is not listener:
             return False
         del self._listeners[listener.path.stem]

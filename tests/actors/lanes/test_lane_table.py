@@ -257,7 +257,7 @@ def test_an_actor_that_ends_leaves_nothing_open(tmp_path: Path) -> None:
         assert not crashed.path.exists()
         assert await survivor.request(Ping(), timeout_s=5) == Pong()
         assert await (await world.dial(other.name)).request(Ping(), timeout_s=5) == Pong()
-        assert loop not in world.far._belongings
+        assert loop not in world.far._owned
 
     run(tmp_path, body)
 
@@ -275,7 +275,7 @@ def test_who_gives_up_dialling_leaves_no_lane(tmp_path: Path) -> None:
                 (await attempt).close()
         await until(lambda: len(actor.listener.lanes) == 1)
         assert await first.request(Ping(), timeout_s=5) == Pong()
-        assert world.near._belongings == {world.near.loop: {first}}
+        assert world.near._owned == {world.near.loop: {first}}
 
     run(tmp_path, body)
 
