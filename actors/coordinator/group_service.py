@@ -22,6 +22,7 @@ from logeion.wire.errors import (
 )
 from logeion.wire.records import Record
 
+from ..lanes.alarm import Alarm
 from ..lanes.lane import Lane, LaneError
 from ..messages import (
     AnyMessage,
@@ -106,8 +107,7 @@ class GroupService:
         # Fetches that the index must answer, and commits that the partition has refused.
         self._referred: dict[Token, FetchOffsets] = {}
         self._refused: set[Token] = set()
-        self._timer: asyncio.TimerHandle | None = None
-        self._timer_at = math.inf
+        self._alarm = Alarm(self._loop, self._ring)
         self._settling = self._topics_due = False
         self._idle_s = idle_s
         self._touched = self._loop.time()
@@ -285,17 +285,11 @@ class GroupService:
 
     def _arm(self) -> None:
         deadline = self.machine.deadline
-        if deadline == self._timer_at:
-            return
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
-        self._timer_at = deadline
-        if deadline < math.inf:
-            self._timer = self._loop.call_at(deadline, self._ring)
+        if deadline != self._alarm.at:
+            self._alarm.cancel()
+            self._alarm.set(deadline)
 
     def _ring(self) -> None:
-        self._timer, self._timer_at = None, math.inf
         self._deciding.add(self._elapsed(self.now()))
 
     def _elapsed(self, now: Now) -> Steps[None]:

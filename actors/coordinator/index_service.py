@@ -19,7 +19,7 @@ from logeion.log.view import Descriptors, LogView
 from logeion.wire.batch import BatchHeader
 from logeion.wire.errors import InvalidRequestError, KafkaError, NotCoordinatorError
 
-from ..lanes.lane import Lane, LaneError
+from ..lanes.lane import Lane
 from ..lanes.stream import Frame
 from ..messages import (
     AnyMessage,
@@ -104,13 +104,7 @@ class IndexService:
             log.warning("%s", skipped)
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
-        async def run() -> None:
-            try:
-                await work
-            except LaneError as error:
-                self._shell.lost(str(error), error)
-
-        task = self._loop.create_task(run())
+        task = self._loop.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._ended)
 
