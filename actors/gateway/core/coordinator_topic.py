@@ -36,9 +36,9 @@ class CoordinatorTopic:
     """Creates the topic when it is first needed, and finds the partition and the node of a key."""
 
     def __init__(
-        self, gateway: ClusterView, name: str, partitions: int, replicas: int, configs: dict[str, str | None]
+        self, cluster: ClusterView, name: str, partitions: int, replicas: int, configs: dict[str, str | None]
     ) -> None:
-        self._gateway = gateway
+        self._cluster = cluster
         self._name = name
         self._wanted = m.TopicToCreate(name=name, partitions=partitions, replication_factor=replicas, configs=configs)
         self._creating: asyncio.Task[None] | None = None
@@ -47,26 +47,26 @@ class CoordinatorTopic:
 
     async def topic(self, deadline: Deadline) -> Topic:
         """The topic, created when it is first needed. Raises ``KafkaError``."""
-        topic = self._gateway.image.topic(self._name)
+        topic = self._cluster.image.topic(self._name)
         if topic is None:
             await asyncio.wait([self._begin_creating()], timeout=deadline.left)
-            topic = self._gateway.image.topic(self._name)
+            topic = self._cluster.image.topic(self._name)
         if topic is None:
             raise CoordinatorNotAvailableError(self._missing)
         return topic
 
     def _begin_creating(self) -> asyncio.Task[None]:
         if self._creating is None:
-            self._creating = self._gateway.loop.create_task(self._create())
+            self._creating = self._cluster.loop.create_task(self._create())
         return self._creating
 
     async def _create(self) -> None:
-        gateway, deadline = self._gateway, Deadline(CREATION_S)
+        cluster, deadline = self._cluster, Deadline(CREATION_S)
         message = m.CreateTopics(topics=[self._wanted], internal=True)
         try:
             while True:
                 try:
-                    reply = await ask_controller(gateway, message, m.TopicsChanged, deadline)
+                    reply = await ask_controller(cluster, message, m.TopicsChanged, deadline)
                     break
                 except (CoordinatorNotAvailableError, NotControllerError) as early:
                     # The cluster or its controller is starting. An error would only make the client ask again.
@@ -77,8 +77,8 @@ class CoordinatorTopic:
             code, reason = reply.results[0].code, reply.results[0].reason
             if code not in (0, TopicAlreadyExistsError.code):
                 raise for_code(code)(reason)
-            await until_applied(gateway, reply.committed, deadline)
-            await until_running(gateway, [reply.results[0].topic_id], deadline)
+            await until_applied(cluster, reply.committed, deadline)
+            await until_running(cluster, [reply.results[0].topic_id], deadline)
         except KafkaError as error:
             before, self._missing = self._missing, f"{self._name} cannot be created: {error}"
             if before != self._missing:
@@ -99,23 +99,23 @@ class CoordinatorTopic:
         may take a second to ask again. So in a cluster of one node, which coordinates every key, the answer comes at
         once, and the next request for the key waits until its partition runs.
         """
-        gateway = self._gateway
-        topic = gateway.image.topic(self._name)
-        if not gateway.config.cluster.voters and (topic is None or self._leader(topic, key) == gateway.node):
+        cluster = self._cluster
+        topic = cluster.image.topic(self._name)
+        if not cluster.config.cluster.voters and (topic is None or self._leader(topic, key) == cluster.node):
             if topic is None:
                 self._begin_creating()
-            return gateway.node
+            return cluster.node
         await self.topic(deadline)
 
         def found() -> bool:
-            topic = gateway.image.topic(self._name)
-            return topic is not None and alive(gateway, self._leader(topic, key))
+            topic = cluster.image.topic(self._name)
+            return topic is not None and alive(cluster, self._leader(topic, key))
 
-        await gateway.wait_until(found, min(deadline.left, LEADER_S))
+        await cluster.wait_until(found, min(deadline.left, LEADER_S))
         topic = await self.topic(deadline)
         # Wait until the leader runs, because the client's next request follows at once. If the leader is not there in
         # time, that request says so.
-        await until_running(gateway, [topic.topic_id], deadline)
+        await until_running(cluster, [topic.topic_id], deadline)
         return self.node_of(topic, key)
 
     @staticmethod
@@ -125,16 +125,16 @@ class CoordinatorTopic:
     def node_of(self, topic: Topic, key: str) -> int:
         """The node that coordinates this key: the leader of its partition."""
         node = self._leader(topic, key)
-        if not alive(self._gateway, node):
+        if not alive(self._cluster, node):
             number = partition_of(key, len(topic.partitions))
             raise CoordinatorNotAvailableError(f"{self._name}-{number} has no leader")
         return node
 
     def _led(self, topic: Topic, partition: int) -> Key:
-        gateway = self._gateway
-        code = gateway.leader_code(topic.topic_id, partition)
+        cluster = self._cluster
+        code = cluster.leader_code(topic.topic_id, partition)
         if code == NotLeaderOrFollowerError.code:
-            raise NotCoordinatorError(f"{self._name}-{partition} is not led by node {gateway.node}")
-        if code or gateway.offline(topic.topic_id, partition):
+            raise NotCoordinatorError(f"{self._name}-{partition} is not led by node {cluster.node}")
+        if code or cluster.offline(topic.topic_id, partition):
             raise CoordinatorNotAvailableError(f"{self._name}-{partition} has no leader")
         return topic.topic_id, partition

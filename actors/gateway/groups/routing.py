@@ -72,10 +72,10 @@ class Site:
 class Groups(CoordinatorTopic):
     """The Coordinators and group indexes that this gateway knows. ``tell_node`` is set by the shell."""
 
-    def __init__(self, gateway: ClusterView, run_dir: Path) -> None:
-        settings = gateway.config.groups
+    def __init__(self, cluster: ClusterView, run_dir: Path) -> None:
+        settings = cluster.config.groups
         super().__init__(
-            gateway, OFFSETS_TOPIC, settings.offsets_partitions, settings.offsets_replication_factor, OFFSETS_CONFIGS
+            cluster, OFFSETS_TOPIC, settings.offsets_partitions, settings.offsets_replication_factor, OFFSETS_CONFIGS
         )
         self.tell_node: Callable[[m.Message], None] = lambda message: None
         self._run_dir = run_dir
@@ -85,7 +85,7 @@ class Groups(CoordinatorTopic):
 
     @cached_property
     def _pool(self) -> LanePool[Site]:
-        return LanePool(self._gateway.loop, self._dial, on_closed=self._closed)
+        return LanePool(self._cluster.loop, self._dial, on_closed=self._closed)
 
     @property
     def running(self) -> list[str]:
@@ -111,7 +111,7 @@ class Groups(CoordinatorTopic):
                 self._ended(self._indexes, (message.topic_id, message.partition), message.incarnation)
             case _:
                 return
-        self._gateway.changed()
+        self._cluster.changed()
 
     def _arrived(self, sites: dict[str, Site] | dict[Key, Site], key: str | Key, incarnation: int, name: str) -> None:
         site: Site | None = sites.get(key)  # type: ignore[arg-type]
@@ -139,7 +139,7 @@ class Groups(CoordinatorTopic):
             return None
 
     async def _dial(self, site: Site) -> Lane:
-        lane = await self._gateway.system.dial(site.path)
+        lane = await self._cluster.system.dial(site.path)
         assert lane.peer is not None
         if site.leaving or lane.peer.incarnation != site.incarnation:
             lane.close("not the coordinator that was dialled")
@@ -151,7 +151,7 @@ class Groups(CoordinatorTopic):
         """Forget a Coordinator whose lane has closed: most likely it has ended, and Node will name the next one."""
         for group in [group for group, known in self._coordinators.items() if known is site]:
             del self._coordinators[group]
-        self._gateway.changed()
+        self._cluster.changed()
 
     def close(self) -> None:
         """Close all lanes."""
@@ -179,11 +179,11 @@ class Groups(CoordinatorTopic):
 
     async def _request(self, lane: Lane, message: m.Message, timeout_s: float) -> m.AnyMessage:
         if isinstance(message, PROMPT):
-            return await self._gateway.suspicion.request(lane, message, timeout_s=timeout_s)
+            return await self._cluster.suspicion.request(lane, message, timeout_s=timeout_s)
         return await lane.request(message, timeout_s=timeout_s)
 
     async def _coordinator(self, group: str, deadline: Deadline) -> tuple[Site, Lane]:
-        gateway = self._gateway
+        cluster = self._cluster
         site = self._coordinators.get(group)
         if site is not None and not site.leaving and (lane := self._pool.get(site)) is not None:
             return site, lane
@@ -198,7 +198,7 @@ class Groups(CoordinatorTopic):
                     del self._coordinators[group]
             self._failed.pop(group, None)
             self.tell_node(m.EnsureCoordinator(group=group, topic_id=topic_id, partition=partition))
-            await gateway.wait_until(lambda: self._settled(group), min(REMIND_S, deadline.left))
+            await cluster.wait_until(lambda: self._settled(group), min(REMIND_S, deadline.left))
             if group in self._failed:
                 raise CoordinatorNotAvailableError(f"the coordinator of {group} cannot start: {self._failed[group]}")
         raise CoordinatorLoadInProgressError(f"the coordinator of {group} is starting")
@@ -230,27 +230,27 @@ class Groups(CoordinatorTopic):
         A host that was paused or cut off still acts as coordinator, while another one acknowledges commits. So after
         the answer it is confirmed that this node has led the group's partition all the time. Raises ``KafkaError``.
         """
-        began = self._gateway.loop.time()
+        began = self._cluster.loop.time()
         epoch = await self._epoch(message.group, deadline)
         answer: m.OffsetsFetched
         if message.member_id is not None and message.member_epoch >= 0:
             answer = await self.ask(message.group, message, m.OffsetsFetched, deadline.left)
         else:
             answer = await self.ask_reader(message.group, message, m.OffsetsFetched, deadline)
-        if not await self._gateway.confirmation.confirm(deadline.left, began=began):
+        if not await self._cluster.confirmation.confirm(deadline.left, began=began):
             raise CoordinatorNotAvailableError("this node cannot confirm that it still coordinates the group")
         if await self._epoch(message.group, deadline) != epoch:
             raise NotCoordinatorError("the group's partition has another leader now")
         return answer
 
     async def _epoch(self, group: str, deadline: Deadline) -> int:
-        state = self._gateway.image.partition(*await self.home(group, deadline))
+        state = self._cluster.image.partition(*await self.home(group, deadline))
         return -1 if state is None else state.leader_epoch
 
     async def ask_index(self, key: Key, message: m.Message, expected: type[Reply], deadline: Deadline) -> Reply:
         """The answer of this partition's group index; waits while the index restarts. Raises ``KafkaError``."""
         while deadline.left:
-            if not await self._gateway.wait_until(lambda: key in self._indexes, deadline.left):
+            if not await self._cluster.wait_until(lambda: key in self._indexes, deadline.left):
                 break
             site = self._indexes.get(key)
             if site is None:
@@ -269,14 +269,14 @@ class Groups(CoordinatorTopic):
 
     async def ask_all(self, message: m.ListGroups, deadline: Deadline) -> list[m.GroupEntry]:
         """Every group of this node's offsets partitions, from the indexes; running Coordinators have newer entries."""
-        topic = self._gateway.image.topic(OFFSETS_TOPIC)
+        topic = self._cluster.image.topic(OFFSETS_TOPIC)
         if topic is None:
             return []
-        gateway = self._gateway
+        cluster = self._cluster
         keys = [
             (topic.topic_id, partition)
             for partition in topic.partitions
-            if not gateway.leader_code(topic.topic_id, partition)
+            if not cluster.leader_code(topic.topic_id, partition)
         ]
         entries: dict[str, m.GroupEntry] = {}
         for key in keys:

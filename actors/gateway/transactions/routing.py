@@ -55,19 +55,19 @@ CONFIGS: dict[str, str | None] = {
 class Transactions(CoordinatorTopic):
     """The TransactionCoordinators, as one gateway sees them."""
 
-    def __init__(self, gateway: ClusterView, run_dir: Path) -> None:
-        settings = gateway.config.transactions
+    def __init__(self, cluster: ClusterView, run_dir: Path) -> None:
+        settings = cluster.config.transactions
         configs = CONFIGS | {"min.insync.replicas": str(settings.state_min_isr)}
         super().__init__(
-            gateway, TRANSACTIONS_TOPIC, settings.state_partitions, settings.state_replication_factor, configs
+            cluster, TRANSACTIONS_TOPIC, settings.state_partitions, settings.state_replication_factor, configs
         )
         self.lanes: LeaderLanes = LeaderLanes(
-            gateway.system, gateway.node, run_dir, transactions_socket, gateway.suspicion
+            cluster.system, cluster.node, run_dir, transactions_socket, cluster.suspicion
         )
 
     def check_enabled(self) -> None:
         """Raise unless the cluster has finalised transactions."""
-        if not self._gateway.image.features.get(TRANSACTION_VERSION):
+        if not self._cluster.image.features.get(TRANSACTION_VERSION):
             # Every client stops at this error; librdkafka takes any other for a temporary one and asks for ever.
             raise TransactionalIdAuthorizationFailedError(
                 f"transactions are off: upgrade all nodes, then finalise {TRANSACTION_VERSION}={EPOCH_PER_TRANSACTION}"
@@ -82,7 +82,7 @@ class Transactions(CoordinatorTopic):
     async def ask(self, transactional_id: str, message: m.Message, expected: type[Reply]) -> Reply:
         """The answer of this id's coordinator, which must be on this node. Raises ``KafkaError``."""
         self.check(transactional_id)
-        topic = self._gateway.image.topic(TRANSACTIONS_TOPIC) or await self.topic(Deadline(ANSWER_S))
+        topic = self._cluster.image.topic(TRANSACTIONS_TOPIC) or await self.topic(Deadline(ANSWER_S))
         return await self.ask_partition(partition_of(transactional_id, len(topic.partitions)), message, expected)
 
     async def ask_partition(self, partition: int, message: m.Message, expected: type[Reply]) -> Reply:
@@ -90,7 +90,7 @@ class Transactions(CoordinatorTopic):
         deadline = Deadline(ANSWER_S)
         while True:
             self._led(await self.topic(deadline), partition)
-            answered: asyncio.Future[m.AnyMessage | LaneError] = self._gateway.loop.create_future()
+            answered: asyncio.Future[m.AnyMessage | LaneError] = self._cluster.loop.create_future()
             self._call(partition, message, _setter(answered), deadline.left)
             reply = await answered
             if not isinstance(reply, LaneError):
@@ -109,7 +109,7 @@ class Transactions(CoordinatorTopic):
         add: bool,
     ) -> Refusals:
         """Add these partitions to the transaction, or only verify them (KIP-890). Returns the refused partitions."""
-        answered: asyncio.Future[Refusals] = self._gateway.loop.create_future()
+        answered: asyncio.Future[Refusals] = self._cluster.loop.create_future()
         self.enlist_then(transactional_id, producer_id, producer_epoch, partitions, add=add, done=_setter(answered))
         return await answered
 
@@ -125,11 +125,11 @@ class Transactions(CoordinatorTopic):
         marked_by: int | None = None,
     ) -> None:
         """``enlist`` without a task. ``done`` is called once, never before this returns. See ``Enlist``."""
-        gateway = self._gateway
+        cluster = self._cluster
         try:
             self.check(transactional_id)
         except KafkaError as error:
-            gateway.loop.call_soon(done, dict.fromkeys(partitions, error))
+            cluster.loop.call_soon(done, dict.fromkeys(partitions, error))
             return
         message = m.Enlist(
             transactional_id=transactional_id,
@@ -138,13 +138,13 @@ class Transactions(CoordinatorTopic):
             partitions=list(partitions),
             add=add,
             transaction_version=EPOCH_PER_TRANSACTION if add else 0,
-            applied=gateway.applied,
+            applied=cluster.applied,
             marked_by=marked_by,
         )
-        self._enlist(message, done, gateway.loop.time() + ANSWER_S)
+        self._enlist(message, done, cluster.loop.time() + ANSWER_S)
 
     def _enlist(self, message: m.Enlist, done: Callable[[Refusals], None], until: float) -> None:
-        loop = self._gateway.loop
+        loop = self._cluster.loop
 
         def on_reply(reply: m.AnyMessage | LaneError) -> None:
             if isinstance(reply, m.Enlisted):
@@ -158,16 +158,16 @@ class Transactions(CoordinatorTopic):
                 error = InvalidProducerEpochError(str(error))
             done(dict.fromkeys(message.partitions, error))
 
-        topic = self._gateway.image.topic(TRANSACTIONS_TOPIC)
+        topic = self._cluster.image.topic(TRANSACTIONS_TOPIC)
         partition = partition_of(message.transactional_id, len(topic.partitions)) if topic is not None else 0
         self._call(partition, message, on_reply, max(AGAIN_S, until - loop.time()))
 
     def _call(self, partition: int, message: m.Message, on_reply: OnReply, timeout_s: float) -> None:
-        image = self._gateway.image
+        image = self._cluster.image
         topic = image.topic(TRANSACTIONS_TOPIC)
         if topic is None:
             self._begin_creating()
-            self._gateway.loop.call_soon(on_reply, LaneClosed(f"{TRANSACTIONS_TOPIC} does not exist yet"))
+            self._cluster.loop.call_soon(on_reply, LaneClosed(f"{TRANSACTIONS_TOPIC} does not exist yet"))
         else:
             self.lanes.call(image, topic.partitions[partition], message, on_reply, timeout_s)
 
