@@ -1,11 +1,11 @@
 """The whole cluster in one thread: Raft, controllers, nodes, leaders, followers and clients on failing machines.
 
 A world is a seed. Everything that decides is the real thing (machines, log, epochs, producers' state); what it runs on
-is simulated: time, processes, lanes, Raft's network, disks, power. The judge (``cluster_judge``) looks at every step.
+is simulated: time, processes, lanes, Raft's network, disks, power. The judge (``judges.cluster``) looks at every step.
 After the faults comes a calm in which all must come to one end: each partition led, all replicas equal and in sync,
 everything acknowledged readable.
 
-    python -m tests.sim.cluster_world --seeds 1000 --start 0 [--jobs 2] [--plant NAME]
+    python -m tests.sim.cluster_world --seeds 1000 --start 0 [--jobs 2]
     python -m tests.sim.cluster_world --seeds 1000 --start 15 --step 16      (those in which clients talk to gateways)
     python -m tests.sim.cluster_world --seeds 1000 --start 11 --step 16                 (those with consumer groups)
 """
@@ -19,10 +19,11 @@ import hashlib
 import logging
 import multiprocessing
 import random
+import re
 import subprocess
 import sys
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from unittest import mock
@@ -341,6 +342,22 @@ def run_seed(seed: int, *, settings: Settings | None = None) -> ClusterWorld:
     return world
 
 
+def worlds_with(
+    events: Sequence[str], *, first: int, step: int, least: int, until: Callable[[list[ClusterWorld]], object] = bool
+) -> list[ClusterWorld]:
+    """Run ``least`` worlds of one class, and more until their stories have all these events and ``until`` holds.
+
+    Any change of timing gives each seed another story, so no fixed range of seeds is sure to have a rare event.
+    """
+    worlds: list[ClusterWorld] = []
+    while events or len(worlds) < least or not until(worlds):
+        assert len(worlds) < 10 * least, f"{len(worlds)} worlds are not enough; events that are missing: {events}"
+        worlds.append(run_seed(first + step * len(worlds)))
+        story = "\n".join(worlds[-1].engine.trace)
+        events = [event for event in events if not re.search(event, story)]
+    return worlds
+
+
 def tell(world: ClusterWorld) -> None:
     """Run this world to its end; raises as ``run_seed`` does."""
     seed = world.seed
@@ -462,19 +479,12 @@ def main(arguments: Sequence[str] | None = None, worlds: type[ClusterWorld] = Cl
     parser.add_argument("--start", type=int, default=0, help="the first seed; -1: where the results file ends")
     parser.add_argument("--step", type=int, default=1, help="each so many only: the seeds of one class")
     parser.add_argument("--jobs", type=int, default=1)
-    parser.add_argument(
-        "--plant", help="plant this bug (see tests.sim.planted) and stop at the first seed that sees it"
-    )
     parser.add_argument("--keep", action="store_true", help="append what was found to bench/results/sim.jsonl")
     parser.add_argument("--go-on", action="store_true", help="do not stop at the first seed that fails")
     parser.add_argument("--trace", action="store_true", help="tell each seed's story")
     options = parser.parse_args(arguments)
     if options.keep and options.step != 1:
         parser.error("only seeds without a gap are kept")
-    if options.plant:
-        from tests.sim.planted import main as planted
-
-        return planted(["--only", options.plant, "--seeds", str(options.seeds), "--start", str(options.start)])
     start = covered(kind=worlds.kind) if options.start < 0 else options.start
     if options.trace:
         return trace(start, options.seeds, worlds)

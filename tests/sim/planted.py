@@ -1,193 +1,289 @@
-"""Bugs that the simulator must see: each is a test-only patch of the product, and an invariant finds it.
+"""Bugs that the simulator's judges must see. Each is a test-only patch of the product, in ``plants``.
 
-Every one has cost somebody data once. The product's own
-assertions do not count: a process that ends of one only dies, the world goes on until a judge objects.
+``test_planted.py`` runs each in a scenario that leads to its harm on purpose. This command shows that random worlds
+find the bugs too:
 
-    python -m tests.sim.planted [--only NAME] [--seeds 2000] [--start 0] [--jobs 2]     (the seed that catches each)
+    python -m tests.sim.planted [--only NAME] [--seeds 2000] [--start 0] [--jobs 2]
 """
 
 from __future__ import annotations
 
 import argparse
 import sys
-import time
 from collections.abc import Callable, Sequence
+from contextlib import closing
+from functools import partial
+from typing import NamedTuple
 
-import msgspec
 import pytest
 
-from tests.sim import cluster_world, raft_world, transaction_world
-from tests.sim.faults.unclean import CLASS
-from tests.sim.faults.unclean import UNCLEAN as UNCLEAN_STEP
+from tests.sim import cluster_world, raft_world
+from tests.sim import test_bad_copies as copies
+from tests.sim import test_groups_on_cluster as members
+from tests.sim import test_scenarios_disks as disks
+from tests.sim import test_scenarios_gateways as gateways
+from tests.sim import test_scenarios_isr as isr
+from tests.sim import test_scenarios_logs as logs
+from tests.sim import test_scenarios_raft as raft
+from tests.sim import test_scenarios_transactions as txn
+from tests.sim import test_unclean as unclean
+from tests.sim import test_voters as quorum
+from tests.sim.cluster_world import ClusterWorld, Crashed
 from tests.sim.plants import cluster, groups, transactions, voters
+from tests.sim.transaction_world import TransactionWorld
 from tests.sim.world.engine import Stuck, Violated
+from tests.sim.world.process import Process
 
-SEEDS = 2000
+
+def live(number: int, *, first: int = 0, step: int = 1, kind: type[ClusterWorld] = ClusterWorld) -> None:
+    """Run the world of this number in a class of seeds."""
+    with closing(kind(first + number * step)) as world:
+        world.live()
 
 
-class Plant(msgspec.Struct, frozen=True):
-    """``seed`` is one that is known to catch it; ``world`` where: cluster, raft or transaction."""
+RAFT = raft_world.run_seed
+TRANSACTIONS = partial(live, kind=TransactionWorld)
+MOVING, BAD_DISK, UNCLEAN, HUNTED, GROUPS, GATEWAYS = (
+    partial(live, first=first, step=step) for first, step in ((3, 16), (6, 8), (7, 16), (9, 16), (11, 16), (15, 16))
+)
+
+
+class Plant(NamedTuple):
+    """``rule`` is a pattern of the judge's complaint in the scenario. ``worlds`` are the random ones to search."""
 
     patch: Callable[[pytest.MonkeyPatch], None]
-    seed: int
-    world: str = "cluster"
-    # The class of seeds that it shows in: each so many, from this one on.
-    step: int = 1
-    first: int = 0
+    rule: str
+    worlds: Callable[[int], object] = live
 
 
-GATEWAYS = {"step": cluster_world.GATEWAYS, "first": cluster_world.GATEWAYS - 1}
-UNCLEAN = {"step": UNCLEAN_STEP, "first": CLASS}
-MOVING = {"step": cluster_world.MOVING, "first": 3}
-GROUPS = {"step": cluster_world.GROUPS, "first": 11}
-BAD_DISK = {"step": cluster_world.BAD_DISK, "first": 6}
-TXN = "transaction"
+NOT_DURABLE = "I2: .* holds durably only"
 
-PLANTS: dict[str, Plant] = {
-    "ack before the ISR has it": Plant(cluster.ack_early, 0),
-    "watermark from unsynced ends": Plant(cluster.watermark_unsynced, 9),
-    "restart appends in the same epoch": Plant(cluster.same_epoch, 1),
-    "no epoch check on a fetch reply": Plant(cluster.stale_reply, 39),
-    "truncation to the watermark": Plant(cluster.truncate_to_watermark, 1),
-    "watermark raised before truncation": Plant(cluster.watermark_first, 10),
-    "stale incarnation counted as progress": Plant(cluster.stale_incarnation, 105),
-    "ISR expanded before the epoch start": Plant(cluster.expand_early, 745, step=16, first=9),
-    "ISR shrunk without the controller": Plant(cluster.shrink_alone, 39),
-    "lower partition epoch accepted": Plant(cluster.lower_partition_epoch, 27),
-    "leader elected outside ISR and ELR": Plant(cluster.elect_anybody, 7, **UNCLEAN),
-    "restarted replica elected without a comparison": Plant(cluster.logs_not_compared, 14, **BAD_DISK),
-    "controller acts on an uncommitted record": Plant(cluster.act_uncommitted, 0),
-    "watermark forgotten by a restart": Plant(cluster.watermark_forgotten, 1),
-    "log emptied by a restart": Plant(cluster.empties_log, 2),
-    "vote not persisted": Plant(cluster.vote_not_persisted, 9, "raft"),
-    "earlier term's entry committed by count": Plant(cluster.commit_by_count, 3, "raft"),
-    "committed entries truncated": Plant(cluster.truncate_committed, 33, "raft"),
-    "snapshot drops its tail": Plant(cluster.snapshot_drops_tail, 0, "raft"),
-    "duplicate answered before the watermark": Plant(cluster.duplicate_early, 2),
-    "producers not rebuilt after truncation": Plant(cluster.producers_kept, 13),
-    "failed fsync retried and acked": Plant(cluster.sync_retried, 51),
-    "journal not applied by a start": Plant(cluster.journal_not_applied, 1),
-    "journal's entry counted before its sync": Plant(cluster.journal_not_synced, 1),
-    "journal's failed sync acked": Plant(cluster.journal_failure_ignored, 136),
-    "journal's link removed before the segment's sync": Plant(cluster.link_removed_early, 1),
-    "journal's link not synced": Plant(cluster.link_not_synced, 1),
-    "journal's entries outlive a truncation": Plant(cluster.entries_outlive_a_cut, 10),
-    "unclean election that nobody has allowed": Plant(cluster.unclean_unasked, 55, **UNCLEAN),
-    "unclean election while an ELR member lives": Plant(cluster.eligible_passed_over, 3415, **UNCLEAN),
-    "suffix kept after an unclean election": Plant(cluster.suffix_kept, 39, **UNCLEAN),
-    "other history's suffix not seen by the leader": Plant(cluster.suffix_unseen, 10),
-    "torn batch kept by recovery": Plant(cluster.torn_kept, 14, **BAD_DISK),
-    "older metadata snapshot taken by a gateway": Plant(cluster.older_snapshot, 5183, **GATEWAYS),
-    "produce acked though its lane closed": Plant(cluster.success_without_answer, 63, **GATEWAYS),
-    "fetch answered above the watermark": Plant(cluster.read_to_the_end, 63, **GATEWAYS),
-    "log's end told by a gateway that is behind": Plant(cluster.never_confirmed, 271, **GATEWAYS),
-    "acknowledged record not seen by a fetch": Plant(cluster.not_looked, 15, **GATEWAYS),
-    "tail served above the watermark": Plant(cluster.tail_to_its_end, 111, **GATEWAYS),
-    "duplicate kept in the tail": Plant(cluster.duplicate_in_tail, 543, **GATEWAYS),
-    "bell never rung": Plant(cluster.never_rung, 1423, **GATEWAYS),
-    "sleeping partition never woken": Plant(cluster.never_woken, 47, **GATEWAYS),
-    "partition's end told by a gateway that is behind": Plant(cluster.end_unconfirmed, 63, **GATEWAYS),
-    "old answer to Metadata told again": Plant(cluster.stale_answers, 15, **GATEWAYS),
-    "voters in force once committed only": Plant(voters.old_set_counts, 99, **MOVING),
-    "change of voters while another is under way": Plant(voters.second_change, 115, **MOVING),
-    "change of voters answered early": Plant(voters.answered_early, 51, **MOVING),
-    "removed voter still counted": Plant(voters.removed_counts, 3, **MOVING),
-    "failed fsync of a voter acked": Plant(voters.voter_sync_ignored, 51, **MOVING),
-    "voter without its disk elects": Plant(voters.remembers_nothing_lost, 195, **MOVING),
-    "late append of a group accepted": Plant(cluster.late_append, 91, **GROUPS),
-    "old generation's commit accepted": Plant(cluster.old_generation, 331, **GROUPS),
-    "old member epoch's commit accepted": Plant(groups.commit_after_fencing, 347, **GROUPS),
-    "partition given before it was let go": Plant(groups.given_early, 11, **GROUPS),
-    "generation logged with its assignments only": Plant(groups.generation_kept_back, 347, **GROUPS),
-    "group answers before its records are committed": Plant(groups.answers_first, 11, **GROUPS),
-    "group loaded to a new leader's watermark": Plant(groups.loads_to_watermark, 123, **GROUPS),
-    "positions read to a new leader's watermark": Plant(groups.index_to_watermark, 9243, **GROUPS),
-    "transaction: marker before its decision is durable": Plant(transactions.marker_first, 0, TXN),
-    "transaction: commit answered before it is durable": Plant(transactions.answer_first, 59, TXN),
-    "transaction: prepared commit not finished": Plant(transactions.prepared_aborted, 24, TXN),
-    "transaction: fenced producer gets a new epoch": Plant(transactions.zombie_returns, 29, TXN),
-    "transaction: partition not verified": Plant(transactions.all_verified, 2, TXN),
-    "transaction: old epoch's batch taken after the abort": Plant(transactions.old_epoch_taken, 1, TXN),
-    "transaction: verification overtaken by a marker": Plant(transactions.verified_for_good, 101, TXN),
-    "transaction: late marker ends the next one": Plant(transactions.marker_repeated, 27, TXN),
-    "transaction: marker answered before it is committed": Plant(transactions.marker_unreplicated, 28, TXN),
-    "transaction: last stable offset passes an open one": Plant(transactions.stable_too_far, 3, TXN),
-    "transaction: aborted index lost in truncation": Plant(transactions.aborts_truncated, 140, TXN),
-    "transaction: open one lost in a snapshot": Plant(transactions.open_forgotten, 12, TXN),
-    "transaction: abort in a later segment not listed": Plant(transactions.one_index_read, 12, TXN),
+SCENARIOS: dict[Callable[[], None], list[Plant]] = {
+    isr.test_a_leader_that_is_cut_off_acknowledges_nothing_to_acks_all: [
+        Plant(cluster.ack_early, "I2: an ack"),
+        Plant(cluster.act_uncommitted, "answers that .* is committed"),
+    ],
+    disks.test_what_is_acknowledged_is_on_the_device_while_journals_fill_up: [
+        Plant(cluster.watermark_unsynced, NOT_DURABLE),
+        Plant(cluster.journal_not_synced, NOT_DURABLE),
+        Plant(cluster.link_removed_early, NOT_DURABLE),
+        Plant(cluster.link_not_synced, NOT_DURABLE),
+    ],
+    logs.test_replicas_that_restart_keep_their_logs_and_watermarks_and_a_leader_gets_a_new_epoch: [
+        Plant(cluster.same_epoch, "I4: .* both appended"),
+        Plant(cluster.watermark_forgotten, "I3: the watermark"),
+        Plant(cluster.empties_log, "I2: .* nobody has deleted"),
+    ],
+    logs.test_a_late_order_to_truncate_from_a_leader_that_has_died_is_ignored: [
+        Plant(cluster.stale_reply, NOT_DURABLE),
+    ],
+    logs.test_a_follower_that_restarts_before_it_heard_of_the_watermark_keeps_what_it_has: [
+        Plant(cluster.truncate_to_watermark, NOT_DURABLE),
+    ],
+    logs.test_an_old_leaders_tail_is_cut_before_its_watermark_rises: [
+        Plant(cluster.watermark_first, "I1: .* below its watermark"),
+        Plant(cluster.suffix_unseen, "I1: .* below its watermark"),
+    ],
+    isr.test_what_a_follower_had_before_it_lost_its_disk_does_not_bring_it_back_into_the_isr: [
+        Plant(cluster.stale_incarnation, NOT_DURABLE),
+    ],
+    isr.test_a_follower_that_has_reached_a_new_leaders_old_watermark_does_not_join_the_isr_yet: [
+        Plant(cluster.expand_early, NOT_DURABLE, HUNTED),
+    ],
+    isr.test_waiters_are_answered_when_a_shrink_lets_the_watermark_move: [
+        Plant(cluster.shrink_alone, NOT_DURABLE),
+    ],
+    isr.test_a_proposal_that_was_committed_but_not_answered_does_no_harm_when_it_is_repeated: [
+        Plant(cluster.lower_partition_epoch, "I3: a proposal"),
+    ],
+    isr.test_a_duplicate_is_not_acknowledged_before_the_original_is_committed: [
+        Plant(cluster.duplicate_early, "I2: an ack"),
+    ],
+    logs.test_a_batch_that_was_truncated_is_no_duplicate_when_it_comes_again: [
+        Plant(cluster.producers_kept, "I2: an ack"),
+    ],
+    unclean.test_nobody_leads_until_an_admin_decides: [
+        Plant(cluster.elect_anybody, "nobody has allowed", UNCLEAN),
+        Plant(cluster.unclean_unasked, "nobody has allowed", UNCLEAN),
+    ],
+    unclean.test_an_eligible_replica_is_elected_before_one_that_is_out_of_sync: [
+        Plant(cluster.eligible_passed_over, "lives and has lost nothing", UNCLEAN),
+    ],
+    unclean.test_the_old_leader_cuts_committed_records_that_the_new_leader_lacks: [
+        Plant(cluster.suffix_kept, "I1: .* below its watermark", UNCLEAN),
+    ],
+    copies.test_the_member_that_returns_first_with_a_rolled_back_disk_waits_for_the_other: [
+        Plant(cluster.logs_not_compared, NOT_DURABLE, BAD_DISK),
+    ],
+    disks.test_a_failed_sync_of_a_segment_acknowledges_nothing: [
+        Plant(cluster.sync_retried, NOT_DURABLE),
+    ],
+    disks.test_a_failed_sync_of_the_journal_acknowledges_nothing: [
+        Plant(cluster.journal_failure_ignored, NOT_DURABLE),
+    ],
+    disks.test_what_only_the_journal_has_on_the_device_survives_a_power_cut: [
+        Plant(cluster.journal_not_applied, NOT_DURABLE),
+    ],
+    disks.test_the_journal_does_not_bring_back_what_a_follower_has_truncated: [
+        Plant(cluster.entries_outlive_a_cut, "I1, I2: member"),
+    ],
+    disks.test_a_batch_that_a_crash_has_torn_is_cut_off: [
+        Plant(cluster.torn_kept, "are no batch", BAD_DISK),
+    ],
+    raft.test_a_voter_remembers_its_vote_after_a_crash: [
+        Plant(cluster.vote_not_persisted, "votes for . and .", RAFT),
+    ],
+    raft.test_an_entry_of_an_earlier_term_is_committed_only_with_one_of_the_new_term: [
+        Plant(cluster.commit_by_count, "by count alone", RAFT),
+    ],
+    raft.test_a_late_copy_of_an_append_takes_nothing_back: [
+        Plant(cluster.truncate_committed, "its log ends at", RAFT),
+    ],
+    raft.test_a_snapshot_keeps_the_entries_behind_it: [
+        Plant(cluster.snapshot_drops_tail, "its log ends at", RAFT),
+    ],
+    quorum.test_a_change_of_voters_needs_a_majority_of_the_new_set_and_the_next_change_waits: [
+        Plant(voters.old_set_counts, "of the voters .* alone", MOVING),
+        Plant(voters.second_change, "changes the voters .* while", MOVING),
+        Plant(voters.answered_early, "is said to be added", MOVING),
+        Plant(voters.removed_counts, "of the voters .* alone", MOVING),
+    ],
+    quorum.test_a_voter_whose_sync_fails_acknowledges_nothing_and_with_a_new_disk_elects_nobody: [
+        Plant(voters.voter_sync_ignored, "acknowledges .* but a power cut", MOVING),
+        Plant(voters.remembers_nothing_lost, "its disk was lost", MOVING),
+    ],
+    gateways.test_a_fetch_ends_at_the_watermark_in_the_file_and_in_the_tail: [
+        Plant(cluster.read_to_the_end, "I1: a consumer", GATEWAYS),
+        Plant(cluster.tail_to_its_end, "I1: a consumer", GATEWAYS),
+    ],
+    gateways.test_a_duplicate_is_read_with_the_leader_epoch_of_its_original: [
+        Plant(cluster.duplicate_in_tail, "I1: a consumer", GATEWAYS),
+    ],
+    gateways.test_a_batch_whose_leader_dies_before_it_answers_is_acknowledged_by_the_next_leader_only: [
+        Plant(cluster.success_without_answer, "which no leader has told it", GATEWAYS),
+    ],
+    gateways.test_a_fetch_sees_what_another_gateway_has_acknowledged_though_the_leaders_notice_is_late: [
+        Plant(cluster.not_looked, "I6: .* there is nothing", GATEWAYS),
+        Plant(cluster.never_rung, "I6: .* there is nothing", GATEWAYS),
+    ],
+    gateways.test_a_partition_that_sleeps_in_a_fetch_session_is_woken_by_a_record: [
+        Plant(cluster.never_woken, "I6: .* there is nothing", GATEWAYS),
+    ],
+    gateways.test_the_gateway_of_a_leader_that_was_replaced_unawares_tells_no_end_of_the_log: [
+        Plant(cluster.never_confirmed, "I6: .* ends at", GATEWAYS),
+        Plant(cluster.end_unconfirmed, "I6: .* there is nothing", GATEWAYS),
+    ],
+    gateways.test_metadata_tells_of_a_new_leader_epoch: [
+        Plant(cluster.stale_answers, "I3: .* tells of leader epoch", GATEWAYS),
+    ],
+    gateways.test_a_gateway_takes_no_old_snapshot_from_a_controller_that_restarts_without_a_quorum: [
+        Plant(cluster.older_snapshot, "gateway.* goes back", GATEWAYS),
+    ],
+    members.test_a_dead_coordinators_late_append_is_refused: [
+        Plant(cluster.late_append, "late append", GROUPS),
+        Plant(groups.answers_first, "is not in the log", GROUPS),
+    ],
+    members.test_a_commit_of_an_old_generation_is_refused: [
+        Plant(cluster.old_generation, "a commit .* of generation", GROUPS),
+    ],
+    members.test_a_partition_changes_hands_once_it_is_given_up_and_older_epochs_cannot_commit_it: [
+        Plant(groups.given_early, "was given .* while", GROUPS),
+        Plant(groups.commit_after_fencing, "a commit .* of the epoch", GROUPS),
+    ],
+    members.test_a_new_coordinator_does_not_give_out_a_generation_again_that_has_no_assignments_yet: [
+        Plant(groups.generation_kept_back, "began twice", GROUPS),
+    ],
+    members.test_a_new_leader_tells_no_position_before_its_watermark_has_reached_the_last_commit: [
+        Plant(groups.loads_to_watermark, "was acknowledged before", GROUPS),
+        Plant(groups.index_to_watermark, "was acknowledged before", GROUPS),
+    ],
+    txn.test_a_commit_whose_decision_is_lost_with_the_coordinator_is_neither_answered_nor_marked: [
+        Plant(transactions.marker_first, "T5: .* not durable", TRANSACTIONS),
+        Plant(transactions.answer_first, "T2", TRANSACTIONS),
+    ],
+    txn.test_a_new_coordinator_finishes_a_prepared_commit: [
+        Plant(transactions.prepared_aborted, "T2", TRANSACTIONS),
+    ],
+    txn.test_a_fenced_producer_gets_no_new_epoch: [
+        Plant(transactions.zombie_returns, "T4", TRANSACTIONS),
+    ],
+    txn.test_a_batch_that_comes_after_the_abort_is_refused_in_both_protocols: [
+        Plant(transactions.all_verified, "T5: .* marker came before", TRANSACTIONS),
+        Plant(transactions.old_epoch_taken, "T5: .* marker came before", TRANSACTIONS),
+    ],
+    txn.test_a_verification_that_a_marker_has_overtaken_opens_no_transaction: [
+        Plant(transactions.verified_for_good, "T6: .* hangs", TRANSACTIONS),
+    ],
+    txn.test_the_late_copy_of_a_marker_does_not_end_the_next_transaction: [
+        Plant(transactions.marker_repeated, "T2", TRANSACTIONS),
+    ],
+    txn.test_a_marker_that_is_lost_with_its_leader_is_written_again_and_older_aborts_stay_listed: [
+        Plant(transactions.marker_unreplicated, "T6: .* hangs", TRANSACTIONS),
+        Plant(transactions.aborts_truncated, "T6: .* lists the aborts", TRANSACTIONS),
+    ],
+    txn.test_a_long_transaction_holds_readers_back_across_a_restart_and_its_abort_is_listed_segments_later: [
+        Plant(transactions.stable_too_far, "T1: .* is stable to", TRANSACTIONS),
+        Plant(transactions.open_forgotten, "T1: .* is stable to", TRANSACTIONS),
+        Plant(transactions.one_index_read, "T1: a reader", TRANSACTIONS),
+    ],
 }
+PLANTS = {plant.patch.__name__: (plant, scenario) for scenario, plants in SCENARIOS.items() for plant in plants}
 
 
-def run(name: str, seed: int, *, planted: bool = True) -> str:
-    """Which invariant a judge sees broken at this seed; "" if none.
+def complaint(plant: Plant, story: Callable[[], object], *, may_crash: bool = False) -> str:
+    """What a judge says against this story with the bug planted; "" if nothing, or only that it does not come to rest.
 
-    Neither a crash nor a world that does not come to rest counts: what is to be seen is the harm itself.
+    An exception in the product is no proof that a judge sees the harm, and mostly means that the patch no longer fits.
+    So it raises ``Crashed``. With ``may_crash`` only its process ends, and a judge may still object later.
     """
-    plant = PLANTS[name]
+    failed = Process.failed
+
+    def crashed(process: Process, error: Exception) -> None:
+        errors.append(error)
+        failed(process, error)
+
+    errors: list[Exception] = []
     with pytest.MonkeyPatch.context() as patch:
-        if planted:
-            plant.patch(patch)
+        patch.setattr(Process, "failed", crashed)
+        plant.patch(patch)
         try:
-            _live(plant.world, seed)
-        except Stuck:
-            return ""
-        except Violated as violation:
-            return str(violation)
-        except Exception:
-            # In these worlds a machine's own assertion ends the world, not a process.
-            return ""
-    return ""
+            story()
+        except Exception as error:
+            errors.append(error)
+    crashes = [error for error in errors if not isinstance(error, Violated)]
+    verdicts = [error for error in errors if isinstance(error, Violated) and not isinstance(error, Stuck)]
+    if crashes and not (verdicts and (may_crash or errors[0] is verdicts[0])):
+        raise Crashed(f"with {plant.patch.__name__}, {crashes[0]!r} comes before any judge objects") from crashes[0]
+    return str(verdicts[0]) if verdicts else ""
 
 
-def _live(kind: str, seed: int) -> None:
-    if kind == "raft":
-        raft_world.run_seed(seed)
-    else:
-        world = (transaction_world.TransactionWorld if kind == TXN else cluster_world.ClusterWorld)(seed)
+def search(name: str, numbers: range) -> tuple[bool, str]:
+    """Whether one of these random worlds sees the bug, and a line that says so."""
+    plant, crashes = PLANTS[name][0], []
+    for tried, number in enumerate(numbers, 1):
         try:
-            world.live()
-        finally:
-            world.close()
-
-
-def find(name: str, start: int = 0, seeds: int = SEEDS) -> tuple[int, str] | None:
-    """The first seed that catches it, and what is said of it; of its class, from the ``start``-th on."""
-    plant = PLANTS[name]
-    for number in range(start, start + seeds):
-        seed = plant.first + number * plant.step
-        complaint = run(name, seed)
-        if complaint:
-            return seed, complaint
-    return None
+            if found := complaint(plant, partial(plant.worlds, number), may_crash=True):
+                return True, f"{name}: caught after {tried} worlds: {found.splitlines()[0]}"
+        except Crashed as crash:
+            crashes.append(crash)
+    return False, f"{name}: MISSED by {len(numbers)} worlds, of which {len(crashes)} crashed {crashes[:1]}"
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """See the module."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--only", help="a part of a bug's name")
-    parser.add_argument("--seeds", type=int, default=SEEDS)
+    parser.add_argument("--only", default="", help="a part of the name of a bug's function")
+    parser.add_argument("--seeds", type=int, default=2000)
     parser.add_argument("--start", type=int, default=0)
     parser.add_argument("--jobs", type=int, default=1)
     options = parser.parse_args(arguments)
-    names = [name for name in PLANTS if not options.only or options.only in name]
-    missed = 0
+    names = [name for name in PLANTS if options.only in name]
+    numbers, missed = range(options.start, options.start + options.seeds), not names
     with cluster_world.workers(options.jobs) as spread:
-        tasks = [(name, options.start, options.seeds) for name in names]
-        for name, found, seconds in spread(_search, tasks):  # type: ignore[operator]
-            if found is None:
-                missed += 1
-                print(f"{name}: {options.seeds} seeds from {options.start} ran clean over it ({seconds:.0f} s)")
-            else:
-                plant = PLANTS[name]
-                needed = (found[0] - plant.first) // plant.step - options.start + 1
-                print(f"{name}: caught by seed {found[0]} (of {needed}, {seconds:.0f} s): {found[1].splitlines()[0]}")
-            sys.stdout.flush()
-    return 1 if missed or not names else 0
-
-
-def _search(task: tuple[str, int, int]) -> tuple[str, tuple[int, str] | None, float]:
-    began = time.monotonic()
-    return task[0], find(*task), time.monotonic() - began
+        for caught, line in spread(partial(search, numbers=numbers), names):  # type: ignore[operator]
+            print(line, flush=True)
+            missed |= not caught
+    return int(missed)
 
 
 if __name__ == "__main__":

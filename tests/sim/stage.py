@@ -1,7 +1,11 @@
-"""A cluster for one scenario: nothing goes wrong by itself, the test says what does, the judge looks at every step."""
+"""A cluster for one scenario: nothing goes wrong by itself, the test says what does, the judge looks at every step.
+
+A scenario waits for conditions, so it must pass with any seed. ``LOGEION_STAGE_SEED=2`` tries another one.
+"""
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable
 from typing import Any
 
@@ -15,16 +19,20 @@ from tests.sim.world.hosts import Host
 from tests.sim.world.network import Port
 from tests.sim.world.process import Process
 from tests.sim.world.replicas import PartitionProcess, ReplicaProcess
+from tests.sim.world.virtual_loop import AsyncProcess
 from tests.sim.world.world import Settings
 
 FAR = 3600.0
+SEED = int(os.environ.get("LOGEION_STAGE_SEED", "1"))
 
 
 class Stage(ClusterWorld):
     """One partition, led and in sync when ``Stage`` returns."""
 
-    def __init__(self, seed: int = 1, **settings: Any) -> None:
-        super().__init__(seed, Settings(**{"slow_disk": 0.001, "rebalance_s": 0.0, **settings}))
+    def __init__(self, seed: int | None = None, **settings: Any) -> None:
+        super().__init__(
+            SEED if seed is None else seed, Settings(**{"slow_disk": 0.001, "rebalance_s": 0.0, **settings})
+        )
         self.faults = Faults(self, FAR, 1.0)
         self.boot()
         self.settle()
@@ -96,6 +104,10 @@ class Stage(ClusterWorld):
         if not condition():
             self.run_until(condition, limit, what, every=1)
 
+    def pause(self, seconds: float) -> None:
+        """Let so much time pass."""
+        self.run(self.engine.time + seconds)
+
     def settle(self) -> None:
         """Until all replicas are equal and in sync, and nobody waits."""
         self.wait(self.settled, "the cluster does not come to rest", 60.0)
@@ -154,6 +166,33 @@ class Stage(ClusterWorld):
         others = [other for other in self.hosts if other != node]
         others += [client.host for client in self.clients] if clients else []
         self.network.block([pair for other in others for pair in ((node, other), (other, node))])
+
+    def cut(self, node: int, other: int) -> None:
+        """Nothing passes between these two hosts."""
+        self.network.block([(node, other), (other, node)])
+
+    def hold(self, sender: Process, receiver: Process, seconds: float) -> None:
+        """All that the sender says to the receiver from now on arrives after so long, at the earliest."""
+        for port in sender.ports:
+            if port.other is receiver:
+                port.delay(seconds)
+
+    def delay(self, process: AsyncProcess, kind: type[m.Message], seconds: float) -> list[Port]:
+        """The next message of this kind that the process sends arrives late, and so does all behind it on its lane.
+
+        The list gets the process's end of that lane once the message is sent.
+        """
+        delayed: list[Port] = []
+        says = process.says
+
+        def watched(lane: Any, request: int, message: Any) -> None:
+            if isinstance(message, kind) and not delayed:
+                lane.port.delay(seconds)
+                delayed.append(lane.port)
+            says(lane, request, message)
+
+        process.says = watched  # type: ignore[method-assign]
+        return delayed
 
     def down(self, node: int, *, power: bool = False) -> Host:
         """Its tree is killed, or its power goes; it stays down until it is started."""

@@ -203,3 +203,17 @@ def test_a_loss_renews_the_slice_of_its_own_partition_only():
     for subject in ("t-0", "node 2", "deleted-0"):
         dirty.note(ConfigChanged(resource=LOSS, name="", key=subject, value="lost"))
     assert dirty.take([stage.key, ("other", 0)], stage.judge.image) == [stage.key]
+
+
+def test_the_member_that_returns_first_with_a_rolled_back_disk_waits_for_the_other():
+    stage = Stage(voters=1, assigned=[2, 3], bad_disk=True)
+    stage.send(producer := stage.producer())
+    saved = snapshot(stage.hosts[2].disk)
+    stage.send(producer)
+    cut_power(stage, (2, 3))
+    restore(stage.hosts[2].disk, saved, keep=(DIRECTORY,))
+    stage.judge.spoil(2)
+    stage.wait(lambda: not stage.isr)
+    start(stage, 2)
+    assert stage.truth.newest.leader == -1
+    stage.calm()

@@ -1,4 +1,4 @@
-"""The whole cluster in the simulator, and proof that its judges can see."""
+"""The whole cluster in the simulator."""
 
 from __future__ import annotations
 
@@ -9,9 +9,7 @@ import sys
 
 import pytest
 
-from tests.sim import planted, raft_world
-from tests.sim.cluster_world import MOVING, ClusterWorld, Report, chunks, run_chunk, run_seed
-from tests.sim.world.engine import Stuck
+from tests.sim.cluster_world import MOVING, Report, chunks, run_chunk, run_seed, worlds_with
 
 # Sixteen of each class.
 SEEDS = 256
@@ -58,43 +56,5 @@ def test_another_process_tells_the_same_history() -> None:
 
 
 def test_a_world_has_what_the_seeds_are_for() -> None:
-    missing = {"truncates from", "the power goes", "does not reach", "killed in the middle of a change", "proposes"}
-    for seed in range(100, 130):
-        words = "\n".join(run_seed(seed).engine.trace)
-        missing = {what for what in missing if what not in words}
-        if not missing:
-            break
-    assert not missing
-
-
-@pytest.mark.parametrize(
-    ("world", "entry"), [("vote not persisted", raft_world.World), ("ack before the ISR has it", ClusterWorld)]
-)
-@pytest.mark.parametrize("ending", [Stuck("after 40.0 s: not settled"), ZeroDivisionError("a crash")])
-def test_neither_a_crash_nor_a_world_without_rest_is_an_invariants_complaint(
-    monkeypatch: pytest.MonkeyPatch, world: str, entry: type, ending: Exception
-) -> None:
-    def live(self: object) -> None:
-        raise ending
-
-    monkeypatch.setattr(entry, "run" if entry is raft_world.World else "live", live)
-    assert planted.run(world, 0) == ""
-    assert planted.find(world, seeds=3) is None
-
-
-@pytest.mark.slow
-@pytest.mark.timeout(1200)
-@pytest.mark.parametrize("name", planted.PLANTS)
-def test_a_planted_bug_is_caught(name: str) -> None:
-    """By an invariant of safety, at the seed that is known to; and that seed is clean without the bug.
-
-    When the product changes, seeds come to tell other stories: then others are looked at, up to the 2,000 that are
-    promised.
-    """
-    seed: int | None = planted.PLANTS[name].seed
-    assert seed is not None
-    if not planted.run(name, seed):
-        found = planted.find(name)
-        assert found is not None, f"no seed sees it any more: python -m tests.sim.planted --only '{name}'"
-        seed = found[0]
-    assert planted.run(name, seed, planted=False) == ""
+    events = ("truncates from", "the power goes", "does not reach", "killed in the middle of a change", "proposes")
+    worlds_with(events, first=100, step=1, least=3)

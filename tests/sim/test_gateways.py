@@ -4,17 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import os
-import re
 import subprocess
 import sys
 from collections import Counter
 
-import pytest
-
-from tests.sim.cluster_world import GATEWAYS, GROUPS, ClusterWorld, run_seed
-from tests.sim.judges.gateways import GatewayJudge
-from tests.sim.plants import cluster
-from tests.sim.world.engine import Violated
+from tests.sim.cluster_world import GATEWAYS, GROUPS, ClusterWorld, worlds_with
 from tests.sim.world.virtual_loop import AsyncProcess, Exited
 from tests.sim.world.world import Settings, World
 
@@ -22,18 +16,13 @@ FIRST = GATEWAYS - 1
 
 
 def test_clients_of_gateways_are_told_the_truth_and_come_to_their_end() -> None:
+    events = ("loses its lane to", "hears nothing from", r"gateway/\S+ is killed", "is left alone with its clients")
     counts: Counter[str] = Counter()
-    words = ""
-    for seed in range(FIRST, FIRST + 12 * GATEWAYS, GATEWAYS):
-        world = run_seed(seed)
+    for world in worlds_with(events, first=FIRST, step=GATEWAYS, least=12):
         counts.update(world.gateway_judge.counts)
-        words += "\n".join(world.engine.trace)
-        world.close()
     # Seeds in which nothing is asked prove nothing.
     assert counts["acks=-1"] > 200 and counts["fetch 0"] > 200 and counts["latest"] > 20
     assert counts["fetch 6"] and counts["produce 6"] and counts["hints"] and counts["told"]
-    for what in ("loses its lane to", "hears nothing from", r"gateway/\S+ is killed", "is left alone with its clients"):
-        assert re.search(what, words), what
 
 
 def test_only_two_classes_of_seeds_have_gateways() -> None:
@@ -133,17 +122,3 @@ def test_who_exits_does_nothing_any_more() -> None:
     tasks = [sleeper.loop.create_task(stay()), sleeper.loop.create_task(leave())]
     sleeper.world.run(10.0)
     assert not sleeper.alive and sleeper.woken == [0.5] and ended == [1.0] and len(tasks) == 2
-
-
-def test_the_checker_of_real_histories_judges_what_gateways_tell(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Gateways that do not look are found though the world's own judge of that is silent."""
-    cluster.not_looked(monkeypatch)
-    monkeypatch.setattr(GatewayJudge, "visible", lambda *_: None)
-    # When the product changes, seeds come to tell other stories.
-    for seed in range(127, 127 + 40 * GATEWAYS, GATEWAYS):
-        try:
-            run_seed(seed)
-        except Violated as found:
-            if "the checker finds early-end" in str(found):
-                return
-    pytest.fail("no seed sees it any more")

@@ -10,14 +10,12 @@ import pytest
 
 from logeion.actors import messages as m
 from tests.sim.clients.groups import Site
-from tests.sim.clients.members import ClassicMember, ConsumerMember
-from tests.sim.cluster_world import ClusterWorld, run_seed
+from tests.sim.clients.members import ClassicMember, ConsumerMember, MemberBase
+from tests.sim.cluster_world import GROUPS, worlds_with
 from tests.sim.judges.groups import GroupJudge
 from tests.sim.stage import FAR, Stage
 from tests.sim.world.coordinators import CoordinatorProcess
 from tests.sim.world.engine import Violated
-
-GROUP_SEEDS = range(91, 91 + 16 * 20, 16)
 
 
 def test_another_process_tells_the_same_history_of_groups() -> None:
@@ -32,10 +30,8 @@ def test_another_process_tells_the_same_history_of_groups() -> None:
 
 
 def test_a_world_with_groups_has_what_its_seeds_are_for() -> None:
-    worlds: list[ClusterWorld] = [run_seed(seed) for seed in GROUP_SEEDS]
-    words = "\n".join("\n".join(world.engine.trace) for world in worlds)
-    for what in ("will be killed, and is heard late", "serves in epoch 2", "coordinator/group-0 is killed", "crashed"):
-        assert what in words, what
+    events = ("will be killed, and is heard late", "serves in epoch 2", "coordinator/group-0 is killed", "crashed")
+    worlds = worlds_with(events, first=11, step=GROUPS, least=20)
     sites = [site for world in worlds if world.groups is not None for site in world.groups.sites]
     assert {site.kind for site in sites} == {ClassicMember, ConsumerMember}
     judges = [world.groups.judge for world in worlds if world.groups is not None]
@@ -43,18 +39,30 @@ def test_a_world_with_groups_has_what_its_seeds_are_for() -> None:
 
 
 class Scene:
-    """One classic group of one member on a cluster where nothing happens by itself."""
+    """One group of one member on a cluster where nothing happens by itself."""
 
-    def __init__(self) -> None:
+    def __init__(self, kind: type[ClassicMember | ConsumerMember] = ClassicMember) -> None:
         self.stage = Stage(groups=1, gateways=1, voters=3, partitions=3)
         groups = self.stage.groups
         assert groups is not None
         groups.until = FAR
-        self.site = Site(groups, "group-0", ClassicMember)
+        self.site = Site(groups, "group-0", kind)
         groups.sites.append(self.site)
         self.judge: GroupJudge = groups.judge
-        self.site.begin()
-        self.wait(lambda: self.judge.acks > 2)
+        self.member = self.join()
+        self.commits(3)
+
+    def join(self) -> MemberBase:
+        """One more member."""
+        member = self.site.kind(self.site, len(self.site.members), None)
+        self.site.members.append(member)
+        member.start()
+        return member
+
+    def commits(self, count: int) -> None:
+        """Wait until so many more commits are acknowledged."""
+        wanted = self.judge.acks + count
+        self.wait(lambda: self.judge.acks >= wanted)
 
     def wait(self, condition: object) -> None:
         self.stage.wait(condition)  # type: ignore[arg-type]
@@ -74,9 +82,8 @@ def scene() -> Scene:
 def test_a_group_follows_its_coordinator_to_another_host(scene: Scene) -> None:
     first = scene.coordinator()
     assert first is not None
-    before = scene.judge.acks
     scene.stage.hosts[first.host].stop_tree()
-    scene.wait(lambda: scene.judge.acks > before + 2)
+    scene.commits(3)
     second = scene.coordinator()
     assert second is not None and second.host != first.host
     assert (second.spec.epoch or 0) > (first.spec.epoch or 0)
@@ -87,10 +94,10 @@ def test_a_group_follows_its_coordinator_to_another_host(scene: Scene) -> None:
 def test_a_coordinator_that_is_cut_off_commits_nothing_while_another_one_does(scene: Scene) -> None:
     first = scene.coordinator()
     assert first is not None
-    stage, others = scene.stage, [number for number in scene.stage.hosts if number != first.host]
-    stage.network.block([pair for o in others for pair in ((first.host, o), (o, first.host))])
+    stage = scene.stage
+    stage.isolate(first.host)
     commit = m.OffsetToCommit(topic="t", partition=0, offset=1_000_000, metadata="zombie")
-    member = scene.site.members[0]
+    member = scene.member
     request = m.CommitOffsets(
         group="group-0", generation=member.epoch, member_id=member.member_id, offsets=[commit], instance_id=None
     )
@@ -100,8 +107,7 @@ def test_a_coordinator_that_is_cut_off_commits_nothing_while_another_one_does(sc
     stage.network.dial(
         stage.admin, lambda: gateway, lambda lane: lane.call(request, answers.append, 10.0), lambda: None, first.host
     )
-    before = scene.judge.acks
-    scene.wait(lambda: scene.judge.acks > before + 2)
+    scene.commits(3)
     second = scene.coordinator()
     assert second is not None and second.host != first.host
     scene.wait(lambda: answers)
@@ -112,12 +118,11 @@ def test_a_coordinator_that_is_cut_off_commits_nothing_while_another_one_does(sc
 def test_a_host_that_is_cut_off_tells_no_older_position(scene: Scene) -> None:
     first = scene.coordinator()
     assert first is not None and first.on is not None
-    stage, others = scene.stage, [number for number in scene.stage.hosts if number != first.host]
-    stage.network.block([pair for o in others for pair in ((first.host, o), (o, first.host))])
+    stage = scene.stage
+    stage.isolate(first.host)
     # Now nothing of the group waits for a commit there, and the index of that host answers.
     first.kill()
-    before = scene.judge.acks
-    scene.wait(lambda: scene.judge.acks > before + 2)
+    scene.commits(3)
     second = scene.coordinator()
     assert second is not None and second.host != first.host
     gateway, request = first.on.processes[f"gateway/{first.host}"], m.FetchOffsets(group="group-0", partitions=None)
@@ -140,3 +145,65 @@ def test_the_judge_sees_an_older_position_than_one_that_was_acknowledged(scene: 
     stale = m.OffsetsFetched(offsets=[m.OffsetToCommit(topic="t", partition=0, offset=0, metadata=old)])
     with pytest.raises(Violated, match="was acknowledged before"):
         judge.fetched("group-0", floor, stale)
+
+
+def test_a_dead_coordinators_late_append_is_refused() -> None:
+    scene = Scene()
+    first = scene.coordinator()
+    held = scene.stage.delay(first, m.Append, 3.0)
+    scene.wait(lambda: held)
+    scene.stage.pause(0.01)
+    first.kill()
+    scene.commits(1)
+    scene.stage.pause(3.0)
+    scene.stage.calm()
+
+
+def commit_in_the_epoch_before(scene: Scene) -> None:
+    scene.member.epoch -= 1
+    scene.member.commit()
+    scene.member.epoch += 1
+    scene.commits(2)
+
+
+def test_a_commit_of_an_old_generation_is_refused() -> None:
+    scene = Scene()
+    scene.join()
+    scene.wait(lambda: scene.member.epoch > 1 and scene.member.owned & scene.member.positions.keys())
+    commit_in_the_epoch_before(scene)
+
+
+def test_a_partition_changes_hands_once_it_is_given_up_and_older_epochs_cannot_commit_it() -> None:
+    scene = Scene(ConsumerMember)
+    scene.member = scene.join()
+    scene.wait(lambda: scene.member.positions)
+    commit_in_the_epoch_before(scene)
+
+
+def test_a_new_coordinator_does_not_give_out_a_generation_again_that_has_no_assignments_yet() -> None:
+    scene = Scene()
+    second = scene.join()
+    scene.wait(lambda: any(len(members) == 2 for members in scene.judge.group("group-0").generations.values()))
+    scene.coordinator().kill()
+    second.crash()
+    scene.commits(2)
+    scene.stage.calm()
+
+
+def test_a_new_leader_tells_no_position_before_its_watermark_has_reached_the_last_commit() -> None:
+    scene = Scene()
+    stage, old = scene.stage, scene.coordinator().host
+    [offsets] = [truth for truth in stage.judge.truths.values() if truth.key[0] != stage.key[0]]
+    scene.member.crash()
+    stage.down(old)
+    stage.wait(lambda: offsets.newest.leader != old)
+    [follower] = set(stage.hosts) - {old, offsets.newest.leader}
+    stage.hosts[follower].processes[f"replica/{offsets.directory}"].freeze()
+    stage.wait(lambda: stage.leader_of(offsets))
+    assert stage.leader_of(offsets).machine.high_watermark < offsets.end
+    fetches = scene.judge.fetches
+    for _ in range(4):
+        scene.site.read()
+        stage.pause(0.5)
+    assert scene.judge.fetches == fetches
+    stage.calm()

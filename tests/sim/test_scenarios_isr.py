@@ -158,6 +158,8 @@ def test_a_proposal_that_was_committed_but_not_answered_does_no_harm_when_it_is_
     leader = stage.leader()
     stage.wait(lambda: away not in stage.isr)
     again = proposal(stage, stage.isr, partition_epoch=stage.truth.newest.partition_epoch - 1)  # type: ignore[union-attr]
+    older = proposal(stage, [leader.host], partition_epoch=again.partition_epoch)
+    assert refused(stage, older) == InvalidUpdateVersionError.code
     assert refused(stage, again) == InvalidUpdateVersionError.code
     stage.wait(lambda: leader.machine.progress.isr.partition_epoch == stage.truth.newest.partition_epoch)  # type: ignore[union-attr]
     isr = leader.machine.progress.isr
@@ -262,4 +264,47 @@ def test_a_batch_that_is_there_and_comes_again_while_too_few_are_in_sync_holds_u
     behind = stage.append(leader, acks=-1, batch=stage.batch(7, 3, 1))
     assert isinstance(behind, m.Refused) and behind.code == NotEnoughReplicasError.code
     assert isinstance(stage.append(leader, acks=-1, batch=third), m.Appended)
+    stage.calm()
+
+
+def test_a_duplicate_is_not_acknowledged_before_the_original_is_committed() -> None:
+    stage = Stage()
+    stage.follower(stage.followers()[0]).freeze()
+    batch = stage.batch(7, 0, 1)
+    assert isinstance(stage.append(stage.leader(), batch=batch), m.Appended)
+    assert isinstance(stage.append(stage.leader(), acks=-1, batch=batch), m.Refused)
+    stage.calm()
+
+
+def empty(stage: Stage, node: int) -> None:
+    """The node starts again at once, with an empty disk."""
+    host = stage.down(node)
+    host.lose_directory()
+    stage.directory_lost(host)
+    host.start()
+
+
+def test_what_a_follower_had_before_it_lost_its_disk_does_not_bring_it_back_into_the_isr() -> None:
+    stage = Stage(nodes=4, voters=1, assigned=[2, 3, 4])
+    stage.send(stage.producer(), 3)
+    stage.settle()
+    held = stage.delay(stage.leader(), m.LogFetched, 0.5)
+    empty(stage, 4)
+    stage.wait(lambda: held)
+    stage.calm()
+
+
+def test_a_follower_that_has_reached_a_new_leaders_old_watermark_does_not_join_the_isr_yet() -> None:
+    """KAFKA-7128: what the old leader has committed may reach up to the start of the new epoch."""
+    stage = Stage(nodes=4, voters=1, assigned=[2, 3, 4], lag_time_max_s=5.0)
+    stage.send(stage.producer())
+    stage.down(2)
+    stage.follower(4).freeze()
+    stage.wait(lambda: stage.leads(3))
+    assert (stage.leader().machine.high_watermark, stage.truth.end) == (0, 1)
+    held = stage.delay(stage.leader(), m.LogFetched, 0.5)
+    empty(stage, 4)
+    stage.wait(lambda: held)
+    stage.pause(0.4)
+    assert stage.isr == [3]
     stage.calm()

@@ -21,6 +21,8 @@ from tests.actors.gateway.gateway_world import Client
 from tests.sim.stage import Stage
 from tests.sim.world.engine import Violated
 from tests.sim.world.lanes import SimLane
+from tests.sim.world.network import Port
+from tests.sim.world.replicas import PartitionProcess
 
 
 def test_a_follower_that_restarts_before_it_heard_of_the_watermark_keeps_what_it_has() -> None:
@@ -514,3 +516,58 @@ def test_a_consumer_that_waits_is_woken_by_replication() -> None:
     stage.wait(lambda: woken)
     assert isinstance(woken[0][1], m.Advanced) and woken[0][0] - moment < 0.2
     stage.calm()
+
+
+def test_replicas_that_restart_keep_their_logs_and_watermarks_and_a_leader_gets_a_new_epoch() -> None:
+    stage = Stage()
+    stage.send(producer := stage.producer(), 3)
+    stage.settle()
+    stage.follower(stage.followers()[0]).kill()
+    stage.settle()
+    stage.leader().kill()
+    stage.send(producer)
+    stage.calm()
+    assert stage.leader().machine.epoch > 0
+
+
+def with_a_deposed_leaders_tail(**settings: Any) -> tuple[Stage, bytes]:
+    """Node 2 is cut off with this batch of producer 7 at offset 1. Node 3 leads."""
+    stage = Stage(nodes=4, voters=1, assigned=[2, 3, 4], **settings)
+    stage.send(stage.producer())
+    stage.isolate(2)
+    batch = stage.batch(7, 0, 1)
+    assert isinstance(stage.append(stage.leader(), batch=batch), m.Appended)
+    stage.wait(lambda: stage.leads(3))
+    return stage, batch
+
+
+def test_a_late_order_to_truncate_from_a_leader_that_has_died_is_ignored() -> None:
+    stage, _ = with_a_deposed_leaders_tail(late_s=5.0)
+    dying = stage.leader()
+
+    def diverged(leader: PartitionProcess, lane: Port) -> None:
+        if leader is dying and lane.other.host == 2:
+            lane.delay(3.0)
+            leader.soon(leader.kill)
+
+    stage.diverged = diverged
+    stage.network.heal()
+    stage.wait(lambda: not dying.alive)
+    stage.wait(lambda: 2 in stage.isr)
+    stage.send(stage.producer())
+    # A follower cuts nothing below its own watermark, so node 2 must not hear of the new one.
+    stage.hold(stage.leader(), stage.follower(2), 3.0)
+    stage.pause(3.0)
+    stage.calm()
+
+
+def test_a_batch_that_was_truncated_is_no_duplicate_when_it_comes_again() -> None:
+    stage, batch = with_a_deposed_leaders_tail(segment_bytes=1024)
+    stage.calm()
+    # Each roll stores a snapshot of the producers, with which the next leader begins.
+    stage.send(stage.producer(), 30)
+    stage.faults.elect()
+    stage.wait(lambda: stage.leads(2))
+    stage.settle()
+    answer = stage.append(stage.leader(), acks=-1, batch=batch)
+    assert isinstance(answer, m.Appended) and answer.base_offset == 31

@@ -85,3 +85,25 @@ def test_an_election_that_is_allowed_and_does_not_come_is_seen(monkeypatch: pyte
     stage.hosts[3].start()
     with pytest.raises(Stuck, match=r"although \[3\] could"):
         stage.run(stage.engine.time + ELECTED_S)
+
+
+def test_the_old_leader_cuts_committed_records_that_the_new_leader_lacks() -> None:
+    stage = alone("on")
+    stage.down(2)
+    stage.wait(lambda: not stage.isr)
+    stage.hosts[3].start()
+    stage.send(stage.producer(), 8)
+    stage.calm()
+    assert stage.said("2:replica/t-0 truncates from 10 to 5") == 1
+
+
+def test_an_eligible_replica_is_elected_before_one_that_is_out_of_sync() -> None:
+    stage = Stage(nodes=4, voters=1, assigned=[2, 3, 4], unclean="on")
+    producer = stage.producer()
+    for node in (3, 4):
+        stage.cut(2, node)
+        stage.give(producer)
+        stage.wait(lambda node=node: node not in stage.isr)
+    stage.down(2)
+    stage.wait(lambda: stage.leads(4))
+    stage.calm()

@@ -2,20 +2,25 @@
 
 from __future__ import annotations
 
-from tests.sim.cluster_world import MOVING, ClusterWorld, drawn, run_seed
-from tests.sim.judges.quorum import newest_set
-
-SEEDS = range(1267, 1267 + 16 * MOVING, MOVING)
+from logeion.actors import messages as m
+from tests.sim.cluster_world import MOVING, ClusterWorld, drawn, run_seed, worlds_with
+from tests.sim.judges.quorum import DIRECTORY, newest_set
+from tests.sim.stage import Stage
 
 
 def test_a_seed_of_the_class_moves_voters_and_no_other_does() -> None:
     assert [seed for seed in range(100) if drawn(seed).moves_voters] == [seed for seed in range(100) if seed % 16 == 3]
 
 
+def have_moved(worlds: list[ClusterWorld]) -> bool:
+    """Whether most quorums have changed, and some of them far."""
+    ends = {world.quorum.voters for world in worlds}
+    far = len(ends) > 3 or any(set(world.quorum.voters).isdisjoint(world.voters) for world in worlds)
+    return far and sum(len(world.quorum.sets) > 1 for world in worlds) > len(worlds) // 2
+
+
 def test_the_quorum_moves_and_ends_whole() -> None:
-    worlds: list[ClusterWorld] = [run_seed(seed) for seed in SEEDS]
-    words = "\n".join("\n".join(world.engine.trace) for world in worlds)
-    for what in (
+    events = (
         "becomes a voter",
         "is to be removed: done at",
         "is to be added: done at",
@@ -23,11 +28,8 @@ def test_the_quorum_moves_and_ends_whole() -> None:
         "its directory is lost, and its voter's",
         "each sync of its voter fails",
         "who leads the quorum, is cut off",
-    ):
-        assert what in words, what
-    ends = [world.quorum.voters for world in worlds]
-    assert sum(len(world.quorum.sets) > 1 for world in worlds) > len(worlds) // 2
-    assert any(set(end).isdisjoint(world.voters) for world, end in zip(worlds, ends, strict=True)) or len(set(ends)) > 3
+    )
+    worlds = worlds_with(events, first=3, step=MOVING, least=16, until=have_moved)
     for world in worlds:
         assert world.quorum.is_whole()
         for process in world.controllers():
@@ -37,6 +39,42 @@ def test_the_quorum_moves_and_ends_whole() -> None:
 
 
 def test_one_seed_is_one_history() -> None:
-    first, second = run_seed(SEEDS[1]), run_seed(SEEDS[1])
+    first, second = run_seed(3 + MOVING), run_seed(3 + MOVING)
     assert first.engine.trace == second.engine.trace
     assert first.digest() == second.digest()
+
+
+def change(stage: Stage, **wish: int) -> m.Message | None:
+    """Ask node 1 to add or remove a voter. The judge looks at the answer, if one comes soon."""
+    answer = stage.ask(stage.hosts[1].processes["controller"], m.ChangeVoters(**wish), limit=0.3)
+    if isinstance(answer, m.Recorded):
+        stage.quorum.changed(wish.get("add"), wish.get("remove"), answer.committed)
+    return answer
+
+
+def test_a_change_of_voters_needs_a_majority_of_the_new_set_and_the_next_change_waits() -> None:
+    stage = Stage(voters=1, moves_voters=True)
+    for node in (2, 3):
+        assert isinstance(change(stage, add=node), m.Recorded)
+        stage.settle()
+    stage.hosts[3].processes["controller"].freeze()
+    assert change(stage, remove=2) is None
+    assert isinstance(change(stage, remove=1), m.Refused)
+    stage.calm()
+    assert stage.quorum.voters == (1, 3)
+
+
+def test_a_voter_whose_sync_fails_acknowledges_nothing_and_with_a_new_disk_elects_nobody() -> None:
+    stage = Stage(moves_voters=True)
+    leader = stage.faults.voter_faults.leader().host
+    host = stage.hosts[leader % 3 + 1]
+    host.disk.broken.add(("sync", DIRECTORY))
+    stage.leader().kill()
+    stage.wait(lambda: stage.quorum.is_fenced(host.number))
+    host.disk.broken.clear()
+    term = stage.quorum.term()
+    stage.down(leader)
+    stage.faults.voter_faults.lose(host)
+    stage.pause(6.0)
+    assert stage.quorum.term() == term
+    stage.calm()

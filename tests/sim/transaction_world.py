@@ -1,6 +1,6 @@
 """Transactions on a simulated cluster: short worlds of one to three nodes, with faults at the steps of transactions.
 
-Producers of both protocols commit, abort, time out, are fenced and return. ``transaction_judge`` says what must hold;
+Producers of both protocols commit, abort, time out, are fenced and return. ``judges.transactions`` says what must hold;
 the judge of the replicas looks on as in any other world.
 
     python -m tests.sim.transaction_world --seeds 1000 --start 0 [--jobs 2] [--trace]
@@ -95,8 +95,8 @@ class TransactionWorld(ClusterWorld):
     kind = "transaction"
     faults: StepFaults | None
 
-    def __init__(self, seed: int) -> None:
-        super().__init__(seed, drawn(seed))
+    def __init__(self, seed: int, settings: Settings | None = None) -> None:
+        super().__init__(seed, settings or drawn(seed))
         self.transactions = TransactionJudge(self)
         self.callers: list[Caller] = []
         self.count = self.gateway_judge.count
@@ -153,6 +153,10 @@ class TransactionWorld(ClusterWorld):
         # The late requests arrive, and the blows that are under way fall.
         self.run(max(self.engine.time + 0.1, faults.busy_until))
         faults.heal()
+        self.last_judgement()
+
+    def last_judgement(self) -> None:
+        """All is healed: every transaction must end, and a reader must get exactly the committed ones."""
         self._settle()
         reader = Reader(self, "last reader")
         reader.begin(reader.read_all())

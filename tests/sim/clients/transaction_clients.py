@@ -57,6 +57,7 @@ class Caller(AsyncProcess):
             self.done = True
             task.result()
 
+        self.done = False
         self.loop.create_task(life).add_done_callback(ended)
 
     async def connect(self, truth: Truth) -> bool:

@@ -183,7 +183,7 @@ class VoterFaults:
         if not calm and host.number not in quorum.lost and not self._may_lose(host):
             self.engine.after(0.3, self._mend, host)
         elif self.engine.random.random() < 0.5 and self.world.may_lose_all(host):
-            self._lose(host)
+            self.lose(host)
         else:
             self._accept_cut(host)
 
@@ -205,7 +205,7 @@ class VoterFaults:
     def lose_voter(self) -> None:
         host = self.a_voter()
         if self._may_lose(host) and self.world.may_lose_all(host):
-            self._lose(host)
+            self.lose(host)
 
     def _may_lose(self, host: Host) -> bool:
         """One disk at a time, of three voters or more."""
@@ -220,7 +220,7 @@ class VoterFaults:
         failing = [voter for voter in others if any(kind in _SYNCS for kind, _ in self.world.hosts[voter].disk.broken)]
         return not spoilt and not failing and not any(map(quorum.is_fenced, others))
 
-    def _lose(self, host: Host) -> None:
+    def lose(self, host: Host) -> None:
         """The whole data directory, the voter's log with it; who gives it a new one has told it who votes."""
         world = self.world
         self._count("voter_lost")
@@ -298,7 +298,7 @@ class VoterFaults:
         host = world.hosts[chance.choice(others)] if others else None
         if host is not None and host.up and self._may_lose(host) and world.may_lose_all(host):
             self._count("betrayed_leader")
-            self._lose(host)
+            self.lose(host)
             host.start()
             world.network.heal([pair for pair in pairs if host.number in pair])
 
