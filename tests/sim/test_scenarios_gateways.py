@@ -138,8 +138,6 @@ def test_a_gateway_takes_no_old_snapshot_from_a_controller_that_restarts_without
     while not 0 < controller.member.raft.log.snapshot.end < controller.member.applied:
         restart_the_leader(stage)
     stage.isolate(1)
-    # The gateway is to be the only subscriber.
-    stage.hosts[1].processes["node"].freeze()
     controller.kill()
     stage.pause(2.0)
     stage.calm()

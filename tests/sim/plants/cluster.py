@@ -459,7 +459,7 @@ def older_snapshot(patch: pytest.MonkeyPatch) -> None:
     """A Controller that has just started tells a gateway what it knows, and the gateway takes it for all there is."""
     honest_subscribe, honest_heard = Subscribers.subscribe, MetadataLane._heard
 
-    def subscribe(self: Subscribers, lane: Any, request: int, from_offset: int, packed: bool) -> bool:
+    def subscribe(self: Subscribers, lane: Any, request: int, from_offset: int, packed: bool = False) -> bool:
         early = lane.peer is not None and lane.peer.kind == "gateway" and from_offset > self._end
         return honest_subscribe(self, lane, request, 0 if early else from_offset, packed)
 
