@@ -42,7 +42,10 @@ class CleanShutdown(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Failure(msgspec.Struct, frozen=True, kw_only=True):
-    """A sync failed: pages that look clean may not be on the device, and only ``synced_end`` can be trusted."""
+    """A sync failed: pages that look clean may not be on the device.
+
+    With flush=ack no record from ``synced_end`` on was acknowledged. A torn marker has no ``boot_id`` and no such end.
+    """
 
     cause: str
     synced_end: int
@@ -116,7 +119,7 @@ def decode_clean_shutdown(data: bytes) -> CleanShutdown:
 
 
 def decode_failure(data: bytes) -> Failure:
-    """The marker of a failed sync. Never raises: if it cannot be read, a sync failed and no offset counts as synced."""
+    """The marker of a failed sync. Never raises: a torn marker still says that a sync failed."""
     try:
         return msgspec.json.decode(data, type=Failure)
     except msgspec.DecodeError:

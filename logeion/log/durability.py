@@ -49,8 +49,8 @@ class Durability:
         self.recovery_point: int = synced
         self.doubt: tuple[int, int] | None = (certain, end) if certain < end else None
         self.saved_end: int = saved_end
-        # The records below this offset were on the device at the start. Their indexes may still need a sync.
-        self._found_end = certain
+        # The records below this offset were there at the start. Any of them may have been acknowledged.
+        self._found_end = end
         self.failed: StorageError | None = None
         # The topic id and partition of a replicated log, and whether the log has its note (see ``held``).
         self.replica: tuple[str, int] | None = None
@@ -229,18 +229,17 @@ class Durability:
         """Fence the log, here and for later starts: see ``Log.note_sync_failed``."""
         if self.lost:
             return
-        if is_out_of_files(error):
-            self.fail(error)
+        self.fail(error)
+        # If the sync of an accept-cut fails, the marker stays: the next attempt must keep as much as this one.
+        if is_out_of_files(error) or self._store.files.exists(self._store.path(names.FAILED)):
             return
-        # Until the first sync after a start, ``synced_end`` is only the recovery point.
+        # Until the first sync after a start, acknowledged records may lie above ``synced_end``.
         end = max(self.synced_end, self._found_end)
         self.failed = StorageError(
-            f"{error}; the log takes no more records, and only those before offset {end} are surely on the "
-            "device: replace this replica, or use `logeion log accept-cut`",
+            f"{error}; the log takes no more records, and only those before offset {end} can be kept: "
+            "replace this replica, or use `logeion log accept-cut`",
             error.path,
         )
-        if self._store.files.exists(self._store.path(names.FAILED)):
-            return  # the sync of an accept-cut has failed; the next attempt must keep as much as this one
         marker = checkpoints.Failure(cause=str(error), synced_end=end, boot_id=self._boot_id)
         try:
             self._store.replace(names.FAILED, checkpoints.encode_json(marker), durable=False)

@@ -127,7 +127,7 @@ class Log:
         """Take the directory's lock, recover, and be ready to append.
 
         ``topic_id`` (32 hex digits) is written into a new directory and compared with that of an old one.
-        ``accept_cut``: the operator allows a log whose sync failed to go on from its last synced offset.
+        ``accept_cut``: the operator allows a log whose sync failed to go on; see ``note_sync_failed``.
         ``replicated``: a log that has lost its first or last records is refused, for peers can restore them.
         ``journals`` makes it quicker to open many logs. Raises ``StorageError`` that names the file: locked, damaged,
         foreign, of another topic, or failed before.
@@ -169,10 +169,10 @@ class Log:
         if opened.found.log_start > self.end_offset:
             self.reset(opened.found.log_start)
         if failure is not None:
-            # A power cut may have torn the marker. All that a start then finds has come from the device.
-            torn = not failure.boot_id and after_host_crash
-            if failure.synced_end < self.end_offset and not torn:
+            # A marker that a power cut has torn does not say which records were acknowledged, so all of them stay.
+            if failure.boot_id and failure.synced_end < self.end_offset:
                 self.truncate(max(failure.synced_end, self.start_offset))
+            self.durability.dispel(self.segment_files)
             self.sync()
             store.unlink(names.FAILED)
             self.durability.write_recovery_point(self.end_offset)
@@ -335,7 +335,8 @@ class Log:
         """Fence the log: after a failed sync its pages look clean but may not be on the device.
 
         The log refuses all appends and syncs from now on; reads go on. A marker file in the directory keeps the log
-        from being opened again until an operator accepts the cut at the last synced offset.
+        from being opened again until an operator accepts the cut. The cut deletes what was appended since the start and
+        never synced. The other records are checked and written again, as far as they can still be read.
         """
         self.durability.fail_sync(error)
 

@@ -43,8 +43,8 @@ def recover(
     if failure is not None and not accept_cut:
         path = store.path(names.FAILED)
         raise StorageError(
-            f"{store.directory} must not be used: a sync failed here ({failure.cause}), so the records from offset "
-            f"{failure.synced_end} on may not be on the device; replace the replica, or delete these records: "
+            f"{store.directory} must not be used: a sync failed here ({failure.cause}), so the newest records may not "
+            "be on the device; replace the replica, or give up these records: "
             f"logeion log accept-cut {store.directory}",
             path,
         )
@@ -58,7 +58,7 @@ def recover(
     failure = failure and _failure(store)
     if replicated and failure is None and not store.is_blank and (damage := damage_at_start(store, config)):
         raise DamageError(store.path(damage), store.directory)
-    found = Recovery(store, config, boot_id=boot_id, now_ms=now_ms).run()
+    found = Recovery(store, config, boot_id=boot_id, now_ms=now_ms).run(sync_failed=failure is not None)
     if not found.synced and found.saved_end <= 0 and not found.clean:
         # No sync is known. The process that made this log may have crashed before its first one.
         store.is_new = store.names_dirty = True

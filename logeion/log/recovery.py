@@ -5,7 +5,8 @@ by header, and an incomplete last batch is cut off (SIGKILL can interrupt a larg
 names and sizes are read, so the cost does not depend on the size of the log.
 
 After a crash of the host (the boot id differs) all data above the recovery point is suspect. Each batch's CRC is
-checked, the log is cut at the first bad batch, and the indexes are written anew.
+checked, the log is cut at the first bad batch, and the indexes are written anew. The same check follows a
+failed sync, because the page cache may have dropped the pages that never reached the device.
 
 A crash cannot damage data *below* the recovery point, nor any data if only the process crashed. Such damage is reported
 as an error, never cut off.
@@ -70,7 +71,7 @@ class Recovery:
         self._now_ms = now_ms
         self._epochs_seen: list[tuple[int, int]] = []
 
-    def run(self) -> Recovered:
+    def run(self, *, sync_failed: bool = False) -> Recovered:
         """Recover the log. Raises ``StorageError`` that names the file at fault."""
         store = self._store
         listing = self._look()
@@ -92,8 +93,10 @@ class Recovery:
         clean = self._clean(last)
         host_crash = point is None or point.boot_id != self._boot_id
         trusted = point.offset if point is not None else segments.peekitem(0)[0]
-        if host_crash and not clean:
-            next_offset = self._check_all(segments, trusted, rolled=point is not None)
+        saved_end = self._synced_end()
+        if (host_crash or sync_failed) and not clean:
+            check_from = trusted if host_crash else max(trusted, saved_end)
+            next_offset = self._check_all(segments, check_from, rolled=point is not None)
         else:
             next_offset = self._check_tail(segments, listing)
         last = segments.peekitem(-1)[1]
@@ -105,7 +108,6 @@ class Recovery:
                 store.unlink(names.stem(base) + names.SNAPSHOT)
         log_start = max(segments.peekitem(0)[0], start_checkpoint, state.log_start if state else 0)
         suspect_from = trusted if host_crash and not clean else None
-        saved_end = self._synced_end()
         if point is None or point.boot_id == self._boot_id:
             # ``synced-end`` is missing if an older release wrote the log, or if Logeion has never opened it. Then only
             # data above the recovery point of a log that was not closed cleanly is in doubt.
@@ -113,6 +115,9 @@ class Recovery:
             certain = min(saved_end if saved_end >= 0 else assumed, next_offset)
         else:
             certain = next_offset
+        if sync_failed:
+            # The failed sync may have lost any page of its segments, for example if they were just copied here.
+            certain = min(certain, segments.peekitem(max(segments.bisect_right(trusted) - 1, 0))[0])
         epochs = self._epochs(segments, next_offset, suspect_from)
         replayed = replay(store, segments, snapshots, next_offset, state.high_watermark if state else 0, self._now_ms)
         return Recovered(
@@ -247,7 +252,7 @@ class Recovery:
             self._epochs_seen.append((header.leader_epoch, header.base_offset))
 
     def _check_all(self, segments: SortedDict[int, Segment], trusted: int, *, rolled: bool) -> int:
-        """Check every CRC from the recovery point on, after a host crash; returns the end of the intact log.
+        """Check every CRC from ``trusted`` on, after a host crash or a failed sync; returns the end of the intact log.
 
         ``rolled``: above the recovery point segments follow each other without a gap, because compaction stays below
         it. A gap then means that data is lost.

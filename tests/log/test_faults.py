@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import contextlib
 import errno
 
 import pytest
 
+from logeion.log import names
+from logeion.log.config import LogConfig
 from logeion.log.log import Log
 from logeion.wire.errors import LogeionError, StorageError
+from tests.harness.disk import Crash
 from tests.log.disk import MemoryDisk
 from tests.log.world import DIRECTORY, append, append_all, batch, open_log, records_of
 
@@ -132,6 +136,97 @@ def test_accept_cut_keeps_what_the_device_had_if_the_first_sync_after_a_power_cu
     with pytest.raises(StorageError, match="cannot sync"):
         open_log(disk)
     assert records_of(Log.open(DIRECTORY, log.config, files=disk, now_ms=0, accept_cut=True)) == {0: b"first"}
+
+
+def fail_the_first_sync(disk: MemoryDisk) -> None:
+    disk.fail("sync", LOG_FILE, errno.EIO)
+    with pytest.raises(StorageError, match="cannot sync"):
+        open_log(disk).sync()
+    disk.crash_process()
+
+
+def accept_cut(disk: MemoryDisk, flush: str = "ack") -> Log:
+    return Log.open(DIRECTORY, LogConfig(flush=flush), files=disk, now_ms=0, accept_cut=True)
+
+
+def kept_for_good(disk: MemoryDisk, flush: str = "ack") -> list[bytes | None]:
+    """The values that accept-cut keeps. A power cut must take none of them."""
+    kept = records_of(accept_cut(disk, flush))
+    disk.crash_host("lost", "lost")
+    assert records_of(open_log(disk)) == kept
+    return list(kept.values())
+
+
+def test_accept_cut_may_be_killed_at_any_step_after_a_power_cut_has_torn_the_marker(disk: MemoryDisk, log: Log) -> None:
+    log.roll()
+    append(log, b"second")
+    disk.fail("sync", LOG_FILE, errno.EIO)
+    with pytest.raises(StorageError):
+        log.sync()
+    disk.crash_host("lost", "kept")
+    assert not disk.names[f"{DIRECTORY}/{names.FAILED}"].data
+    whole = disk.fork()
+    accept_cut(whole)
+    for step in range(whole.steps):
+        again = disk.fork()
+        again.crash_at = step
+        with contextlib.suppress(Crash):
+            accept_cut(again)
+        again.crash_process()
+        accepted = accept_cut(again)
+        accepted.become_leader(2)
+        append(accepted, b"third")
+        accepted.sync()
+        again.crash_host("lost", "lost")
+        assert records_of(open_log(again)) == {0: b"first", 1: b"third"}, whole.trace[step]
+
+
+@pytest.mark.parametrize("flush", ["ack", "os"])
+@pytest.mark.parametrize("left_out", [(), (names.RECOVERY_POINT, names.SYNCED_END)], ids=["all", "no checkpoints"])
+def test_accept_cut_writes_a_copied_log_again_if_its_first_sync_fails(
+    disk: MemoryDisk, log: Log, left_out: tuple[str, ...], flush: str
+) -> None:
+    log.durability.write_recovery_point(1)
+    append(log, b"second")
+    copy = MemoryDisk()
+    copy.device.boot += 1
+    copy.mkdir(str(DIRECTORY))
+    for path, inode in disk.names.items():
+        if not path.endswith(left_out):
+            copy.replace_file(path, bytes(inode.data), durable=False)
+    fail_the_first_sync(copy)
+    assert kept_for_good(copy, flush) == [b"first", b"second"]
+
+
+def test_accept_cut_keeps_what_lies_above_an_old_synced_end_if_a_power_cut_has_emptied_the_recovery_point(
+    disk: MemoryDisk, log: Log
+) -> None:
+    log.durability.raise_saved_end()
+    disk.names[f"{DIRECTORY}/{names.SYNCED_END}"].sync()
+    append(log, b"second")
+    log.sync()
+    disk.crash_host("lost", "kept")
+    assert not disk.names[f"{DIRECTORY}/{names.RECOVERY_POINT}"].data
+    fail_the_first_sync(disk)
+    assert kept_for_good(disk) == [b"first", b"second"]
+
+
+@pytest.mark.parametrize("dropped", [False, True], ids=["cached", "dropped from the cache"])
+def test_accept_cut_keeps_each_whole_batch_if_the_first_sync_after_a_process_crash_fails(
+    disk: MemoryDisk, log: Log, dropped: bool
+) -> None:
+    append(log, b"unsure")
+    disk.crash_process()
+    fail_the_first_sync(disk)
+    if dropped:
+        disk.names[LOG_FILE].data[-4:] = bytes(4)
+    assert kept_for_good(disk) == ([b"first"] if dropped else [b"first", b"unsure"])
+
+
+def test_a_failed_sync_names_no_other_offset_than_the_marker_that_stays(disk: MemoryDisk, log: Log) -> None:
+    disk.replace_file(f"{DIRECTORY}/{names.FAILED}", b'{"cause":"EIO","synced_end":0,"boot_id":"x"}', durable=True)
+    log.note_sync_failed(StorageError("cannot sync", LOG_FILE))
+    assert str(log.failed) == "cannot sync"
 
 
 def test_a_follower_that_fails_to_begin_in_the_middle_of_a_batch_is_fenced(disk: MemoryDisk) -> None:

@@ -105,8 +105,9 @@ def verify(directory: Path, output: str) -> None:
 def accept_cut(directory: Path, yes: bool, output: str) -> None:
     """Use the log in DIR again after a failed sync.
 
-    Stop the broker first. The log will end at the last offset that is surely on the device. Later records are deleted;
-    with flush=ack none of them was acknowledged. If the first sync after a crash failed, many more records may be lost.
+    Stop the broker first. New records whose sync failed are deleted; with flush=ack none of them was acknowledged.
+    Records from before the log's last start stay. The newest segments are checked and written again, and the log ends
+    before the first batch that the device has lost.
     A voter of the metadata quorum votes again only after it has copied its log from the others.
     """
     _must_exist(directory)
@@ -116,7 +117,7 @@ def accept_cut(directory: Path, yes: bool, output: str) -> None:
             f"no sync has failed in {directory} (there is no {marker})",
             f"`{_verify(directory)}` looks for other faults",
         )
-    confirm("Delete all records after the last synced offset?", yes, unattended=False)
+    confirm("Delete the records whose sync failed?", yes, unattended=False)
     try:
         # What is kept of a cut lies beside the directory, so "." does not do as its name.
         named = directory.resolve()
