@@ -35,6 +35,8 @@ class _Dialling:
 class LanePool(Generic[Key]):
     """One lane for each key in use. ``dial(key)`` opens it, or raises ``OSError`` or ``LaneError``.
 
+    Any other exception in a dial ends the actor.
+
     ``waiting_max`` limits the requests that wait for one dial. After a failed dial, the key is not dialled again for
     ``redial_s``. A lane that has not been used for ``idle_s`` is closed. ``on_closed`` gets the key of a lane that has
     closed, unless the pool has closed it.
@@ -110,7 +112,10 @@ class LanePool(Generic[Key]):
             self._dialling[key].messages.append(message)
 
     def retire(self, key: Key, reason: str) -> None:
-        """Give up the dial, or close the lane after its last answers. The next use dials again."""
+        """Give up the dial, or close the lane after its last answers.
+
+        The next use dials again, unless a dial has failed within the last ``redial_s``.
+        """
         if key in self._idle:
             self._idle.pop(key).cancel()
         if key in self._dialling:

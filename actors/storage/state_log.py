@@ -191,7 +191,9 @@ class StateWriter:
         *,
         at_once: bool = False,
     ) -> None:
-        """Append these records atomically, ``at_once`` or after this turn of the loop. They get offsets and timestamps.
+        """Append these records atomically. They get offsets and timestamps.
+
+        The batch waits one turn of the loop for further records, unless ``at_once``. It still waits for the pacer.
 
         The records of a producer's ``transaction`` are a batch of their own. If the partition refuses that batch and
         has written nothing, ``on_refused`` is called. The batch then holds back no answer.
