@@ -267,9 +267,13 @@ class World:
         self.after(0.6, self.propose)
         self.after(1.0, self.fault)
         self.at(self.faults_until, self.heal)
-        while not self.settled():
-            if self.time > self.faults_until + 10.0:
-                raise Stuck("10 s without faults, and a proposal is not applied by every voter")
+        self.wait(self.settled, "10 s without faults, and some voter lacks a proposal", self.faults_until + 10.0)
+
+    def wait(self, condition: Callable[[], object], why: str = "it did not come about", limit: float = 15.0) -> None:
+        end = self.time + limit
+        while not condition():
+            if self.time > end:
+                raise Stuck(why)
             self.time, _, what = heapq.heappop(self.events)
             what()
 

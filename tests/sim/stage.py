@@ -202,6 +202,13 @@ class Stage(ClusterWorld):
             self.power_lost(host)
         return host
 
+    def wipe(self, node: int) -> Host:
+        """The node goes down and loses its data directory; it stays down until it is started."""
+        host = self.down(node)
+        host.lose_directory()
+        self.directory_lost(host)
+        return host
+
     def said(self, words: str) -> int:
         """How often the story has these words."""
         return sum(words in line for line in self.engine.trace)

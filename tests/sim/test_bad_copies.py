@@ -33,7 +33,7 @@ def cut_power(stage, nodes=(1, 2, 3)):
 def start(stage, *nodes):
     for node in nodes:
         stage.hosts[node].start()
-        stage.run(stage.engine.time + 8)
+        stage.pause(8)
 
 
 @pytest.mark.parametrize("order", list(permutations((1, 2, 3))))

@@ -23,7 +23,7 @@ def rolled_back(seed, *, same_term=False, **settings):
             host.start()
     stage.send(stage.writer, 5)
     stage.create_topic("new")
-    stage.run(stage.engine.time + 2)
+    stage.pause(2)
     stage.sound = stage.content(1)
     for node in stage.hosts:
         stage.down(node, power=node != 1)
@@ -61,7 +61,7 @@ def test_the_nodes_that_return_later_remove_nothing_and_the_loss_is_noted(same_t
     for nodes in ((2, 3), (1, 4)):
         for node in nodes:
             stage.hosts[node].start()
-        stage.run(stage.engine.time + 12)
+        stage.pause(12)
     image = stage.controller().image
     assert sorted(image.losses) == ["node 1", "node 4"] and sorted(image.brokers) == [2, 3]
     assert logs(stage.hosts[1]) == before and stage.crashes == []
@@ -95,7 +95,7 @@ def test_a_forked_leader_cuts_nothing_before_its_first_commit():
     before = logs(stage.hosts[1])
     stage.down(fork_without_a_commit(stage))
     stage.network.heal()
-    stage.run(stage.engine.time + 5)
+    stage.pause(5)
     after = logs(stage.hosts[1])
     assert all(after[file].startswith(data) for file, data in before.items())
 
@@ -105,13 +105,13 @@ def test_a_voter_that_has_lost_only_the_end_of_its_log_elects_no_older_log():
     old = snapshot(stage.hosts[2].disk)[DIRECTORY]
     stage.down(3)
     stage.send(stage.writer)
-    stage.run(stage.engine.time + 1)
+    stage.pause(1)
     stage.sound = stage.content(1)
     late, host = stage.down(1), stage.down(2)
     restore(host.disk, {**snapshot(host.disk), DIRECTORY: old})
     for node in (2, 3):
         stage.hosts[node].start()
-    stage.run(stage.engine.time + 10)
+    stage.pause(10)
     assert not any(controller.member.decides for controller in stage.controllers())
     late.start()
     stage.restored()
@@ -141,7 +141,7 @@ def test_a_node_that_has_followed_the_forked_leader_does_not_put_that_leader_out
     follower = fork_without_a_commit(stage)
     stage.network.heal()
     stage.isolate(follower)
-    stage.run(stage.engine.time + 0.3)
+    stage.pause(0.3)
     stage.network.heal()
-    stage.run(stage.engine.time + 15)
+    stage.pause(15)
     assert list(stage.controller().image.losses) == ["node 1"]

@@ -20,9 +20,9 @@ def test_a_leader_with_a_full_disk_goes_on_serving_while_its_isr_changes() -> No
     leader, [follower] = stage.leader(), stage.followers()
     stage.hosts[leader.host].disk.full = True
     host = stage.down(follower)
-    stage.run(stage.engine.time + 3.0)
+    stage.pause(3.0)
     host.start()
-    stage.run(stage.engine.time + 5.0)
+    stage.pause(5.0)
     assert stage.leader() is leader and follower in stage.isr
     stage.calm()
 
@@ -34,9 +34,9 @@ def test_the_leader_stays_while_all_disks_are_full_and_hands_over_once_the_other
     for host in stage.hosts.values():
         host.disk.free = 200 << 20
     stage.give(producer)
-    stage.run(stage.engine.time + 2.0)
+    stage.pause(2.0)
     leader = stage.leader()
-    stage.run(stage.engine.time + 5.0)
+    stage.pause(5.0)
     assert stage.leader() is leader and len(stage.isr) == 3
     for node in stage.followers():
         stage.hosts[node].disk.free = 1 << 39

@@ -70,7 +70,7 @@ def test_a_leader_whose_log_is_rolled_back_while_its_node_runs_gives_up() -> Non
     disk = stage.hosts[stage.first].disk
     saved = snapshot(disk)
     stage.send(stage.writer, 3)
-    stage.run(stage.engine.time + 1)
+    stage.pause(1)
     stage.sound = stage.content(stage.first)
     stage.leader().kill()
     restore(disk, saved, keep=tuple(path for path in disk.names if path != stage.path))

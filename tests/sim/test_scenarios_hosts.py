@@ -68,7 +68,7 @@ def test_a_gateway_that_restarts_without_a_quorum_serves_the_leaders_of_its_host
     node = stage.leader().host
     for other in stage.followers():
         stage.down(other)
-    stage.run(stage.engine.time + 2.0)
+    stage.pause(2.0)
     old = stage.a_gateway(node)
     old.kill()
     stage.wait(lambda: any(gateway is not old and gateway.serves for gateway in stage.gateways()))

@@ -71,7 +71,7 @@ def test_a_fenced_or_stopping_replica_is_not_taken_back() -> None:
     stage.wait(lambda: gone in stage.judge.image.shutting_down and gone not in stage.isr)
     assert refused(stage, proposal(stage, everybody)) == IneligibleReplicaError.code
     leader = stage.leader()
-    stage.run(stage.engine.time + 1.0)
+    stage.pause(1.0)
     assert gone not in leader.machine.progress.isr.maximal
     stage.down(gone)
     stage.calm()
@@ -84,9 +84,7 @@ def test_a_replica_with_an_empty_disk_is_not_taken_back_by_a_late_proposal() -> 
     stage.send(producer, 3)
     emptied = stage.followers()[0]
     late = proposal(stage, stage.isr)
-    host = stage.down(emptied)
-    host.lose_directory()
-    stage.directory_lost(host)
+    host = stage.wipe(emptied)
     stage.wait(lambda: emptied not in stage.isr)
     before = stage.judge.image.brokers[emptied].broker_epoch
     # It registers, but does not get its log back before the late proposal comes.
@@ -118,7 +116,7 @@ def test_the_last_replica_standing_does_not_lead_after_it_lost_its_tail() -> Non
     assert elr
     stage.append(last)
     stage.down(last.host, power=True)
-    stage.run(stage.engine.time + 0.5)
+    stage.pause(0.5)
     stage.hosts[last.host].start()
     stage.wait(lambda: last.host not in stage.truth.newest.isr + stage.truth.newest.elr, limit=20.0)  # type: ignore[union-attr]
     for node in elr:
@@ -231,7 +229,7 @@ def test_a_clock_that_jumps_shrinks_nothing() -> None:
     for jump in (1_800_000, -7_200_000, 86_400_000):
         for host in stage.hosts.values():
             host.wall_shift += jump
-        stage.run(stage.engine.time + 2.0)
+        stage.pause(2.0)
     assert stage.truth.newest is before
     stage.calm()
 
@@ -276,20 +274,12 @@ def test_a_duplicate_is_not_acknowledged_before_the_original_is_committed() -> N
     stage.calm()
 
 
-def empty(stage: Stage, node: int) -> None:
-    """The node starts again at once, with an empty disk."""
-    host = stage.down(node)
-    host.lose_directory()
-    stage.directory_lost(host)
-    host.start()
-
-
 def test_what_a_follower_had_before_it_lost_its_disk_does_not_bring_it_back_into_the_isr() -> None:
     stage = Stage(nodes=4, voters=1, assigned=[2, 3, 4])
     stage.send(stage.producer(), 3)
     stage.settle()
     held = stage.delay(stage.leader(), m.LogFetched, 0.5)
-    empty(stage, 4)
+    stage.wipe(4).start()
     stage.wait(lambda: held)
     stage.calm()
 
@@ -303,7 +293,7 @@ def test_a_follower_that_has_reached_a_new_leaders_old_watermark_does_not_join_t
     stage.wait(lambda: stage.leads(3))
     assert (stage.leader().machine.high_watermark, stage.truth.end) == (0, 1)
     held = stage.delay(stage.leader(), m.LogFetched, 0.5)
-    empty(stage, 4)
+    stage.wipe(4).start()
     stage.wait(lambda: held)
     stage.pause(0.4)
     assert stage.isr == [3]

@@ -154,7 +154,7 @@ def test_a_fetch_reply_of_a_leader_that_was_left_is_ignored() -> None:
     old.kill()
     stage.wait(lambda: stage.leader().machine.epoch > old_epoch)
     stage.send(producer, 2)
-    stage.run(stage.engine.time + 1.0)
+    stage.pause(1.0)
     [(size, now, fetching, effects)] = [what for epoch, *what in heard if epoch == old_epoch]
     assert size and now > old_epoch and fetching, "it came, and an answer was awaited"
     assert effects == []
@@ -508,7 +508,7 @@ def test_a_consumer_that_waits_is_woken_by_replication() -> None:
     watch = m.Watch(epoch=leader.machine.epoch, offset=stage.truth.end)
     stage.lane(leader).call(watch, lambda reply: woken.append((stage.engine.time, reply)), 30.0)
     stage.give(producer)
-    stage.run(stage.engine.time + 0.3)
+    stage.pause(0.3)
     assert not woken, "what the followers lack is not shown"
     moment = stage.engine.time
     for node in stage.followers():

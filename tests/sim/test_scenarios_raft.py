@@ -2,13 +2,9 @@
 
 from __future__ import annotations
 
-import heapq
-from collections.abc import Callable
-
 from logeion.actors.messages.quorum import AppendEntries, AskVote, Compact, Proposal, Propose, Told
 from tests.sim.raft_world import Host, World
 from tests.sim.stage import SEED
-from tests.sim.world.engine import Stuck
 
 
 class RaftStage(World):
@@ -29,14 +25,6 @@ class RaftStage(World):
     def send(self, sender: int, to: int, message: Told) -> None:
         self.sent.append((to, message))
         super().send(sender, to, message)
-
-    def wait(self, condition: Callable[[], object]) -> None:
-        end = self.time + 15.0
-        while not condition():
-            if self.time > end:
-                raise Stuck("it did not come about")
-            self.time, _, what = heapq.heappop(self.events)
-            what()
 
     def commit(self) -> None:
         """Propose something, and wait until all voters have applied it."""

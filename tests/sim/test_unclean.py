@@ -35,19 +35,13 @@ def alone(unclean: str) -> Stage:
     return stage
 
 
-def lose(stage: Stage, node: int) -> None:
-    """All that this host holds, and for good: it does not come back by itself."""
-    stage.down(node).lose_directory()
-    stage.directory_lost(stage.hosts[node])
-
-
 def test_nobody_leads_until_an_admin_decides() -> None:
     """The only one left in the ISR has lost its storage, and nothing says that others may lead."""
     stage = alone("asked")
-    lose(stage, 2)
+    stage.wipe(2)
     for node in (2, 3, 4):
         stage.hosts[node].start()
-    stage.run(stage.engine.time + ELECTED_S)
+    stage.pause(ELECTED_S)
     newest, judge = stage.truth.newest, stage.judge
     assert newest is not None and (newest.leader, newest.isr, newest.elr) == (-1, [], [])
     assert isinstance(judge, UncleanJudge) and not judge.unclean
@@ -84,7 +78,7 @@ def test_an_election_that_is_allowed_and_does_not_come_is_seen(monkeypatch: pyte
     monkeypatch.setattr(brokers, "returned", lambda image, node: [])
     stage.hosts[3].start()
     with pytest.raises(Stuck, match=r"although \[3\] could"):
-        stage.run(stage.engine.time + ELECTED_S)
+        stage.pause(ELECTED_S)
 
 
 def test_the_old_leader_cuts_committed_records_that_the_new_leader_lacks() -> None:
