@@ -77,6 +77,7 @@ sim: install ## simulate a whole cluster, transactions, a group's machine and th
 	$(PY) -m tests.sim.group_world --start $(SEED) --seeds $(SEEDS) --protocol classic
 	$(PY) -m tests.sim.group_world --start $(SEED) --seeds $(SEEDS) --protocol consumer
 	$(PY) -m tests.sim.raft_world --start $(SEED) --seeds $(SEEDS)
+	$(PY) -m tests.sim.planted --jobs 2
 
 .PHONY: fuzz
 fuzz: install ## damaged frames: FRAMES=1000000 into the decoders, 20,000 into a live node, from SEED=0

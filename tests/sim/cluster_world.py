@@ -68,7 +68,7 @@ TIMES = ((local, "OFFLINE_RETRY_S", 3.0), (removal, "OFFLINE_RETRY_S", 3.0), (in
 
 
 class Crashed(AssertionError):
-    """A process of the product ended of an exception that nobody expected."""
+    """A process of the product ended of an exception. In ``planted``, also: a scenario's own assertion failed."""
 
 
 def drawn(seed: int) -> Settings:
@@ -344,18 +344,18 @@ def run_seed(seed: int, *, settings: Settings | None = None) -> ClusterWorld:
 
 def worlds_with(
     events: Sequence[str], *, first: int, step: int, least: int, until: Callable[[list[ClusterWorld]], object] = bool
-) -> list[ClusterWorld]:
-    """Run ``least`` worlds of one class, and more until their stories have all these events and ``until`` holds.
+) -> Iterator[ClusterWorld]:
+    """Yield ``least`` worlds of a class, and more until their stories have all these events and ``until`` holds.
 
     Any change of timing gives each seed another story, so no fixed range of seeds is sure to have a rare event.
     """
     worlds: list[ClusterWorld] = []
     while events or len(worlds) < least or not until(worlds):
-        assert len(worlds) < 10 * least, f"{len(worlds)} worlds are not enough; events that are missing: {events}"
+        assert len(worlds) < 10 * least, f"{len(worlds)} worlds are not enough for {events or 'the condition `until`'}"
         worlds.append(run_seed(first + step * len(worlds)))
         story = "\n".join(worlds[-1].engine.trace)
         events = [event for event in events if not re.search(event, story)]
-    return worlds
+        yield worlds[-1]
 
 
 def tell(world: ClusterWorld) -> None:

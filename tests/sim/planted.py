@@ -43,9 +43,12 @@ def live(number: int, *, first: int = 0, step: int = 1, kind: type[ClusterWorld]
 
 RAFT = raft_world.run_seed
 TRANSACTIONS = partial(live, kind=TransactionWorld)
-MOVING, BAD_DISK, UNCLEAN, HUNTED, GROUPS, GATEWAYS = (
-    partial(live, first=first, step=step) for first, step in ((3, 16), (6, 8), (7, 16), (9, 16), (11, 16), (15, 16))
-)
+MOVING = partial(live, first=3, step=cluster_world.MOVING)
+BAD_DISK = partial(live, first=6, step=cluster_world.BAD_DISK)
+UNCLEAN = partial(live, first=cluster_world.CLASS, step=cluster_world.UNCLEAN)
+HUNTED = partial(live, first=9, step=cluster_world.HUNTED)
+GROUPS = partial(live, first=11, step=cluster_world.GROUPS)
+GATEWAYS = partial(live, first=15, step=cluster_world.GATEWAYS)
 
 
 class Plant(NamedTuple):
@@ -234,7 +237,8 @@ def complaint(plant: Plant, story: Callable[[], object], *, may_crash: bool = Fa
     """What a judge says against this story with the bug planted; "" if nothing, or only that it does not come to rest.
 
     An exception in the product is no proof that a judge sees the harm, and mostly means that the patch no longer fits.
-    So it raises ``Crashed``. With ``may_crash`` only its process ends, and a judge may still object later.
+    So it raises ``Crashed``, as does an assertion of the scenario that fails before a judge objects. With ``may_crash``
+    only the product's process ends, and a judge may still object later.
     """
     failed = Process.failed
 

@@ -57,4 +57,4 @@ def test_another_process_tells_the_same_history() -> None:
 
 def test_a_world_has_what_the_seeds_are_for() -> None:
     events = ("truncates from", "the power goes", "does not reach", "killed in the middle of a change", "proposes")
-    worlds_with(events, first=100, step=1, least=3)
+    assert list(worlds_with(events, first=100, step=1, least=3))

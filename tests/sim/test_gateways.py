@@ -18,11 +18,13 @@ FIRST = GATEWAYS - 1
 def test_clients_of_gateways_are_told_the_truth_and_come_to_their_end() -> None:
     events = ("loses its lane to", "hears nothing from", r"gateway/\S+ is killed", "is left alone with its clients")
     counts: Counter[str] = Counter()
-    for world in worlds_with(events, first=FIRST, step=GATEWAYS, least=12):
-        counts.update(world.gateway_judge.counts)
+    rare = ("fetch 6", "produce 6", "hints", "told")
+    for world in worlds_with(events, first=FIRST, step=GATEWAYS, least=12, until=lambda _: all(map(counts.get, rare))):
+        counts.update(world.gateway_judge.counts, worlds=1)
+        world.close()
     # Seeds in which nothing is asked prove nothing.
-    assert counts["acks=-1"] > 200 and counts["fetch 0"] > 200 and counts["latest"] > 20
-    assert counts["fetch 6"] and counts["produce 6"] and counts["hints"] and counts["told"]
+    dozens = counts["worlds"] / 12
+    assert counts["acks=-1"] > 200 * dozens and counts["fetch 0"] > 200 * dozens and counts["latest"] > 20 * dozens
 
 
 def test_only_two_classes_of_seeds_have_gateways() -> None:

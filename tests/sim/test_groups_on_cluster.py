@@ -11,7 +11,7 @@ import pytest
 from logeion.actors import messages as m
 from tests.sim.clients.groups import Site
 from tests.sim.clients.members import ClassicMember, ConsumerMember, MemberBase
-from tests.sim.cluster_world import GROUPS, worlds_with
+from tests.sim.cluster_world import GROUPS, ClusterWorld, worlds_with
 from tests.sim.judges.groups import GroupJudge
 from tests.sim.stage import FAR, Stage
 from tests.sim.world.coordinators import CoordinatorProcess
@@ -29,19 +29,24 @@ def test_another_process_tells_the_same_history_of_groups() -> None:
     assert len(told) == 1
 
 
+def have_both_kinds_of_member(worlds: list[ClusterWorld]) -> bool:
+    return {site.kind for world in worlds for site in world.groups.sites} == {ClassicMember, ConsumerMember}
+
+
 def test_a_world_with_groups_has_what_its_seeds_are_for() -> None:
     events = ("will be killed, and is heard late", "serves in epoch 2", "coordinator/group-0 is killed", "crashed")
-    worlds = worlds_with(events, first=11, step=GROUPS, least=20)
-    sites = [site for world in worlds if world.groups is not None for site in world.groups.sites]
-    assert {site.kind for site in sites} == {ClassicMember, ConsumerMember}
+    worlds = worlds_with(events, first=11, step=GROUPS, least=20, until=have_both_kinds_of_member)
     judges = [world.groups.judge for world in worlds if world.groups is not None]
-    assert sum(judge.acks for judge in judges) > 50 and sum(judge.fetches for judge in judges) > 50
+    assert min(sum(judge.acks for judge in judges), sum(judge.fetches for judge in judges)) > 2.5 * len(judges)
 
 
 class Scene:
-    """One group of one member on a cluster where nothing happens by itself."""
+    """One group of one member on a cluster where nothing happens by itself.
 
-    def __init__(self, kind: type[ClassicMember | ConsumerMember] = ClassicMember) -> None:
+    With ``several``, the group begins with a commit without a member, and one to three more members join.
+    """
+
+    def __init__(self, kind: type[ClassicMember | ConsumerMember] = ClassicMember, *, several: bool = False) -> None:
         self.stage = Stage(groups=1, gateways=1, voters=3, partitions=3)
         groups = self.stage.groups
         assert groups is not None
@@ -49,6 +54,9 @@ class Scene:
         self.site = Site(groups, "group-0", kind)
         groups.sites.append(self.site)
         self.judge: GroupJudge = groups.judge
+        if several:
+            self.site.begin()
+            self.wait(lambda: self.site.members)
         self.member = self.join()
         self.commits(3)
 
@@ -79,7 +87,9 @@ def scene() -> Scene:
     return Scene()
 
 
-def test_a_group_follows_its_coordinator_to_another_host(scene: Scene) -> None:
+def test_a_group_follows_its_coordinator_to_another_host() -> None:
+    scene = Scene(several=True)
+    scene.wait(lambda: sum(bool(member.owned) for member in scene.site.members) > 1)
     first = scene.coordinator()
     assert first is not None
     scene.stage.hosts[first.host].stop_tree()

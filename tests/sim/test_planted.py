@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from functools import cache
 from inspect import getmembers, isfunction
 from unittest import mock
@@ -11,19 +12,27 @@ import pytest
 
 from tests.sim import planted
 from tests.sim.cluster_world import Crashed
+from tests.sim.judges.gateway_history import Heard
 from tests.sim.judges.gateways import GatewayJudge
 from tests.sim.planted import PLANTS, complaint
 from tests.sim.plants import cluster, groups, transactions, voters
 from tests.sim.stage import Stage
 from tests.sim.world.engine import Stuck, Violated
+from tests.sim.world.world import World
 
-run_once = cache(lambda scenario: scenario())
+
+@cache
+def run_clean(scenario: Callable[[], None]) -> None:
+    """Run the scenario without a bug. No process may crash, though only ``Stage.calm`` looks for crashes itself."""
+    with mock.patch.object(World, "crashed", autospec=True, side_effect=World.crashed) as crashed:
+        scenario()
+    crashed.assert_not_called()
 
 
 @pytest.mark.parametrize("name", PLANTS)
 def test_a_planted_bug_breaks_its_rule_in_a_scenario_that_is_clean_without_it(name: str) -> None:
     plant, scenario = PLANTS[name]
-    run_once(scenario)
+    run_clean(scenario)
     assert re.search(plant.rule, complaint(plant, scenario))
 
 
@@ -37,6 +46,14 @@ def test_the_checker_of_real_histories_judges_what_gateways_tell(monkeypatch: py
     """Gateways that do not look are found though the world's own judge of that is silent."""
     monkeypatch.setattr(GatewayJudge, "visible", lambda *_: None)
     assert "the checker finds early-end" in complaint(*PLANTS["not_looked"])
+
+
+def test_random_worlds_call_their_final_judges() -> None:
+    with mock.patch.object(Heard, "judge", side_effect=Violated("judged")), pytest.raises(Violated, match="judged"):
+        planted.GATEWAYS(0)
+    last_judgement = mock.patch.object(planted.TransactionWorld, "last_judgement", side_effect=Violated("judged"))
+    with last_judgement, pytest.raises(Violated, match="judged"):
+        planted.TRANSACTIONS(0)
 
 
 def test_a_world_that_does_not_come_to_rest_is_no_complaint() -> None:

@@ -29,8 +29,7 @@ def test_the_quorum_moves_and_ends_whole() -> None:
         "each sync of its voter fails",
         "who leads the quorum, is cut off",
     )
-    worlds = worlds_with(events, first=3, step=MOVING, least=16, until=have_moved)
-    for world in worlds:
+    for world in worlds_with(events, first=3, step=MOVING, least=16, until=have_moved):
         assert world.quorum.is_whole()
         for process in world.controllers():
             raft = process.member.raft
