@@ -11,19 +11,11 @@ from typing import cast, get_args
 from logeion.log.store import is_full
 from logeion.wire.errors import InvalidRequestError, KafkaStorageError, NotControllerError, StorageError
 
+from .. import messages as m
 from ..lanes.errors import LaneBusy, NotReached
 from ..lanes.kept_lane import raise_errors
 from ..lanes.lane import Lane, LaneError, LaneListener, OnClosed, OnMessage, RefusedError, socket_path
 from ..lanes.stream import Frame
-from ..messages import (
-    AnyMessage,
-    ChangeVoters,
-    DescribeQuorum,
-    Message,
-    Refused,
-    Subscribe,
-    UnregisterNode,
-)
 from ..messages.quorum import AppendEntries, Elapsed, InstallSnapshot, LeaderGone, Resign, Restarted, Told
 from ..metadata.image import MetadataImage
 from ..runtime.shell import Shell
@@ -46,8 +38,8 @@ from .topics import Defaults
 
 log: logging.Logger = logging.getLogger(__name__)
 
-_TOLD: tuple[type[Message], ...] = get_args(Told)
-_QUESTIONS: tuple[type[Message], ...] = (*machine.REQUESTS, ChangeVoters, DescribeQuorum)
+_TOLD: tuple[type[m.Message], ...] = get_args(Told)
+_QUESTIONS: tuple[type[m.Message], ...] = (*machine.REQUESTS, m.ChangeVoters, m.DescribeQuorum)
 
 FULL_AGAIN_S = 1.0
 # How long to wait for the leader's answer to a relayed request, and after how long a waiting subscriber is logged.
@@ -158,7 +150,7 @@ class ControllerShell(Shell):
 
     # What stands around the member -----------------------------------------------------------------------------------
 
-    def _new_member(self, closed: Refused | None = None) -> Member:
+    def _new_member(self, closed: m.Refused | None = None) -> Member:
         config = self.config
         around = Surroundings(
             machine=self.new_machine,
@@ -284,7 +276,7 @@ class ControllerShell(Shell):
         log.error("the controller decides nothing until there is room on the disk: %s", error)
         self.storage.close(clean=False)
         self.storage = None
-        refusal = Refused(code=KafkaStorageError.code, reason=str(error))
+        refusal = m.Refused(code=KafkaStorageError.code, reason=str(error))
         # The new member knows nothing, so it needs a subscription from the start.
         self.observer.want(False)
         self.member = self._new_member(refusal)
@@ -414,7 +406,7 @@ class ControllerShell(Shell):
         else:
             self._events.appendleft(Compacted(snapshot))
 
-    def _answer(self, ticket: int, message: Message) -> None:
+    def _answer(self, ticket: int, message: m.Message) -> None:
         lane, request = self._tickets.pop(ticket)
         if lane is not None:
             lane.reply(request, message)
@@ -422,14 +414,14 @@ class ControllerShell(Shell):
     def _relay(self, relay: Relay) -> None:
         ticket = relay.ticket
 
-        def on_reply(reply: AnyMessage | LaneError) -> None:
+        def on_reply(reply: m.AnyMessage | LaneError) -> None:
             if isinstance(reply, NotReached | LaneBusy):
                 self._post(NotRelayed(ticket))
             elif isinstance(reply, RefusedError):
                 if reply.code == NotControllerError.code:
                     self._post(NotRelayed(ticket))
                 else:
-                    self._post(Relayed(ticket, Refused(code=reply.code, reason=reply.reason)))
+                    self._post(Relayed(ticket, m.Refused(code=reply.code, reason=reply.reason)))
             else:
                 self._post(Relayed(ticket, None if isinstance(reply, LaneError) else reply))
 
@@ -457,23 +449,23 @@ class ControllerShell(Shell):
         self._post(LeaderGone(node))
         self.probe.broken(node)
 
-    def _on_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
+    def _on_message(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
         assert lane.peer is not None
         voter = lane.peer.kind == "controller"
         if isinstance(message, _TOLD):
             self._callers[lane.peer.node] = lane
             self._hear(cast(Told, message))
-        elif isinstance(message, Subscribe):
+        elif isinstance(message, m.Subscribe):
             self._is_forked(lane.peer.node, message)
             if voter and (refusal := self._belonging.refusal(self.member, message)):
-                lane.reply(request, Refused(code=NotControllerError.code, reason=refusal))
+                lane.reply(request, m.Refused(code=NotControllerError.code, reason=refusal))
             elif not self.subscribers.subscribe(lane, request, message.from_offset, message.packed):
                 self.loop.call_later(BEHIND_S, self.subscribers.explain, lane)
         elif isinstance(message, _QUESTIONS):
             self._ask(cast(Question, message), lane, request, relayed=voter)
         else:
             refusal = f"the controller does not answer {type(message).__name__}"
-            lane.reply(request, Refused(code=InvalidRequestError.code, reason=refusal))
+            lane.reply(request, m.Refused(code=InvalidRequestError.code, reason=refusal))
 
     def _ask(self, question: Question, lane: Lane | None = None, request: int = 0, *, relayed: bool = False) -> None:
         self._ticket += 1
@@ -481,7 +473,7 @@ class ControllerShell(Shell):
         self._asks.append(Ask(self._ticket, question, relayed=relayed))
         self._turn_soon()
 
-    def _is_forked(self, node: int, message: Message) -> bool:
+    def _is_forked(self, node: int, message: m.Message) -> bool:
         """Whether this node's metadata contradicts ours. The side that has a quorum puts the other side out."""
         if not self._belonging.is_forked(message):
             return False
@@ -493,10 +485,10 @@ class ControllerShell(Shell):
             )  # fmt: skip
             # A follower may be the odd one itself: a leader's fork shows only with that leader's first commit.
             if self.member.leader == self.spec.node:
-                self._ask(UnregisterNode(node=node, forked=True))
+                self._ask(m.UnregisterNode(node=node, forked=True))
         return True
 
-    def _on_told(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
+    def _on_told(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
         """Take a message on a lane that this node has dialled: a voter that cannot dial this node sends it there."""
         if isinstance(message, _TOLD):
             self._hear(cast(Told, message))
@@ -513,7 +505,7 @@ class ControllerShell(Shell):
             self.storage is None and self.member.closed is None and isinstance(message, AppendEntries | InstallSnapshot)
         ):
             # Set here and not in the task: a second message that was read with this one would open the disk again.
-            self.member.closed = Refused(code=NotControllerError.code, reason="this node becomes a voter just now")
+            self.member.closed = m.Refused(code=NotControllerError.code, reason="this node becomes a voter just now")
             self._joining = self.loop.create_task(self._begin_to_vote(message))
             self._joining.add_done_callback(raise_errors)
 

@@ -9,13 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 
 from logeion.log.config import TOPIC_CONFIGS
-from logeion.wire.errors import (
-    FeatureUpdateFailedError,
-    InvalidConfigError,
-    InvalidRequestError,
-    InvalidUpdateVersionError,
-    UnsupportedVersionError,
-)
+from logeion.wire import errors
 
 from ..messages import FeatureChange, UpdateFeatures
 from ..metadata.features import SECURITY, SETTINGS, SUPPORTED, TRANSACTION_VERSION, named, supports
@@ -30,7 +24,7 @@ def check_registration(image: MetadataImage, node: int, features: Mapping[str, S
     for name, level in image.features.items():
         if not supports(features, name, level):
             known = features.get(name, (0, 0))
-            raise UnsupportedVersionError(
+            raise errors.UnsupportedVersionError(
                 f"node {node} supports {name} from {known[0]} to {known[1]}, the cluster has finalised {level}"
             )
 
@@ -45,7 +39,7 @@ def needed_by(image: MetadataImage, changes: Iterable[MetadataRecord]) -> list[F
         return []
     for node, broker in sorted(image.brokers.items()):
         if not supports(broker.features, SETTINGS, 1):
-            raise InvalidConfigError(
+            raise errors.InvalidConfigError(
                 f"{news.key}={news.value!r} cannot be set yet: node {node} runs an older release that does not know it"
             )
     return [FeatureLevelSet(name=SETTINGS, level=1)]
@@ -65,7 +59,7 @@ def update(image: MetadataImage, request: UpdateFeatures) -> list[MetadataRecord
     """The records of all these changes. Raises the error that Kafka answers if one of them is not possible."""
     names = [change.name for change in request.changes]
     if len(set(names)) != len(names):
-        raise InvalidRequestError("a feature is listed more than once")
+        raise errors.InvalidRequestError("a feature is listed more than once")
     records: list[MetadataRecord] = []
     for change in request.changes:
         _check(image, change)
@@ -77,32 +71,32 @@ def update(image: MetadataImage, request: UpdateFeatures) -> list[MetadataRecord
 def _check(image: MetadataImage, change: FeatureChange) -> None:
     name, level, present = change.name, change.level, image.features.get(change.name, 0)
     if change.upgrade not in (UPGRADE, SAFE_DOWNGRADE, UNSAFE_DOWNGRADE):
-        raise InvalidRequestError(f"{name}: {change.upgrade} is no type of an upgrade")
+        raise errors.InvalidRequestError(f"{name}: {change.upgrade} is no type of an upgrade")
     if name not in SUPPORTED:
-        raise InvalidUpdateVersionError(
+        raise errors.InvalidUpdateVersionError(
             f"there is no feature {name!r} here, so nothing is changed; there are {', '.join(SUPPORTED)}"
         )
     lowest, highest = SUPPORTED[name]
     wanted, at = named(name, level), f"{name} is at {named(name, present)}"
     if not (lowest <= level <= highest) and not (level == 0 and name != METADATA_VERSION):
         between = f"{named(name, lowest)} and {named(name, highest)}"
-        raise InvalidUpdateVersionError(f"{name}: level {level} is not between {between}")
+        raise errors.InvalidUpdateVersionError(f"{name}: level {level} is not between {between}")
     if level < present and change.upgrade == UPGRADE:
-        raise InvalidUpdateVersionError(f"{at}: going down to {wanted} must be asked for as such")
+        raise errors.InvalidUpdateVersionError(f"{at}: going down to {wanted} must be asked for as such")
     if level > present and change.upgrade != UPGRADE:
-        raise InvalidUpdateVersionError(f"{at}: level {wanted} is no downgrade")
+        raise errors.InvalidUpdateVersionError(f"{at}: level {wanted} is no downgrade")
     loses = name in (METADATA_VERSION, SECURITY) or (name == TRANSACTION_VERSION and not level)
     if loses and level < present and change.upgrade != UNSAFE_DOWNGRADE:
-        raise InvalidUpdateVersionError(
+        raise errors.InvalidUpdateVersionError(
             f"{at}: what {wanted} does not know would be lost, so only an unsafe downgrade can do it"
         )
     if name == SETTINGS and not level and change.upgrade != UNSAFE_DOWNGRADE:
         news = next(filter(_is_new, image.set_configs()), None)
         if news is not None:
             where = f"{news.resource} {news.name!r}" if news.name else "all brokers"
-            raise InvalidUpdateVersionError(
+            raise errors.InvalidUpdateVersionError(
                 f"{news.key} is set on {where}, which level 0 does not know: remove it first"
             )
     for node, broker in image.brokers.items():
         if not supports(broker.features, name, level):
-            raise FeatureUpdateFailedError(f"node {node} does not support level {wanted} of {name}")
+            raise errors.FeatureUpdateFailedError(f"node {node} does not support level {wanted} of {name}")

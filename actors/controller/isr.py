@@ -2,15 +2,7 @@
 
 from __future__ import annotations
 
-from logeion.wire.errors import (
-    FencedLeaderEpochError,
-    IneligibleReplicaError,
-    InvalidRequestError,
-    InvalidUpdateVersionError,
-    NotControllerError,
-    UnknownTopicIdError,
-    UnknownTopicOrPartitionError,
-)
+from logeion.wire import errors
 
 from ..messages import AlterPartition
 from ..metadata.image import MetadataImage, PartitionChanged
@@ -26,19 +18,21 @@ def alter(image: MetadataImage, request: AlterPartition) -> PartitionChanged | N
     """
     topic = image.topic_by_id(request.topic_id)
     if topic is None:
-        raise UnknownTopicIdError(f"there is no topic with id {request.topic_id}")
+        raise errors.UnknownTopicIdError(f"there is no topic with id {request.topic_id}")
     state = topic.partitions.get(request.partition)
     where = f"{topic.name}-{request.partition}"
     if state is None:
-        raise UnknownTopicOrPartitionError(f"there is no partition {where}")
+        raise errors.UnknownTopicOrPartitionError(f"there is no partition {where}")
     if request.leader_epoch > state.leader_epoch or request.partition_epoch > state.partition_epoch:
-        raise NotControllerError(f"{where} is at epochs that this controller has not seen: another one leads")
+        raise errors.NotControllerError(f"{where} is at epochs that this controller has not seen: another one leads")
     if request.leader_epoch < state.leader_epoch:
-        raise FencedLeaderEpochError(f"{where} is in leader epoch {state.leader_epoch}, not {request.leader_epoch}")
+        raise errors.FencedLeaderEpochError(
+            f"{where} is in leader epoch {state.leader_epoch}, not {request.leader_epoch}"
+        )
     if request.node != state.leader:
-        raise InvalidRequestError(f"node {request.node} does not lead {where}, {state.leader} does")
+        raise errors.InvalidRequestError(f"node {request.node} does not lead {where}, {state.leader} does")
     if request.partition_epoch < state.partition_epoch:
-        raise InvalidUpdateVersionError(
+        raise errors.InvalidUpdateVersionError(
             f"{where} is in partition epoch {state.partition_epoch}, not {request.partition_epoch}"
         )
     _check(image, request, state, where)
@@ -55,13 +49,13 @@ def alter(image: MetadataImage, request: AlterPartition) -> PartitionChanged | N
 def _check(image: MetadataImage, request: AlterPartition, state: PartitionChanged, where: str) -> None:
     members = request.isr
     if len(request.isr_epochs) != len(members) or len(set(members)) != len(members):
-        raise InvalidRequestError(f"{where}: an ISR has each replica once, each with a broker epoch")
+        raise errors.InvalidRequestError(f"{where}: an ISR has each replica once, each with a broker epoch")
     if any(node not in state.replicas for node in members) or state.leader not in members:
-        raise InvalidRequestError(f"{where}: the ISR {members} must be among {state.replicas}, with its leader")
+        raise errors.InvalidRequestError(f"{where}: the ISR {members} must be among {state.replicas}, with its leader")
     for node, epoch in zip(members, request.isr_epochs, strict=True):
         # A leader that shuts down leads on until another replica can take over: this proposal may bring one.
         if node != state.leader and not image.eligible(node):
-            raise IneligibleReplicaError(f"{where}: node {node} is fenced or shutting down")
+            raise errors.IneligibleReplicaError(f"{where}: node {node} is fenced or shutting down")
         registered = image.brokers.get(node)
         if registered is None or epoch not in (-1, registered.broker_epoch):
-            raise IneligibleReplicaError(f"{where}: node {node} has registered anew since it fetched in {epoch}")
+            raise errors.IneligibleReplicaError(f"{where}: node {node} has registered anew since it fetched in {epoch}")

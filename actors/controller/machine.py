@@ -13,49 +13,9 @@ from typing import NamedTuple, assert_never, get_args
 
 import msgspec
 
-from logeion.wire.errors import (
-    BrokerNotAvailableError,
-    CoordinatorNotAvailableError,
-    DuplicateBrokerRegistrationError,
-    InvalidRequestError,
-    KafkaError,
-    StaleBrokerEpochError,
-)
+from logeion.wire import errors
 
-from ..messages import (
-    AclsDeleted,
-    AllocateProducerIds,
-    AlterConfigs,
-    AlterPartition,
-    AlterSecurity,
-    ConfigsAltered,
-    CreatePartitions,
-    CreateTopics,
-    DeleteAcls,
-    DeleteTopics,
-    ElectLeaders,
-    EpochsGranted,
-    GrantEpochs,
-    Heartbeat,
-    HeartbeatAnswered,
-    Message,
-    NodeRegistered,
-    PartitionAltered,
-    PartitionResult,
-    PartitionsDecided,
-    PartitionToElect,
-    ProducerIdsAllocated,
-    ReassignPartitions,
-    Recorded,
-    Refused,
-    RegisterNode,
-    ReplicasDown,
-    SecurityAltered,
-    TopicResult,
-    TopicsChanged,
-    UnregisterNode,
-    UpdateFeatures,
-)
+from .. import messages as m
 from ..metadata.features import JOURNAL, LOG_REPORTS, SUPPORTED, TRANSACTION_VERSION, all_support
 from ..metadata.image import (
     METADATA_VERSION,
@@ -72,24 +32,24 @@ from . import brokers, configs, elections, features, history, isr, losses, reass
 from .sessions import Sessions
 
 Request = (
-    RegisterNode
-    | GrantEpochs
-    | Heartbeat
-    | AlterPartition
-    | ReplicasDown
-    | CreateTopics
-    | DeleteTopics
-    | CreatePartitions
-    | AlterConfigs
-    | AlterSecurity
-    | DeleteAcls
-    | AllocateProducerIds
-    | ElectLeaders
-    | ReassignPartitions
-    | UpdateFeatures
-    | UnregisterNode
+    m.RegisterNode
+    | m.GrantEpochs
+    | m.Heartbeat
+    | m.AlterPartition
+    | m.ReplicasDown
+    | m.CreateTopics
+    | m.DeleteTopics
+    | m.CreatePartitions
+    | m.AlterConfigs
+    | m.AlterSecurity
+    | m.DeleteAcls
+    | m.AllocateProducerIds
+    | m.ElectLeaders
+    | m.ReassignPartitions
+    | m.UpdateFeatures
+    | m.UnregisterNode
 )
-REQUESTS: tuple[type[Message], ...] = get_args(Request)
+REQUESTS: tuple[type[m.Message], ...] = get_args(Request)
 
 # Producer ids a gateway gets at a time, as in Kafka.
 PRODUCER_IDS = 1_000
@@ -111,7 +71,7 @@ class Decision(NamedTuple):
     """Records to commit together, and the answer that is true once they are."""
 
     records: list[MetadataRecord]
-    reply: Message
+    reply: m.Message
 
 
 class ControllerMachine:
@@ -195,44 +155,44 @@ class ControllerMachine:
         """Decide one request. A ``KafkaError`` is not raised: it becomes a ``Refused``, with nothing to commit."""
         try:
             match request:
-                case Heartbeat():
+                case m.Heartbeat():
                     return self._heartbeat(request, now)
-                case AlterPartition():
+                case m.AlterPartition():
                     return self._alter_partition(request)
-                case RegisterNode():
+                case m.RegisterNode():
                     return self._register(request, now)
-                case GrantEpochs():
+                case m.GrantEpochs():
                     return self._grant(request)
-                case ReplicasDown():
+                case m.ReplicasDown():
                     self._check_epoch(request.node, request.broker_epoch)
                     return self._replicas_down(request)
-                case CreateTopics():
+                case m.CreateTopics():
                     return self._create(request, now)
-                case DeleteTopics():
+                case m.DeleteTopics():
                     return self._delete(request)
-                case CreatePartitions():
+                case m.CreatePartitions():
                     return self._grow(request)
-                case AlterConfigs():
+                case m.AlterConfigs():
                     return self._alter(request)
-                case AlterSecurity():
+                case m.AlterSecurity():
                     return self._alter_security(request)
-                case DeleteAcls():
+                case m.DeleteAcls():
                     return self._delete_acls(request)
-                case AllocateProducerIds():
+                case m.AllocateProducerIds():
                     return self._allocate(request)
-                case ElectLeaders():
+                case m.ElectLeaders():
                     return self._elect(request)
-                case ReassignPartitions():
+                case m.ReassignPartitions():
                     return self._reassign(request)
-                case UpdateFeatures():
+                case m.UpdateFeatures():
                     records = features.update(self.image, request)
                     return self._recorded([] if request.validate_only else records)
-                case UnregisterNode():
+                case m.UnregisterNode():
                     return self._unregister(request)
                 case _:
                     assert_never(request)
-        except KafkaError as error:
-            return Decision([], Refused(code=error.code, reason=str(error)))
+        except errors.KafkaError as error:
+            return Decision([], m.Refused(code=error.code, reason=str(error)))
 
     def _apply(self, records: Iterable[MetadataRecord]) -> list[MetadataRecord]:
         applied = list(records)
@@ -242,7 +202,7 @@ class ControllerMachine:
         return applied
 
     def _recorded(self, records: Iterable[MetadataRecord]) -> Decision:
-        return Decision(self._apply(records), Recorded(committed=self.next_offset))
+        return Decision(self._apply(records), m.Recorded(committed=self.next_offset))
 
     # Nodes
 
@@ -253,10 +213,10 @@ class ControllerMachine:
     def _check_epoch(self, node: int, broker_epoch: int) -> BrokerRegistered:
         broker = self.image.brokers.get(node)
         if broker is None or broker.broker_epoch != broker_epoch:
-            raise StaleBrokerEpochError(f"node {node} is not registered with epoch {broker_epoch}")
+            raise errors.StaleBrokerEpochError(f"node {node} is not registered with epoch {broker_epoch}")
         return broker
 
-    def _register(self, request: RegisterNode, now: float) -> Decision:
+    def _register(self, request: m.RegisterNode, now: float) -> Decision:
         """Register a node. A known incarnation keeps its broker epoch: only its Node process has restarted.
 
         The other fields of its registration may have changed all the same (its listeners are known only once they are
@@ -267,7 +227,7 @@ class ControllerMachine:
         known = image.brokers.get(node)
         moved = known is not None and known.directory_id != request.directory_id
         if moved and node not in image.fenced and self._sessions.alive(node, now):
-            raise DuplicateBrokerRegistrationError(
+            raise errors.DuplicateBrokerRegistrationError(
                 f"node {node} is there already, with another data directory: two nodes must not have one id"
             )
         same = known is not None and known.incarnation == request.incarnation and not moved
@@ -294,7 +254,7 @@ class ControllerMachine:
         if record != known:
             records += self._apply([record])
         self._sessions.registered(node, now)
-        return Decision(records, NodeRegistered(broker_epoch=record.broker_epoch, committed=self.next_offset))
+        return Decision(records, m.NodeRegistered(broker_epoch=record.broker_epoch, committed=self.next_offset))
 
     def _gather(self, node: int) -> list[MetadataRecord]:
         """Let the nodes of a starting cluster leave the ISRs together (docs/internals/replication.md, C2).
@@ -308,7 +268,7 @@ class ControllerMachine:
         returning.add(node)
         unheard = watched - returning - self.followed.keys()
         if len(unheard) > 1:
-            raise BrokerNotAvailableError(f"the cluster starts: nodes {sorted(unheard)} are awaited")
+            raise errors.BrokerNotAvailableError(f"the cluster starts: nodes {sorted(unheard)} are awaited")
         return self._fence([]) if len(returning) > 1 else []
 
     def _fence(self, lapsed: list[int]) -> list[MetadataRecord]:
@@ -316,7 +276,7 @@ class ControllerMachine:
         self._sessions.returning.clear()
         return self._apply(brokers.fenced(self.image, lapsed + returning))
 
-    def _unregister(self, request: UnregisterNode) -> Decision:
+    def _unregister(self, request: m.UnregisterNode) -> Decision:
         image, node = self.image, request.node
         records = losses.of_fork(image, node) if request.forked else []
         if node in image.brokers or not request.forked:
@@ -327,7 +287,7 @@ class ControllerMachine:
         back = self._apply([brokers.status(self.image, node, fenced=False, shutting_down=False)])
         return back + self._apply(brokers.returned(self.image, node))
 
-    def _heartbeat(self, request: Heartbeat, now: float) -> Decision:
+    def _heartbeat(self, request: m.Heartbeat, now: float) -> Decision:
         """Take a heartbeat. It unfences a node that has read its own registration, and moves leaderships away from a
         node that stops."""
         node, image = request.node, self.image
@@ -342,23 +302,23 @@ class ControllerMachine:
             records = self._apply([brokers.status(image, node, shutting_down=True)])
             records += self._apply(brokers.handed_over(image, node))
         stopping = request.stopping and brokers.may_stop(image, node)
-        return Decision(records, HeartbeatAnswered(fenced=node in image.fenced, may_stop=stopping))
+        return Decision(records, m.HeartbeatAnswered(fenced=node in image.fenced, may_stop=stopping))
 
     # Partitions
 
-    def _replicas_down(self, request: ReplicasDown) -> Decision:
+    def _replicas_down(self, request: m.ReplicasDown) -> Decision:
         records = self._apply(brokers.down(self.image, request))
         records += self._apply(brokers.reported(self.image, request))
         records += self._apply(losses.of_followers(self.image, request))
-        return Decision(records, Recorded(committed=self.next_offset))
+        return Decision(records, m.Recorded(committed=self.next_offset))
 
-    def _alter_partition(self, request: AlterPartition) -> Decision:
+    def _alter_partition(self, request: m.AlterPartition) -> Decision:
         self._check_epoch(request.node, request.broker_epoch)
         after = isr.alter(self.image, request)
         records = self._apply([] if after is None else [after])
         state = after or self.image.partition(request.topic_id, request.partition)
         assert state is not None, "it was just altered"
-        answer = PartitionAltered(
+        answer = m.PartitionAltered(
             leader=state.leader,
             leader_epoch=state.leader_epoch,
             partition_epoch=state.partition_epoch,
@@ -367,7 +327,7 @@ class ControllerMachine:
         )
         return Decision(records, answer)
 
-    def _grant(self, request: GrantEpochs) -> Decision:
+    def _grant(self, request: m.GrantEpochs) -> Decision:
         """Grant a new leader epoch for each partition that this broker leads, in one commit.
 
         The broker gets no new epoch for a partition whose leader epoch is newer than the one the broker has seen: it
@@ -381,15 +341,15 @@ class ControllerMachine:
             if state is not None and state.leader == request.node and state.leader_epoch <= asked.seen_epoch:
                 granted[asked.topic_id, asked.partition] = elections.bumped(state, new_leader_epoch=True)
         records = self._apply(granted.values())
-        return Decision(records, EpochsGranted(committed=self.next_offset))
+        return Decision(records, m.EpochsGranted(committed=self.next_offset))
 
-    def _elect(self, request: ElectLeaders) -> Decision:
+    def _elect(self, request: m.ElectLeaders) -> Decision:
         """Elect leaders. A request for all partitions is answered only for those that needed it, as in Kafka."""
         image = self.image
         wanted = request.partitions
         if wanted is None:
             wanted = [
-                PartitionToElect(topic=topic.name, partition=state.partition)
+                m.PartitionToElect(topic=topic.name, partition=state.partition)
                 for topic in image.topics.values()
                 for state in topic.partitions.values()
                 if (state.leader == elections.NOBODY if request.unclean else state.leader != state.replicas[0])
@@ -401,7 +361,7 @@ class ControllerMachine:
 
         return self._decide([(partition.topic, partition.partition) for partition in wanted], decide)
 
-    def _reassign(self, request: ReassignPartitions) -> Decision:
+    def _reassign(self, request: m.ReassignPartitions) -> Decision:
         def decide(at: int) -> PartitionChanged | None:
             return reassignments.reassign(
                 self.image, request.partitions[at], allow_factor_change=request.allow_factor_change
@@ -416,16 +376,16 @@ class ControllerMachine:
         for at, (topic, partition) in enumerate(asked):
             try:
                 after = decide(at)
-            except KafkaError as error:
-                results.append(PartitionResult(topic=topic, partition=partition, code=error.code, reason=str(error)))
+            except errors.KafkaError as error:
+                results.append(m.PartitionResult(topic=topic, partition=partition, code=error.code, reason=str(error)))
                 continue
-            results.append(PartitionResult(topic=topic, partition=partition))
+            results.append(m.PartitionResult(topic=topic, partition=partition))
             records += self._apply([] if after is None else [after])
-        return Decision(records, PartitionsDecided(results=results, committed=self.next_offset))
+        return Decision(records, m.PartitionsDecided(results=results, committed=self.next_offset))
 
     # Topics
 
-    def _create(self, request: CreateTopics, now: float) -> Decision:
+    def _create(self, request: m.CreateTopics, now: float) -> Decision:
         """Create each topic by itself: a topic that is refused does not keep the others from being created."""
         if any(topics.too_early(self.image, self.defaults, topic, request.internal) for topic in request.topics):
             self._await_nodes(request.internal, now)
@@ -446,14 +406,14 @@ class ControllerMachine:
             self._early_until = now + NODES_AWAITED_S
         if now < self._early_until:
             reason = f"{len(self.image.brokers)} of {self.defaults.voters} voters have registered yet: try again"
-            raise CoordinatorNotAvailableError(reason) if internal else BrokerNotAvailableError(reason)
+            raise errors.CoordinatorNotAvailableError(reason) if internal else errors.BrokerNotAvailableError(reason)
 
-    def _delete(self, request: DeleteTopics) -> Decision:
+    def _delete(self, request: m.DeleteTopics) -> Decision:
         names = [*request.names, *("" for _ in request.topic_ids)]
         ids = [*("" for _ in request.names), *request.topic_ids]
         return self._each(names, ids, lambda at: topics.delete(self.image, names[at], ids[at]), False)
 
-    def _grow(self, request: CreatePartitions) -> Decision:
+    def _grow(self, request: m.CreatePartitions) -> Decision:
         names = [topic.name for topic in request.topics]
         return self._each(
             names,
@@ -471,16 +431,16 @@ class ControllerMachine:
         for at, name in enumerate(names):
             try:
                 decided = decide(at)
-            except KafkaError as error:
-                results.append(TopicResult(name=name, topic_id=ids[at], code=error.code, reason=str(error)))
+            except errors.KafkaError as error:
+                results.append(m.TopicResult(name=name, topic_id=ids[at], code=error.code, reason=str(error)))
                 continue
             results.append(self._result(name, ids[at], decided))
             if not validate_only:
                 self._apply(decided)
                 records += decided
-        return Decision(records, TopicsChanged(results=results, committed=self.next_offset))
+        return Decision(records, m.TopicsChanged(results=results, committed=self.next_offset))
 
-    def _result(self, name: str, topic_id: str, decided: list[MetadataRecord]) -> TopicResult:
+    def _result(self, name: str, topic_id: str, decided: list[MetadataRecord]) -> m.TopicResult:
         """The result for a topic that these records create, grow or delete."""
         partitions = [record for record in decided if isinstance(record, PartitionChanged)]
         created = [record for record in decided if isinstance(record, TopicCreated)]
@@ -488,45 +448,45 @@ class ControllerMachine:
         if known is not None:
             name, topic_id = known.name, known.topic_id
         if not created:
-            return TopicResult(
+            return m.TopicResult(
                 name=name,
                 topic_id=topic_id,
                 partitions=partitions[-1].partition + 1 if partitions else -1,
                 replication_factor=len(partitions[-1].replicas) if partitions else -1,
             )
-        return TopicResult(
+        return m.TopicResult(
             name=name,
             topic_id=created[0].topic_id,
             partitions=len(partitions),
             replication_factor=len(partitions[0].replicas),
         )
 
-    def _alter(self, request: AlterConfigs) -> Decision:
+    def _alter(self, request: m.AlterConfigs) -> Decision:
         records = configs.alter(self.image, request, self.defaults.groups)
         if request.validate_only:
             records = []
-        return Decision(self._apply(records), ConfigsAltered(committed=self.next_offset))
+        return Decision(self._apply(records), m.ConfigsAltered(committed=self.next_offset))
 
-    def _alter_security(self, request: AlterSecurity) -> Decision:
+    def _alter_security(self, request: m.AlterSecurity) -> Decision:
         records: list[MetadataRecord] = []
         results = [(0, "")] * len(request.changes)
         for at, change in sorted(enumerate(request.changes), key=lambda item: security.rank(*item[1])):
             try:
                 records += self._apply(security.alter(self.image, change))
-            except KafkaError as error:
+            except errors.KafkaError as error:
                 results[at] = error.code, str(error)
-        return Decision(records, SecurityAltered(results=results, committed=self.next_offset))
+        return Decision(records, m.SecurityAltered(results=results, committed=self.next_offset))
 
-    def _delete_acls(self, request: DeleteAcls) -> Decision:
+    def _delete_acls(self, request: m.DeleteAcls) -> Decision:
         deleted = security.selected(self.image, request.filters)
         once = dict.fromkeys(acl for acls in deleted for acl in acls)
         records = self._apply(sorted((AclChanged(acl=acl, removed=True) for acl in once), key=security.rank))
-        return Decision(records, AclsDeleted(deleted=deleted, committed=self.next_offset))
+        return Decision(records, m.AclsDeleted(deleted=deleted, committed=self.next_offset))
 
-    def _allocate(self, request: AllocateProducerIds) -> Decision:
+    def _allocate(self, request: m.AllocateProducerIds) -> Decision:
         first = self.image.next_producer_id
         if first + PRODUCER_IDS > 2**63 - 1:
-            raise InvalidRequestError("there are no producer ids left")
+            raise errors.InvalidRequestError("there are no producer ids left")
         records: list[MetadataRecord] = [ProducerIdsReserved(next_id=first + PRODUCER_IDS)]
         self._apply(records)
-        return Decision(records, ProducerIdsAllocated(first=first, count=PRODUCER_IDS))
+        return Decision(records, m.ProducerIdsAllocated(first=first, count=PRODUCER_IDS))

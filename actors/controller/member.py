@@ -26,14 +26,7 @@ from logeion.wire.errors import (
     ThrottlingQuotaExceededError,
 )
 
-from ..messages import (
-    ChangeVoters,
-    Committed,
-    DescribeQuorum,
-    Message,
-    Recorded,
-    Refused,
-)
+from .. import messages as m
 from ..messages.quorum import (
     AddVoter,
     Compact,
@@ -111,7 +104,7 @@ class _Pending(msgspec.Struct, frozen=True):
 
     end: int
     ticket: int
-    answer: Message
+    answer: m.Message
 
 
 class _Change(msgspec.Struct, frozen=True, gc=False):
@@ -125,7 +118,9 @@ class _Change(msgspec.Struct, frozen=True, gc=False):
 class Member:
     """One controller (see the module). ``image`` is the committed metadata up to the offset ``applied``."""
 
-    def __init__(self, me: VoterId, image: MetadataImage, around: Surroundings, closed: Refused | None = None) -> None:
+    def __init__(
+        self, me: VoterId, image: MetadataImage, around: Surroundings, closed: m.Refused | None = None
+    ) -> None:
         self.me = me
         self.image: MetadataImage = image
         self.applied: int = 0
@@ -322,7 +317,7 @@ class Member:
         self.applied = end
         return Commit(0, records, end, snapshot=True)
 
-    def _learn(self, committed: Committed, acts: Acts) -> None:
+    def _learn(self, committed: m.Committed, acts: Acts) -> None:
         """Apply what a voter reports as committed. The report may be older than what this node knows already."""
         self._learned_leader = committed.leader
         if committed.snapshot:
@@ -352,10 +347,10 @@ class Member:
             if self.closed is not None and self.leader in (-1, self.me):
                 acts.answers.append(Answer(ask.ticket, self.closed))
             elif ask.relayed and self.leader != self.me:
-                refusal = Refused(code=NotControllerError.code, reason=f"node {self.me} does not lead the quorum")
+                refusal = m.Refused(code=NotControllerError.code, reason=f"node {self.me} does not lead the quorum")
                 acts.answers.append(Answer(ask.ticket, refusal))
             elif len(self._waiting) + len(self._relayed) + len(self._pending) >= ASKED_MAX:
-                refusal = Refused(
+                refusal = m.Refused(
                     code=ThrottlingQuotaExceededError.code, reason=f"{ASKED_MAX} requests wait for the controller"
                 )
                 acts.answers.append(Answer(ask.ticket, refusal))
@@ -397,7 +392,7 @@ class Member:
         for each in waiting:
             ask = each.ask
             if now >= each.until or (ask.relayed and leader != self.me):
-                refusal = Refused(code=NotControllerError.code, reason="nobody leads the metadata quorum")
+                refusal = m.Refused(code=NotControllerError.code, reason="nobody leads the metadata quorum")
                 acts.answers.append(Answer(ask.ticket, refusal))
             elif leader not in (-1, self.me) and now >= each.again:
                 self._relayed[ask.ticket] = (leader, each)
@@ -433,7 +428,7 @@ class Member:
         if founding:
             self._run(Propose([Proposal(len(founding), self._around.pack(founding))]), now, acts)
 
-    def _abdicate(self, lost: Refused, acts: Acts) -> None:
+    def _abdicate(self, lost: m.Refused, acts: Acts) -> None:
         """Stop deciding. Requests committed in this very step are answered; the outcome of the others is unknown."""
         raft = self.raft
         for pending in self._pending:
@@ -482,13 +477,13 @@ class Member:
         while self._waiting and len(proposals) < DECIDED_AT_ONCE - 1:
             waiting = self._waiting[0]
             question = waiting.ask.question
-            if isinstance(question, ChangeVoters) and proposals:
+            if isinstance(question, m.ChangeVoters) and proposals:
                 break  # its own step, with the log as it is then
             self._waiting.popleft()
-            if isinstance(question, ChangeVoters):
+            if isinstance(question, m.ChangeVoters):
                 self._change_voters(waiting.ask.ticket, question, now, acts)
                 return
-            if isinstance(question, DescribeQuorum):
+            if isinstance(question, m.DescribeQuorum):
                 self._reads.append(waiting)
                 continue
             decision = machine.handle(question, now)
@@ -520,7 +515,7 @@ class Member:
             image.apply_all(unpack_records(proposal.data))
         machine.reset(image, raft.log.end + sum(proposal.count for proposal in proposals))
 
-    def _change_voters(self, ticket: int, wish: ChangeVoters, now: float, acts: Acts) -> None:
+    def _change_voters(self, ticket: int, wish: m.ChangeVoters, now: float, acts: Acts) -> None:
         voter = wish.add if wish.add is not None else wish.remove
         try:
             if voter is None or (wish.add is not None and wish.remove is not None):
@@ -531,7 +526,7 @@ class Member:
                 raise RequestTimedOutError("another change of the metadata quorum is under way: try again")
             self._run(AddVoter(voter) if wish.add is not None else RemoveVoter(voter), now, acts)
         except KafkaError as error:
-            acts.answers.append(Answer(ticket, Refused(code=error.code, reason=str(error))))
+            acts.answers.append(Answer(ticket, m.Refused(code=error.code, reason=str(error))))
         else:
             self._change = _Change(ticket, voter, wish.add is not None)
 
@@ -541,12 +536,12 @@ class Member:
         if change is None:
             return
         there = change.voter in raft.log.voters
-        answer: Message | None = None
+        answer: m.Message | None = None
         if there == change.adding:
             if raft.committed >= raft.log.voters_end:
-                answer = Recorded(committed=raft.committed)
+                answer = m.Recorded(committed=raft.committed)
         elif isinstance(raft.role, Leader) and raft.role.joining != change.voter:
-            answer = Refused(
+            answer = m.Refused(
                 code=RequestTimedOutError.code, reason=f"node {change.voter} did not get the metadata log in time"
             )
         if answer is not None:
@@ -596,10 +591,10 @@ def lonely_s(settings: Settings) -> float:
     return 3 * settings.election_max_s
 
 
-_TOO_LARGE = Refused(
+_TOO_LARGE = m.Refused(
     code=PolicyViolationError.code, reason=f"the change is larger than {ENTRY_BYTES_MAX} bytes: split it into several"
 )
 
 
-def _lost(why: str) -> Refused:
-    return Refused(code=RequestTimedOutError.code, reason=f"the controller cannot tell whether this was done: {why}")
+def _lost(why: str) -> m.Refused:
+    return m.Refused(code=RequestTimedOutError.code, reason=f"the controller cannot tell whether this was done: {why}")

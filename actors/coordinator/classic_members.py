@@ -13,17 +13,7 @@ from collections.abc import Mapping
 
 from logeion.wire import errors
 
-from ..messages import (
-    GroupAnswered,
-    GroupJoined,
-    GroupLeft,
-    GroupSynced,
-    HeartbeatGroup,
-    JoinGroup,
-    LeaveGroup,
-    LeavingMember,
-    SyncGroup,
-)
+from .. import messages as m
 from ..rules.consumer_protocol import PROTOCOL_TYPE, Subscription, by_id, by_name, read_subscription, write_assignment
 from .consumer import ConsumerGroup
 from .members import ConsumerMember
@@ -37,7 +27,7 @@ INCONSISTENT = errors.InconsistentGroupProtocolError.code
 Known = Mapping[str, tuple[str, int]]
 
 
-def takes_the_last_place(group: ConsumerGroup, request: JoinGroup) -> bool:
+def takes_the_last_place(group: ConsumerGroup, request: m.JoinGroup) -> bool:
     """Whether a static member comes back that was the only member of the consumer protocol."""
     holder = group.static.get(request.instance_id or "")
     if holder is None or request.member_id or group.members[holder].classic or _refuse(group, request):
@@ -46,14 +36,14 @@ def takes_the_last_place(group: ConsumerGroup, request: JoinGroup) -> bool:
 
 
 def join(
-    group: ConsumerGroup, token: Token, request: JoinGroup, known: Known, now: Now, fresh_id: str, step: Step
+    group: ConsumerGroup, token: Token, request: m.JoinGroup, known: Known, now: Now, fresh_id: str, step: Step
 ) -> None:
     """Handle a JoinGroup. ``known`` has every topic of the metadata image; ``fresh_id`` is an unused member id."""
     code = _refuse(group, request)
     if not code and not request.member_id and request.require_member_id:
         group.pending[fresh_id] = now.mono + request.session_timeout_ms / 1000
         group.wake_at(group.pending[fresh_id])
-        step.reply(token, GroupJoined(code=errors.MemberIdRequiredError.code, member_id=fresh_id))
+        step.reply(token, m.GroupJoined(code=errors.MemberIdRequiredError.code, member_id=fresh_id))
         return
     subscription = Subscription(0, []) if code else read_subscription(request.protocols[0].metadata)
     # An unknown id may have been given out a moment ago. But a member that still holds partitions has been removed from
@@ -61,7 +51,7 @@ def join(
     if not code and request.member_id and (request.instance_id is not None or subscription.owned):
         code = _check_member(group, request.member_id, request.instance_id)
     if code:
-        step.reply(token, GroupJoined(code=code, member_id=request.member_id))
+        step.reply(token, m.GroupJoined(code=code, member_id=request.member_id))
         return
     group.pending.pop(request.member_id, None)
     member_id = request.member_id or fresh_id
@@ -86,7 +76,7 @@ def join(
     group.wake_at(min(member.expires, member.due))
     if fresh or group.image(member) != before:
         group.save(member, step)
-    answer = GroupJoined(
+    answer = m.GroupJoined(
         generation=member.epoch,
         protocol_type=PROTOCOL_TYPE,
         protocol=member.protocols[0].name,
@@ -95,7 +85,7 @@ def join(
     step.reply(token, answer)
 
 
-def _refuse(group: ConsumerGroup, request: JoinGroup) -> int:
+def _refuse(group: ConsumerGroup, request: m.JoinGroup) -> int:
     settings = group.settings
     if not settings.min_session_timeout_ms <= request.session_timeout_ms <= settings.max_session_timeout_ms:
         return errors.InvalidSessionTimeoutError.code
@@ -115,7 +105,7 @@ def _refuse(group: ConsumerGroup, request: JoinGroup) -> int:
     return errors.GroupMaxSizeReachedError.code if is_new and len(group.members) >= settings.consumer_max_size else 0
 
 
-def _admit(group: ConsumerGroup, request: JoinGroup, member_id: str, step: Step) -> ConsumerMember:
+def _admit(group: ConsumerGroup, request: m.JoinGroup, member_id: str, step: Step) -> ConsumerMember:
     """Add a new member. A static member under a new id takes its old place at once, as always in the classic
     protocol."""
     holder = group.static.get(request.instance_id or "")
@@ -164,29 +154,29 @@ def _check(group: ConsumerGroup, member_id: str, instance_id: str | None, genera
     return errors.IllegalGenerationError.code if generation != member.epoch else 0
 
 
-def sync(group: ConsumerGroup, token: Token, request: SyncGroup, now: Now, step: Step) -> None:
+def sync(group: ConsumerGroup, token: Token, request: m.SyncGroup, now: Now, step: Step) -> None:
     """Handle a SyncGroup: tell the member what it may consume."""
     code = _check(group, request.member_id, request.instance_id, request.generation)
     if code:
-        step.reply(token, GroupSynced(code=code))
+        step.reply(token, m.GroupSynced(code=code))
         return
     member = group.members[request.member_id]
     protocol = member.protocols[0]
     if request.protocol_type not in (None, PROTOCOL_TYPE) or request.protocol not in (None, protocol.name):
-        step.reply(token, GroupSynced(code=INCONSISTENT))
+        step.reply(token, m.GroupSynced(code=INCONSISTENT))
         return
     _touch(group, member, now)
     if member.epoch != group.assignment_epoch and not member.revoking:
-        step.reply(token, GroupSynced(code=REBALANCING))
+        step.reply(token, m.GroupSynced(code=REBALANCING))
         return
     if not member.revoking:
         member.due = math.inf
     version = read_subscription(protocol.metadata).version
     assignment = write_assignment(version, by_name(member.owned, group.topics))
-    step.reply(token, GroupSynced(protocol_type=PROTOCOL_TYPE, protocol=protocol.name, assignment=assignment))
+    step.reply(token, m.GroupSynced(protocol_type=PROTOCOL_TYPE, protocol=protocol.name, assignment=assignment))
 
 
-def heartbeat(group: ConsumerGroup, token: Token, request: HeartbeatGroup, now: Now, step: Step) -> None:
+def heartbeat(group: ConsumerGroup, token: Token, request: m.HeartbeatGroup, now: Now, step: Step) -> None:
     """Handle a heartbeat. The member is told to join again when its assignment has to change."""
     code = _check(group, request.member_id, request.instance_id, request.generation)
     if not code:
@@ -197,7 +187,7 @@ def heartbeat(group: ConsumerGroup, token: Token, request: HeartbeatGroup, now: 
             if member.due == math.inf:
                 member.due = now.mono + member.rebalance_timeout_ms / 1000
                 group.wake_at(member.due)
-    step.reply(token, GroupAnswered(code=code))
+    step.reply(token, m.GroupAnswered(code=code))
 
 
 def _has_to_join(group: ConsumerGroup, member: ConsumerMember) -> bool:
@@ -213,7 +203,7 @@ def _touch(group: ConsumerGroup, member: ConsumerMember, now: Now) -> None:
     group.wake_at(member.expires)
 
 
-def leave(group: ConsumerGroup, token: Token, request: LeaveGroup, known: Known, now: Now, step: Step) -> None:
+def leave(group: ConsumerGroup, token: Token, request: m.LeaveGroup, known: Known, now: Now, step: Step) -> None:
     """Handle a LeaveGroup, for members of either protocol; the instance id alone can name a static one (KIP-345)."""
     results, left = [], False
     for leaving in request.members:
@@ -224,7 +214,7 @@ def leave(group: ConsumerGroup, token: Token, request: LeaveGroup, known: Known,
         if not code:
             group.remove(group.members[member_id], now, step)
             left = True
-        results.append(LeavingMember(member_id=leaving.member_id, instance_id=leaving.instance_id, code=code))
+        results.append(m.LeavingMember(member_id=leaving.member_id, instance_id=leaving.instance_id, code=code))
     if left:
         group.shrunk(known, now, step)
-    step.reply(token, GroupLeft(members=results))
+    step.reply(token, m.GroupLeft(members=results))

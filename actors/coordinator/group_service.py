@@ -14,35 +14,12 @@ from collections.abc import Callable, Mapping
 from functools import partial
 
 from logeion.log.steps import Steps, aside
-from logeion.wire.errors import (
-    CoordinatorLoadInProgressError,
-    InvalidRequestError,
-    InvalidTxnStateError,
-    NotCoordinatorError,
-)
+from logeion.wire import errors
 from logeion.wire.records import Record
 
+from .. import messages as m
 from ..lanes.alarm import Alarm
 from ..lanes.lane import Lane, LaneError
-from ..messages import (
-    AnyMessage,
-    CommitOffsets,
-    ConsumerHeartbeat,
-    DeleteGroup,
-    DeleteOffsets,
-    DescribeGroup,
-    FetchOffsets,
-    GroupsListed,
-    HeartbeatGroup,
-    JoinGroup,
-    LeaveGroup,
-    ListGroups,
-    Message,
-    OffsetsCommitted,
-    OffsetsFetched,
-    Refused,
-    SyncGroup,
-)
 from ..runtime.pacer import Line
 from ..runtime.system import System
 from ..storage.state_log import STEP_RECORDS, StateWriter
@@ -52,16 +29,16 @@ from .step import Now, Step, Token
 from .stored import GroupStore
 
 REQUESTS = (
-    HeartbeatGroup,
-    CommitOffsets,
-    FetchOffsets,
-    JoinGroup,
-    SyncGroup,
-    LeaveGroup,
-    ConsumerHeartbeat,
-    DescribeGroup,
-    DeleteGroup,
-    DeleteOffsets,
+    m.HeartbeatGroup,
+    m.CommitOffsets,
+    m.FetchOffsets,
+    m.JoinGroup,
+    m.SyncGroup,
+    m.LeaveGroup,
+    m.ConsumerHeartbeat,
+    m.DescribeGroup,
+    m.DeleteGroup,
+    m.DeleteOffsets,
 )
 
 # The most requests that wait while a thread decides an earlier one.
@@ -105,7 +82,7 @@ class GroupService:
         self._tokens = itertools.count(1)
         self._waiting: dict[Token, tuple[Lane, int]] = {}
         # Fetches that the index must answer, and commits that the partition has refused.
-        self._referred: dict[Token, FetchOffsets] = {}
+        self._referred: dict[Token, m.FetchOffsets] = {}
         self._refused: set[Token] = set()
         self._alarm = Alarm(self._loop, self._ring)
         self._settling = self._topics_due = False
@@ -127,41 +104,41 @@ class GroupService:
 
     # Requests
 
-    def on_message(self, lane: Lane, request: int, message: AnyMessage) -> None:
+    def on_message(self, lane: Lane, request: int, message: m.AnyMessage) -> None:
         """Take a request from a gateway."""
         if self._deciding.jobs >= WAITING_MAX:
             reason = f"{WAITING_MAX} requests wait at this coordinator; ask again later"
-            lane.reply(request, Refused(code=CoordinatorLoadInProgressError.code, reason=reason))
+            lane.reply(request, m.Refused(code=errors.CoordinatorLoadInProgressError.code, reason=reason))
         else:
             self._deciding.add(self._take(lane, request, message))
 
-    def _take(self, lane: Lane, request: int, message: AnyMessage) -> Steps[None]:
+    def _take(self, lane: Lane, request: int, message: m.AnyMessage) -> Steps[None]:
         if self.leaving:
             reason = "this coordinator is idle and about to end; ask for the next one"
-            lane.reply(request, Refused(code=NotCoordinatorError.code, reason=reason))
+            lane.reply(request, m.Refused(code=errors.NotCoordinatorError.code, reason=reason))
         elif isinstance(message, REQUESTS):
             yield from self._handle(lane, request, message)
-        elif isinstance(message, ListGroups):
-            lane.reply(request, GroupsListed(groups=[self.machine.entry()] if self.machine.exists else []))
+        elif isinstance(message, m.ListGroups):
+            lane.reply(request, m.GroupsListed(groups=[self.machine.entry()] if self.machine.exists else []))
         else:
             refusal = f"a coordinator does not answer {type(message).__name__}"
-            lane.reply(request, Refused(code=InvalidRequestError.code, reason=refusal))
+            lane.reply(request, m.Refused(code=errors.InvalidRequestError.code, reason=refusal))
 
     def _handle(self, lane: Lane, request: int, message: Request) -> Steps[None]:
         """Let the machine decide a request, and carry out the decision."""
-        if isinstance(message, ConsumerHeartbeat) and message.subscribed_regex:
+        if isinstance(message, m.ConsumerHeartbeat) and message.subscribed_regex:
             yield from self.machine.match_ahead(self.machine.topics, message.subscribed_regex)
         token = next(self._tokens)
         self._waiting[token] = (lane, request)
         now = self.now()
         self._touched = now.mono
-        if isinstance(message, FetchOffsets) and self.machine.offsets.doubts(message.partitions):
+        if isinstance(message, m.FetchOffsets) and self.machine.offsets.doubts(message.partitions):
             self._referred[token] = message
         decide = partial(self.machine.handle, token, message, now, self._fresh_id(message))
         self.follow((yield from aside(decide, long=self.machine.takes_long(message))))
-        if isinstance(message, (JoinGroup, LeaveGroup)):
+        if isinstance(message, (m.JoinGroup, m.LeaveGroup)):
             self._note_state()
-        if isinstance(message, DeleteGroup) and not self.machine.exists:
+        if isinstance(message, m.DeleteGroup) and not self.machine.exists:
             # Deleting many groups must not leave as many processes waiting to be idle.
             self._touched = -math.inf
             self._look_idle()
@@ -195,9 +172,9 @@ class GroupService:
 
     def _fresh_id(self, message: Request) -> str:
         """An unused member id, as Kafka makes it: the instance's or the client's name, and a random part."""
-        if isinstance(message, JoinGroup):
+        if isinstance(message, m.JoinGroup):
             return f"{message.instance_id or message.client_id}-{self._system.new_id()}"
-        return self._system.new_id() if isinstance(message, ConsumerHeartbeat) else ""
+        return self._system.new_id() if isinstance(message, m.ConsumerHeartbeat) else ""
 
     def follow(self, step: Step) -> None:
         """Append the records of this step, and send its answers once they are committed."""
@@ -219,23 +196,23 @@ class GroupService:
         for token, reply in step.replies:
             self._writer.when_committed(partial(self._answer, token, reply))
 
-    def _answer(self, token: Token, reply: Message) -> None:
+    def _answer(self, token: Token, reply: m.Message) -> None:
         fetch = self._referred.pop(token, None)
-        if fetch is not None and isinstance(reply, OffsetsFetched) and not reply.code:
+        if fetch is not None and isinstance(reply, m.OffsetsFetched) and not reply.code:
             self._ask_index(fetch, lambda found: self._answer(token, found))
             return
         if token in self._refused:
             self._refused.remove(token)
-            reply = OffsetsCommitted(code=InvalidTxnStateError.code)
+            reply = m.OffsetsCommitted(code=errors.InvalidTxnStateError.code)
         lane, request = self._waiting.pop(token)
         lane.reply(request, reply)
 
     # Positions in doubt
 
-    def _ask_index(self, fetch: FetchOffsets, then: Callable[[OffsetsFetched], None]) -> None:
-        def on_reply(reply: AnyMessage | LaneError) -> None:
-            again = OffsetsFetched(code=CoordinatorLoadInProgressError.code)
-            then(reply if isinstance(reply, OffsetsFetched) else again)
+    def _ask_index(self, fetch: m.FetchOffsets, then: Callable[[m.OffsetsFetched], None]) -> None:
+        def on_reply(reply: m.AnyMessage | LaneError) -> None:
+            again = m.OffsetsFetched(code=errors.CoordinatorLoadInProgressError.code)
+            then(reply if isinstance(reply, m.OffsetsFetched) else again)
 
         self._index.call(fetch, on_reply=on_reply, timeout_s=INDEX_S)
 
@@ -252,7 +229,7 @@ class GroupService:
     def _settle(self, asked: dict[tuple[str, int], OffsetValue], made: int) -> None:
         """Ask the index about these writes, which are in the batches up to ``made``."""
         if self._writer.done >= made:
-            fetch = FetchOffsets(group=self.machine.group, partitions=list(asked), require_stable=True)
+            fetch = m.FetchOffsets(group=self.machine.group, partitions=list(asked), require_stable=True)
             settle = self.machine.offsets.settle
             self._ask_index(fetch, lambda found: self._deciding.call(partial(settle, asked, found.offsets)))
         self._settling = False

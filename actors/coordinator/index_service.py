@@ -19,23 +19,9 @@ from logeion.log.view import Descriptors, LogView
 from logeion.wire.batch import BatchHeader
 from logeion.wire.errors import InvalidRequestError, KafkaError, NotCoordinatorError
 
+from .. import messages as m
 from ..lanes.lane import Lane
 from ..lanes.stream import Frame
-from ..messages import (
-    AnyMessage,
-    DescribeGroup,
-    EnsureCoordinator,
-    FetchOffsets,
-    GroupRead,
-    GroupsListed,
-    ListGroups,
-    ListPositions,
-    Message,
-    ReadGroup,
-    Refused,
-    TopicsGone,
-    UseKafkaFormat,
-)
 from ..messages.groups import KAFKA_FORMAT
 from ..metadata.features import writes_kafka_format
 from ..runtime.companion import CompanionShell
@@ -126,39 +112,39 @@ class IndexService:
         for group in [group for group, coordinator in self._coordinators.items() if coordinator is lane]:
             del self._coordinators[group]
 
-    def _on_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
+    def _on_message(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
         self._spawn(self._answer(lane, request, message))
 
-    async def _answer(self, lane: Lane, request: int, message: AnyMessage) -> None:
+    async def _answer(self, lane: Lane, request: int, message: m.AnyMessage) -> None:
         try:
             lane.reply(request, await self._reply(lane, message))
         except KafkaError as error:
-            lane.reply(request, Refused(code=error.code, reason=str(error)))
+            lane.reply(request, m.Refused(code=error.code, reason=str(error)))
 
-    async def _reply(self, lane: Lane, message: AnyMessage) -> Message:
-        if isinstance(message, ReadGroup):
+    async def _reply(self, lane: Lane, message: m.AnyMessage) -> m.Message:
+        if isinstance(message, m.ReadGroup):
             await self._tail.reach(message.end, REACH_S)
-        elif not isinstance(message, ListPositions) or message.after is None:
+        elif not isinstance(message, m.ListPositions) or message.after is None:
             await self._tail.complete(REACH_S)
         return await self._line.run(self._look_up(lane, message))
 
-    def _look_up(self, lane: Lane, message: AnyMessage) -> Steps[Message]:
+    def _look_up(self, lane: Lane, message: m.AnyMessage) -> Steps[m.Message]:
         index = self.index
         match message:
-            case ReadGroup():
+            case m.ReadGroup():
                 return (yield from self._read(lane, message))
-            case ListGroups():
-                return GroupsListed(groups=(yield from index.entries()))
-            case ListPositions():
+            case m.ListGroups():
+                return m.GroupsListed(groups=(yield from index.entries()))
+            case m.ListPositions():
                 return (yield from index.positions(message.after))
-            case DescribeGroup(group=group):
+            case m.DescribeGroup(group=group):
                 return (yield from index.about(group, lambda: index.machine(group).describe()))
-            case FetchOffsets():
+            case m.FetchOffsets():
                 return (yield from index.about(message.group, partial(index.fetch, message)))
             case _:
                 raise InvalidRequestError(f"a group index does not answer {type(message).__name__}")
 
-    def _read(self, lane: Lane, message: ReadGroup) -> Steps[GroupRead]:
+    def _read(self, lane: Lane, message: m.ReadGroup) -> Steps[m.GroupRead]:
         """A part of the group's records. All parts show the same moment, although markers may come between them."""
         about = partial(self.index.about, message.group)
         records = self._loading.pop(lane, None) or (yield from about(partial(self.index.read, message.group)))
@@ -173,13 +159,13 @@ class IndexService:
             self._loading[lane] = records
         else:
             if self.index.kafka_format:
-                lane.tell(UseKafkaFormat())
+                lane.tell(m.UseKafkaFormat())
             self._coordinators[message.group] = lane
             self._asked.pop(message.group, None)
         gone: list[str] = []
         if not more and self._topics.known.is_set():
             gone = yield from about(partial(self.index.gone, message.group, self._existing))
-        return GroupRead(records=pack(records[message.at : at]), next=at if more else -1, gone=gone)
+        return m.GroupRead(records=pack(records[message.at : at]), next=at if more else -1, gone=gone)
 
     # Upkeep
 
@@ -192,14 +178,14 @@ class IndexService:
             return
         # All Coordinators are told: the index may be behind them, so it cannot tell which groups have such positions.
         for lane in self._coordinators.values():
-            lane.tell(TopicsGone(topic_ids=gone))
+            lane.tell(m.TopicsGone(topic_ids=gone))
         self._look_again.set()
 
     def _follow_format(self) -> None:
         before, self.index.kafka_format = self.index.kafka_format, writes_kafka_format(self._topics.image)
         if self.index.kafka_format and not before:
             for lane in self._coordinators.values():
-                lane.tell(UseKafkaFormat())
+                lane.tell(m.UseKafkaFormat())
             self._look_again.set()
 
     async def _look_after(self) -> None:
@@ -233,4 +219,4 @@ class IndexService:
         if lane is None or group in self._coordinators:
             return
         self._asked[group] = self._loop.time()
-        lane.tell(EnsureCoordinator(group=group, topic_id=spec.topic_id, partition=spec.partition, upkeep=True))
+        lane.tell(m.EnsureCoordinator(group=group, topic_id=spec.topic_id, partition=spec.partition, upkeep=True))

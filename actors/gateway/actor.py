@@ -8,18 +8,9 @@ import socket
 from collections import Counter
 from pathlib import Path
 
+from .. import messages as m
 from ..lanes.bind import bind
 from ..lanes.port_file import PortFile
-from ..messages import (
-    AnyMessage,
-    DescribeLogs,
-    ListenersBound,
-    LogsDescribed,
-    Message,
-    PartitionRunning,
-    PartitionStopped,
-    Work,
-)
 from ..runtime.shell import Shell
 from ..runtime.usage import usage
 from .dialler import Dialler
@@ -96,35 +87,35 @@ class GatewayShell(Shell):
     def on_node_lane(self) -> None:
         """Tell Node where clients connect, also a Node that has restarted."""
         if self.node_lane is not None and hasattr(self, "port"):
-            self.node_lane.tell(ListenersBound(addresses=self.port.addresses))
+            self.node_lane.tell(m.ListenersBound(addresses=self.port.addresses))
 
-    def work(self) -> dict[str, Work]:
+    def work(self) -> dict[str, m.Work]:
         waiting = sum(connection.unanswered for connection in self.port.connections) if self.serves else 0
-        return {actor: Work(work.handler_s, waiting) for actor, work in super().work().items()}
+        return {actor: m.Work(work.handler_s, waiting) for actor, work in super().work().items()}
 
     def disconnect_clients(self, reason: str) -> None:
         for connection in list(self.port.connections) if self.serves else ():
             connection.close(reason)
 
-    def _tell_node(self, message: Message) -> None:
+    def _tell_node(self, message: m.Message) -> None:
         if self.node_lane is not None:
             self.node_lane.tell(message)
 
-    def on_node(self, request: int, message: AnyMessage) -> None:
+    def on_node(self, request: int, message: m.AnyMessage) -> None:
         """Learn from Node which partitions, Coordinators and group indexes run here."""
-        if isinstance(message, PartitionRunning | PartitionStopped):
+        if isinstance(message, m.PartitionRunning | m.PartitionStopped):
             self.dialler.node_said(message)
-        elif isinstance(message, DescribeLogs) and self.node_lane is not None:
+        elif isinstance(message, m.DescribeLogs) and self.node_lane is not None:
             self.node_lane.reply(request, self._counters(message))
         else:
             self.gateway.groups.node_said(message)
 
-    def _counters(self, asked: DescribeLogs) -> LogsDescribed:
+    def _counters(self, asked: m.DescribeLogs) -> m.LogsDescribed:
         clients, access = self.gateway.clients, self.gateway.cluster.access
         connections = self.port.connections if self.serves else ()
         listeners = dict.fromkeys((listener.label for listener in self.config.listeners.all()), 0)
         listeners.update(Counter(connection.listener.label for connection in connections))
-        return LogsDescribed(
+        return m.LogsDescribed(
             logs=[],
             traffic=self.gateway.partitions.traffic,
             connections=listeners,

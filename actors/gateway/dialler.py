@@ -12,24 +12,11 @@ from pathlib import Path
 
 from logeion.log.steps import Steps
 
+from .. import messages as m
 from ..lanes.kept_lane import raise_errors, reach
 from ..lanes.lane import Lane, socket_path
 from ..lanes.metadata_lane import MetadataLane, records_of
 from ..lanes.stream import Frame
-from ..messages import (
-    Advanced,
-    AnyMessage,
-    Committed,
-    HoldAppends,
-    Message,
-    PartitionRunning,
-    PartitionStopped,
-    PartitionWanted,
-    ResumeAppends,
-    VerifyTransaction,
-    WatchEnded,
-    leader_socket,
-)
 from ..metadata.image import Key, MetadataRecord, PartitionChanged
 from ..metadata.security import SecurityRecord
 from ..runtime.pacer import Line
@@ -46,7 +33,7 @@ class Dialler:
     """Opens these lanes. Node's messages (``node_said``) tell which leaders run and can be dialled."""
 
     def __init__(
-        self, gateway: GatewayState, run_dir: Path, tell_node: Callable[[Message], None] = lambda message: None
+        self, gateway: GatewayState, run_dir: Path, tell_node: Callable[[m.Message], None] = lambda message: None
     ) -> None:
         self._tell_node = tell_node
         self._gateway = gateway
@@ -92,11 +79,11 @@ class Dialler:
         for task in list(self._dialling.values()):
             task.cancel()
 
-    def _take(self, message: Committed) -> None:
+    def _take(self, message: m.Committed) -> None:
         self._heard = max(self._heard, message.next_offset)
         self._line.keep_up(self._apply(message))
 
-    def _apply(self, message: Committed) -> Steps[None]:
+    def _apply(self, message: m.Committed) -> Steps[None]:
         """Clients must never see a part of a topic. So topics are prepared in steps, but applied at once.
 
         Many ACLs, users or quotas are applied in steps.
@@ -122,9 +109,9 @@ class Dialler:
 
     # Partitions -----------------------------------------------------------------------------------------------------
 
-    def node_said(self, message: AnyMessage) -> None:
+    def node_said(self, message: m.AnyMessage) -> None:
         """Handle Node's PartitionRunning or PartitionStopped."""
-        if isinstance(message, PartitionRunning):
+        if isinstance(message, m.PartitionRunning):
             key = (message.topic_id, message.partition)
             epoch = self._running[key] = max(message.epoch, self._running.get(key, -1))
             # An attempt that is under way may pause for long: the leader that Node names runs now.
@@ -137,7 +124,7 @@ class Dialler:
                 lane.retire("a newer leader serves")
             self._dial(key)
             self._partitions.changed([key])
-        elif isinstance(message, PartitionStopped):
+        elif isinstance(message, m.PartitionStopped):
             key = (message.topic_id, message.partition)
             if self._running.get(key, -1) <= message.epoch:
                 self._running.pop(key, None)
@@ -159,7 +146,7 @@ class Dialler:
             self._dial(key)
 
     def _hurry(self, key: Key) -> None:
-        self._tell_node(PartitionWanted(topic_id=key[0], partition=key[1]))
+        self._tell_node(m.PartitionWanted(topic_id=key[0], partition=key[1]))
 
     def _dial(self, key: Key) -> None:
         """Dial this partition's leader, if its link waits for a lane, a leader runs, and the image places it here."""
@@ -181,7 +168,7 @@ class Dialler:
 
     async def _reach(self, key: Key) -> None:
         """Dial until the leader that Node named answers."""
-        path = socket_path(self._run_dir, leader_socket(*key))
+        path = socket_path(self._run_dir, m.leader_socket(*key))
         dial = partial(
             self._cluster.system.dial,
             path,
@@ -217,18 +204,18 @@ class Dialler:
         if link is not None:
             link.disconnected(lane)
 
-    def _on_partition_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
+    def _on_partition_message(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
         key = self._keys.get(lane)
         link = self._partitions.links.get(key) if key is not None else None
         if link is None or link.lane is not lane:
             return
-        if isinstance(message, Advanced):
+        if isinstance(message, m.Advanced):
             link.source.learn(message)
-        elif isinstance(message, WatchEnded):
+        elif isinstance(message, m.WatchEnded):
             link.source.unwatched()
-        elif isinstance(message, VerifyTransaction):
+        elif isinstance(message, m.VerifyTransaction):
             verify(link, lane, request, message)
-        elif isinstance(message, HoldAppends):
+        elif isinstance(message, m.HoldAppends):
             link.hold(request)
-        elif isinstance(message, ResumeAppends):
+        elif isinstance(message, m.ResumeAppends):
             link.resume()

@@ -38,31 +38,7 @@ from .disk.sweeper import Sweeper
 from .http.access import open_guard
 from .http.server import AdminPort
 from .http.view import NodeView
-from .machine.events import (
-    AnyEffect,
-    AnyEvent,
-    Ask,
-    Beat,
-    Bound,
-    DrainAsked,
-    Drained,
-    Elapsed,
-    Greeted,
-    List,
-    Mend,
-    Parted,
-    Register,
-    RemoveDirectory,
-    Reported,
-    SendPing,
-    Several,
-    Start,
-    Stop,
-    Suspected,
-    Tell,
-    ToGateways,
-    Wanted,
-)
+from .machine import events
 from .machine.full_disk import hand_over
 from .machine.local import LEADER
 from .machine.machine import NodeMachine
@@ -115,7 +91,7 @@ class NodeShell(Shell):
             self.machine.beats.in_touch,
         )
         # Events that have come while another one is dealt with.
-        self._events: deque[AnyEvent] = deque()
+        self._events: deque[events.AnyEvent] = deque()
         self._stepping = self._concluding = self._stopped = False
         self._boot_id = files.boot_id()
         # The same for as long as this Supervisor lives: a Node that restarts is not a broker that restarts.
@@ -214,7 +190,7 @@ class NodeShell(Shell):
 
     # The machine and its effects
 
-    def _step(self, event: AnyEvent) -> None:
+    def _step(self, event: events.AnyEvent) -> None:
         """Let the machine take this event, after those that have come before."""
         self._events.append(event)
         if not self._stepping:
@@ -238,12 +214,12 @@ class NodeShell(Shell):
                 case ToMachine():
                     for event in order.events:
                         self._note_killed(event)
-                    self._step(Several(events=order.events))
+                    self._step(events.Several(events=order.events))
         if not self._concluding:
             self._concluding = True
             self.loop.call_soon(self._conclude)
 
-    def _take(self, event: AnyEvent) -> None:
+    def _take(self, event: events.AnyEvent) -> None:
         for effect in self.machine.step(event, self.loop.time()):
             self._do(effect)
         self._carry_out()
@@ -293,41 +269,41 @@ class NodeShell(Shell):
 
     def _elapsed(self) -> None:
         self.workers.elapsed(self.loop.time())
-        self._step(Elapsed())
+        self._step(events.Elapsed())
 
-    def _do(self, effect: AnyEffect) -> None:
+    def _do(self, effect: events.AnyEffect) -> None:
         match effect:
-            case Start():
+            case events.Start():
                 self.workers.start(effect, self.loop.time())
-            case Stop():
+            case events.Stop():
                 self._inspector.stopping(effect)
                 self.workers.stop(effect, self.loop.time())
-            case List():
+            case events.List():
                 self.workers.ask_who_runs(effect)
-            case Ask():
+            case events.Ask():
                 self._controller_lane.ask(effect.message)
-            case Register():
+            case events.Register():
                 self._controller_lane.register()
-            case ToGateways():
+            case events.ToGateways():
                 for actor in [effect.actor] if effect.actor is not None else list(self.machine.gateways.all):
                     lane = self._lanes.get(actor)
                     if lane is not None:
                         lane.tell(effect.message)
-            case Tell():
+            case events.Tell():
                 lane = self._lane_to(effect.actor, effect.incarnation)
                 if lane is not None:
                     lane.tell(effect.message)
-            case SendPing():
+            case events.SendPing():
                 excused = self._injector.excuses(effect.actor)
                 self._pinger.ping(None if excused else self._lane_to(effect.actor, effect.incarnation), effect)
-            case Beat():
+            case events.Beat():
                 self._beat(effect)
-            case Drained():
+            case events.Drained():
                 lane, request = self._draining.pop(effect.request)
                 lane.reply(request, m.Done())
-            case Mend():
+            case events.Mend():
                 self.repairs.mend(effect)
-            case RemoveDirectory():
+            case events.RemoveDirectory():
                 self._sweeper.remove(effect)
             case _:
                 assert_never(effect)
@@ -336,7 +312,7 @@ class NodeShell(Shell):
         lane = self._lanes.get(actor)
         return lane if lane is not None and lane.peer is not None and lane.peer.incarnation == incarnation else None
 
-    def _beat(self, effect: Beat) -> None:
+    def _beat(self, effect: events.Beat) -> None:
         if effect.voter is None or self._detours is None:
             self._controller_lane.beat(effect)
         else:
@@ -350,7 +326,7 @@ class NodeShell(Shell):
         if isinstance(what, m.InjectActorFault):
             lane.tell(what)
             return
-        if isinstance(what, Stop):
+        if isinstance(what, events.Stop):
             lane.tell(m.StopActor(actor=what.actor, incarnation=what.incarnation, force=what.force))
             return
         level = logging.INFO if what.restarts or len(self.machine.state.locals) <= NAMED_MAX else logging.DEBUG
@@ -403,7 +379,7 @@ class NodeShell(Shell):
             self._inspector.greeted(peer)
             if known.pid != peer.pid if known is not None else peer.kind == WORKER:
                 self.tell_supervisor(m.ListActors())
-        greeted = Greeted(hello=peer)
+        greeted = events.Greeted(hello=peer)
         if peer.kind == WORKER:
             self.workers.greeted(greeted, self.loop.time())
         self._step(greeted)
@@ -424,16 +400,16 @@ class NodeShell(Shell):
                 if message.cause:
                     level = logging.WARNING if message.state == "failed" else logging.DEBUG
                     log.log(level, "%s is %s: %s", peer.actor, message.state, message.cause)
-                reported = Reported(actor=peer.actor, incarnation=peer.incarnation, change=message)
+                reported = events.Reported(actor=peer.actor, incarnation=peer.incarnation, change=message)
                 if peer.kind == WORKER:
                     self.workers.processes.reported(reported, self.loop.time())
                 self._step(reported)
             case m.GroupChanged():
                 self.monitor.chronicle.group(message)
             case m.ListenersBound():
-                self._step(Bound(actor=peer.actor, addresses=message.addresses))
+                self._step(events.Bound(actor=peer.actor, addresses=message.addresses))
             case m.EnsureCoordinator():
-                self._step(Wanted(actor=peer.actor, wish=message))
+                self._step(events.Wanted(actor=peer.actor, wish=message))
             case m.PartitionWanted() | m.LogReport():
                 self._step(message)
             case m.ReadFailed():
@@ -443,16 +419,16 @@ class NodeShell(Shell):
             case m.AlterPartition():
                 self._alter(lane, request, message)
             case m.Suspect():
-                self._step(Suspected(actor=message.actor, incarnation=message.incarnation))
+                self._step(events.Suspected(actor=message.actor, incarnation=message.incarnation))
                 worker = self.workers.place_of(message.actor)
                 if worker is not None:
-                    self._step(Suspected(actor=worker.actor, incarnation=worker.incarnation))
+                    self._step(events.Suspected(actor=worker.actor, incarnation=worker.incarnation))
             case m.Drain():
                 number = next(self._drains)
                 self._draining[number] = (lane, request)
                 log.info("draining")
                 self._injector.heal()
-                self._step(DrainAsked(request=number, timeout_s=message.timeout_ms / 1000))
+                self._step(events.DrainAsked(request=number, timeout_s=message.timeout_ms / 1000))
             case m.Ping():
                 lane.reply(request, m.Pong())
             case m.InjectActorFault() | m.Steer():
@@ -492,7 +468,7 @@ class NodeShell(Shell):
         del self._lanes[peer.actor]
         if peer.kind in PROCESSES:
             self._inspector.note_state(peer.actor, "starting")
-        parted = Parted(actor=peer.actor, incarnation=peer.incarnation)
+        parted = events.Parted(actor=peer.actor, incarnation=peer.incarnation)
         if peer.kind == WORKER:
             self.workers.parted(parted, self.loop.time())
         self._step(parted)

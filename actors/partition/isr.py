@@ -16,26 +16,18 @@ values allow that, until a slice as new as the answer has come, together with th
 
 from __future__ import annotations
 
-from logeion.wire.errors import (
-    FencedLeaderEpochError,
-    IneligibleReplicaError,
-    InvalidRequestError,
-    InvalidUpdateVersionError,
-    OperationNotAttemptedError,
-    UnknownTopicIdError,
-    UnknownTopicOrPartitionError,
-)
+from logeion.wire import errors
 
 from ..messages import PartitionAltered, Slice
 
-REVERT = frozenset((IneligibleReplicaError.code, OperationNotAttemptedError.code))
+REVERT = frozenset((errors.IneligibleReplicaError.code, errors.OperationNotAttemptedError.code))
 AWAIT_SLICE = frozenset(
     (
-        FencedLeaderEpochError.code,
-        InvalidUpdateVersionError.code,
-        InvalidRequestError.code,
-        UnknownTopicOrPartitionError.code,
-        UnknownTopicIdError.code,
+        errors.FencedLeaderEpochError.code,
+        errors.InvalidUpdateVersionError.code,
+        errors.InvalidRequestError.code,
+        errors.UnknownTopicOrPartitionError.code,
+        errors.UnknownTopicIdError.code,
     )
 )
 

@@ -17,17 +17,8 @@ from logeion.log.lookup import search
 from logeion.log.records_end import RECORDS_END, RecordsEnd
 from logeion.log.steps import Steps
 from logeion.log.store import DamageError, is_full
+from logeion.wire import errors
 from logeion.wire.batch import claims_transaction
-from logeion.wire.errors import (
-    ConfigError,
-    InvalidRequestError,
-    KafkaError,
-    KafkaStorageError,
-    RequestTimedOutError,
-    StorageError,
-    UnknownServerError,
-    for_code,
-)
 
 from ..lanes.alarm import Alarm
 from ..lanes.lane import Lane, LaneListener
@@ -122,7 +113,7 @@ class LeaderService:
         log: Log,
         hello: Hello,
         path: Path,
-        fatal: Callable[[StorageError], None],
+        fatal: Callable[[errors.StorageError], None],
         slice: Slice | None = None,
         lag_time_max_s: float = 1.5,
         propose: Callable[[AlterPartition, OnAltered], None] = _nobody,
@@ -265,12 +256,12 @@ class LeaderService:
                     line.add(self._trim(ticket, message.epoch, self.machine.trim_target(message.offset)))
                 else:
                     lane.reply(request, self._rare(message))
-            except (KafkaError, StorageError) as error:
+            except (errors.KafkaError, errors.StorageError) as error:
                 self._fail(ticket, error)
 
-    def _fail(self, ticket: Ticket, error: KafkaError | StorageError) -> None:
+    def _fail(self, ticket: Ticket, error: errors.KafkaError | errors.StorageError) -> None:
         _reply(ticket, refusal(as_kafka(error), self.machine.epoch))
-        if isinstance(error, StorageError) and not is_full(error):
+        if isinstance(error, errors.StorageError) and not is_full(error):
             self._fatal(error)
 
     def _accept(self, mail: Mail, batch: Batch) -> None:
@@ -296,10 +287,10 @@ class LeaderService:
             self._verification = Verification(self.log, self.writer.transactions, mailbox)
         return self._verification
 
-    def _refuse(self, mail: Mail, error: KafkaError) -> None:
+    def _refuse(self, mail: Mail, error: errors.KafkaError) -> None:
         self._run([Refuse(mail, refusal(error, self.machine.epoch))])
 
-    def _turn_away(self, mail: Mail, error: KafkaError) -> None:
+    def _turn_away(self, mail: Mail, error: errors.KafkaError) -> None:
         self.writer.remember_early(mail)
         self._refuse(mail, error)
 
@@ -324,7 +315,7 @@ class LeaderService:
             case FindOffset():
                 self._check(message.epoch)
                 if message.probe and (obstacle := self.obstacle()):
-                    raise KafkaStorageError(obstacle)
+                    raise errors.KafkaStorageError(obstacle)
                 if message.timestamp == RECORDS_END:
                     return OffsetFound(offset=self.records_end.search(self.loop.time()))
                 return self._find(message.timestamp, read_committed=message.read_committed)
@@ -340,7 +331,7 @@ class LeaderService:
             case Configure():
                 self.configure(message.configs)
                 return Done()
-        raise InvalidRequestError(f"a partition does not answer {type(message).__name__}")
+        raise errors.InvalidRequestError(f"a partition does not answer {type(message).__name__}")
 
     def obstacle(self) -> str:
         """Why the disk keeps this leader from taking records now; empty if it does not."""
@@ -392,7 +383,9 @@ class LeaderService:
         if self._slow is None:
             self._slow = Line(self._pacer, self.loop)
         if self._slow.jobs >= SLOW_JOBS_MAX:
-            raise RequestTimedOutError(f"{SLOW_JOBS_MAX} searches and trims wait at this partition; ask again later")
+            raise errors.RequestTimedOutError(
+                f"{SLOW_JOBS_MAX} searches and trims wait at this partition; ask again later"
+            )
         return self._slow
 
     def _trim(self, ticket: Ticket, epoch: int, offset: int) -> Steps[None]:
@@ -402,7 +395,7 @@ class LeaderService:
             start = self.log.delete_before(offset)
             self.upkeep.deleted()
             self._trimmed(start)
-        except (KafkaError, StorageError) as error:
+        except (errors.KafkaError, errors.StorageError) as error:
             self._fail(ticket, error)
         else:
             _reply(ticket, LogTrimmed(low_watermark=self.machine.offsets.log_start))
@@ -411,7 +404,7 @@ class LeaderService:
         try:
             found = yield from search(self.log, message.timestamp)
             self._check(message.epoch)
-        except (KafkaError, StorageError) as error:
+        except (errors.KafkaError, errors.StorageError) as error:
             self._fail(ticket, error)
             return
         if found is None or (message.read_committed and found[0] >= self.log.last_stable_offset):
@@ -433,10 +426,10 @@ class LeaderService:
         lane = _lane(effect.lane)
         try:
             self.feeder.send(lane, effect.offset, effect.max_bytes, effect.message)
-        except StorageError as error:
+        except errors.StorageError as error:
             self._cannot_feed(lane, error)
 
-    def _cannot_feed(self, lane: Lane, error: StorageError) -> None:
+    def _cannot_feed(self, lane: Lane, error: errors.StorageError) -> None:
         if isinstance(error, DamageError) or isinstance(error.__cause__, FileNotFoundError):
             self._fatal(DamageError(str(error), error.path))
         else:
@@ -451,7 +444,7 @@ class LeaderService:
         def on_altered(result: PartitionAltered | int) -> None:
             if not isinstance(result, PartitionAltered):
                 # The controller refuses a proposal that another change has overtaken.
-                cause = for_code(result).name if result else "the controller did not answer"
+                cause = errors.for_code(result).name if result else "the controller did not answer"
                 log.info("%s: the ISR %s was not granted: %s", self.name, message.isr, cause)
             self._run(self.machine.altered(effect.number, result, self.loop.time()))
 
@@ -500,7 +493,9 @@ class LeaderService:
             case ProposeIsr():
                 self._propose_isr(effect)
             case GiveUp():
-                self._fatal(StorageError(f"{self.log.store.directory}: {effect.reason}", self.log.store.directory))
+                self._fatal(
+                    errors.StorageError(f"{self.log.store.directory}: {effect.reason}", self.log.store.directory)
+                )
             case Resigned():
                 log.info("%s resigns: epoch %d is over", self.name, self.machine.epoch)
             case _:
@@ -546,8 +541,8 @@ class LeaderService:
         """Use this effective configuration of the topic from now on."""
         try:
             config = LogConfig.from_topic(configs)
-        except ConfigError as error:
-            raise UnknownServerError(str(error)) from error
+        except errors.ConfigError as error:
+            raise errors.UnknownServerError(str(error)) from error
         self.log.configure(config)
         now = self.loop.time()
         self._run(self.machine.set_durable(config.flush == "ack", now))

@@ -24,17 +24,7 @@ from collections.abc import Hashable, Sequence
 import msgspec
 
 from logeion.log.epochs import EpochCache
-from logeion.wire.errors import (
-    InvalidProducerEpochError,
-    InvalidRequiredAcksError,
-    KafkaError,
-    NotEnoughReplicasAfterAppendError,
-    NotEnoughReplicasError,
-    NotLeaderOrFollowerError,
-    OffsetNotAvailableError,
-    OffsetOutOfRangeError,
-    RequestTimedOutError,
-)
+from logeion.wire import errors
 
 from ..messages import Advanced, Appended, FetchLog, PartitionAltered, Persisted, Slice, WriterOpened
 from .effects import Answer, Commit, Effect, Mail, Notify, Refuse, Resigned, Sync, Ticket, Write, Written, refusal
@@ -141,25 +131,27 @@ class Machine:
             effects.append(Write(accepted))
         return effects
 
-    def _objection(self, item: Mail) -> KafkaError | None:
+    def _objection(self, item: Mail) -> errors.KafkaError | None:
         if item.epoch != self.epoch or self.progress.resigned:
             return self.check_epoch(item.epoch)
         if item.writer and self._writers.get(item.writer) != item.incarnation:
             return _fenced(item.writer, item.incarnation)
         if item.acks == ACKS_ALL:
             if len(self.progress.isr.committed) < self.progress.min_isr:
-                return NotEnoughReplicasError(f"{len(self.isr)} in-sync replicas, {self.progress.min_isr} are needed")
+                return errors.NotEnoughReplicasError(
+                    f"{len(self.isr)} in-sync replicas, {self.progress.min_isr} are needed"
+                )
         elif item.acks not in (ACKS_NONE, ACKS_LEADER):
-            return InvalidRequiredAcksError(f"acks must be -1, 0 or 1, not {item.acks}")
+            return errors.InvalidRequiredAcksError(f"acks must be -1, 0 or 1, not {item.acks}")
         return None
 
     def written(
-        self, batches: Sequence[Mail], results: Sequence[Written | KafkaError], end: int, now: float
+        self, batches: Sequence[Mail], results: Sequence[Written | errors.KafkaError], end: int, now: float
     ) -> list[Effect]:
         """Take the results of a ``Write``, and the log's new end."""
         effects: list[Effect] = []
         for item, result in zip(batches, results, strict=True):
-            if isinstance(result, KafkaError):
+            if isinstance(result, errors.KafkaError):
                 effects.append(Answer(item.ticket, refusal(result, self.epoch)))
                 continue
             answer = Appended(
@@ -304,7 +296,7 @@ class Machine:
             if late:
                 waiters[:] = [waiter for waiter in waiters if waiter.deadline > now]
                 heapq.heapify(waiters)
-                error = RequestTimedOutError(
+                error = errors.RequestTimedOutError(
                     f"written, but not acknowledged by the in-sync replicas {sorted(self.isr)} in time"
                 )
                 effects.extend(Answer(waiter.ticket, refusal(error, self.epoch)) for waiter in late)
@@ -344,13 +336,13 @@ class Machine:
             position=position,
         )
 
-    def check_epoch(self, epoch: int) -> KafkaError | None:
+    def check_epoch(self, epoch: int) -> errors.KafkaError | None:
         """The error for a request in this epoch; None if this leader has that epoch and still leads."""
         if self.progress.resigned:
-            return NotLeaderOrFollowerError(f"this leader of epoch {self.epoch} has resigned")
+            return errors.NotLeaderOrFollowerError(f"this leader of epoch {self.epoch} has resigned")
         if epoch == self.epoch:
             return None
-        return NotLeaderOrFollowerError(f"epoch {epoch} was asked, this leader has epoch {self.epoch}")
+        return errors.NotLeaderOrFollowerError(f"epoch {epoch} was asked, this leader has epoch {self.epoch}")
 
     def latest(self) -> int:
         """The offset that ListOffsets calls latest: the watermark.
@@ -360,7 +352,7 @@ class Machine:
         """
         watermark, start = self.offsets.high_watermark, self.offsets.epoch_start
         if watermark < start:
-            raise OffsetNotAvailableError(
+            raise errors.OffsetNotAvailableError(
                 f"the new leader's watermark {watermark} has not reached its epoch's start {start}"
             )
         return watermark
@@ -374,7 +366,7 @@ class Machine:
         if offset == -1:
             return watermark
         if not 0 <= offset <= watermark:
-            raise OffsetOutOfRangeError(f"cannot delete up to {offset}: the high watermark is {watermark}")
+            raise errors.OffsetOutOfRangeError(f"cannot delete up to {offset}: the high watermark is {watermark}")
         return max(offset, self.offsets.log_start)
 
     def trimmed(self, log_start: int, now: float) -> None:
@@ -429,7 +421,7 @@ class Machine:
         while self._committing and self._committing[0].end <= committed:
             waiter = heapq.heappop(self._committing)
             if short:
-                error = NotEnoughReplicasAfterAppendError(f"only {len(self.isr)} in-sync replicas are left")
+                error = errors.NotEnoughReplicasAfterAppendError(f"only {len(self.isr)} in-sync replicas are left")
                 effects.append(Answer(waiter.ticket, refusal(error, self.epoch)))
             else:
                 effects.append(Answer(waiter.ticket, waiter.answer))
@@ -450,5 +442,7 @@ class Machine:
         return effects
 
 
-def _fenced(writer: str, incarnation: int) -> KafkaError:
-    return InvalidProducerEpochError(f"incarnation {incarnation} of writer {writer} has no session here (any more)")
+def _fenced(writer: str, incarnation: int) -> errors.KafkaError:
+    return errors.InvalidProducerEpochError(
+        f"incarnation {incarnation} of writer {writer} has no session here (any more)"
+    )

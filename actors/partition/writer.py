@@ -14,15 +14,8 @@ from logeion.log.admission import Inspected
 from logeion.log.files import Data
 from logeion.log.log import AppendInfo, Log
 from logeion.log.store import is_full
+from logeion.wire import errors
 from logeion.wire.batch import TRANSACTIONAL, BatchHeader, check_produced, read_header
-from logeion.wire.errors import (
-    CorruptMessageError,
-    KafkaError,
-    KafkaStorageError,
-    LogeionError,
-    NotEnoughReplicasError,
-    StorageError,
-)
 from logeion.wire.markers import build_marker
 
 from ..lanes.stream import Frame
@@ -38,11 +31,11 @@ class Batch(msgspec.Struct):
 
     frame: Frame
     # What ``checked`` has found.
-    header: BatchHeader | KafkaError
+    header: BatchHeader | errors.KafkaError
     enlisted_at: int = -1
     from_zero: bool = False
     # The result of its inspection; None if the batch needed none.
-    inspected: Inspected | KafkaError | None = None
+    inspected: Inspected | errors.KafkaError | None = None
 
 
 class Writer:
@@ -68,7 +61,7 @@ class Writer:
         batch = effect.mail.batch
         if not isinstance(batch, Batch):
             return
-        if effect.message.code == NotEnoughReplicasError.code:
+        if effect.message.code == errors.NotEnoughReplicasError.code:
             self._remember(effect.mail)
         batch.frame.release()
 
@@ -76,7 +69,7 @@ class Writer:
         """Let no later batch of its producer pass this refused one."""
         if not isinstance(mail.batch, Batch) or mail.writer:
             return
-        with contextlib.suppress(CorruptMessageError, KafkaError):
+        with contextlib.suppress(errors.CorruptMessageError, errors.KafkaError):
             header = read_header(mail.batch.frame.view)
             # A duplicate is not remembered. Its producer may have the acknowledgement by another lane, and would
             # then never send the batch again.
@@ -86,7 +79,7 @@ class Writer:
     def remember_early(self, mail: Mail) -> None:
         """The same for a batch that is refused while earlier ones wait, so that the log cannot judge its sequence."""
         assert isinstance(mail.batch, Batch)
-        with contextlib.suppress(CorruptMessageError):
+        with contextlib.suppress(errors.CorruptMessageError):
             header = read_header(mail.batch.frame.view)
             if header.producer_id >= 0:
                 self._refusals.note((None, header.producer_id, header.producer_epoch), header.base_sequence)
@@ -97,28 +90,30 @@ class Writer:
             if self._room.for_coordinators > 0:
                 return
         elif header.producer_id >= 0:
-            with contextlib.suppress(KafkaError):
+            with contextlib.suppress(errors.KafkaError):
                 if self._log.producers.check(header) is not None:
                     return
             self._refusals.note((None, header.producer_id, header.producer_epoch), header.base_sequence)
         self._on_full()
-        raise KafkaStorageError(self._room.refusal())
+        raise errors.KafkaStorageError(self._room.refusal())
 
     def _check_order(self, header: BatchHeader) -> None:
         """Raise ``NotEnoughReplicasError`` for a batch behind one that was refused for lack of replicas or room."""
         producer = (None, header.producer_id, header.producer_epoch)
         if self._refusals.behind(producer, header.base_sequence):
             self._refusals.note(producer, header.base_sequence)
-            raise NotEnoughReplicasError(
+            raise errors.NotEnoughReplicasError(
                 f"a batch of producer {header.producer_id} before this one was refused when too few replicas were in "
                 "sync, or the disk or a queue was full: send that one first"
             )
 
-    def write(self, mail: Sequence[Mail], now_ms: int) -> tuple[list[Written | KafkaError], StorageError | None]:
+    def write(
+        self, mail: Sequence[Mail], now_ms: int
+    ) -> tuple[list[Written | errors.KafkaError], errors.StorageError | None]:
         """Append these batches. Returns what became of each, and the error after which this replica must end."""
         log = self._log
         # None stands for a batch that goes to the log.
-        results: list[Written | KafkaError | None] = []
+        results: list[Written | errors.KafkaError | None] = []
         batches: list[tuple[Data, BatchHeader]] = []
         view: Data
         room = self._room.glance().for_producers
@@ -150,15 +145,15 @@ class Writer:
                         continue
                     view, header = _control_batch(batch, now_ms)
                     batches.append((view, header))
-            except KafkaError as error:
+            except errors.KafkaError as error:
                 results.append(error)
                 continue
             results.append(None)
             self._new_batches += 1
             self._new_bytes += len(view)
         infos = iter(log.append_many(batches, epoch=self._epoch, now_ms=now_ms) if batches else ())
-        broken: StorageError | None = None
-        settled: list[Written | KafkaError] = []
+        broken: errors.StorageError | None = None
+        settled: list[Written | errors.KafkaError] = []
         for at, item in enumerate(mail):
             batch, result = item.batch, results[at]
             if result is None:
@@ -169,9 +164,9 @@ class Writer:
                     if type(batch) is WriteMarker:
                         self.transactions.note_marker(batch, info.first_offset)
                 else:
-                    if isinstance(info, StorageError) and (log.failed is not None or not is_full(info)):
+                    if isinstance(info, errors.StorageError) and (log.failed is not None or not is_full(info)):
                         broken = info
-                    elif isinstance(info, StorageError):
+                    elif isinstance(info, errors.StorageError):
                         self._remember(item)
                         self._on_full()
                     result = as_kafka(info)
@@ -186,11 +181,11 @@ class Writer:
             raise error
 
 
-def checked(view: memoryview, limit: int, writer: str) -> BatchHeader | KafkaError:
+def checked(view: memoryview, limit: int, writer: str) -> BatchHeader | errors.KafkaError:
     """What ``check_produced`` returns or raises. A group writes a transaction's offsets without a sequence."""
     try:
         header = check_produced(view, limit, sequenced=not writer)
-    except KafkaError as error:
+    except errors.KafkaError as error:
         return error.with_traceback(None)
     return msgspec.structs.replace(header, base_sequence=-1) if writer and header.is_transactional else header
 
@@ -206,10 +201,10 @@ def _control_batch(marker: WriteMarker, now_ms: int) -> tuple[bytes, BatchHeader
     return batch, read_header(batch)
 
 
-def as_kafka(error: LogeionError) -> KafkaError:
+def as_kafka(error: errors.LogeionError) -> errors.KafkaError:
     """What a producer is told of an append that failed."""
-    if isinstance(error, KafkaError):
+    if isinstance(error, errors.KafkaError):
         return error
-    if isinstance(error, StorageError):
-        return KafkaStorageError(str(error))
-    return CorruptMessageError(str(error))
+    if isinstance(error, errors.StorageError):
+        return errors.KafkaStorageError(str(error))
+    return errors.CorruptMessageError(str(error))

@@ -31,26 +31,13 @@ from thespian.actors import ActorAddress, ThespianWatch, WatchMessage
 from logeion import host
 from logeion.wire.errors import ConfigError, StorageError
 
+from .. import messages as m
 from ..kinds import EACH_NODE, KINDS, ROOT
 from ..lanes.cluster_tls import ClusterTls
 from ..lanes.kept_lane import KeptLane
 from ..lanes.lane import Lane, introduce, socket_path
 from ..lanes.lane_table import LaneTable
 from ..lanes.stream import Frame
-from ..messages import (
-    AnyMessage,
-    ErrorLogged,
-    Hello,
-    InjectActorFault,
-    LogLevels,
-    Message,
-    Ping,
-    Pong,
-    SetFaults,
-    Slice,
-    StateChanged,
-    Work,
-)
 from ..messages.exit_codes import EXIT_CONFIG, EXIT_CRASH
 from ..settings import log_levels
 from ..settings.config import Config
@@ -109,7 +96,7 @@ class ActorSpec(msgspec.Struct, frozen=True, kw_only=True):
     configs: dict[str, str] = {}
     group: str | None = None
     # The slice that a Partition or Replica starts with. Newer slices come by Node's lane.
-    slice: Slice | None = None
+    slice: m.Slice | None = None
 
     @property
     def run_dir(self) -> Path:
@@ -128,9 +115,9 @@ class ActorSpec(msgspec.Struct, frozen=True, kw_only=True):
         """The name of the lane socket of an actor that is a process. Each node has one Node and one Controller."""
         return self.kind if self.kind in ("node", "controller") else self.actor.replace("/", "-")
 
-    def hello(self) -> Hello:
+    def hello(self) -> m.Hello:
         """How this actor introduces itself, as a part of the present process."""
-        return Hello(
+        return m.Hello(
             actor=self.actor,
             kind=self.kind,
             node=self.node,
@@ -168,7 +155,7 @@ class Shell:
         self,
         spec: ActorSpec,
         loop: asyncio.AbstractEventLoop,
-        tell_supervisor: Callable[[Message], None],
+        tell_supervisor: Callable[[m.Message], None],
         system: System | None = None,
     ) -> None:
         self.spec = spec
@@ -178,7 +165,7 @@ class Shell:
         self.system: System = system or System(loop, self.config)
         self.node_lane: Lane | None = None
         self.serves: bool = False
-        self._state = StateChanged(state="starting", epoch=spec.epoch)
+        self._state = m.StateChanged(state="starting", epoch=spec.epoch)
 
     async def live(self) -> None:
         """Start the actor, and report it to Node as running."""
@@ -214,11 +201,11 @@ class Shell:
         """The actor has crashed in its worker: call ``done`` once nothing that is shared uses its files any more."""
         done()
 
-    def on_supervisor(self, message: AnyMessage) -> None:
+    def on_supervisor(self, message: m.AnyMessage) -> None:
         """Handle a message of the Supervisor. Only Node gets such messages."""
         log.warning("message from the supervisor dropped message=%s", type(message).__name__)
 
-    def on_node(self, request: int, message: AnyMessage) -> None:
+    def on_node(self, request: int, message: m.AnyMessage) -> None:
         """Handle a message of Node; answer by ``self.node_lane.reply(request, ...)``."""
         log.warning("message from node dropped message=%s", type(message).__name__)
 
@@ -227,7 +214,7 @@ class Shell:
 
     def report(self, state: str, cause: str = "") -> None:
         """Tell Node this actor's state. Each new Node is told the state again."""
-        self._state = StateChanged(state=state, cause=cause, epoch=self.spec.epoch)
+        self._state = m.StateChanged(state=state, cause=cause, epoch=self.spec.epoch)
         if self.node_lane is not None:
             self.node_lane.tell(self._state)
 
@@ -249,11 +236,11 @@ class Shell:
 
     # For the debug requests of a process
 
-    def work(self) -> dict[str, Work]:
+    def work(self) -> dict[str, m.Work]:
         """The figures of the actors of this process."""
-        return {self.spec.actor: Work(time.thread_time())}
+        return {self.spec.actor: m.Work(time.thread_time())}
 
-    def inject_actor_fault(self, message: InjectActorFault) -> bool:
+    def inject_actor_fault(self, message: m.InjectActorFault) -> bool:
         """Do this to an actor of this process; False if it is not here. Node kills and pauses a process by signals."""
         if (message.actor, message.how) != (self.spec.actor, "crash"):
             return False
@@ -263,7 +250,7 @@ class Shell:
     def disconnect_clients(self, reason: str) -> None:
         """Close the connections of Kafka clients. Only a gateway has any."""
 
-    def on_error_logged(self, error: ErrorLogged) -> None:
+    def on_error_logged(self, error: m.ErrorLogged) -> None:
         """Have Node keep this error."""
         if self.node_lane is not None:
             self.node_lane.tell(error)
@@ -286,12 +273,12 @@ class Shell:
         self.node_lane = None
         if self.debug_requests is not None:
             # The next Node does not know these faults, and would never end them.
-            self.debug_requests.answer(SetFaults(faults=[]))
+            self.debug_requests.answer(m.SetFaults(faults=[]))
 
-    def _on_node_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
-        if isinstance(message, Ping):
-            lane.reply(request, Pong())
-        elif isinstance(message, LogLevels):
+    def _on_node_message(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
+        if isinstance(message, m.Ping):
+            lane.reply(request, m.Pong())
+        elif isinstance(message, m.LogLevels):
             log_levels.put(self.config.log.level, message.levels)
         elif self.debug_requests is not None and isinstance(message, Asked):
             lane.reply(request, self.debug_requests.answer(message))
@@ -378,7 +365,7 @@ class ActorProcess(Actor):
             log.critical("actor ends actor=%s error=%s", self._spec.actor, error, exc_info=error)
         os._exit(EXIT_CRASH)
 
-    def _hear(self, message: AnyMessage) -> None:
+    def _hear(self, message: m.AnyMessage) -> None:
         self._shell.on_supervisor(message)
 
     def _failed(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:

@@ -11,12 +11,7 @@ from __future__ import annotations
 import msgspec
 from msgspec.structs import replace
 
-from logeion.wire.errors import (
-    ConcurrentTransactionsError,
-    InvalidProducerIdMappingError,
-    InvalidTxnStateError,
-    ProducerFencedError,
-)
+from logeion.wire import errors
 
 from ..messages import EndTransaction, Enlist, InitProducer, NamedPartition
 from ..metadata.features import EPOCH_PER_TRANSACTION
@@ -69,12 +64,14 @@ def check_producer(known: Transaction | None, request: Request) -> Transaction:
     if known is not None and known.is_current(request):
         return known
     if known is None or request.producer_id not in (known.producer_id, known.granted[0]):
-        raise InvalidProducerIdMappingError(f"producer {request.producer_id} does not have this transactional id")
+        raise errors.InvalidProducerIdMappingError(
+            f"producer {request.producer_id} does not have this transactional id"
+        )
     raise _fenced(known, request)
 
 
-def _fenced(known: Transaction, request: Request) -> ProducerFencedError:
-    return ProducerFencedError(
+def _fenced(known: Transaction, request: Request) -> errors.ProducerFencedError:
+    return errors.ProducerFencedError(
         f"producer {request.producer_id} has epoch {request.producer_epoch}, "
         f"but the transactional id belongs to producer {known.producer_id} with epoch {known.epoch}"
     )
@@ -131,9 +128,9 @@ def ended(known: Transaction | None, request: EndTransaction, now_ms: int) -> Tr
             _check_repeated(known, request)
             return known
         if known.state in PREPARED:
-            raise ConcurrentTransactionsError("the previous transaction is still ending")
+            raise errors.ConcurrentTransactionsError("the previous transaction is still ending")
         if request.commit:
-            raise InvalidTxnStateError("there is no transaction to commit")
+            raise errors.InvalidTxnStateError("there is no transaction to commit")
         # The producer cannot know whether a failed Produce has begun a transaction. The new epoch fences that Produce.
         known = replace(known, started_ms=now_ms)
     state = PREPARE_COMMIT if request.commit else PREPARE_ABORT
@@ -148,9 +145,9 @@ def _check_repeated(known: Transaction, request: EndTransaction) -> None:
     """Raise unless the last transaction has ended as this request asks."""
     if known.state == EMPTY or request.commit != (known.state in COMMITTED):
         wish = "commit" if request.commit else "abort"
-        raise InvalidTxnStateError(f"a transaction in the state {STATE_NAMES[known.state]} cannot {wish}")
+        raise errors.InvalidTxnStateError(f"a transaction in the state {STATE_NAMES[known.state]} cannot {wish}")
     if known.state in PREPARED:
-        raise ConcurrentTransactionsError("another request is ending this transaction")
+        raise errors.ConcurrentTransactionsError("another request is ending this transaction")
 
 
 def fenced(known: Transaction, now_ms: int, *, may_return: bool) -> Transaction:

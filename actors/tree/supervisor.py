@@ -21,19 +21,8 @@ from thespian.actors import ActorAddress, ChildActorExited, ThespianWatch, Wakeu
 
 from logeion import host
 
+from .. import messages as m
 from ..kinds import EACH_NODE, KINDS, POOL, kind_of, placed
-from ..messages import (
-    ActorEntry,
-    ActorExited,
-    ActorsListed,
-    ActorStarted,
-    Hello,
-    ListActors,
-    LogLevels,
-    Message,
-    StartActor,
-    StopActor,
-)
 from ..messages.exit_codes import EXIT_CONFIG, EXIT_CRASH, EXIT_INTENSITY
 from ..runtime.shell import FAILURE, ActorProcess, ActorSpec
 from ..runtime.supervisor_lane import Life, NodeEnd
@@ -136,7 +125,7 @@ class Supervisor(Actor):
         # this pipe wakes the thread.
         self._awake, waker = host.wake_pipe()
         signal.set_wakeup_fd(waker, warn_on_full_buffer=False)
-        hello = Hello(
+        hello = m.Hello(
             actor=self._spec.actor,
             kind="supervisor",
             node=self._spec.node,
@@ -272,22 +261,22 @@ class Supervisor(Actor):
                 return child
         return None
 
-    def _hear(self, message: Message) -> None:
+    def _hear(self, message: m.Message) -> None:
         match message:
-            case StartActor():
+            case m.StartActor():
                 self._start_temporary(message)
-            case StopActor():
+            case m.StopActor():
                 child = self._children.get(message.actor)
                 if child is not None and child.incarnation == message.incarnation:
                     child.signal(signal.SIGKILL if message.force else signal.SIGTERM)
-            case ListActors():
+            case m.ListActors():
                 self._node_end.tell(self._listed(message.number))
-            case LogLevels():
+            case m.LogLevels():
                 log_levels.put(Config.decode(self._spec.config).log.level, message.levels)
             case _:
                 log.warning("message dropped message=%s", type(message).__name__)
 
-    def _start_temporary(self, message: StartActor) -> None:
+    def _start_temporary(self, message: m.StartActor) -> None:
         spec = ActorSpec.decode(message.spec)
         self._highest = max(self._highest, message.incarnation)
         self._reap()
@@ -296,7 +285,7 @@ class Supervisor(Actor):
             return
         if self._stopping >= 0 or child is not None or spec.kind not in TEMPORARY:
             log.warning("start refused actor=%s incarnation=%s", message.actor, message.incarnation)
-            self._node_end.tell(ActorExited(actor=message.actor, incarnation=message.incarnation))
+            self._node_end.tell(m.ActorExited(actor=message.actor, incarnation=message.incarnation))
             if child is not None:
                 # Node does not know of this child, or it would not have asked for another start.
                 self._node_end.tell(self._listed())
@@ -307,11 +296,11 @@ class Supervisor(Actor):
         except OSError as error:
             # The host has no processes or no memory left. The other actors live on, and Node tries again later.
             log.error("cannot start actor=%s error=%s", message.actor, error)
-            self._node_end.tell(ActorExited(actor=message.actor, incarnation=message.incarnation))
+            self._node_end.tell(m.ActorExited(actor=message.actor, incarnation=message.incarnation))
             return
         self._want_spares()
         self._node_end.tell(
-            ActorStarted(
+            m.ActorStarted(
                 actor=child.actor,
                 incarnation=child.incarnation,
                 pid=child.pid,
@@ -319,14 +308,16 @@ class Supervisor(Actor):
             )
         )
 
-    def _listed(self, number: int = 0) -> ActorsListed:
-        me = ActorEntry(actor=self._spec.actor, kind="supervisor", incarnation=self._spec.incarnation, pid=os.getpid())
-        return ActorsListed(
+    def _listed(self, number: int = 0) -> m.ActorsListed:
+        me = m.ActorEntry(
+            actor=self._spec.actor, kind="supervisor", incarnation=self._spec.incarnation, pid=os.getpid()
+        )
+        return m.ActorsListed(
             number=number,
             highest=self._highest,
             actors=[me]
             + [
-                ActorEntry(
+                m.ActorEntry(
                     actor=c.actor,
                     kind=c.kind,
                     incarnation=c.incarnation,
@@ -371,7 +362,7 @@ class Supervisor(Actor):
             f"signal={-code}" if code < 0 else f"status={code}",
         )
         self._node_end.tell(
-            ActorExited(actor=child.actor, incarnation=child.incarnation, restarts=restarts, status=code or 0)
+            m.ActorExited(actor=child.actor, incarnation=child.incarnation, restarts=restarts, status=code or 0)
         )
         if self._stopping >= 0 or child.kind in TEMPORARY:
             return

@@ -16,18 +16,7 @@ from typing import Any
 
 import msgspec
 
-from ..messages import (
-    ActorEntry,
-    ActorExited,
-    ActorsListed,
-    AnyMessage,
-    DescribeLogs,
-    InjectActorFault,
-    Message,
-    StartActor,
-    StopActor,
-    Work,
-)
+from .. import messages as m
 from ..messages.exit_codes import EXIT_CRASH, EXIT_LOST, EXIT_MOVED
 from ..partition.actor import PartitionShell
 from ..replica.actor import ReplicaShell
@@ -88,13 +77,13 @@ class WorkerShell(Shell):
         """Send a new Node the list of this worker's actors. Node asks for no start before it has that list."""
         if self.node_lane is not None:
             running = [self._entry(resident) for resident in self.residents.values()]
-            self.node_lane.tell(ActorsListed(actors=running, highest=self._highest))
+            self.node_lane.tell(m.ActorsListed(actors=running, highest=self._highest))
         # A new Node does not know of pauses, and would never end them.
         self._resume_all()
 
-    def _entry(self, resident: Resident) -> ActorEntry:
+    def _entry(self, resident: Resident) -> m.ActorEntry:
         spec = resident.spec
-        return ActorEntry(
+        return m.ActorEntry(
             actor=spec.actor,
             kind=spec.kind,
             incarnation=spec.incarnation,
@@ -102,18 +91,18 @@ class WorkerShell(Shell):
             restarts=self._restarts.get(spec.actor, 0),
         )
 
-    def on_node(self, request: int, message: AnyMessage) -> None:
+    def on_node(self, request: int, message: m.AnyMessage) -> None:
         """Start or end an actor."""
         match message:
-            case StartActor():
+            case m.StartActor():
                 self._start(message)
-            case StopActor():
+            case m.StopActor():
                 resident = self.residents.get(message.actor)
                 if resident is None or resident.spec.incarnation != message.incarnation:
                     return
                 self._to_stop[resident] = message.force or self._to_stop.get(resident, False)
                 self._stop_some()
-            case DescribeLogs() if self.node_lane is not None:
+            case m.DescribeLogs() if self.node_lane is not None:
                 self.node_lane.reply(request, log_figures.described(self.residents.values(), message))
             case _:
                 super().on_node(request, message)
@@ -133,10 +122,10 @@ class WorkerShell(Shell):
         self._stopped = 0
         self._stop_some()
 
-    def work(self) -> dict[str, Work]:
+    def work(self) -> dict[str, m.Work]:
         return super().work() | {actor: resident.loop.work() for actor, resident in self.residents.items()}
 
-    def inject_actor_fault(self, message: InjectActorFault) -> bool:
+    def inject_actor_fault(self, message: m.InjectActorFault) -> bool:
         resident = self.residents.get(message.actor)
         if resident is None:
             return super().inject_actor_fault(message)
@@ -161,14 +150,14 @@ class WorkerShell(Shell):
         while self._paused:
             self._paused.pop().loop.resume()
 
-    def _start(self, message: StartActor) -> None:
+    def _start(self, message: m.StartActor) -> None:
         self._highest = max(self._highest, message.incarnation)
         if self._leaving:
-            self._tell(ActorExited(actor=message.actor, incarnation=message.incarnation, status=0))
+            self._tell(m.ActorExited(actor=message.actor, incarnation=message.incarnation, status=0))
             return
         if message.actor in self.residents:
             log.warning("start refused actor=%s incarnation=%s", message.actor, message.incarnation)
-            self._tell(ActorExited(actor=message.actor, incarnation=message.incarnation, status=EXIT_CRASH))
+            self._tell(m.ActorExited(actor=message.actor, incarnation=message.incarnation, status=EXIT_CRASH))
             return
         spec = ActorSpec.decode(message.spec)
         spec = msgspec.structs.replace(spec, incarnation=message.incarnation, config=self.spec.config)
@@ -230,12 +219,12 @@ class WorkerShell(Shell):
             spec.incarnation,
             _PLAIN_ENDS.get(status, f"status={status}"),
         )
-        self._tell(ActorExited(actor=spec.actor, incarnation=spec.incarnation, restarts=restarts, status=status))
+        self._tell(m.ActorExited(actor=spec.actor, incarnation=spec.incarnation, restarts=restarts, status=status))
         self._entitle()
         if self._leaving and not self._has_served():
             self._quiet.set()
 
-    def _tell(self, message: Message) -> None:
+    def _tell(self, message: m.Message) -> None:
         # Without a lane nothing is lost: the next Node gets the list of actors.
         if self.node_lane is not None:
             self.node_lane.tell(message)

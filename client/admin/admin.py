@@ -7,38 +7,7 @@ from typing import Any, Protocol, TypeVar, Unpack, cast
 
 import msgspec
 
-from logeion.wire import scram
-from logeion.wire.apis import (
-    CreatableTopic,
-    CreatableTopicConfig,
-    CreatePartitionsRequest,
-    CreatePartitionsResponse,
-    CreatePartitionsTopic,
-    CreateTopicsRequest,
-    CreateTopicsResponse,
-    DeleteRecordsPartition,
-    DeleteRecordsRequest,
-    DeleteRecordsResponse,
-    DeleteRecordsTopic,
-    DeleteTopicsRequest,
-    DeleteTopicsResponse,
-    DeleteTopicState,
-    DescribeConfigsRequest,
-    DescribeConfigsResource,
-    DescribeConfigsResponse,
-    IncrementalAlterableConfig,
-    IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResource,
-    IncrementalAlterConfigsResponse,
-)
-from logeion.wire.errors import (
-    InvalidRequestError,
-    KafkaError,
-    NotControllerError,
-    ThrottlingQuotaExceededError,
-    UnknownServerError,
-    for_code,
-)
+from logeion.wire import apis, errors, scram
 from logeion.wire.fields import Struct
 
 from ..acls import Acl, AclFilter
@@ -148,28 +117,28 @@ class Admin:
         -1 stands for the broker's default (KIP-464). ``validate_only`` checks the request and creates nothing.
         Raises TopicAlreadyExistsError.
         """
-        topic = CreatableTopic(
+        topic = apis.CreatableTopic(
             name=name,
             num_partitions=partitions,
             replication_factor=replication_factor,
-            configs=[CreatableTopicConfig(name=key, value=value) for key, value in (configs or {}).items()],
+            configs=[apis.CreatableTopicConfig(name=key, value=value) for key, value in (configs or {}).items()],
         )
-        request = CreateTopicsRequest(
+        request = apis.CreateTopicsRequest(
             topics=[topic], timeout_ms=self._controller.timeout_ms, validate_only=validate_only
         )
         await self._change(
-            CREATE_TOPICS, request, lambda answer: cast(CreateTopicsResponse, answer).topics, f"topic {name!r}"
+            CREATE_TOPICS, request, lambda answer: cast(apis.CreateTopicsResponse, answer).topics, f"topic {name!r}"
         )
         if not validate_only:
             await self._cluster.retrying(lambda: self._led(name), what=f"leaders of {name!r}")
 
     async def delete_topic(self, name: str) -> None:
         """Deletes a topic and its records. Raises UnknownTopicOrPartitionError."""
-        request = DeleteTopicsRequest(
-            topics=[DeleteTopicState(name=name)], topic_names=[name], timeout_ms=self._controller.timeout_ms
+        request = apis.DeleteTopicsRequest(
+            topics=[apis.DeleteTopicState(name=name)], topic_names=[name], timeout_ms=self._controller.timeout_ms
         )
         await self._change(
-            DELETE_TOPICS, request, lambda answer: cast(DeleteTopicsResponse, answer).responses, f"topic {name!r}"
+            DELETE_TOPICS, request, lambda answer: cast(apis.DeleteTopicsResponse, answer).responses, f"topic {name!r}"
         )
         self._cluster.metadata.topics.pop(name, None)
 
@@ -178,10 +147,13 @@ class Admin:
 
         New records of a key may then go to another partition than its old ones.
         """
-        topic = CreatePartitionsTopic(name=name, count=partitions, assignments=None)
-        request = CreatePartitionsRequest(topics=[topic], timeout_ms=self._controller.timeout_ms)
+        topic = apis.CreatePartitionsTopic(name=name, count=partitions, assignments=None)
+        request = apis.CreatePartitionsRequest(topics=[topic], timeout_ms=self._controller.timeout_ms)
         await self._change(
-            CREATE_PARTITIONS, request, lambda answer: cast(CreatePartitionsResponse, answer).results, f"topic {name!r}"
+            CREATE_PARTITIONS,
+            request,
+            lambda answer: cast(apis.CreatePartitionsResponse, answer).results,
+            f"topic {name!r}",
         )
 
     async def topics(self) -> list[TopicInfo]:
@@ -208,7 +180,7 @@ class Admin:
         """The losses of data that no operator has acknowledged, by partition or node. Other brokers know of none."""
         try:
             found = await self._configs(BROKER_RESOURCE, LOSSES, None)
-        except InvalidRequestError:
+        except errors.InvalidRequestError:
             return {}
         return {
             config.name: config.value for config in found if config.value and config.value.startswith(f"{config.name} ")
@@ -226,18 +198,20 @@ class Admin:
 
     async def delete_records(self, topic: str, partition: int, before: int) -> int:
         """Deletes the records below offset ``before`` (-1: the high watermark). Returns the new log start offset."""
-        wanted = DeleteRecordsTopic(
-            name=topic, partitions=[DeleteRecordsPartition(partition_index=partition, offset=before)]
+        wanted = apis.DeleteRecordsTopic(
+            name=topic, partitions=[apis.DeleteRecordsPartition(partition_index=partition, offset=before)]
         )
-        request = DeleteRecordsRequest(topics=[wanted], timeout_ms=self._controller.timeout_ms)
+        request = apis.DeleteRecordsRequest(topics=[wanted], timeout_ms=self._controller.timeout_ms)
 
         async def ask() -> int:
             await self._cluster.topic(topic)
             node = self._cluster.metadata.leader(topic, partition)
-            answer = cast(DeleteRecordsResponse, await self._cluster.call(DELETE_RECORDS, request, node=node))
+            answer = cast(apis.DeleteRecordsResponse, await self._cluster.call(DELETE_RECORDS, request, node=node))
             entry = _only(_only(answer.topics).partitions)
             if entry.error_code:
-                raise for_code(entry.error_code)(f"{topic}[{partition}]: records before {before} cannot be deleted")
+                raise errors.for_code(entry.error_code)(
+                    f"{topic}[{partition}]: records before {before} cannot be deleted"
+                )
             return entry.low_watermark
 
         return await self._cluster.retrying(ask, what=f"deleting records of {topic}[{partition}]")
@@ -370,16 +344,16 @@ class Admin:
         self, kind: int, name: str, set_values: Mapping[str, str] | None, unset: Iterable[str], about: str
     ) -> None:
         changes = [
-            IncrementalAlterableConfig(name=key, config_operation=SET, value=value)
+            apis.IncrementalAlterableConfig(name=key, config_operation=SET, value=value)
             for key, value in (set_values or {}).items()
         ]
-        changes += [IncrementalAlterableConfig(name=key, config_operation=DELETE, value=None) for key in unset]
-        resource = IncrementalAlterConfigsResource(resource_type=kind, resource_name=name, configs=changes)
-        request = IncrementalAlterConfigsRequest(resources=[resource])
+        changes += [apis.IncrementalAlterableConfig(name=key, config_operation=DELETE, value=None) for key in unset]
+        resource = apis.IncrementalAlterConfigsResource(resource_type=kind, resource_name=name, configs=changes)
+        request = apis.IncrementalAlterConfigsRequest(resources=[resource])
         await self._change(
             INCREMENTAL_ALTER_CONFIGS,
             request,
-            lambda answer: cast(IncrementalAlterConfigsResponse, answer).responses,
+            lambda answer: cast(apis.IncrementalAlterConfigsResponse, answer).responses,
             about,
         )
 
@@ -392,10 +366,10 @@ class Admin:
         self, kind: int, name: str, keys: Iterable[str] | None, node: int | None = None
     ) -> list[ConfigValue]:
         wanted = None if keys is None else list(keys)
-        resource = DescribeConfigsResource(resource_type=kind, resource_name=name, configuration_keys=wanted)
-        request = DescribeConfigsRequest(resources=[resource])
+        resource = apis.DescribeConfigsResource(resource_type=kind, resource_name=name, configuration_keys=wanted)
+        request = apis.DescribeConfigsRequest(resources=[resource])
         # Not retried: a missing topic is reported, not waited for.
-        answer = cast(DescribeConfigsResponse, await self._cluster.call(DESCRIBE_CONFIGS, request, node=node))
+        answer = cast(apis.DescribeConfigsResponse, await self._cluster.call(DESCRIBE_CONFIGS, request, node=node))
         result = _only(answer.results)
         _raise_for(result, f"configuration of {name!r}")
         return [
@@ -411,12 +385,12 @@ class Admin:
         That error is retried only if the controller has moved or is busy.
         """
 
-        async def ask() -> KafkaError | None:
+        async def ask() -> errors.KafkaError | None:
             try:
                 _raise_for(_only(list(entries(await self._controller.call_once(api_key, request)))), about)
-            except (NotControllerError, ThrottlingQuotaExceededError):
+            except (errors.NotControllerError, errors.ThrottlingQuotaExceededError):
                 raise
-            except KafkaError as error:
+            except errors.KafkaError as error:
                 return error  # returned, so that ``retrying`` does not retry it even if it is retriable
             return None
 
@@ -427,13 +401,13 @@ class Admin:
 
 def _only(entries: list[R]) -> R:
     if len(entries) != 1:
-        raise UnknownServerError(f"the broker sent {len(entries)} results for 1 request")
+        raise errors.UnknownServerError(f"the broker sent {len(entries)} results for 1 request")
     return entries[0]
 
 
 def _raise_for(answer: object, about: str) -> None:
     entry = cast(_Answer, answer)
     if entry.error_code:
-        kind: type[KafkaError] = for_code(entry.error_code)
+        kind: type[errors.KafkaError] = errors.for_code(entry.error_code)
         message = entry.error_message or (kind.__doc__ or "").strip()
         raise kind(message if about.partition(" ")[2] in message else f"{about}: {message}")

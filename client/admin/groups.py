@@ -6,16 +6,7 @@ from typing import cast
 
 import msgspec
 
-from logeion.wire.apis import (
-    ConsumerGroupDescribeRequest,
-    ConsumerGroupDescribeResponse,
-    DeleteGroupsRequest,
-    DeleteGroupsResponse,
-    DescribeGroupsRequest,
-    DescribeGroupsResponse,
-    ListGroupsRequest,
-    ListGroupsResponse,
-)
+from logeion.wire import apis
 from logeion.wire.errors import GroupIdNotFoundError, KafkaError, UnsupportedVersionError, WireError, for_code
 
 from ..consumer.assignors import decode_assignment
@@ -66,7 +57,9 @@ class Groups(GroupOffsets):
             await self._cluster.refresh(())
             found = {}
             for node in self._cluster.metadata.brokers:
-                answer = cast(ListGroupsResponse, await self._cluster.call(LIST_GROUPS, ListGroupsRequest(), node=node))
+                answer = cast(
+                    apis.ListGroupsResponse, await self._cluster.call(LIST_GROUPS, apis.ListGroupsRequest(), node=node)
+                )
                 if answer.error_code:
                     raise for_code(answer.error_code)(f"the groups of broker {node}")
                 for listed in answer.groups:
@@ -79,8 +72,8 @@ class Groups(GroupOffsets):
 
     async def describe(self, group: str) -> GroupInfo:
         """One group with its members. Raises GroupIdNotFoundError."""
-        request = DescribeGroupsRequest(groups=[group])
-        answer = await self._ask(group, DESCRIBE_GROUPS, request, DescribeGroupsResponse)
+        request = apis.DescribeGroupsRequest(groups=[group])
+        answer = await self._ask(group, DESCRIBE_GROUPS, request, apis.DescribeGroupsResponse)
         found = answer.groups[0]
         if found.error_code and found.error_code != GroupIdNotFoundError.code:
             raise for_code(found.error_code)(f"group {group!r}")
@@ -105,9 +98,9 @@ class Groups(GroupOffsets):
         return await self._describe_consumer(group)
 
     async def _describe_consumer(self, group: str) -> GroupInfo:
-        request = ConsumerGroupDescribeRequest(group_ids=[group])
+        request = apis.ConsumerGroupDescribeRequest(group_ids=[group])
         try:
-            answer = await self._ask(group, CONSUMER_GROUP_DESCRIBE, request, ConsumerGroupDescribeResponse)
+            answer = await self._ask(group, CONSUMER_GROUP_DESCRIBE, request, apis.ConsumerGroupDescribeResponse)
         except UnsupportedVersionError as error:
             # An older broker has classic groups only, and has just said that there is none of this name.
             raise GroupIdNotFoundError(f"there is no group {group!r}") from error
@@ -138,8 +131,8 @@ class Groups(GroupOffsets):
 
     async def delete(self, group: str) -> None:
         """Deletes a group and its committed offsets. Raises GroupIdNotFoundError, NonEmptyGroupError."""
-        request = DeleteGroupsRequest(groups_names=[group])
-        answer = await self._ask(group, DELETE_GROUPS, request, DeleteGroupsResponse)
+        request = apis.DeleteGroupsRequest(groups_names=[group])
+        answer = await self._ask(group, DELETE_GROUPS, request, apis.DeleteGroupsResponse)
         if code := answer.results[0].error_code:
             raise _refusal(code, group)
 

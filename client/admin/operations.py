@@ -11,45 +11,7 @@ from typing import TypeVar, cast
 
 import msgspec
 
-from logeion.wire.apis import (
-    ZERO_UUID,
-    AddRaftVoterRequest,
-    AddRaftVoterResponse,
-    AlterPartitionReassignmentsRequest,
-    AlterPartitionReassignmentsResponse,
-    ApiVersionsRequest,
-    ApiVersionsResponse,
-    DescribeClusterRequest,
-    DescribeClusterResponse,
-    DescribeConfigsRequest,
-    DescribeConfigsResource,
-    DescribeConfigsResponse,
-    DescribeQuorumRequest,
-    DescribeQuorumResponse,
-    DescribeTopicPartitionsRequest,
-    DescribeTopicPartitionsResponse,
-    ElectLeadersRequest,
-    ElectLeadersResponse,
-    FeatureUpdate,
-    ListPartitionReassignmentsRequest,
-    ListPartitionReassignmentsResponse,
-    MetadataRequest,
-    MetadataRequestTopic,
-    MetadataResponse,
-    QuorumPartition,
-    QuorumReplica,
-    QuorumTopic,
-    ReassignablePartition,
-    ReassignableTopic,
-    RemoveRaftVoterRequest,
-    RemoveRaftVoterResponse,
-    TopicPartitionsToElect,
-    TopicRequest,
-    UnregisterBrokerRequest,
-    UnregisterBrokerResponse,
-    UpdateFeaturesRequest,
-    UpdateFeaturesResponse,
-)
+from logeion.wire import apis
 from logeion.wire.errors import KafkaError, LogeionError, UnsupportedVersionError, for_code
 from logeion.wire.fields import Struct
 
@@ -158,7 +120,7 @@ class Operations:
 
     async def describe(self) -> ClusterState:
         """The cluster's registered brokers. Fenced ones are included if the answering broker reports them."""
-        request = DescribeClusterRequest(include_fenced_brokers=True)
+        request = apis.DescribeClusterRequest(include_fenced_brokers=True)
 
         async def ask() -> ClusterState:
             connection = await self._cluster.any_connection()
@@ -166,7 +128,7 @@ class Operations:
                 version = connection.version_of(DESCRIBE_CLUSTER)
             except UnsupportedVersionError:
                 return await self._by_metadata()
-            answer = cast(DescribeClusterResponse, await self._any(DESCRIBE_CLUSTER, request))
+            answer = cast(apis.DescribeClusterResponse, await self._any(DESCRIBE_CLUSTER, request))
             _raise_for(answer.error_code, answer.error_message)
             nodes = tuple(
                 NodeState(
@@ -195,7 +157,7 @@ class Operations:
                 connection = await self._cluster.connection(node)
                 await connection.request(
                     API_VERSIONS,
-                    ApiVersionsRequest(client_software_name="logeion", client_software_version="1"),
+                    apis.ApiVersionsRequest(client_software_name="logeion", client_software_version="1"),
                     timeout_s=self._cluster.connect_timeout_s,
                 )
             except LogeionError:
@@ -221,9 +183,11 @@ class Operations:
 
     async def _described(self, topics: Sequence[str] | None) -> list[PartitionState]:
         found = []
-        request = DescribeTopicPartitionsRequest(topics=[TopicRequest(name=name) for name in sorted(topics or ())])
+        request = apis.DescribeTopicPartitionsRequest(
+            topics=[apis.TopicRequest(name=name) for name in sorted(topics or ())]
+        )
         while True:
-            answer = cast(DescribeTopicPartitionsResponse, await self._any(DESCRIBE_TOPIC_PARTITIONS, request))
+            answer = cast(apis.DescribeTopicPartitionsResponse, await self._any(DESCRIBE_TOPIC_PARTITIONS, request))
             for topic in answer.topics:
                 _raise_for(topic.error_code, f"topic {topic.name!r}")
                 found += [
@@ -245,9 +209,10 @@ class Operations:
             request = msgspec.structs.replace(request, cursor=answer.next_cursor)
 
     async def _from_metadata(self, topics: Sequence[str] | None) -> list[PartitionState]:
-        wanted = None if topics is None else [MetadataRequestTopic(name=name) for name in topics]
+        wanted = None if topics is None else [apis.MetadataRequestTopic(name=name) for name in topics]
         answer = cast(
-            MetadataResponse, await self._any(METADATA, MetadataRequest(topics=wanted, allow_auto_topic_creation=False))
+            apis.MetadataResponse,
+            await self._any(METADATA, apis.MetadataRequest(topics=wanted, allow_auto_topic_creation=False)),
         )
         found = []
         for topic in answer.topics:
@@ -273,17 +238,17 @@ class Operations:
         names = sorted(set(topics))
         found = {}
         for at in range(0, len(names), TOGETHER):
-            request = DescribeConfigsRequest(
+            request = apis.DescribeConfigsRequest(
                 resources=[
-                    DescribeConfigsResource(
+                    apis.DescribeConfigsResource(
                         resource_type=TOPIC_RESOURCE, resource_name=name, configuration_keys=[MIN_INSYNC]
                     )
                     for name in names[at : at + TOGETHER]
                 ]
             )
 
-            async def ask(request: DescribeConfigsRequest = request) -> DescribeConfigsResponse:
-                return cast(DescribeConfigsResponse, await self._any(DESCRIBE_CONFIGS, request))
+            async def ask(request: apis.DescribeConfigsRequest = request) -> apis.DescribeConfigsResponse:
+                return cast(apis.DescribeConfigsResponse, await self._any(DESCRIBE_CONFIGS, request))
 
             answer = await self._cluster.retrying(ask, what="the topics' configuration")
             for result in answer.results:
@@ -297,8 +262,10 @@ class Operations:
 
         Raises UnsupportedVersionError if the broker cannot describe one, and NotControllerError while it has no leader.
         """
-        topic = QuorumTopic(topic_name="__cluster_metadata", partitions=[QuorumPartition(partition_index=0)])
-        answer = cast(DescribeQuorumResponse, await self._any(DESCRIBE_QUORUM, DescribeQuorumRequest(topics=[topic])))
+        topic = apis.QuorumTopic(topic_name="__cluster_metadata", partitions=[apis.QuorumPartition(partition_index=0)])
+        answer = cast(
+            apis.DescribeQuorumResponse, await self._any(DESCRIBE_QUORUM, apis.DescribeQuorumRequest(topics=[topic]))
+        )
         _raise_for(answer.error_code, answer.error_message)
         described = answer.topics[0].partitions[0]
         _raise_for(described.error_code, described.error_message)
@@ -312,10 +279,10 @@ class Operations:
 
     async def features(self) -> list[Feature]:
         """The cluster's features, sorted by name."""
-        request = ApiVersionsRequest(client_software_name="logeion", client_software_version="1")
+        request = apis.ApiVersionsRequest(client_software_name="logeion", client_software_version="1")
 
-        async def ask() -> ApiVersionsResponse:
-            return cast(ApiVersionsResponse, await self._any(API_VERSIONS, request))
+        async def ask() -> apis.ApiVersionsResponse:
+            return cast(apis.ApiVersionsResponse, await self._any(API_VERSIONS, request))
 
         answer = await self._cluster.retrying(ask, what="the cluster's features")
         levels = {feature.name: feature.max_version_level for feature in answer.finalized_features}
@@ -337,11 +304,13 @@ class Operations:
         wanted = None
         if partitions is not None:
             grouped = _grouped((where, where.partition) for where in partitions)
-            wanted = [TopicPartitionsToElect(topic=topic, partitions=numbers) for topic, numbers in grouped.items()]
-        request = ElectLeadersRequest(
+            wanted = [
+                apis.TopicPartitionsToElect(topic=topic, partitions=numbers) for topic, numbers in grouped.items()
+            ]
+        request = apis.ElectLeadersRequest(
             election_type=int(unclean), topic_partitions=wanted, timeout_ms=self._controller.timeout_ms
         )
-        answer = await self._change(ELECT_LEADERS, request, ElectLeadersResponse)
+        answer = await self._change(ELECT_LEADERS, request, apis.ElectLeadersResponse)
         results = {
             TopicPartition(topic.topic, result.partition_id): _error(result.error_code, result.error_message)
             for topic in answer.replica_election_results
@@ -361,15 +330,17 @@ class Operations:
         grouped = _grouped(
             (
                 where,
-                ReassignablePartition(partition_index=where.partition, replicas=None if nodes is None else list(nodes)),
+                apis.ReassignablePartition(
+                    partition_index=where.partition, replicas=None if nodes is None else list(nodes)
+                ),
             )
             for where, nodes in replicas.items()
         )
-        request = AlterPartitionReassignmentsRequest(
+        request = apis.AlterPartitionReassignmentsRequest(
             timeout_ms=self._controller.timeout_ms,
-            topics=[ReassignableTopic(name=topic, partitions=partitions) for topic, partitions in grouped.items()],
+            topics=[apis.ReassignableTopic(name=topic, partitions=partitions) for topic, partitions in grouped.items()],
         )
-        answer = await self._change(ALTER_REASSIGNMENTS, request, AlterPartitionReassignmentsResponse)
+        answer = await self._change(ALTER_REASSIGNMENTS, request, apis.AlterPartitionReassignmentsResponse)
         _raise_for(answer.error_code, answer.error_message)
         return {
             TopicPartition(topic.name, partition.partition_index): _error(partition.error_code, partition.error_message)
@@ -379,8 +350,8 @@ class Operations:
 
     async def reassignments(self) -> list[Reassignment]:
         """The partitions that are being moved, in order."""
-        request = ListPartitionReassignmentsRequest(timeout_ms=self._controller.timeout_ms)
-        answer = await self._change(LIST_REASSIGNMENTS, request, ListPartitionReassignmentsResponse)
+        request = apis.ListPartitionReassignmentsRequest(timeout_ms=self._controller.timeout_ms)
+        answer = await self._change(LIST_REASSIGNMENTS, request, apis.ListPartitionReassignmentsResponse)
         _raise_for(answer.error_code, answer.error_message)
         found = [
             Reassignment(
@@ -397,17 +368,17 @@ class Operations:
 
     async def add_voter(self, node: int) -> None:
         """Makes this node a voter of the metadata quorum. Raises DuplicateVoterError."""
-        request = AddRaftVoterRequest(
-            cluster_id=None, timeout_ms=self._controller.timeout_ms, voter_id=node, voter_directory_id=ZERO_UUID
+        request = apis.AddRaftVoterRequest(
+            cluster_id=None, timeout_ms=self._controller.timeout_ms, voter_id=node, voter_directory_id=apis.ZERO_UUID
         )
-        answer = await self._change(ADD_VOTER, request, AddRaftVoterResponse)
+        answer = await self._change(ADD_VOTER, request, apis.AddRaftVoterResponse)
         _raise_for(answer.error_code, answer.error_message)
 
     async def remove_voter(self, node: int) -> None:
         """Removes this node from the voters of the metadata quorum. Raises VoterNotFoundError."""
-        directory = ZERO_UUID
-        request = RemoveRaftVoterRequest(cluster_id=None, voter_id=node, voter_directory_id=directory)
-        answer = await self._change(REMOVE_VOTER, request, RemoveRaftVoterResponse)
+        directory = apis.ZERO_UUID
+        request = apis.RemoveRaftVoterRequest(cluster_id=None, voter_id=node, voter_directory_id=directory)
+        answer = await self._change(REMOVE_VOTER, request, apis.RemoveRaftVoterResponse)
         _raise_for(answer.error_code, answer.error_message)
 
     async def unregister(self, node: int) -> None:
@@ -416,22 +387,22 @@ class Operations:
         The node's replicas stay missing until they are reassigned. A node that still runs registers again. Raises
         BrokerIdNotRegisteredError.
         """
-        request = UnregisterBrokerRequest(broker_id=node)
-        answer = await self._change(UNREGISTER_BROKER, request, UnregisterBrokerResponse)
+        request = apis.UnregisterBrokerRequest(broker_id=node)
+        answer = await self._change(UNREGISTER_BROKER, request, apis.UnregisterBrokerResponse)
         _raise_for(answer.error_code, answer.error_message)
 
     async def set_features(self, levels: Mapping[str, int], *, downgrade: bool = False) -> None:
         """Finalises these feature levels, all or none. Raises InvalidUpdateVersionError, FeatureUpdateFailedError."""
-        request = UpdateFeaturesRequest(
+        request = apis.UpdateFeaturesRequest(
             timeout_ms=self._controller.timeout_ms,
             feature_updates=[
-                FeatureUpdate(
+                apis.FeatureUpdate(
                     feature=name, max_version_level=level, allow_downgrade=downgrade, upgrade_type=2 if downgrade else 1
                 )
                 for name, level in levels.items()
             ],
         )
-        answer = await self._change(UPDATE_FEATURES, request, UpdateFeaturesResponse)
+        answer = await self._change(UPDATE_FEATURES, request, apis.UpdateFeaturesResponse)
         for result in answer.results:
             _raise_for(result.error_code, result.error_message)
         _raise_for(answer.error_code, answer.error_message)
@@ -455,7 +426,7 @@ def _grouped(entries: Iterable[tuple[TopicPartition, T]]) -> dict[str, list[T]]:
     return topics
 
 
-def _member(replica: QuorumReplica) -> QuorumMember:
+def _member(replica: apis.QuorumReplica) -> QuorumMember:
     return QuorumMember(
         replica.replica_id, replica.log_end_offset, replica.last_fetch_timestamp, replica.last_caught_up_timestamp
     )

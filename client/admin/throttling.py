@@ -5,12 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import cast
 
-from logeion.wire.apis import (
-    IncrementalAlterableConfig,
-    IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResource,
-    IncrementalAlterConfigsResponse,
-)
+from logeion.wire import apis
 from logeion.wire.errors import UnknownTopicOrPartitionError, for_code
 
 from ..net.cluster import Cluster
@@ -96,12 +91,12 @@ async def alter_broker(cluster: Cluster, node: int, changes: list[Change]) -> No
     await _alter(cluster, [_resource(BROKER_RESOURCE, str(node), changes)], asked)
 
 
-async def _alter(cluster: Cluster, resources: list[IncrementalAlterConfigsResource], node: int | None) -> None:
-    request = IncrementalAlterConfigsRequest(resources=resources)
+async def _alter(cluster: Cluster, resources: list[apis.IncrementalAlterConfigsResource], node: int | None) -> None:
+    request = apis.IncrementalAlterConfigsRequest(resources=resources)
 
     async def ask() -> None:
         answer = cast(
-            IncrementalAlterConfigsResponse,
+            apis.IncrementalAlterConfigsResponse,
             await cluster.call(INCREMENTAL_ALTER_CONFIGS, request, node=node),
         )
         for response in answer.responses:
@@ -114,6 +109,8 @@ async def _alter(cluster: Cluster, resources: list[IncrementalAlterConfigsResour
     await cluster.retrying(ask, what="a change of settings")
 
 
-def _resource(kind: int, name: str, changes: list[Change]) -> IncrementalAlterConfigsResource:
-    configs = [IncrementalAlterableConfig(name=key, config_operation=how, value=value) for key, how, value in changes]
-    return IncrementalAlterConfigsResource(resource_type=kind, resource_name=name, configs=configs)
+def _resource(kind: int, name: str, changes: list[Change]) -> apis.IncrementalAlterConfigsResource:
+    configs = [
+        apis.IncrementalAlterableConfig(name=key, config_operation=how, value=value) for key, how, value in changes
+    ]
+    return apis.IncrementalAlterConfigsResource(resource_type=kind, resource_name=name, configs=configs)

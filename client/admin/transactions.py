@@ -8,28 +8,7 @@ import time
 from collections.abc import Iterable
 from typing import cast
 
-from logeion.wire.apis import (
-    ActiveProducer,
-    DescribeProducersRequest,
-    DescribeProducersResponse,
-    DescribeProducersTopic,
-    DescribeTransactionsRequest,
-    DescribeTransactionsResponse,
-    InitProducerIdRequest,
-    ListTransactionsRequest,
-    ListTransactionsResponse,
-    WritableTxnMarker,
-    WritableTxnMarkerTopic,
-    WriteTxnMarkersRequest,
-    WriteTxnMarkersResponse,
-)
-from logeion.wire.errors import (
-    ConfigError,
-    SecurityDisabledError,
-    TransactionalIdAuthorizationFailedError,
-    TransactionalIdNotFoundError,
-    UnknownTopicOrPartitionError,
-)
+from logeion.wire import apis, errors
 
 from ..net.cluster import Cluster
 from ..net.coordinators import TRANSACTION, Coordinator, raise_first
@@ -57,13 +36,13 @@ class Transactions:
         self._cluster = cluster
 
     async def ls(self, states: Iterable[str]) -> list[TransactionListing]:
-        return await listed(self._cluster, ListTransactionsRequest(state_filters=list(states)))
+        return await listed(self._cluster, apis.ListTransactionsRequest(state_filters=list(states)))
 
     async def describe(self, transactional_id: str) -> TransactionInfo:
         coordinator = Coordinator(self._cluster, TRANSACTION, transactional_id)
         answer = await coordinator.ask(
             DESCRIBE_TRANSACTIONS,
-            DescribeTransactionsRequest(transactional_ids=[transactional_id]),
+            apis.DescribeTransactionsRequest(transactional_ids=[transactional_id]),
             lambda answer: [(state.error_code, repr(transactional_id)) for state in answer.transaction_states],
         )
         found = answer.transaction_states[0]
@@ -80,7 +59,7 @@ class Transactions:
 
     async def abort(self, transactional_id: str) -> None:
         timeout_ms = (await self.describe(transactional_id)).timeout_ms
-        request = InitProducerIdRequest(transactional_id=transactional_id, transaction_timeout_ms=timeout_ms)
+        request = apis.InitProducerIdRequest(transactional_id=transactional_id, transaction_timeout_ms=timeout_ms)
         await Coordinator(self._cluster, TRANSACTION, transactional_id).ask(INIT_PRODUCER_ID, request)
 
     async def producers(self, partitions: Iterable[TopicPartition]) -> list[ProducerInfo]:
@@ -97,7 +76,7 @@ class Transactions:
 
     async def abort_hanging(self, found: HangingTransaction) -> None:
         if found.transactional_id is not None:
-            raise ConfigError(f"only its coordinator may end the transaction of {found.transactional_id!r}")
+            raise errors.ConfigError(f"only its coordinator may end the transaction of {found.transactional_id!r}")
         active = found.producer
         if active in await self.producers([active.tp]):  # or the marker would abort a later transaction
             await write_abort(
@@ -108,7 +87,7 @@ class Transactions:
         await self._cluster.refresh()
         topics = self._cluster.metadata.topics
         if STATE_TOPIC not in topics:
-            with contextlib.suppress(UnknownTopicOrPartitionError):
+            with contextlib.suppress(errors.UnknownTopicOrPartitionError):
                 await self._cluster.topic(STATE_TOPIC)  # raises if ACLs hide the topic
             return []
         # This raises while a partition has no leader, so no coordinator is missing from the list below.
@@ -123,7 +102,7 @@ class Transactions:
         coordinated = []
         for entry in await self.ls(OPEN_STATES):
             if entry.producer_id in ids:
-                with contextlib.suppress(TransactionalIdNotFoundError):
+                with contextlib.suppress(errors.TransactionalIdNotFoundError):
                     coordinated.append(await self.describe(entry.transactional_id))
         # A transaction that has ended between the two questions does not hang.
         unchanged = set(await self._producers({producer.tp for producer in old}))
@@ -139,16 +118,16 @@ class Transactions:
         """
         try:
             acls = await Access(self._cluster).acls({"resource": "transactional_id"})
-        except SecurityDisabledError:
+        except errors.SecurityDisabledError:
             return
         other = f"~{secrets.token_hex(8)}"
         names = {other, *(acl.name + other if acl.prefixed else acl.name for acl in acls)}
         answer = await self._cluster.call(
-            DESCRIBE_TRANSACTIONS, DescribeTransactionsRequest(transactional_ids=[*names])
+            DESCRIBE_TRANSACTIONS, apis.DescribeTransactionsRequest(transactional_ids=[*names])
         )
-        for state in cast(DescribeTransactionsResponse, answer).transaction_states:
-            if state.error_code == TransactionalIdAuthorizationFailedError.code:
-                raise TransactionalIdAuthorizationFailedError(
+        for state in cast(apis.DescribeTransactionsResponse, answer).transaction_states:
+            if state.error_code == errors.TransactionalIdAuthorizationFailedError.code:
+                raise errors.TransactionalIdAuthorizationFailedError(
                     "only a user with the right DESCRIBE on all transactional ids can tell whether a transaction hangs"
                 )
 
@@ -162,17 +141,17 @@ class Transactions:
         return sorted(found, key=lambda producer: (producer.tp, producer.producer_id))
 
 
-async def listed(cluster: Cluster, request: ListTransactionsRequest) -> list[TransactionListing]:
+async def listed(cluster: Cluster, request: apis.ListTransactionsRequest) -> list[TransactionListing]:
     """The answers of all brokers to this request, sorted by id. Raises ConfigError for an unknown state."""
     for state in request.state_filters:
         if state not in STATES:
-            raise ConfigError(f"{state!r} is not a state of transactions; the states are {', '.join(STATES)}")
+            raise errors.ConfigError(f"{state!r} is not a state of transactions; the states are {', '.join(STATES)}")
 
     async def ask() -> list[TransactionListing]:
         await cluster.refresh(())
         found = {}
         for node in list(cluster.metadata.brokers):
-            answer = cast(ListTransactionsResponse, await cluster.call(LIST_TRANSACTIONS, request, node=node))
+            answer = cast(apis.ListTransactionsResponse, await cluster.call(LIST_TRANSACTIONS, request, node=node))
             raise_first([(answer.error_code, f"the transactions of broker {node}")])
             for state in answer.transaction_states:
                 name = state.transactional_id
@@ -184,17 +163,19 @@ async def listed(cluster: Cluster, request: ListTransactionsRequest) -> list[Tra
 
 async def producers_at(cluster: Cluster, node: int, partitions: Iterable[tuple[str, int]]) -> list[ProducerInfo]:
     """The producers of these partitions, as this broker knows them. Does not retry."""
-    topics = [DescribeProducersTopic(name=name, partition_indexes=some) for name, some in by_topic(partitions).items()]
-    answer = await cluster.call(DESCRIBE_PRODUCERS, DescribeProducersRequest(topics=topics), node=node)
+    topics = [
+        apis.DescribeProducersTopic(name=name, partition_indexes=some) for name, some in by_topic(partitions).items()
+    ]
+    answer = await cluster.call(DESCRIBE_PRODUCERS, apis.DescribeProducersRequest(topics=topics), node=node)
     found = []
-    for topic in cast(DescribeProducersResponse, answer).topics:
+    for topic in cast(apis.DescribeProducersResponse, answer).topics:
         for entry in topic.partitions:
             raise_first([(entry.error_code, f"{topic.name}[{entry.partition_index}]")])
             found += [_producer(topic.name, entry.partition_index, producer) for producer in entry.active_producers]
     return found
 
 
-def _producer(topic: str, partition: int, producer: ActiveProducer) -> ProducerInfo:
+def _producer(topic: str, partition: int, producer: apis.ActiveProducer) -> ProducerInfo:
     start = producer.current_txn_start_offset
     return ProducerInfo(
         topic,
@@ -212,18 +193,18 @@ async def write_abort(
     cluster: Cluster, tp: TopicPartition, producer_id: int, producer_epoch: int, coordinator_epoch: int
 ) -> None:
     """Makes the partition's leader write an abort marker, without the coordinator."""
-    marker = WritableTxnMarker(
+    marker = apis.WritableTxnMarker(
         producer_id=producer_id,
         producer_epoch=producer_epoch,
         transaction_result=False,
-        topics=[WritableTxnMarkerTopic(name=tp.topic, partition_indexes=[tp.partition])],
+        topics=[apis.WritableTxnMarkerTopic(name=tp.topic, partition_indexes=[tp.partition])],
         coordinator_epoch=coordinator_epoch,
     )
     about = f"the abort marker for {tp.topic}[{tp.partition}]"
 
     async def ask() -> None:
-        request, node = WriteTxnMarkersRequest(markers=[marker]), cluster.metadata.leader(*tp)
-        answer = cast(WriteTxnMarkersResponse, await cluster.call(WRITE_TXN_MARKERS, request, node=node))
+        request, node = apis.WriteTxnMarkersRequest(markers=[marker]), cluster.metadata.leader(*tp)
+        answer = cast(apis.WriteTxnMarkersResponse, await cluster.call(WRITE_TXN_MARKERS, request, node=node))
         topics = [topic for result in answer.markers for topic in result.topics]
         raise_first((partition.error_code, about) for topic in topics for partition in topic.partitions)
 

@@ -10,26 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
-from logeion.wire.apis import (
-    HeartbeatRequest,
-    JoinGroupRequest,
-    JoinGroupRequestProtocol,
-    JoinGroupResponse,
-    LeaveGroupRequest,
-    MemberIdentity,
-    SyncGroupRequest,
-    SyncGroupRequestAssignment,
-    SyncGroupResponse,
-)
-from logeion.wire.errors import (
-    ConfigError,
-    IllegalGenerationError,
-    KafkaError,
-    MemberIdRequiredError,
-    RebalanceInProgressError,
-    UnknownMemberIdError,
-    for_code,
-)
+from logeion.wire import apis, errors
 
 from ..positions import TopicPartition
 from .assignors import (
@@ -66,7 +47,9 @@ class ClassicMembership:
         """Raises ConfigError."""
         unknown = [name for name in assignors if name not in ASSIGNORS]
         if unknown or not assignors:
-            raise ConfigError(f"partition_assignment_strategy={list(assignors)}: must be from {', '.join(ASSIGNORS)}")
+            raise errors.ConfigError(
+                f"partition_assignment_strategy={list(assignors)}: must be from {', '.join(ASSIGNORS)}"
+            )
         self.group = group
         self.topics: tuple[str, ...] = tuple(sorted(set(topics)))
         self.assignors: tuple[str, ...] = tuple(assignors)
@@ -106,28 +89,28 @@ class ClassicMembership:
         self.generation = -1
         self.owned = []
 
-    def join(self, reason: str = "") -> JoinGroupRequest:
+    def join(self, reason: str = "") -> apis.JoinGroupRequest:
         """The request to join, or to join again."""
         self.phase = "out"
         data = encode_subscription(Subscription(self.topics, tuple(self.owned), self.generation))
-        return JoinGroupRequest(
+        return apis.JoinGroupRequest(
             group_id=self.group,
             session_timeout_ms=self.session_timeout_ms,
             rebalance_timeout_ms=self.rebalance_timeout_ms,
             member_id=self.member_id,
             group_instance_id=self.instance_id,
             protocol_type="consumer",
-            protocols=[JoinGroupRequestProtocol(name=name, metadata=data) for name in self.assignors],
+            protocols=[apis.JoinGroupRequestProtocol(name=name, metadata=data) for name in self.assignors],
             reason=reason or None,
         )
 
-    def joined(self, answer: JoinGroupResponse) -> bool:
+    def joined(self, answer: apis.JoinGroupResponse) -> bool:
         """Handles the answer to a join. True: sync next; False: join again. Raises KafkaError (see ``refused``)."""
         if answer.error_code:
-            if for_code(answer.error_code) is MemberIdRequiredError:
+            if errors.for_code(answer.error_code) is errors.MemberIdRequiredError:
                 self.member_id = answer.member_id
                 return False
-            raise for_code(answer.error_code)(f"joining group {self.group!r}")
+            raise errors.for_code(answer.error_code)(f"joining group {self.group!r}")
         self.member_id = answer.member_id
         self.generation = answer.generation_id
         self.protocol = answer.protocol_name or ""
@@ -135,22 +118,22 @@ class ClassicMembership:
         self.phase = "syncing"
         return True
 
-    def topics_of(self, answer: JoinGroupResponse) -> set[str]:
+    def topics_of(self, answer: apis.JoinGroupResponse) -> set[str]:
         """The topics whose partition counts ``sync`` needs: all members' topics for the group's leader, else none."""
         if not self.leader:
             return set()
         return {topic for member in self._members(answer).values() for topic in member.topics}
 
-    def sync(self, answer: JoinGroupResponse, counts: Mapping[str, int]) -> SyncGroupRequest:
+    def sync(self, answer: apis.JoinGroupResponse, counts: Mapping[str, int]) -> apis.SyncGroupRequest:
         """The request for this member's assignment. The group's leader sends everyone's in it. Raises WireError."""
         given = []
         if self.leader and not answer.skip_assignment:
             assign = ASSIGNORS[self.protocol]
             given = [
-                SyncGroupRequestAssignment(member_id=member, assignment=encode_assignment(tps))
+                apis.SyncGroupRequestAssignment(member_id=member, assignment=encode_assignment(tps))
                 for member, tps in assign(self._members(answer), counts).items()
             ]
-        return SyncGroupRequest(
+        return apis.SyncGroupRequest(
             group_id=self.group,
             generation_id=self.generation,
             member_id=self.member_id,
@@ -160,16 +143,16 @@ class ClassicMembership:
             assignments=given,
         )
 
-    def _members(self, answer: JoinGroupResponse) -> dict[str, Subscription]:
+    def _members(self, answer: apis.JoinGroupResponse) -> dict[str, Subscription]:
         return {
             member.member_id: decode_subscription(bytes(member.metadata), member.group_instance_id)
             for member in answer.members
         }
 
-    def synced(self, answer: SyncGroupResponse) -> Change:
+    def synced(self, answer: apis.SyncGroupResponse) -> Change:
         """Takes in the new assignment and returns what it changes. Raises KafkaError, WireError."""
         if answer.error_code:
-            raise for_code(answer.error_code)(f"the assignment in group {self.group!r}")
+            raise errors.for_code(answer.error_code)(f"the assignment in group {self.group!r}")
         now = decode_assignment(bytes(answer.assignment))
         before = set(self.owned)
         revoked = [tp for tp in self.owned if tp not in set(now)]
@@ -178,41 +161,41 @@ class ClassicMembership:
         self.phase = "stable"
         return Change(revoked, added, self.cooperative and bool(revoked))
 
-    def heartbeat(self) -> HeartbeatRequest:
+    def heartbeat(self) -> apis.HeartbeatRequest:
         """The heartbeat, to be sent at every interval while stable. Pass an error in its answer to ``refused``."""
-        return HeartbeatRequest(
+        return apis.HeartbeatRequest(
             group_id=self.group,
             generation_id=self.generation,
             member_id=self.member_id,
             group_instance_id=self.instance_id,
         )
 
-    def leave(self) -> LeaveGroupRequest | None:
+    def leave(self) -> apis.LeaveGroupRequest | None:
         """The request to leave; None for a static member, which may come back, and for one that never joined."""
         if self.instance_id is not None or not self.member_id:
             return None
-        return LeaveGroupRequest(
+        return apis.LeaveGroupRequest(
             group_id=self.group,
             member_id=self.member_id,
             members=[
-                MemberIdentity(member_id=self.member_id, group_instance_id=None, reason="the consumer was closed")
+                apis.MemberIdentity(member_id=self.member_id, group_instance_id=None, reason="the consumer was closed")
             ],
         )
 
-    def refused(self, error: KafkaError) -> str:
+    def refused(self, error: errors.KafkaError) -> str:
         """What to do after an error of the coordinator.
 
         "rejoin", "lost" (other members have the partitions: join again), "elsewhere" (look up the coordinator and
         repeat the request), "again" (repeat the request) or "fatal".
         """
-        if isinstance(error, RebalanceInProgressError):
+        if isinstance(error, errors.RebalanceInProgressError):
             self.phase = "out"
             return "rejoin"
-        if isinstance(error, UnknownMemberIdError | IllegalGenerationError):
+        if isinstance(error, errors.UnknownMemberIdError | errors.IllegalGenerationError):
             self.phase = "out"
             self.generation = -1
             self.owned = []
-            if isinstance(error, UnknownMemberIdError):
+            if isinstance(error, errors.UnknownMemberIdError):
                 self.member_id = ""
             return "lost"
         if error.name in ("NOT_COORDINATOR", "COORDINATOR_NOT_AVAILABLE"):

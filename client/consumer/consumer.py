@@ -7,15 +7,7 @@ from collections.abc import AsyncIterator, Coroutine, Iterable, Mapping
 from types import TracebackType
 from typing import Any, cast
 
-from logeion.wire.apis import (
-    FetchRequest,
-    FetchResponse,
-    ListOffsetsPartition,
-    ListOffsetsPartitionResponse,
-    ListOffsetsRequest,
-    ListOffsetsResponse,
-    ListOffsetsTopic,
-)
+from logeion.wire import apis
 from logeion.wire.errors import (
     FencedLeaderEpochError,
     KafkaError,
@@ -213,10 +205,10 @@ class Consumer:
 
     async def found_offsets(
         self, topic: str, partitions: Iterable[int], timestamp: int
-    ) -> dict[int, ListOffsetsPartitionResponse]:
+    ) -> dict[int, apis.ListOffsetsPartitionResponse]:
         """Like ``offsets``, but with the timestamp and leader epoch of each record found."""
         left = set(partitions)
-        found: dict[int, ListOffsetsPartitionResponse] = {}
+        found: dict[int, apis.ListOffsetsPartitionResponse] = {}
 
         async def ask() -> None:
             await self._cluster.topic(topic)
@@ -428,7 +420,7 @@ class Consumer:
         names = {position.topic_id: position.tp.topic for position in positions}
         by_id = are_ids(names)
         ask = session.ask(wanted, {name: topic_id for topic_id, name in names.items()} if by_id else None)
-        request = FetchRequest(
+        request = apis.FetchRequest(
             max_wait_ms=self._fetch_max_wait_ms,
             min_bytes=self._fetch_min_bytes,
             max_bytes=self._fetch_max_bytes,
@@ -443,7 +435,7 @@ class Consumer:
             answered = await self._cluster.call(
                 FETCH, request, node=node, timeout_s=timeout_s, purpose=self._purpose, by_id=by_id
             )
-            answer = cast(FetchResponse, answered)
+            answer = cast(apis.FetchResponse, answered)
             if not session.answered(answer.error_code, answer.session_id):
                 return
             if answer.error_code:
@@ -515,18 +507,18 @@ async def list_offsets(
     replica_id: int = -1,
     timeout_ms: int | None = None,
     wait_s: float | None = None,
-) -> dict[TopicPartition, ListOffsetsPartitionResponse]:
+) -> dict[TopicPartition, apis.ListOffsetsPartitionResponse]:
     """One broker's answers to ListOffsets, with their error codes. Does not retry.
 
     ``timeout_ms`` limits the broker, and ``wait_s`` this client. The default of both is the request timeout.
     """
     topics = [
-        ListOffsetsTopic(name, [ListOffsetsPartition(index, timestamp=timestamp) for index in indexes])
+        apis.ListOffsetsTopic(name, [apis.ListOffsetsPartition(index, timestamp=timestamp) for index in indexes])
         for name, indexes in partitions.items()
     ]
     timeout_ms = int(cluster.request_timeout_s * 1000) if timeout_ms is None else timeout_ms
-    request = ListOffsetsRequest(replica_id, isolation, topics, timeout_ms)
-    answer = cast(ListOffsetsResponse, await cluster.call(LIST_OFFSETS, request, node=node, timeout_s=wait_s))
+    request = apis.ListOffsetsRequest(replica_id, isolation, topics, timeout_ms)
+    answer = cast(apis.ListOffsetsResponse, await cluster.call(LIST_OFFSETS, request, node=node, timeout_s=wait_s))
     return {TopicPartition(topic.name, row.partition_index): row for topic in answer.topics for row in topic.partitions}
 
 

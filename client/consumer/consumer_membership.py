@@ -10,18 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
-from logeion.wire.apis import (
-    ConsumerGroupHeartbeatRequest,
-    ConsumerGroupHeartbeatResponse,
-    ConsumerGroupHeartbeatTopicPartitions,
-)
-from logeion.wire.errors import (
-    FencedMemberEpochError,
-    KafkaError,
-    StaleMemberEpochError,
-    UnknownMemberIdError,
-    for_code,
-)
+from logeion.wire import apis, errors
 
 from ..positions import TopicPartition
 from .classic_membership import Change
@@ -64,9 +53,9 @@ class ConsumerMembership:
         """Whether this member has joined, and so may commit."""
         return self.generation > JOIN
 
-    def heartbeat(self) -> ConsumerGroupHeartbeatRequest:
+    def heartbeat(self) -> apis.ConsumerGroupHeartbeatRequest:
         """The next heartbeat: complete when the member joins, later only with what has changed."""
-        request = ConsumerGroupHeartbeatRequest(
+        request = apis.ConsumerGroupHeartbeatRequest(
             group_id=self.group, member_id=self.member_id, member_epoch=self.generation
         )
         if self.generation == JOIN:
@@ -86,21 +75,21 @@ class ConsumerMembership:
         """Notes that the last heartbeat may not have arrived: the next one reports the owned partitions again."""
         self._reported = None
 
-    def leave(self) -> ConsumerGroupHeartbeatRequest | None:
+    def leave(self) -> apis.ConsumerGroupHeartbeatRequest | None:
         """The heartbeat that leaves the group; None for a member that never joined."""
         if not self.stable:
             return None
-        return ConsumerGroupHeartbeatRequest(
+        return apis.ConsumerGroupHeartbeatRequest(
             group_id=self.group,
             member_id=self.member_id,
             instance_id=self.instance_id,
             member_epoch=LEAVE if self.instance_id is None else LEAVE_STATIC,
         )
 
-    def answered(self, answer: ConsumerGroupHeartbeatResponse) -> None:
+    def answered(self, answer: apis.ConsumerGroupHeartbeatResponse) -> None:
         """Takes in the answer to a heartbeat. Raises KafkaError (see ``refused``)."""
         if answer.error_code:
-            kind = for_code(answer.error_code)
+            kind = errors.for_code(answer.error_code)
             raise kind(answer.error_message or f"heartbeat in group {self.group!r}")
         self.member_id = answer.member_id or self.member_id
         self.generation = answer.member_epoch
@@ -141,26 +130,26 @@ class ConsumerMembership:
         self.owned = []
         self._target = self._reported = None
 
-    def refused(self, error: KafkaError) -> str:
+    def refused(self, error: errors.KafkaError) -> str:
         """What to do after an error of the coordinator; see ``ClassicMembership.refused``.
 
         "lost" (other members have the partitions: join again), "behind" (get the new epoch by a heartbeat, then repeat
         the request), "elsewhere", "again" or "fatal".
         """
-        if isinstance(error, FencedMemberEpochError | UnknownMemberIdError):
+        if isinstance(error, errors.FencedMemberEpochError | errors.UnknownMemberIdError):
             self.forget()
             return "lost"
-        if isinstance(error, StaleMemberEpochError):
+        if isinstance(error, errors.StaleMemberEpochError):
             return "behind"
         if error.name in ("NOT_COORDINATOR", "COORDINATOR_NOT_AVAILABLE"):
             return "elsewhere"
         return "again" if error.retriable else "fatal"
 
-    def _owned_by_id(self) -> list[ConsumerGroupHeartbeatTopicPartitions]:
+    def _owned_by_id(self) -> list[apis.ConsumerGroupHeartbeatTopicPartitions]:
         by_id: dict[str, list[int]] = {}
         for tp in self.owned:
             by_id.setdefault(self._ids[tp.topic], []).append(tp.partition)
         return [
-            ConsumerGroupHeartbeatTopicPartitions(topic_id=topic_id, partitions=partitions)
+            apis.ConsumerGroupHeartbeatTopicPartitions(topic_id=topic_id, partitions=partitions)
             for topic_id, partitions in by_id.items()
         ]

@@ -10,17 +10,7 @@ from typing import TypeVar, cast
 
 import msgspec
 
-from logeion.wire.apis import (
-    OffsetCommitRequest,
-    OffsetCommitRequestPartition,
-    OffsetCommitRequestTopic,
-    OffsetCommitResponse,
-    OffsetFetchRequest,
-    OffsetFetchRequestGroup,
-    OffsetFetchRequestTopic,
-    OffsetFetchRequestTopics,
-    OffsetFetchResponse,
-)
+from logeion.wire import apis
 from logeion.wire.errors import CoordinatorNotAvailableError, NotCoordinatorError, for_code
 from logeion.wire.fields import Struct
 
@@ -69,16 +59,16 @@ class GroupOffsets:
         UnstableOffsetCommitError after ``deadline_s``. Kafka reports a partition whose first commit is in such a
         transaction only if ``partitions`` names it.
         """
-        request = OffsetFetchRequest(group_id=group, topics=None, require_stable=stable)
-        one_group = OffsetFetchRequestGroup(group_id=group, topics=None)
+        request = apis.OffsetFetchRequest(group_id=group, topics=None, require_stable=stable)
+        one_group = apis.OffsetFetchRequestGroup(group_id=group, topics=None)
         if partitions is not None:
             rows = by_topic(partitions).items()
-            request.topics = [OffsetFetchRequestTopic(name=name, partition_indexes=some) for name, some in rows]
-            one_group.topics = [OffsetFetchRequestTopics(name=name, partition_indexes=some) for name, some in rows]
+            request.topics = [apis.OffsetFetchRequestTopic(name=name, partition_indexes=some) for name, some in rows]
+            one_group.topics = [apis.OffsetFetchRequestTopics(name=name, partition_indexes=some) for name, some in rows]
         request.groups = [one_group]
 
         async def ask() -> dict[TopicPartition, CommittedOffset]:
-            answer = await self._once(group, OFFSET_FETCH, request, OffsetFetchResponse)
+            answer = await self._once(group, OFFSET_FETCH, request, apis.OffsetFetchResponse)
             code = answer.groups[0].error_code if answer.groups else answer.error_code
             if code:
                 raise for_code(code)(f"the offsets of group {group!r}")
@@ -110,20 +100,20 @@ class GroupOffsets:
         rest = list(offsets.items())
         while rest:
             part, rest = rest[:TOGETHER], rest[TOGETHER:]
-            topics: dict[str, list[OffsetCommitRequestPartition]] = {}
+            topics: dict[str, list[apis.OffsetCommitRequestPartition]] = {}
             for where, offset in part:
-                entry = OffsetCommitRequestPartition(
+                entry = apis.OffsetCommitRequestPartition(
                     partition_index=where.partition,
                     committed_offset=offset,
                     committed_leader_epoch=wrote.get(where, -1),
                     committed_metadata=notes.get(where, ""),
                 )
                 topics.setdefault(where.topic, []).append(entry)
-            request = OffsetCommitRequest(
+            request = apis.OffsetCommitRequest(
                 group_id=group,
-                topics=[OffsetCommitRequestTopic(name=name, partitions=rows) for name, rows in topics.items()],
+                topics=[apis.OffsetCommitRequestTopic(name=name, partitions=rows) for name, rows in topics.items()],
             )
-            answer = await self._ask(group, OFFSET_COMMIT, request, OffsetCommitResponse)
+            answer = await self._ask(group, OFFSET_COMMIT, request, apis.OffsetCommitResponse)
             for topic in answer.topics:
                 for partition in topic.partitions:
                     if partition.error_code:

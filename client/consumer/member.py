@@ -15,12 +15,7 @@ import weakref
 from collections.abc import Callable, Coroutine, Mapping
 from typing import Any, cast
 
-from logeion.wire.apis import (
-    OffsetCommitRequest,
-    OffsetCommitRequestPartition,
-    OffsetCommitRequestTopic,
-    OffsetCommitResponse,
-)
+from logeion.wire import apis
 from logeion.wire.errors import (
     KafkaError,
     LogeionError,
@@ -199,9 +194,9 @@ class Member(abc.ABC):
         offsets are.
         """
         known = self._cluster.metadata
-        topics: dict[tuple[str, str], list[OffsetCommitRequestPartition]] = {}  # by name and id; "": not known
+        topics: dict[tuple[str, str], list[apis.OffsetCommitRequestPartition]] = {}  # by name and id; "": not known
         for tp, offset in news.items():
-            entry = OffsetCommitRequestPartition(
+            entry = apis.OffsetCommitRequestPartition(
                 partition_index=tp.partition,
                 committed_offset=offset,
                 committed_leader_epoch=-1 if epochs is None else epochs.get(tp, -1),
@@ -226,20 +221,20 @@ class Member(abc.ABC):
             await self._beat()
             await self._cluster.retrying(ask, what=what, deadline_s=deadline_s)
 
-    async def _commit_once(self, topics: Mapping[tuple[str, str], list[OffsetCommitRequestPartition]]) -> None:
+    async def _commit_once(self, topics: Mapping[tuple[str, str], list[apis.OffsetCommitRequestPartition]]) -> None:
         """Sends one commit, with the current member epoch. ``topics`` are by name and id. Raises KafkaError."""
         names = {topic_id: name for name, topic_id in topics}
-        request = OffsetCommitRequest(
+        request = apis.OffsetCommitRequest(
             group_id=self._membership.group,
             generation_id_or_member_epoch=self._membership.generation,
             member_id=self._membership.member_id,
             group_instance_id=self._membership.instance_id,
             topics=[
-                OffsetCommitRequestTopic(name=name, topic_id=topic_id or ZERO_UUID, partitions=rows)
+                apis.OffsetCommitRequestTopic(name=name, topic_id=topic_id or ZERO_UUID, partitions=rows)
                 for (name, topic_id), rows in topics.items()
             ],
         )
-        answer = cast(OffsetCommitResponse, await self._ask(OFFSET_COMMIT, request, by_id=are_ids(names)))
+        answer = cast(apis.OffsetCommitResponse, await self._ask(OFFSET_COMMIT, request, by_id=are_ids(names)))
         for topic in answer.topics:
             for partition in topic.partitions:
                 if partition.error_code:

@@ -6,12 +6,7 @@ import logging
 from collections.abc import Awaitable, Callable, Iterable
 from typing import cast
 
-from logeion.wire.apis import (
-    OffsetForLeaderEpochRequest,
-    OffsetForLeaderEpochResponse,
-    OffsetForLeaderPartition,
-    OffsetForLeaderTopic,
-)
+from logeion.wire import apis
 from logeion.wire.errors import KafkaError, OffsetOutOfRangeError, UnsupportedVersionError, for_code
 
 from ..net.cluster import Cluster
@@ -68,16 +63,17 @@ class Resets:
 
     async def _compare(self, node: int, positions: list[Position], purpose: str) -> None:
         asked = {position.tp: (position, position.next_fetch) for position in positions}
-        topics: dict[str, list[OffsetForLeaderPartition]] = {}
+        topics: dict[str, list[apis.OffsetForLeaderPartition]] = {}
         for tp, (position, offset) in asked.items():
-            entry = OffsetForLeaderPartition(
+            entry = apis.OffsetForLeaderPartition(
                 partition=tp.partition,
                 current_leader_epoch=position.leader_epoch,
                 leader_epoch=position.epoch_before(offset),
             )
             topics.setdefault(tp.topic, []).append(entry)
-        request = OffsetForLeaderEpochRequest(
-            replica_id=-1, topics=[OffsetForLeaderTopic(topic=name, partitions=rows) for name, rows in topics.items()]
+        request = apis.OffsetForLeaderEpochRequest(
+            replica_id=-1,
+            topics=[apis.OffsetForLeaderTopic(topic=name, partitions=rows) for name, rows in topics.items()],
         )
         try:
             answer = await self._cluster.call(OFFSET_FOR_LEADER_EPOCH, request, node=node, purpose=purpose)
@@ -86,7 +82,7 @@ class Resets:
                 position.doubtful = False  # the broker is too old to be asked: assume that its log holds what was read
             return
         trouble: KafkaError | None = None
-        for topic in cast(OffsetForLeaderEpochResponse, answer).topics:
+        for topic in cast(apis.OffsetForLeaderEpochResponse, answer).topics:
             for partition in topic.partitions:
                 position, offset = asked[TopicPartition(topic.topic, partition.partition)]
                 if position.gone or position.next_fetch != offset:

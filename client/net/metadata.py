@@ -4,13 +4,8 @@ from __future__ import annotations
 
 import msgspec
 
+from logeion.wire import errors
 from logeion.wire.apis import MetadataResponse
-from logeion.wire.errors import (
-    KafkaError,
-    LeaderNotAvailableError,
-    UnknownTopicOrPartitionError,
-    for_code,
-)
 
 from .addresses import Address
 
@@ -42,7 +37,7 @@ class Metadata:
         self.brokers: dict[int, Address] = {}
         self.racks: dict[int, str | None] = {}
         self.topics: dict[str, TopicInfo] = {}
-        self.failed: dict[str, KafkaError] = {}
+        self.failed: dict[str, errors.KafkaError] = {}
         self.cluster_id: str | None = None
         self.controller_id: int = -1
         self.heard: int = 0  # the number of responses applied: a change means that there may be news
@@ -63,7 +58,9 @@ class Metadata:
             name = topic.name or ""
             if topic.error_code:
                 self.topics.pop(name, None)
-                self.failed[name] = for_code(topic.error_code)(f"topic {name!r}: {for_code(topic.error_code).__doc__}")
+                self.failed[name] = errors.for_code(topic.error_code)(
+                    f"topic {name!r}: {errors.for_code(topic.error_code).__doc__}"
+                )
                 continue
             self.failed.pop(name, None)
             known = self.topics.get(name)
@@ -93,13 +90,13 @@ class Metadata:
         info = self.topics.get(name)
         if info is not None:
             return info
-        raise self.failed.get(name) or UnknownTopicOrPartitionError(f"there is no metadata of topic {name!r}")
+        raise self.failed.get(name) or errors.UnknownTopicOrPartitionError(f"there is no metadata of topic {name!r}")
 
     def is_still(self, topic: str, topic_id: str) -> bool:
         """Whether the topic still has this id, so was not deleted and created again. True if that is unknown."""
         info = self.topics.get(topic)
         if info is None:
-            return not isinstance(self.failed.get(topic), UnknownTopicOrPartitionError)
+            return not isinstance(self.failed.get(topic), errors.UnknownTopicOrPartitionError)
         return topic_id in ("", info.topic_id)
 
     def leader(self, topic: str, partition: int) -> int:
@@ -113,9 +110,9 @@ class Metadata:
         if entry is None or entry.index != partition:  # a broker may leave partitions out
             entry = next((listed for listed in info.partitions if listed.index == partition), None)
         if entry is None:
-            raise UnknownTopicOrPartitionError(
+            raise errors.UnknownTopicOrPartitionError(
                 f"topic {topic!r} has partitions 0 to {len(info.partitions) - 1}, but no partition {partition}"
             )
         if entry.leader < 0 or entry.leader not in self.brokers:
-            raise LeaderNotAvailableError(f"{topic}[{partition}] has no leader at this moment")
+            raise errors.LeaderNotAvailableError(f"{topic}[{partition}] has no leader at this moment")
         return entry.leader, entry.epoch, info.topic_id

@@ -5,19 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from logeion.wire.apis import (
-    AddOffsetsToTxnRequest,
-    AddPartitionsToTxnRequest,
-    AddPartitionsToTxnResponse,
-    AddPartitionsToTxnTopic,
-    ApiVersionsRequest,
-    EndTxnRequest,
-    InitProducerIdRequest,
-    TxnOffsetCommitRequest,
-    TxnOffsetCommitRequestPartition,
-    TxnOffsetCommitRequestTopic,
-    TxnOffsetCommitResponse,
-)
+from logeion.wire import apis
 from logeion.wire.errors import InvalidTxnStateError
 
 from ..consumer.group_offsets import CommittedOffset
@@ -63,10 +51,10 @@ class TransactionRequests:
 
     async def new_epoch(self) -> None:
         """Gets an epoch, which fences all older epochs, and chooses the transaction version."""
-        hello = ApiVersionsRequest(client_software_name="logeion", client_software_version="0.1.0")
+        hello = apis.ApiVersionsRequest(client_software_name="logeion", client_software_version="0.1.0")
         features = (await self._coordinator.ask(API_VERSIONS, hello)).finalized_features
         level = next((feature.max_version_level for feature in features if feature.name == "transaction.version"), 1)
-        request = InitProducerIdRequest(transaction_timeout_ms=self._timeout_ms, **self._producer())
+        request = apis.InitProducerIdRequest(transaction_timeout_ms=self._timeout_ms, **self._producer())
         answer = await self._coordinator.ask(INIT_PRODUCER_ID, request)
         self._accumulator.set_producer_id(answer.producer_id, answer.producer_epoch)
         self._state.version = max(1, min(level, self._max_version))
@@ -77,12 +65,12 @@ class TransactionRequests:
     async def add_partitions(self, slots: list[Slot]) -> None:
         """Adds partitions to a transaction of version 1."""
         self._state.started = True
-        request = AddPartitionsToTxnRequest(
+        request = apis.AddPartitionsToTxnRequest(
             v3_and_below_transactional_id=self._state.transactional_id,
             v3_and_below_producer_id=self._accumulator.producer_id,
             v3_and_below_producer_epoch=self._accumulator.producer_epoch,
             v3_and_below_topics=[
-                AddPartitionsToTxnTopic(name=name, partitions=some) for name, some in by_topic(slots).items()
+                apis.AddPartitionsToTxnTopic(name=name, partitions=some) for name, some in by_topic(slots).items()
             ],
         )
         await self._coordinator.ask(ADD_PARTITIONS, request, _added, self.newest(ADD_PARTITIONS))
@@ -92,7 +80,7 @@ class TransactionRequests:
         """Adds a group's offsets to the transaction."""
         if not offsets:
             return
-        request = TxnOffsetCommitRequest(
+        request = apis.TxnOffsetCommitRequest(
             group_id=member.group,
             generation_id=member.generation,
             member_id=member.member_id,
@@ -102,7 +90,9 @@ class TransactionRequests:
         )
         self._state.started = True
         if self._state.version == 1:
-            await self._coordinator.ask(ADD_OFFSETS, AddOffsetsToTxnRequest(group_id=member.group, **self._producer()))
+            await self._coordinator.ask(
+                ADD_OFFSETS, apis.AddOffsetsToTxnRequest(group_id=member.group, **self._producer())
+            )
         if member.group not in self._groups:
             self._groups[member.group] = self._coordinator_of(GROUP, member.group)
         await self._groups[member.group].ask(TXN_OFFSET_COMMIT, request, _committed, self.newest(TXN_OFFSET_COMMIT))
@@ -111,7 +101,7 @@ class TransactionRequests:
         """Commits or aborts the transaction."""
         if not self._state.started:
             return
-        request = EndTxnRequest(committed=commit, **self._producer())
+        request = apis.EndTxnRequest(committed=commit, **self._producer())
         try:
             answer = await self._coordinator.ask(END_TXN, request, newest=self.newest(END_TXN))
         except InvalidTxnStateError:
@@ -140,27 +130,27 @@ class TransactionRequests:
         }
 
 
-def _offset_topics(offsets: Offsets) -> list[TxnOffsetCommitRequestTopic]:
-    topics: dict[str, list[TxnOffsetCommitRequestPartition]] = {}
+def _offset_topics(offsets: Offsets) -> list[apis.TxnOffsetCommitRequestTopic]:
+    topics: dict[str, list[apis.TxnOffsetCommitRequestPartition]] = {}
     for (topic, partition), given in offsets.items():
         committed = given if isinstance(given, CommittedOffset) else CommittedOffset(given)
-        entry = TxnOffsetCommitRequestPartition(
+        entry = apis.TxnOffsetCommitRequestPartition(
             partition_index=partition,
             committed_offset=committed.offset,
             committed_leader_epoch=committed.leader_epoch,
             committed_metadata=committed.metadata,
         )
         topics.setdefault(topic, []).append(entry)
-    return [TxnOffsetCommitRequestTopic(name=name, partitions=rows) for name, rows in topics.items()]
+    return [apis.TxnOffsetCommitRequestTopic(name=name, partitions=rows) for name, rows in topics.items()]
 
 
-def _added(answer: AddPartitionsToTxnResponse) -> Iterator[tuple[int, str]]:
+def _added(answer: apis.AddPartitionsToTxnResponse) -> Iterator[tuple[int, str]]:
     for topic in answer.results_by_topic_v3_and_below:
         for result in topic.results_by_partition:
             yield result.partition_error_code, f"{topic.name}[{result.partition_index}]"
 
 
-def _committed(answer: TxnOffsetCommitResponse) -> Iterator[tuple[int, str]]:
+def _committed(answer: apis.TxnOffsetCommitResponse) -> Iterator[tuple[int, str]]:
     for topic in answer.topics:
         for partition in topic.partitions:
             yield partition.error_code, f"the offset of {topic.name}[{partition.partition_index}]"

@@ -2,12 +2,7 @@
 
 from __future__ import annotations
 
-from logeion.wire.errors import (
-    DuplicateVoterError,
-    RequestTimedOutError,
-    ThrottlingQuotaExceededError,
-    VoterNotFoundError,
-)
+from logeion.wire import errors
 
 from ...messages.quorum import (
     AppendEntries,
@@ -47,7 +42,7 @@ def propose(voter: Voter, leader: Leader, proposals: list[Proposal], now: float,
     if len(log.entries) + len(proposals) > voter.settings.undecided_max:
         undecided = len(log.read(voter.committed, log.end))
         if undecided + len(proposals) > voter.settings.undecided_max:
-            raise ThrottlingQuotaExceededError(f"{undecided} metadata proposals wait for a majority of voters")
+            raise errors.ThrottlingQuotaExceededError(f"{undecided} metadata proposals wait for a majority of voters")
     entries = []
     end = log.end
     for proposal in proposals:
@@ -176,7 +171,7 @@ def add_voter(voter: Voter, leader: Leader, peer: VoterId, now: float, out: Effe
     """
     _check_settled(voter, leader)
     if peer in voter.log.voters:
-        raise DuplicateVoterError(f"node {peer} is a voter of the metadata quorum already")
+        raise errors.DuplicateVoterError(f"node {peer} is a voter of the metadata quorum already")
     leader.joining, leader.join_until = peer, now + voter.settings.join_s
     leader.progress[peer] = Progress(next=voter.log.end)
     replicate(voter, leader, peer, now, out.after)
@@ -191,7 +186,7 @@ def remove_voter(voter: Voter, leader: Leader, peer: VoterId, now: float, out: E
     _check_settled(voter, leader)
     voters = tuple(other for other in voter.log.voters if other != peer)
     if peer not in voter.log.voters or not voters:
-        raise VoterNotFoundError(f"node {peer} is not a voter of the metadata quorum, or its only one")
+        raise errors.VoterNotFoundError(f"node {peer} is not a voter of the metadata quorum, or its only one")
     _change(voter, leader, voters, now, out)
     _forget(leader, peer)
 
@@ -204,7 +199,9 @@ def _check_settled(voter: Voter, leader: Leader) -> None:
     undone.
     """
     if voter.committed < max(voter.log.voters_end, leader.term_end) or leader.joining is not None:
-        raise RequestTimedOutError("another change of the metadata quorum is under way: try again when it is done")
+        raise errors.RequestTimedOutError(
+            "another change of the metadata quorum is under way: try again when it is done"
+        )
 
 
 def _join(voter: Voter, leader: Leader, now: float, out: Effects) -> None:

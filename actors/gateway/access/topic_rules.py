@@ -4,14 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from logeion.wire import apis
+from logeion.wire import apis, errors
 from logeion.wire.acls import Operation
-from logeion.wire.errors import (
-    KafkaError,
-    TopicAuthorizationFailedError,
-    UnknownTopicIdError,
-    UnknownTopicOrPartitionError,
-)
 
 from ..admin import configs
 from ..core.pace import paced
@@ -32,7 +26,7 @@ from .guards import Call, Rule, each, failed, failed_partitions, named
 DELETE_IDS_SINCE = 6
 
 
-async def _no_offsets(topic: apis.ListOffsetsTopic, error: KafkaError) -> apis.ListOffsetsTopicResponse:
+async def _no_offsets(topic: apis.ListOffsetsTopic, error: errors.KafkaError) -> apis.ListOffsetsTopicResponse:
     rows = await failed_partitions(apis.ListOffsetsPartitionResponse, error, topic.partitions)
     return apis.ListOffsetsTopicResponse(name=topic.name, partitions=rows)
 
@@ -40,7 +34,7 @@ async def _no_offsets(topic: apis.ListOffsetsTopic, error: KafkaError) -> apis.L
 list_offsets: Rule = each("topics", named(DESCRIBE, TOPIC), "topics", _no_offsets)
 
 
-async def _not_trimmed(topic: apis.DeleteRecordsTopic, error: KafkaError) -> apis.DeleteRecordsTopicResult:
+async def _not_trimmed(topic: apis.DeleteRecordsTopic, error: errors.KafkaError) -> apis.DeleteRecordsTopicResult:
     rows = await failed_partitions(apis.DeleteRecordsPartitionResult, error, topic.partitions, low_watermark=-1)
     return apis.DeleteRecordsTopicResult(name=topic.name, partitions=rows)
 
@@ -48,11 +42,11 @@ async def _not_trimmed(topic: apis.DeleteRecordsTopic, error: KafkaError) -> api
 delete_records: Rule = each("topics", named(DELETE, TOPIC), "topics", _not_trimmed)
 
 
-def _may_see_epochs(call: Call, topic: apis.OffsetForLeaderTopic) -> KafkaError | None:
+def _may_see_epochs(call: Call, topic: apis.OffsetForLeaderTopic) -> errors.KafkaError | None:
     return None if call.rights.allows(CLUSTER_ACTION, CLUSTER) else call.rights.denial(DESCRIBE, TOPIC, topic.topic)
 
 
-async def _no_epochs(topic: apis.OffsetForLeaderTopic, error: KafkaError) -> apis.OffsetForLeaderTopicResult:
+async def _no_epochs(topic: apis.OffsetForLeaderTopic, error: errors.KafkaError) -> apis.OffsetForLeaderTopicResult:
     rows = [
         failed(apis.OffsetForLeaderPartitionResult, error, partition=partition.partition)
         async for partition in paced(topic.partitions)
@@ -68,7 +62,7 @@ async def _hide_configs(call: Call) -> Any:
     response = await call.handle()
     async for topic in paced(response.topics):
         if not topic.error_code and not call.rights.allows(DESCRIBE_CONFIGS, TOPIC, topic.name):
-            topic.topic_config_error_code = TopicAuthorizationFailedError.code
+            topic.topic_config_error_code = errors.TopicAuthorizationFailedError.code
             topic.configs, topic.num_partitions, topic.replication_factor = [], -1, -1
     return response
 
@@ -89,22 +83,22 @@ create_partitions: Rule = each(
 )
 
 
-def _may_delete_name(call: Call, name: str) -> KafkaError | None:
+def _may_delete_name(call: Call, name: str) -> errors.KafkaError | None:
     """Only a client that may describe a topic learns whether the topic exists."""
     if error := call.rights.denial(DESCRIBE, TOPIC, name):
         return error
     if call.cluster.image.topic(name) is None and not call.rights.allows(DELETE, TOPIC, name):
-        return UnknownTopicOrPartitionError(f"there is no topic {name!r}")
+        return errors.UnknownTopicOrPartitionError(f"there is no topic {name!r}")
     return call.rights.denial(DELETE, TOPIC, name)
 
 
-def _may_delete(call: Call, asked: apis.DeleteTopicState) -> KafkaError | None:
+def _may_delete(call: Call, asked: apis.DeleteTopicState) -> errors.KafkaError | None:
     if asked.name:
         return _may_delete_name(call, asked.name)
     topic = call.cluster.image.topic_by_id(asked.topic_id)
     if topic is None:
         # The Controller may know the id already, and would delete the topic without a check.
-        return UnknownTopicIdError("no topic has this id")
+        return errors.UnknownTopicIdError("no topic has this id")
     error = call.rights.denial(DELETE, TOPIC, topic.name)
     if error and call.rights.allows(DESCRIBE, TOPIC, topic.name):
         asked.name = topic.name
@@ -135,13 +129,13 @@ async def delete_topics(call: Call) -> Any:
 def _configs(operation: Operation, results: str, result: type[apis.Struct]) -> Rule:
     """The operation on each topic or group, and on the cluster for every other kind of resource."""
 
-    def check(call: Call, resource: Any) -> KafkaError | None:
+    def check(call: Call, resource: Any) -> errors.KafkaError | None:
         kind = {configs.TOPIC: TOPIC, configs.GROUP: GROUP}.get(resource.resource_type)
         if kind is None:
             return call.rights.denial(operation, CLUSTER)
         return call.rights.denial(operation, kind, resource.resource_name)
 
-    def refusal(resource: Any, error: KafkaError) -> apis.Struct:
+    def refusal(resource: Any, error: errors.KafkaError) -> apis.Struct:
         return failed(result, error, resource_type=resource.resource_type, resource_name=resource.resource_name)
 
     return each("resources", check, results, refusal)

@@ -8,13 +8,7 @@ from __future__ import annotations
 import hashlib
 from dataclasses import asdict
 
-from logeion.wire import apis
-from logeion.wire.errors import (
-    DuplicateResourceError,
-    ResourceNotFoundError,
-    UnacceptableCredentialError,
-    UnsupportedSaslMechanismError,
-)
+from logeion.wire import apis, errors
 from logeion.wire.scram import HASHES, ITERATIONS_MAX, ITERATIONS_MIN, MECHANISMS, credential
 
 from ...metadata.security import CredentialChanged, ScramCredential, SecurityRecord
@@ -32,24 +26,24 @@ SALT_MAX = 1_024
 def _credential(asked: apis.ScramCredentialUpsertion, mechanism: str) -> ScramCredential:
     digest = HASHES[mechanism]
     if not ITERATIONS_MIN <= asked.iterations <= ITERATIONS_MAX:
-        raise UnacceptableCredentialError(
+        raise errors.UnacceptableCredentialError(
             f"{asked.iterations} iterations; {ITERATIONS_MIN} to {ITERATIONS_MAX} are allowed"
         )
     if not 0 < len(asked.salt) <= SALT_MAX:
-        raise UnacceptableCredentialError(f"a salt of {len(asked.salt)} bytes; 1 to {SALT_MAX} are allowed")
+        raise errors.UnacceptableCredentialError(f"a salt of {len(asked.salt)} bytes; 1 to {SALT_MAX} are allowed")
     if len(asked.salted_password) != hashlib.new(digest).digest_size:
-        raise UnacceptableCredentialError(f"the salted password does not have the length of a {digest} hash")
+        raise errors.UnacceptableCredentialError(f"the salted password does not have the length of a {digest} hash")
     return ScramCredential(**asdict(credential(mechanism, asked.salted_password, asked.salt, asked.iterations)))
 
 
 def _records(alterations: list[Alteration]) -> list[SecurityRecord]:
     asked = alterations[0]
-    check_name("the user's name", asked.name, UnacceptableCredentialError)
+    check_name("the user's name", asked.name, errors.UnacceptableCredentialError)
     if len(alterations) > 1:
-        raise DuplicateResourceError("a request may change only one credential of a user")
+        raise errors.DuplicateResourceError("a request may change only one credential of a user")
     mechanism = MECHANISMS.get(asked.mechanism)
     if mechanism is None:
-        raise UnsupportedSaslMechanismError(f"{asked.mechanism} is not the number of a SCRAM mechanism")
+        raise errors.UnsupportedSaslMechanismError(f"{asked.mechanism} is not the number of a SCRAM mechanism")
     new = _credential(asked, mechanism) if isinstance(asked, apis.ScramCredentialUpsertion) else None
     return [CredentialChanged(user=asked.name, mechanism=mechanism, credential=new)]
 
@@ -75,9 +69,9 @@ async def describe_user_scram_credentials(
 
     def describe(user: str, count: int) -> apis.DescribeUserScramCredentialsResult:
         if count > 1:
-            return failed(result, DuplicateResourceError("the user is listed more than once"), user=user)
+            return failed(result, errors.DuplicateResourceError("the user is listed more than once"), user=user)
         if user not in known:
-            return failed(result, ResourceNotFoundError(f"there is no user {user!r}"), user=user)
+            return failed(result, errors.ResourceNotFoundError(f"there is no user {user!r}"), user=user)
         infos = [
             apis.CredentialInfo(mechanism=number, iterations=known[user][mechanism].iterations)
             for number, mechanism in MECHANISMS.items()

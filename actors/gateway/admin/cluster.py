@@ -4,15 +4,7 @@ from __future__ import annotations
 
 import os
 
-from logeion.wire import apis
-from logeion.wire.errors import (
-    KafkaError,
-    LogDirNotFoundError,
-    MismatchedEndpointTypeError,
-    ReplicaNotAvailableError,
-    UnknownTopicOrPartitionError,
-    UnsupportedEndpointTypeError,
-)
+from logeion.wire import apis, errors
 
 from ... import messages as m
 from ..core.brokers import controller_among, endpoints
@@ -35,13 +27,13 @@ async def describe_cluster(
     """Handler of DescribeCluster; only brokers have a port that speaks Kafka (KIP-919)."""
     rights = exchange.connection.rights
     if request.endpoint_type != BROKERS:
-        error: KafkaError
+        error: errors.KafkaError
         if request.endpoint_type == CONTROLLERS:
-            error = MismatchedEndpointTypeError(
+            error = errors.MismatchedEndpointTypeError(
                 "this is a broker's port; Logeion's controllers have no port for Kafka's protocol"
             )
         else:
-            error = UnsupportedEndpointTypeError(f"endpoint type {request.endpoint_type} is not known")
+            error = errors.UnsupportedEndpointTypeError(f"endpoint type {request.endpoint_type} is not known")
         return apis.DescribeClusterResponse(
             error_code=error.code, error_message=error_text(error), endpoint_type=request.endpoint_type
         )
@@ -99,7 +91,7 @@ async def describe_log_dirs(
             return await ask_partition(
                 partitions, topic_id, partition, lambda _: m.DescribeLog(), m.LogDescribed, deadline
             )
-        except KafkaError:
+        except errors.KafkaError:
             return None
 
     figures = await each(wanted, describe)
@@ -149,9 +141,9 @@ async def alter_replica_log_dirs(
 def _placing_code(cluster: ClusterView, path: str, name: str, partition: int) -> int:
     """The error code if this node has no replica of the partition in this directory; 0 if it has."""
     if path != str(cluster.data_dir):
-        return LogDirNotFoundError.code
+        return errors.LogDirNotFoundError.code
     topic = cluster.image.topic(name)
     state = topic.partitions.get(partition) if topic is not None else None
     if state is None:
-        return UnknownTopicOrPartitionError.code
-    return 0 if cluster.node in state.replicas else ReplicaNotAvailableError.code
+        return errors.UnknownTopicOrPartitionError.code
+    return 0 if cluster.node in state.replicas else errors.ReplicaNotAvailableError.code

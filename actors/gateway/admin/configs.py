@@ -12,15 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from logeion.wire import apis
-from logeion.wire.errors import (
-    InvalidConfigError,
-    InvalidRequestError,
-    KafkaError,
-    PolicyViolationError,
-    UnknownTopicOrPartitionError,
-    UnsupportedVersionError,
-)
+from logeion.wire import apis, errors
 
 from ... import messages as m
 from ...metadata.image import Topic
@@ -67,7 +59,7 @@ def _rows(cluster: ClusterView, connection: Connection, resource: apis.DescribeC
             _check_broker(cluster, name)
             return logger_rows(image, cluster.config.log.level)
         case 16 | 32 if not name:
-            raise InvalidRequestError("the resource's name is empty")
+            raise errors.InvalidRequestError("the resource's name is empty")
         case 16:
             return client_metrics_rows(image, name)
         case 32:
@@ -75,28 +67,30 @@ def _rows(cluster: ClusterView, connection: Connection, resource: apis.DescribeC
     raise _unserved(resource.resource_type)
 
 
-def _unserved(kind: int) -> KafkaError:
-    return InvalidRequestError(f"resources of the kind number {kind} have no configuration")
+def _unserved(kind: int) -> errors.KafkaError:
+    return errors.InvalidRequestError(f"resources of the kind number {kind} have no configuration")
 
 
 def _topic(cluster: ClusterView, name: str) -> Topic:
     check_name(name)
     topic = cluster.image.topic(name)
     if topic is None:
-        raise UnknownTopicOrPartitionError(f"there is no topic {name!r}")
+        raise errors.UnknownTopicOrPartitionError(f"there is no topic {name!r}")
     return topic
 
 
 def _check_broker(cluster: ClusterView, name: str) -> None:
     if not name.isascii() or not name.isdigit():
-        raise InvalidRequestError(f"the name of a broker must be its number, not {name!r}")
+        raise errors.InvalidRequestError(f"the name of a broker must be its number, not {name!r}")
     if name != str(cluster.node):
-        raise InvalidRequestError(f"ask broker {name} itself: this is broker {cluster.node}")
+        raise errors.InvalidRequestError(f"ask broker {name} itself: this is broker {cluster.node}")
 
 
 def _check_count(cluster: ClusterView, named: int) -> None:
     if named > (most := most_named(cluster.config)):
-        raise PolicyViolationError(f"{named} resources in one request, {most} are allowed: split it into several")
+        raise errors.PolicyViolationError(
+            f"{named} resources in one request, {most} are allowed: split it into several"
+        )
 
 
 def _result(row: Row, synonyms: bool, documentation: bool) -> apis.DescribeConfigsResourceResult:
@@ -141,7 +135,7 @@ async def describe_configs(
             result.configs = [
                 shared(row) for row in _rows(cluster, exchange.connection, resource) if not keys or row.name in keys
             ]
-        except KafkaError as error:
+        except errors.KafkaError as error:
             result.error_code, result.error_message = error.code, error_text(error)
         results.append(result)
     return apis.DescribeConfigsResponse(results=results)
@@ -150,13 +144,13 @@ async def describe_configs(
 def _change(key: str, operation: int, value: str | None) -> m.ConfigChange:
     """One change for the controller, which checks key and value."""
     if operation not in OPERATIONS:
-        raise InvalidRequestError(f"{operation} is not an operation on a configuration")
+        raise errors.InvalidRequestError(f"{operation} is not an operation on a configuration")
     if operation == DELETE:
         return m.ConfigChange(key=key, operation="delete")
     if value is None:
-        raise InvalidRequestError(f"{key}: the operation {OPERATIONS[operation]} needs a value")
+        raise errors.InvalidRequestError(f"{key}: the operation {OPERATIONS[operation]} needs a value")
     if len(value) > VALUE_MAX:
-        raise InvalidConfigError(f"{key}: a value of {len(value)} characters; at most {VALUE_MAX} are allowed")
+        raise errors.InvalidConfigError(f"{key}: a value of {len(value)} characters; at most {VALUE_MAX} are allowed")
     return m.ConfigChange(key=key, operation=OPERATIONS[operation], value=value)
 
 
@@ -175,7 +169,7 @@ async def _alter(
         raise _unserved(kind)
     if kind == TOPIC:
         if not name:
-            raise InvalidRequestError("the topic's name is empty; set the defaults of all topics on the brokers")
+            raise errors.InvalidRequestError("the topic's name is empty; set the defaults of all topics on the brokers")
         check_name(name)
     message = m.AlterConfigs(
         resource=KINDS[kind],
@@ -204,9 +198,9 @@ async def _alter_all(
         try:
             _check_count(cluster, len(resources))
             if count[kind, name] > 1:
-                raise InvalidRequestError("this resource is listed more than once in this request")
+                raise errors.InvalidRequestError("this resource is listed more than once in this request")
             await _alter(cluster, kind, name, changes, validate_only=validate_only, replace=replace, deadline=deadline)
-        except KafkaError as error:
+        except errors.KafkaError as error:
             response.error_code, response.error_message = error.code, error_text(error)
     return responses
 
@@ -260,7 +254,7 @@ async def list_config_resources(
         named[kind] = sorted(image.configured(KINDS[kind]))
     wanted = ([CLIENT_METRICS] if exchange.header.api_version == 0 else request.resource_types) or list(named)
     if not named.keys() >= set(wanted):
-        return apis.ListConfigResourcesResponse(error_code=UnsupportedVersionError.code)
+        return apis.ListConfigResourcesResponse(error_code=errors.UnsupportedVersionError.code)
     found = [(kind, name) for kind in sorted(set(wanted)) for name in named[kind]]
     return apis.ListConfigResourcesResponse(
         config_resources=[

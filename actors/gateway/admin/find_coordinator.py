@@ -8,13 +8,8 @@ from __future__ import annotations
 
 import logging
 
+from logeion.wire import errors
 from logeion.wire.apis import Coordinator, FindCoordinatorRequest, FindCoordinatorResponse
-from logeion.wire.errors import (
-    CoordinatorNotAvailableError,
-    InvalidRequestError,
-    KafkaError,
-    TransactionalIdAuthorizationFailedError,
-)
 
 from ...settings.config import show_address
 from ..core.brokers import endpoints
@@ -79,12 +74,12 @@ async def _find(
             transactions.check_enabled()
             node = await transactions.find(key, deadline)
         else:
-            raise InvalidRequestError(f"{key_type} is not a type of coordinator key")
+            raise errors.InvalidRequestError(f"{key_type} is not a type of coordinator key")
         endpoint = next((end for end in endpoints(cluster, connection.local) if end.node == node), None)
         if endpoint is None:
-            raise CoordinatorNotAvailableError(f"node {node} has no listener {connection.listener.label}")
-    except KafkaError as error:
-        if isinstance(error, TransactionalIdAuthorizationFailedError):
+            raise errors.CoordinatorNotAvailableError(f"node {node} has no listener {connection.listener.label}")
+    except errors.KafkaError as error:
+        if isinstance(error, errors.TransactionalIdAuthorizationFailedError):
             # Logged here, because Java's client shows only the name of the error.
             log.warning("client %r at %s: %s", connection.client_id, show_address(*connection.peer), error)
         return Coordinator(key=key, node_id=-1, port=-1, error_code=error.code, error_message=error_text(error))

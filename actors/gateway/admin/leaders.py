@@ -7,13 +7,7 @@ that there is nothing to do, the first request was carried out, and the client g
 
 from __future__ import annotations
 
-from logeion.wire import apis
-from logeion.wire.errors import (
-    ElectionNotNeededError,
-    InvalidRequestError,
-    KafkaError,
-    NoReassignmentInProgressError,
-)
+from logeion.wire import apis, errors
 
 from ... import messages as m
 from ..core.cluster_view import ClusterView
@@ -37,23 +31,23 @@ async def elect_leaders(
     deadline = Deadline.of_request(request.timeout_ms)
     try:
         if request.election_type not in (PREFERRED, UNCLEAN):
-            raise InvalidRequestError(f"{request.election_type} is not a type of election")
+            raise errors.InvalidRequestError(f"{request.election_type} is not a type of election")
         check_count(cluster, len(asked), "partitions")
         partitions = [m.PartitionToElect(topic=name, partition=index) async for name, index in paced(asked)]
         message = m.ElectLeaders(
             partitions=None if everything else partitions, unclean=request.election_type == UNCLEAN
         )
         results, again = await _decided(cluster, message, deadline)
-    except KafkaError as error:
+    except errors.KafkaError as error:
         results = [
             m.PartitionResult(topic=name, partition=index, code=error.code, reason=str(error))
             async for name, index in paced(asked)
         ]
         return apis.ElectLeadersResponse(error_code=error.code, replica_election_results=await _elected(results))
     if again:
-        results = [_forgiven(result, ElectionNotNeededError.code) async for result in paced(results)]
+        results = [_forgiven(result, errors.ElectionNotNeededError.code) async for result in paced(results)]
     if everything:
-        results = [result async for result in paced(results) if result.code != ElectionNotNeededError.code]
+        results = [result async for result in paced(results) if result.code != errors.ElectionNotNeededError.code]
     return apis.ElectLeadersResponse(replica_election_results=await _elected(results))
 
 
@@ -83,17 +77,17 @@ async def alter_partition_reassignments(
     try:
         check_count(cluster, len(wanted), "partitions")
         if len({(partition.topic, partition.partition) async for partition in paced(wanted)}) < len(wanted):
-            raise InvalidRequestError("a partition is listed more than once in this request")
+            raise errors.InvalidRequestError("a partition is listed more than once in this request")
         message = m.ReassignPartitions(partitions=wanted, allow_factor_change=allow)
         results, again = await _decided(cluster, message, deadline)
-    except KafkaError as error:
+    except errors.KafkaError as error:
         return apis.AlterPartitionReassignmentsResponse(
             allow_replication_factor_change=allow, error_code=error.code, error_message=error_text(error)
         )
     responses: dict[str, apis.ReassignableTopicResponse] = {}
     async for asked, result in paced(zip(wanted, results, strict=True)):
         if again and asked.replicas is None:
-            result = _forgiven(result, NoReassignmentInProgressError.code)
+            result = _forgiven(result, errors.NoReassignmentInProgressError.code)
         entry = responses.setdefault(asked.topic, apis.ReassignableTopicResponse(name=asked.topic, partitions=[]))
         entry.partitions.append(
             apis.ReassignablePartitionResponse(

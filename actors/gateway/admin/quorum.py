@@ -5,14 +5,7 @@ The quorum's members do not speak Kafka's protocol; every broker passes these re
 
 from __future__ import annotations
 
-from logeion.wire import apis
-from logeion.wire.errors import (
-    InconsistentClusterIdError,
-    InvalidRequestError,
-    KafkaError,
-    UnknownTopicOrPartitionError,
-    VoterNotFoundError,
-)
+from logeion.wire import apis, errors
 
 from ... import messages as m
 from ...metadata.features import ours
@@ -44,9 +37,9 @@ async def describe_quorum(
     """Handler of DescribeQuorum (KIP-595); the only partition is the one of the metadata log."""
     try:
         if sum([len(topic.partitions) or 1 async for topic in paced(request.topics)]) > ASKED_MAX:
-            raise InvalidRequestError(f"only {METADATA_TOPIC}-{METADATA_PARTITION} can be described")
+            raise errors.InvalidRequestError(f"only {METADATA_TOPIC}-{METADATA_PARTITION} can be described")
         quorum = await ask_controller(cluster, m.DescribeQuorum(), m.QuorumDescribed, Deadline(TIMEOUT_S))
-    except KafkaError as error:
+    except errors.KafkaError as error:
         return apis.DescribeQuorumResponse(error_code=error.code, error_message=error_text(error))
     nodes = [
         apis.QuorumNode(
@@ -69,7 +62,7 @@ def _described(cluster: ClusterView, quorum: m.QuorumDescribed, topic: apis.Quor
         entry = apis.DescribedQuorumPartition(partition_index=asked.partition_index, error_message=None)
         described.partitions.append(entry)
         if (topic.topic_name, asked.partition_index) != (METADATA_TOPIC, METADATA_PARTITION):
-            entry.error_code = UnknownTopicOrPartitionError.code
+            entry.error_code = errors.UnknownTopicOrPartitionError.code
             continue
         entry.leader_id, entry.leader_epoch = quorum.leader, quorum.term
         entry.high_watermark = quorum.committed
@@ -99,7 +92,7 @@ async def unregister_broker(
     deadline = Deadline(TIMEOUT_S)
     try:
         await ask_applied(cluster, m.UnregisterNode(node=request.broker_id), m.Recorded, deadline)
-    except KafkaError as error:
+    except errors.KafkaError as error:
         return apis.UnregisterBrokerResponse(error_code=error.code, error_message=error_text(error))
     return apis.UnregisterBrokerResponse(error_message=None)
 
@@ -111,7 +104,7 @@ async def update_features(
     deadline = Deadline.of_request(request.timeout_ms)
     if len(request.feature_updates) > FEATURES_MAX:
         reason = f"{len(request.feature_updates)} features in one request, {FEATURES_MAX} are allowed"
-        return apis.UpdateFeaturesResponse(error_code=InvalidRequestError.code, error_message=reason)
+        return apis.UpdateFeaturesResponse(error_code=errors.InvalidRequestError.code, error_message=reason)
     changes = [
         m.FeatureChange(
             name=update.feature,
@@ -126,12 +119,12 @@ async def update_features(
     ]
     try:
         if not changes:
-            raise InvalidRequestError("no feature is named")
+            raise errors.InvalidRequestError("no feature is named")
         if len({change.name async for change in paced(changes)}) < len(changes):
-            raise InvalidRequestError("a feature is listed more than once in this request")
+            raise errors.InvalidRequestError("a feature is listed more than once in this request")
         message = m.UpdateFeatures(changes=changes, validate_only=request.validate_only)
         await ask_applied(cluster, message, m.Recorded, deadline)
-    except KafkaError as error:
+    except errors.KafkaError as error:
         return apis.UpdateFeaturesResponse(error_code=error.code, error_message=error_text(error))
     return apis.UpdateFeaturesResponse(
         error_message=None,
@@ -149,7 +142,7 @@ async def add_raft_voter(
         _check_voter(cluster, request.cluster_id, request.voter_id, request.voter_directory_id)
         message = m.ChangeVoters(add=request.voter_id)
         await ask_applied(cluster, message, m.Recorded, Deadline.of_request(request.timeout_ms))
-    except KafkaError as error:
+    except errors.KafkaError as error:
         return apis.AddRaftVoterResponse(error_code=error.code, error_message=error_text(error))
     return apis.AddRaftVoterResponse(error_message=None)
 
@@ -161,7 +154,7 @@ async def remove_raft_voter(
     try:
         _check_voter(cluster, request.cluster_id, request.voter_id, request.voter_directory_id)
         await ask_applied(cluster, m.ChangeVoters(remove=request.voter_id), m.Recorded, Deadline(TIMEOUT_S))
-    except KafkaError as error:
+    except errors.KafkaError as error:
         return apis.RemoveRaftVoterResponse(error_code=error.code, error_message=error_text(error))
     return apis.RemoveRaftVoterResponse(error_message=None)
 
@@ -169,7 +162,7 @@ async def remove_raft_voter(
 def _check_voter(cluster: ClusterView, cluster_id: str | None, voter: int, directory: str) -> None:
     """Raise KafkaError if the request names another cluster, or another directory id than the node has."""
     if cluster_id and cluster_id != cluster.image.cluster_id:
-        raise InconsistentClusterIdError(f"this is cluster {cluster.image.cluster_id}, not {cluster_id}")
+        raise errors.InconsistentClusterIdError(f"this is cluster {cluster.image.cluster_id}, not {cluster_id}")
     broker = cluster.image.brokers.get(voter)
     if broker is not None and directory not in (apis.ZERO_UUID, broker.directory_id):
-        raise VoterNotFoundError(f"node {voter} has the directory id {broker.directory_id}, not {directory}")
+        raise errors.VoterNotFoundError(f"node {voter} has the directory id {broker.directory_id}, not {directory}")

@@ -12,16 +12,7 @@ from __future__ import annotations
 
 from operator import attrgetter
 
-from logeion.wire import apis
-from logeion.wire.errors import (
-    InvalidConfigError,
-    InvalidReplicaAssignmentError,
-    InvalidRequestError,
-    KafkaError,
-    TopicAlreadyExistsError,
-    UnknownTopicIdError,
-    UnknownTopicOrPartitionError,
-)
+from logeion.wire import apis, errors
 
 from ... import messages as m
 from ..core.cluster_view import ClusterView
@@ -30,7 +21,7 @@ from ..core.requests import Deadline, ask_in_pieces, check_count, error_text, un
 from ..port.connection import Exchange
 from .config_rows import VALUE_MAX, topic_rows
 
-_GONE = (UnknownTopicOrPartitionError.code, UnknownTopicIdError.code)
+_GONE = (errors.UnknownTopicOrPartitionError.code, errors.UnknownTopicIdError.code)
 
 
 async def _creation(topic: apis.CreatableTopic) -> m.TopicToCreate:
@@ -38,13 +29,15 @@ async def _creation(topic: apis.CreatableTopic) -> m.TopicToCreate:
     assignments: dict[int, list[int]] = {}
     async for entry in paced(topic.assignments):
         if entry.partition_index in assignments:
-            raise InvalidReplicaAssignmentError(f"partition {entry.partition_index} is assigned twice")
+            raise errors.InvalidReplicaAssignmentError(f"partition {entry.partition_index} is assigned twice")
         assignments[entry.partition_index] = list(entry.broker_ids)
     if assignments and (topic.num_partitions != -1 or topic.replication_factor != -1):
-        raise InvalidRequestError("with a manual assignment the partition count and replication factor must be -1")
+        raise errors.InvalidRequestError(
+            "with a manual assignment the partition count and replication factor must be -1"
+        )
     async for config in paced(topic.configs):
         if config.value is not None and len(config.value) > VALUE_MAX:
-            raise InvalidConfigError(f"{config.name}: a value of {len(config.value)} characters is too long")
+            raise errors.InvalidConfigError(f"{config.name}: a value of {len(config.value)} characters is too long")
     return m.TopicToCreate(
         name=topic.name,
         partitions=topic.num_partitions,
@@ -103,9 +96,9 @@ async def create_topics(
         try:
             check_count(cluster, len(count), "topics")
             if count[topic.name] > 1:
-                raise InvalidRequestError(f"topic {topic.name!r} is listed more than once in this request")
+                raise errors.InvalidRequestError(f"topic {topic.name!r} is listed more than once in this request")
             wanted.append(await _creation(topic))
-        except KafkaError as error:
+        except errors.KafkaError as error:
             results[topic.name] = _refused_creation(topic.name, error)
         else:
             results[topic.name] = apis.CreatableTopicResult(name=topic.name)  # keeps the order of the request
@@ -114,12 +107,12 @@ async def create_topics(
         absent = {topic.name async for topic in paced(wanted) if cluster.image.topic(topic.name) is None}
         try:
             reply, again = await ask_in_pieces(cluster, message, ["topics"], m.TopicsChanged, deadline)
-        except KafkaError as error:
+        except errors.KafkaError as error:
             results.update({topic.name: _refused_creation(topic.name, error) async for topic in paced(wanted)})
         else:
             configurations = _Configurations(cluster)
             async for created, result in paced(zip(wanted, reply.results, strict=True)):
-                if again and result.code == TopicAlreadyExistsError.code and created.name in absent:
+                if again and result.code == errors.TopicAlreadyExistsError.code and created.name in absent:
                     result = _as_it_is(cluster, result)
                 results[created.name] = _created(created, result, configurations)
             if not request.validate_only:
@@ -141,7 +134,7 @@ def _as_it_is(cluster: ClusterView, result: m.TopicResult) -> m.TopicResult:
     )
 
 
-def _refused_creation(name: str, error: KafkaError) -> apis.CreatableTopicResult:
+def _refused_creation(name: str, error: errors.KafkaError) -> apis.CreatableTopicResult:
     return apis.CreatableTopicResult(name=name, error_code=error.code, error_message=error_text(error), configs=None)
 
 
@@ -161,9 +154,9 @@ async def delete_topics(
     by_id: list[apis.DeletableTopicResult] = []
     async for (name, topic_id), response in paced(responses.items()):
         if count[name, topic_id] > 1:
-            _fail(response, InvalidRequestError("this topic is listed more than once in this request"))
+            _fail(response, errors.InvalidRequestError("this topic is listed more than once in this request"))
         elif bool(name) == (topic_id != apis.ZERO_UUID):
-            _fail(response, InvalidRequestError("give either the topic's name or its id"))
+            _fail(response, errors.InvalidRequestError("give either the topic's name or its id"))
         else:
             (by_name if name else by_id).append(response)
     going = by_name + by_id
@@ -179,7 +172,7 @@ async def delete_topics(
         try:
             check_count(cluster, len(going), "topics")
             reply, again = await ask_in_pieces(cluster, message, ["names", "topic_ids"], m.TopicsChanged, deadline)
-        except KafkaError as error:
+        except errors.KafkaError as error:
             async for response in paced(going):
                 _fail(response, error)
         else:
@@ -195,7 +188,7 @@ async def delete_topics(
     return apis.DeleteTopicsResponse(responses=list(responses.values()))
 
 
-def _fail(response: apis.DeletableTopicResult | apis.CreatePartitionsTopicResult, error: KafkaError) -> None:
+def _fail(response: apis.DeletableTopicResult | apis.CreatePartitionsTopicResult, error: errors.KafkaError) -> None:
     response.error_code, response.error_message = error.code, error_text(error)
 
 
@@ -212,7 +205,7 @@ async def create_partitions(
             continue
         result = results[topic.name] = apis.CreatePartitionsTopicResult(name=topic.name)
         if count[topic.name] > 1:
-            _fail(result, InvalidRequestError("this topic is listed more than once in this request"))
+            _fail(result, errors.InvalidRequestError("this topic is listed more than once in this request"))
         else:
             assignments = (
                 None
@@ -226,7 +219,7 @@ async def create_partitions(
             message = m.CreatePartitions(topics=growing, validate_only=request.validate_only)
             smaller = {grow.name async for grow in paced(growing) if _count(cluster, grow.name) < grow.count}
             reply, again = await ask_in_pieces(cluster, message, ["topics"], m.TopicsChanged, deadline)
-        except KafkaError as error:
+        except errors.KafkaError as error:
             async for grow in paced(growing):
                 _fail(results[grow.name], error)
         else:

@@ -4,19 +4,9 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from logeion.wire import apis
+from logeion.wire import apis, errors
 from logeion.wire.buffers import Buffer
 from logeion.wire.codec import encode_response_in_steps
-from logeion.wire.errors import (
-    InvalidRequestError,
-    InvalidTopicError,
-    KafkaError,
-    LeaderNotAvailableError,
-    ListenerNotFoundError,
-    TopicAlreadyExistsError,
-    UnknownTopicIdError,
-    UnknownTopicOrPartitionError,
-)
 
 from ... import messages as m
 from ...metadata.image import Topic
@@ -46,13 +36,13 @@ def _code_for(name: str) -> int:
     """The error code for a name without a topic: the name is invalid, or the topic is unknown."""
     try:
         check_name(name)
-    except InvalidTopicError as error:
+    except errors.InvalidTopicError as error:
         return error.code
-    return UnknownTopicOrPartitionError.code
+    return errors.UnknownTopicOrPartitionError.code
 
 
 def _creatable(name: str) -> bool:
-    return name not in INTERNAL_TOPICS and _code_for(name) == UnknownTopicOrPartitionError.code
+    return name not in INTERNAL_TOPICS and _code_for(name) == errors.UnknownTopicOrPartitionError.code
 
 
 class PartitionLeader(NamedTuple):
@@ -80,7 +70,7 @@ def leadership(cluster: ClusterView, topic: Topic, index: int) -> PartitionLeade
     if leader == cluster.node and cluster.offline(topic.topic_id, index):
         offline.append(cluster.node)
     if leader < 0 or leader in offline:
-        leader, code = -1, LeaderNotAvailableError.code
+        leader, code = -1, errors.LeaderNotAvailableError.code
     return PartitionLeader(
         code,
         leader,
@@ -120,8 +110,10 @@ def _missing(asked: apis.MetadataRequestTopic, version: int) -> apis.MetadataRes
     """The response's entry for a topic that does not exist, with its error code."""
     by_id = asked.topic_id != apis.ZERO_UUID
     if version >= IDS_SINCE and by_id:
-        return apis.MetadataResponseTopic(error_code=UnknownTopicIdError.code, name=None, topic_id=asked.topic_id)
-    code = InvalidRequestError.code if by_id or asked.name is None else _code_for(asked.name)
+        return apis.MetadataResponseTopic(
+            error_code=errors.UnknownTopicIdError.code, name=None, topic_id=asked.topic_id
+        )
+    code = errors.InvalidRequestError.code if by_id or asked.name is None else _code_for(asked.name)
     return apis.MetadataResponseTopic(error_code=code, name=asked.name or "")
 
 
@@ -136,11 +128,11 @@ async def _create(cluster: ClusterView, names: list[str]) -> dict[str, int]:
         check_count(cluster, len(names), "topics")
         message = m.CreateTopics(topics=[m.TopicToCreate(name=name) async for name in paced(names)])
         reply, _ = await ask_in_pieces(cluster, message, ["topics"], m.TopicsChanged, deadline)
-    except KafkaError as error:
+    except errors.KafkaError as error:
         # For a temporary error use the code after which every client asks for metadata again.
-        return dict.fromkeys(names, LeaderNotAvailableError.code if error.retriable else error.code)
+        return dict.fromkeys(names, errors.LeaderNotAvailableError.code if error.retriable else error.code)
     async for result in paced(reply.results):
-        if result.code and result.code != TopicAlreadyExistsError.code:
+        if result.code and result.code != errors.TopicAlreadyExistsError.code:
             failed[result.name] = result.code
     topics = [cluster.image.topic(name) async for name in paced(names)]
     await until_running(cluster, [topic.topic_id async for topic in paced(topics) if topic], deadline)
@@ -220,7 +212,7 @@ async def metadata(
 
 async def _hide_unreachable(topics: list[apis.MetadataResponseTopic], reachable: set[int], version: int) -> None:
     """A leader that lacks the client's listener is no leader for that client."""
-    error = ListenerNotFoundError if version >= LISTENER_ERROR_SINCE else LeaderNotAvailableError
+    error = errors.ListenerNotFoundError if version >= LISTENER_ERROR_SINCE else errors.LeaderNotAvailableError
     async for topic in paced(topics):
         async for partition in paced(topic.partitions):
             if partition.leader_id >= 0 and partition.leader_id not in reachable:
@@ -273,7 +265,9 @@ async def describe_topic_partitions(
     if cursor is not None and cursor.partition_index < 0:
         return apis.DescribeTopicPartitionsResponse(
             topics=[
-                apis.DescribeTopicPartitionsResponseTopic(error_code=InvalidRequestError.code, name=cursor.topic_name)
+                apis.DescribeTopicPartitionsResponseTopic(
+                    error_code=errors.InvalidRequestError.code, name=cursor.topic_name
+                )
             ]
         )
     every = not request.topics

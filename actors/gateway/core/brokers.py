@@ -4,14 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from logeion.wire.apis import (
-    FetchResponse,
-    LeaderIdAndEpoch,
-    NodeEndpoint,
-    PartitionData,
-    PartitionProduceResponse,
-    ProduceResponse,
-)
+from logeion.wire import apis
 
 from ...metadata.image import PartitionChanged
 from .cluster_view import ClusterView
@@ -62,17 +55,17 @@ def tell_leader(
     cluster: ClusterView,
     local: tuple[str, int],
     partition: PartitionChanged | None,
-    result: PartitionProduceResponse | PartitionData,
-    response: ProduceResponse | FetchResponse,
+    result: apis.PartitionProduceResponse | apis.PartitionData,
+    response: apis.ProduceResponse | apis.FetchResponse,
 ) -> None:
     """Add the present leader and its address to a NOT_LEADER_OR_FOLLOWER result (KIP-951); the client need not ask."""
     if partition is None or partition.leader < 0 or partition.leader == cluster.node:
         return
-    result.current_leader = LeaderIdAndEpoch(leader_id=partition.leader, leader_epoch=partition.leader_epoch)
+    result.current_leader = apis.LeaderIdAndEpoch(leader_id=partition.leader, leader_epoch=partition.leader_epoch)
     if any(endpoint.node_id == partition.leader for endpoint in response.node_endpoints):
         return
     response.node_endpoints += [
-        NodeEndpoint(node_id=endpoint.node, host=endpoint.host, port=endpoint.port, rack=endpoint.rack)
+        apis.NodeEndpoint(node_id=endpoint.node, host=endpoint.host, port=endpoint.port, rack=endpoint.rack)
         for endpoint in endpoints(cluster, local)
         if endpoint.node == partition.leader
     ]

@@ -7,12 +7,7 @@ import heapq
 from collections.abc import Callable, Collection, Hashable, Iterable
 from pathlib import Path
 
-from logeion.wire.errors import (
-    LeaderNotAvailableError,
-    NotLeaderOrFollowerError,
-    RequestTimedOutError,
-    UnknownTopicOrPartitionError,
-)
+from logeion.wire import errors
 
 from ...lanes.lane import Lane, socket_path
 from ...lanes.suspicion import Suspicion
@@ -99,10 +94,10 @@ class ClusterView:
         """0 if this host leads the partition, otherwise the Kafka error to answer: 3, 5 or 6."""
         state = self.image.partition(topic_id, partition)
         if state is None:
-            return UnknownTopicOrPartitionError.code
+            return errors.UnknownTopicOrPartitionError.code
         if state.leader == self.node:
             return 0
-        return LeaderNotAvailableError.code if state.leader < 0 else NotLeaderOrFollowerError.code
+        return errors.LeaderNotAvailableError.code if state.leader < 0 else errors.NotLeaderOrFollowerError.code
 
     async def wait_applied(self, committed: int, timeout_s: float) -> bool:
         """Wait until the image holds all records below ``committed``; False if that takes longer than ``timeout_s``."""
@@ -159,7 +154,7 @@ class ClusterView:
         while (lane := self._controller) is None:
             # A loop, because the lane may have closed again before this task goes on.
             if not await self.wait_until(lambda: self._controller is not None, max(0.0, deadline - self.loop.time())):
-                raise RequestTimedOutError("the controller cannot be reached")
+                raise errors.RequestTimedOutError("the controller cannot be reached")
         # The answer may take long (it waits for a commit or for the end of a reassignment). A late one only makes Node
         # ping the Controller, and a healthy Controller answers pings.
         return await self.suspicion.request(lane, message, timeout_s=max(0.05, deadline - self.loop.time()))

@@ -6,15 +6,7 @@ import asyncio
 import logging
 from typing import TYPE_CHECKING
 
-from logeion.wire.errors import (
-    CoordinatorNotAvailableError,
-    KafkaError,
-    NotControllerError,
-    NotCoordinatorError,
-    NotLeaderOrFollowerError,
-    TopicAlreadyExistsError,
-    for_code,
-)
+from logeion.wire import errors
 
 from ... import messages as m
 from ...rules.offsets_topic import partition_of
@@ -52,7 +44,7 @@ class CoordinatorTopic:
             await asyncio.wait([self._begin_creating()], timeout=deadline.left)
             topic = self._cluster.image.topic(self._name)
         if topic is None:
-            raise CoordinatorNotAvailableError(self._missing)
+            raise errors.CoordinatorNotAvailableError(self._missing)
         return topic
 
     def _begin_creating(self) -> asyncio.Task[None]:
@@ -68,18 +60,18 @@ class CoordinatorTopic:
                 try:
                     reply = await ask_controller(cluster, message, m.TopicsChanged, deadline)
                     break
-                except (CoordinatorNotAvailableError, NotControllerError) as early:
+                except (errors.CoordinatorNotAvailableError, errors.NotControllerError) as early:
                     # The cluster or its controller is starting. An error would only make the client ask again.
                     if deadline.left < CREATE_AGAIN_S:
                         raise
                     log.info("creating %s: %s", self._name, early)
                 await asyncio.sleep(CREATE_AGAIN_S)
             code, reason = reply.results[0].code, reply.results[0].reason
-            if code not in (0, TopicAlreadyExistsError.code):
-                raise for_code(code)(reason)
+            if code not in (0, errors.TopicAlreadyExistsError.code):
+                raise errors.for_code(code)(reason)
             await until_applied(cluster, reply.committed, deadline)
             await until_running(cluster, [reply.results[0].topic_id], deadline)
-        except KafkaError as error:
+        except errors.KafkaError as error:
             before, self._missing = self._missing, f"{self._name} cannot be created: {error}"
             if before != self._missing:
                 log.warning("%s", self._missing)
@@ -127,14 +119,14 @@ class CoordinatorTopic:
         node = self._leader(topic, key)
         if not alive(self._cluster, node):
             number = partition_of(key, len(topic.partitions))
-            raise CoordinatorNotAvailableError(f"{self._name}-{number} has no leader")
+            raise errors.CoordinatorNotAvailableError(f"{self._name}-{number} has no leader")
         return node
 
     def _led(self, topic: Topic, partition: int) -> Key:
         cluster = self._cluster
         code = cluster.leader_code(topic.topic_id, partition)
-        if code == NotLeaderOrFollowerError.code:
-            raise NotCoordinatorError(f"{self._name}-{partition} is not led by node {cluster.node}")
+        if code == errors.NotLeaderOrFollowerError.code:
+            raise errors.NotCoordinatorError(f"{self._name}-{partition} is not led by node {cluster.node}")
         if code or cluster.offline(topic.topic_id, partition):
-            raise CoordinatorNotAvailableError(f"{self._name}-{partition} has no leader")
+            raise errors.CoordinatorNotAvailableError(f"{self._name}-{partition} has no leader")
         return topic.topic_id, partition

@@ -8,13 +8,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from logeion.wire.errors import (
-    BrokerNotAvailableError,
-    NotControllerError,
-    PolicyViolationError,
-    ReplicaNotAvailableError,
-    RequestTimedOutError,
-)
+from logeion.wire import errors
 
 from ... import messages as m
 from ...lanes.lane import LaneError
@@ -95,7 +89,7 @@ async def ask_controller(cluster: ClusterView, message: m.Message, expected: typ
 
 def _check_bytes(size: int) -> None:
     if size > LARGEST:
-        raise PolicyViolationError(f"the request is larger than {LARGEST} bytes: split it into several")
+        raise errors.PolicyViolationError(f"the request is larger than {LARGEST} bytes: split it into several")
 
 
 def most_named(config: Config) -> int:
@@ -107,7 +101,7 @@ def check_count(cluster: ClusterView, count: int, what: str) -> None:
     """Raise PolicyViolationError for more topics or partitions in one request than the cluster could have."""
     most = cluster.config.limits.partitions
     if count > most:
-        raise PolicyViolationError(f"{count} {what} in one request, {most} are allowed: split it into several")
+        raise errors.PolicyViolationError(f"{count} {what} in one request, {most} are allowed: split it into several")
 
 
 async def ask_through(
@@ -123,11 +117,11 @@ async def ask_through(
     while True:
         try:
             return await ask_controller(cluster, message, expected, deadline), again
-        except NotControllerError:
+        except errors.NotControllerError:
             if deadline.left < AGAIN_S:
                 raise
             again = True
-        except BrokerNotAvailableError:
+        except errors.BrokerNotAvailableError:
             if deadline.left < AGAIN_S:
                 raise
         await asyncio.sleep(AGAIN_S)
@@ -176,7 +170,7 @@ async def ask_replica(
     except LaneError as error:
         raise as_kafka(error, REPLICA) from error
     except OSError as error:
-        raise ReplicaNotAvailableError(f"no replica of the partition runs here: {error}") from error
+        raise errors.ReplicaNotAvailableError(f"no replica of the partition runs here: {error}") from error
     return checked(reply, expected)
 
 
@@ -186,7 +180,7 @@ async def until_applied(cluster: ClusterView, committed: int, deadline: Deadline
     Raises RequestTimedOutError.
     """
     if not await cluster.wait_applied(committed, deadline.left):
-        raise RequestTimedOutError("the change is committed but not yet visible on this node")
+        raise errors.RequestTimedOutError("the change is committed but not yet visible on this node")
 
 
 async def until_running(cluster: ClusterView, topic_ids: Iterable[str], deadline: Deadline) -> bool:

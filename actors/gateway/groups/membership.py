@@ -8,14 +8,7 @@ from __future__ import annotations
 
 import logging
 
-from logeion.wire import apis
-from logeion.wire.errors import (
-    CoordinatorLoadInProgressError,
-    InvalidGroupIdError,
-    InvalidRequestError,
-    KafkaError,
-    UnknownServerError,
-)
+from logeion.wire import apis, errors
 
 from ... import messages as m
 from ..core.cluster_view import ClusterView
@@ -54,13 +47,13 @@ def host_of(connection: Connection) -> str:
 
 def _check_group(group: str) -> None:
     if not group:
-        raise InvalidGroupIdError("a group's id is empty")
+        raise errors.InvalidGroupIdError("a group's id is empty")
 
 
 def _check_count(cluster: ClusterView, count: int, what: str, most: int = 0) -> None:
     """The Coordinator decides a request in one step, in a worker that it shares with partitions."""
     if count > (most := most or most_named(cluster.config)):
-        error = InvalidRequestError(f"{count} {what} in one request; {most} are allowed")
+        error = errors.InvalidRequestError(f"{count} {what} in one request; {most} are allowed")
         # Most of these responses have no room for the cause.
         log.warning("a request about a group is refused: %s", error)
         raise error
@@ -68,7 +61,7 @@ def _check_count(cluster: ClusterView, count: int, what: str, most: int = 0) -> 
 
 def _check_size(size: int, what: str) -> None:
     if size > MOST_BYTES:
-        raise UnknownServerError(f"{what} of {size} bytes cannot be stored; at most {MOST_BYTES} are allowed")
+        raise errors.UnknownServerError(f"{what} of {size} bytes cannot be stored; at most {MOST_BYTES} are allowed")
 
 
 async def join_group(
@@ -102,7 +95,7 @@ async def join_group(
             "a member's metadata",
         )
         joined = await groups.ask(request.group_id, message, m.GroupJoined, timeout_s)
-    except KafkaError as error:
+    except errors.KafkaError as error:
         joined = m.GroupJoined(code=error.code, member_id=request.member_id)
     return apis.JoinGroupResponse(
         error_code=joined.code,
@@ -141,7 +134,7 @@ async def sync_group(
         _check_count(cluster, len(request.assignments), "assignments")
         _check_size(sum([len(assignment.assignment) async for assignment in paced(request.assignments)]), "assignments")
         synced = await groups.ask(request.group_id, message, m.GroupSynced, SYNC_S)
-    except KafkaError as error:
+    except errors.KafkaError as error:
         synced = m.GroupSynced(code=error.code)
     return apis.SyncGroupResponse(
         error_code=synced.code,
@@ -166,9 +159,9 @@ async def heartbeat(groups: Groups, exchange: Exchange, request: apis.HeartbeatR
     try:
         _check_group(request.group_id)
         answer = await groups.ask(request.group_id, message, m.GroupAnswered, ANSWER_S)
-    except CoordinatorLoadInProgressError:
+    except errors.CoordinatorLoadInProgressError:
         return apis.HeartbeatResponse()
-    except KafkaError as error:
+    except errors.KafkaError as error:
         return apis.HeartbeatResponse(error_code=error.code)
     return apis.HeartbeatResponse(error_code=answer.code)
 
@@ -200,7 +193,7 @@ async def leave_group(
             ]
             if left.code:
                 break
-    except KafkaError as error:
+    except errors.KafkaError as error:
         return apis.LeaveGroupResponse(error_code=error.code)
     if not several:
         return apis.LeaveGroupResponse(error_code=left.code or left.members[0].code)
@@ -249,12 +242,12 @@ async def consumer_group_heartbeat(
     try:
         _check_group(request.group_id)
         if not request.member_id and exchange.header.api_version > 0:
-            raise InvalidRequestError("from version 1 on, a member must give its own id")
+            raise errors.InvalidRequestError("from version 1 on, a member must give its own id")
         _check_count(cluster, len(request.subscribed_topic_names or ()), "topics")
         _check_count(cluster, sum([len(topic.partitions) or 1 async for topic in paced(owned or ())]), "partitions")
         _check_size(sum([len(name) async for name in paced(request.subscribed_topic_names or ())]), "a subscription")
         answer = await groups.ask(request.group_id, message, m.ConsumerHeartbeatAnswered, ANSWER_S)
-    except KafkaError as error:
+    except errors.KafkaError as error:
         return apis.ConsumerGroupHeartbeatResponse(error_code=error.code, error_message=str(error))
     if answer.code:
         return apis.ConsumerGroupHeartbeatResponse(error_code=answer.code, error_message=answer.reason)

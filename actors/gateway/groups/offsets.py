@@ -7,18 +7,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from logeion.wire import apis
-from logeion.wire.errors import (
-    GroupIdNotFoundError,
-    IllegalGenerationError,
-    InvalidCommitOffsetSizeError,
-    InvalidRequestError,
-    KafkaError,
-    OffsetMetadataTooLargeError,
-    UnknownTopicIdError,
-    UnknownTopicOrPartitionError,
-    for_code,
-)
+from logeion.wire import apis, errors
 
 from ... import messages as m
 from ...metadata.image import Topic
@@ -48,11 +37,11 @@ def _topic(cluster: ClusterView, name: str, topic_id: str, version: int) -> Topi
     if version >= IDS_SINCE:
         topic = cluster.image.topic_by_id(topic_id)
         if topic is None:
-            raise UnknownTopicIdError(f"there is no topic with id {topic_id}")
+            raise errors.UnknownTopicIdError(f"there is no topic with id {topic_id}")
         return topic
     topic = cluster.image.topic(name)
     if topic is None:
-        raise UnknownTopicOrPartitionError(f"there is no topic {name!r}")
+        raise errors.UnknownTopicOrPartitionError(f"there is no topic {name!r}")
     return topic
 
 
@@ -78,16 +67,16 @@ class ValidOffsets:
         """Take the offsets of one topic. An invalid offset gets its error code at once."""
         try:
             topic = _topic(self._cluster, name, topic_id, self._version)
-        except KafkaError as error:
+        except errors.KafkaError as error:
             async for row in paced(rows):
                 row.error_code = error.code
             return
         async for row, partition in paced(zip(rows, partitions, strict=True)):
             metadata = partition.committed_metadata or ""
             if partition.partition_index not in topic.partitions:
-                row.error_code = UnknownTopicOrPartitionError.code
+                row.error_code = errors.UnknownTopicOrPartitionError.code
             elif len(metadata) > self._cluster.config.groups.offset_metadata_max_bytes:
-                row.error_code = OffsetMetadataTooLargeError.code
+                row.error_code = errors.OffsetMetadataTooLargeError.code
             else:
                 self._rows.append(row)
                 self._size += len(metadata) + len(topic.name)
@@ -106,7 +95,7 @@ class ValidOffsets:
         """The valid offsets. Raises ``InvalidCommitOffsetSizeError`` if they do not fit into one batch."""
         # The key of each record has the group's id.
         if len(self._offsets) > MOST_OFFSETS or max(self._size, len(group.encode()) * len(self._offsets)) > MOST_BYTES:
-            raise InvalidCommitOffsetSizeError(f"{len(self._offsets)} offsets are too many for one commit")
+            raise errors.InvalidCommitOffsetSizeError(f"{len(self._offsets)} offsets are too many for one commit")
         return self._offsets
 
     def answer(self, code: int, codes: Sequence[int] = ()) -> None:
@@ -141,10 +130,10 @@ async def offset_commit(
         # Sent even without a valid offset: a commit counts as the member's heartbeat, and the group may refuse it.
         answer = await groups.ask(request.group_id, message, m.OffsetsCommitted, COMMIT_S)
         code = answer.code
-        if code == GroupIdNotFoundError.code and version < GROUP_MISSING_SINCE:
-            code = IllegalGenerationError.code
+        if code == errors.GroupIdNotFoundError.code and version < GROUP_MISSING_SINCE:
+            code = errors.IllegalGenerationError.code
         commit.answer(code, answer.codes)
-    except KafkaError as error:
+    except errors.KafkaError as error:
         commit.answer(error.code)
     return response
 
@@ -179,7 +168,7 @@ async def offset_fetch(
             group=request.group_id, partitions=await _flat(topics), require_stable=request.require_stable
         )
         found = await _ask(cluster, groups, message, deadline)
-    except KafkaError as error:
+    except errors.KafkaError as error:
         return apis.OffsetFetchResponse(
             error_code=error.code,
             topics=[
@@ -238,12 +227,12 @@ async def _ask(
     wanted = message.partitions or []
     characters = sum([len(name) async for name, _ in paced(wanted)])
     if len(wanted) > most_named(cluster.config) or characters > MOST_BYTES:
-        raise InvalidRequestError(f"{len(wanted)} partitions of one group are too many, or their names too long")
+        raise errors.InvalidRequestError(f"{len(wanted)} partitions of one group are too many, or their names too long")
     offsets = []
     for piece in _pieces(message):
         answer = await groups.positions(piece, deadline)
         if answer.code:
-            raise for_code(answer.code)(f"the offsets of {message.group}")
+            raise errors.for_code(answer.code)(f"the offsets of {message.group}")
         offsets += answer.offsets
     return offsets
 
@@ -278,7 +267,7 @@ async def _fetch(
                     if version >= IDS_SINCE
                     else asked_topic.name
                 )
-            except UnknownTopicIdError as error:
+            except errors.UnknownTopicIdError as error:
                 unknown.append(
                     apis.OffsetFetchResponseTopics(
                         topic_id=asked_topic.topic_id,
@@ -301,7 +290,7 @@ async def _fetch(
     )
     try:
         found = await _grouped(await _ask(cluster, groups, message, deadline))
-    except KafkaError as error:
+    except errors.KafkaError as error:
         return apis.OffsetFetchResponseGroup(group_id=asked.group_id, topics=[], error_code=error.code)
     ids = {name: topic.topic_id async for name in paced(found) if (topic := cluster.image.topic(name)) is not None}
     return apis.OffsetFetchResponseGroup(
@@ -345,21 +334,21 @@ async def offset_delete(
         response.topics.append(apis.OffsetDeleteResponseTopic(name=asked.name, partitions=rows))
         async for row in paced(rows):
             if topic is None or row.partition_index not in topic.partitions:
-                row.error_code = UnknownTopicOrPartitionError.code
+                row.error_code = errors.UnknownTopicOrPartitionError.code
             else:
                 wanted.append((asked.name, row.partition_index))
                 places.append(row)
     try:
         if len(wanted) > MOST_OFFSETS:
-            raise InvalidCommitOffsetSizeError(f"{len(wanted)} offsets are too many for one request")
+            raise errors.InvalidCommitOffsetSizeError(f"{len(wanted)} offsets are too many for one request")
         described = await groups.ask_reader(
             request.group_id, m.DescribeGroup(group=request.group_id), m.GroupDescribed, deadline
         )
-        if described.code == GroupIdNotFoundError.code:
-            raise GroupIdNotFoundError(f"there is no group {request.group_id!r}")
+        if described.code == errors.GroupIdNotFoundError.code:
+            raise errors.GroupIdNotFoundError(f"there is no group {request.group_id!r}")
         message = m.DeleteOffsets(group=request.group_id, partitions=wanted)
         answer = await groups.ask(request.group_id, message, m.OffsetsDeleted, COMMIT_S)
-    except KafkaError as error:
+    except errors.KafkaError as error:
         return apis.OffsetDeleteResponse(error_code=error.code)
     if answer.code:
         return apis.OffsetDeleteResponse(error_code=answer.code)

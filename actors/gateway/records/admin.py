@@ -6,17 +6,7 @@ import asyncio
 from itertools import islice
 
 from logeion.log.config import LogConfig
-from logeion.wire import apis
-from logeion.wire.errors import (
-    FencedLeaderEpochError,
-    InvalidRequestError,
-    InvalidTopicError,
-    KafkaError,
-    PolicyViolationError,
-    UnknownLeaderEpochError,
-    UnknownTopicOrPartitionError,
-    for_code,
-)
+from logeion.wire import apis, errors
 
 from ... import messages as m
 from ...metadata.image import PartitionChanged, Topic
@@ -40,10 +30,10 @@ def _partition(cluster: ClusterView, name: str, index: int) -> tuple[Topic, Part
     topic = cluster.image.topic(name)
     partition = topic.partitions.get(index) if topic else None
     if topic is None or partition is None:
-        raise UnknownTopicOrPartitionError(f"there is no partition {name}-{index}")
+        raise errors.UnknownTopicOrPartitionError(f"there is no partition {name}-{index}")
     code = cluster.leader_code(topic.topic_id, index)
     if code:
-        raise for_code(code)(f"{name}-{index} is not led by node {cluster.node}")
+        raise errors.for_code(code)(f"{name}-{index} is not led by node {cluster.node}")
     return topic, partition
 
 
@@ -58,10 +48,10 @@ async def delete_records(
         try:
             topic, _ = _partition(cluster, name, index)
             if topic.internal:
-                raise InvalidTopicError(f"{name} is an internal topic: clients cannot delete its records")
+                raise errors.InvalidTopicError(f"{name} is an internal topic: clients cannot delete its records")
             config = LogConfig.from_topic(cluster.image.topic_configs(name))
             if config.compact and not config.delete:
-                raise PolicyViolationError(f"{name} has cleanup.policy=compact: its records cannot be deleted")
+                raise errors.PolicyViolationError(f"{name} has cleanup.policy=compact: its records cannot be deleted")
             trimmed = await ask_partition(
                 partitions,
                 topic.topic_id,
@@ -70,7 +60,7 @@ async def delete_records(
                 m.LogTrimmed,
                 deadline,
             )
-        except KafkaError as error:
+        except errors.KafkaError as error:
             return apis.DeleteRecordsPartitionResult(partition_index=index, low_watermark=-1, error_code=error.code)
         return apis.DeleteRecordsPartitionResult(partition_index=index, low_watermark=trimmed.low_watermark)
 
@@ -115,9 +105,9 @@ async def offset_for_leader_epoch(
             topic, partition = _partition(cluster, name, asked.partition)
             if asked.current_leader_epoch >= 0:
                 if asked.current_leader_epoch < partition.leader_epoch:
-                    raise FencedLeaderEpochError()
+                    raise errors.FencedLeaderEpochError()
                 if asked.current_leader_epoch > partition.leader_epoch:
-                    raise UnknownLeaderEpochError()
+                    raise errors.UnknownLeaderEpochError()
             found = await ask_partition(
                 partitions,
                 topic.topic_id,
@@ -126,7 +116,7 @@ async def offset_for_leader_epoch(
                 m.EpochEndFound,
                 deadline,
             )
-        except KafkaError as error:
+        except errors.KafkaError as error:
             return apis.OffsetForLeaderPartitionResult(error_code=error.code, partition=asked.partition)
         return apis.OffsetForLeaderPartitionResult(
             partition=asked.partition, leader_epoch=found.leader_epoch, end_offset=found.end_offset
@@ -159,7 +149,7 @@ async def write_txn_markers(
     async def write(which: tuple[apis.WritableTxnMarker, str, int]) -> apis.WritableTxnMarkerPartitionResult:
         try:
             await _write_marker(cluster, partitions, transactions, *which, deadline)
-        except KafkaError as error:
+        except errors.KafkaError as error:
             return apis.WritableTxnMarkerPartitionResult(partition_index=which[2], error_code=error.code)
         return apis.WritableTxnMarkerPartitionResult(partition_index=which[2])
 
@@ -193,11 +183,11 @@ async def _write_marker(
     transactions.check_enabled()
     topic = cluster.image.topic(name)
     if topic is None:
-        raise UnknownTopicOrPartitionError(f"there is no topic {name!r}")
+        raise errors.UnknownTopicOrPartitionError(f"there is no topic {name!r}")
     if name == TRANSACTIONS_TOPIC:
-        raise InvalidTopicError(f"{name} is part of no transaction")
+        raise errors.InvalidTopicError(f"{name} is part of no transaction")
     if marker.producer_id < 0 or marker.producer_epoch < 0:
-        raise InvalidRequestError("a marker needs a producer id and its epoch")
+        raise errors.InvalidRequestError("a marker needs a producer id and its epoch")
 
     def make(epoch: int) -> m.WriteMarker:
         return m.WriteMarker(

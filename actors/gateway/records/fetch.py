@@ -19,6 +19,7 @@ from collections.abc import Callable, Coroutine, Generator
 from functools import partial
 
 from logeion.log.view import ByteRange, LogView
+from logeion.wire import errors
 from logeion.wire.apis import (
     AbortedTransaction,
     FetchableTopicResponse,
@@ -28,16 +29,6 @@ from logeion.wire.apis import (
     PartitionData,
 )
 from logeion.wire.buffers import FileRange
-from logeion.wire.errors import (
-    KafkaError,
-    KafkaStorageError,
-    NotLeaderOrFollowerError,
-    OffsetOutOfRangeError,
-    StorageError,
-    UnknownTopicIdError,
-    UnknownTopicOrPartitionError,
-    for_code,
-)
 from logeion.wire.records import build_batch
 
 from ...lanes.kept_lane import raise_errors
@@ -360,25 +351,25 @@ class _Reading:
                         self._refuse(result, objection, topic)
                     elif topic is not None and not self._read(name, topic, asked, result):
                         continue
-                except KafkaError as error:
+                except errors.KafkaError as error:
                     self._refuse(result, error, topic)
                 results.append(result)
 
-    def _objection(self, name: str, topic: Topic | None) -> KafkaError | None:
+    def _objection(self, name: str, topic: Topic | None) -> errors.KafkaError | None:
         """The error for all partitions of the topic that the client calls so."""
         call, access = self.call, self.call.cluster.access
         if topic is None and call.by_id:
-            return UnknownTopicIdError("no topic has this id")
+            return errors.UnknownTopicIdError("no topic has this id")
         if access is not None and (
             denial := access.denial(call.exchange.connection.rights, READ, TOPIC, topic.name if topic else name)
         ):
             return denial
-        return UnknownTopicOrPartitionError("there is no such topic") if topic is None else None
+        return errors.UnknownTopicOrPartitionError("there is no such topic") if topic is None else None
 
-    def _refuse(self, result: PartitionData, error: KafkaError, topic: Topic | None) -> None:
+    def _refuse(self, result: PartitionData, error: errors.KafkaError, topic: Topic | None) -> None:
         self.failed = True
         result.error_code = error.code
-        if topic is not None and error.code == NotLeaderOrFollowerError.code:
+        if topic is not None and error.code == errors.NotLeaderOrFollowerError.code:
             cluster, local = self.call.cluster, self.call.exchange.connection.local
             tell_leader(cluster, local, topic.partitions.get(result.partition_index), result, self.response)
 
@@ -388,7 +379,7 @@ class _Reading:
         link = call.partitions.led(topic, asked.partition)
         if link is None:
             code = call.cluster.leader_code(topic.topic_id, asked.partition)
-            raise for_code(code)(f"partition {topic.name}-{asked.partition}")
+            raise errors.for_code(code)(f"partition {topic.name}-{asked.partition}")
         epoch = link.led_epoch
         if asked.current_leader_epoch not in (epoch, -1) and (
             error := check_client_epoch(asked.current_leader_epoch, epoch)
@@ -408,7 +399,7 @@ class _Reading:
             if link.reachable and link.key not in call.heard and not self.final:
                 self.unsure.append(link)
             elif call.cluster.now_ms() >= call.deadline_ms:
-                raise NotLeaderOrFollowerError("the partition's leader is not ready yet")
+                raise errors.NotLeaderOrFollowerError("the partition's leader is not ready yet")
             return True
         high_watermark, offset = state.high_watermark, asked.fetch_offset
         result.high_watermark, result.last_stable_offset = high_watermark, state.last_stable
@@ -442,7 +433,7 @@ class _Reading:
         """No record is known at this offset: have the leader asked first, or raise OffsetOutOfRangeError."""
         if offset > state.end and self.call.heard.get(link.key) and link.lane is not None:
             if self.call.cluster.confirmation.confirmed:
-                raise OffsetOutOfRangeError(f"offset {offset} is beyond the log's end {state.end}")
+                raise errors.OffsetOutOfRangeError(f"offset {offset} is beyond the log's end {state.end}")
             self.beyond = True
         elif link.reachable and link.key not in self.call.heard and (offset > state.end or not sure):
             self.unsure.append(link)
@@ -451,7 +442,7 @@ class _Reading:
         """Put the records from an offset below the high watermark into the result, as far as they fit."""
         offset = asked.fetch_offset
         if offset < state.log_start:
-            raise OffsetOutOfRangeError(f"offset {offset} is before the log's start {state.log_start}")
+            raise errors.OffsetOutOfRangeError(f"offset {offset} is before the log's start {state.log_start}")
         # The first batch of a response is sent whatever its size; otherwise a large one could never be read (KIP-74).
         request = self.call.request
         limit = min(asked.partition_max_bytes, request.max_bytes - self.size, RESPONSE_MAX - self.size)
@@ -477,9 +468,9 @@ class _Reading:
                 piece, aborted = _uncommitted(view, state, offset, limit), []
             if piece is not None and piece.first_offset > offset:
                 _check_gap(link, piece, offset)
-        except StorageError as error:
+        except errors.StorageError as error:
             link.cluster.suspicion.tell(ReadFailed(topic_id=link.key[0], partition=link.key[1], offset=offset))
-            raise KafkaStorageError(str(error)) from error
+            raise errors.KafkaStorageError(str(error)) from error
         if piece is None:
             if empty := _last_gap(view, state, offset, committed):
                 self.size += len(empty)
@@ -544,7 +535,7 @@ def _committed(
                 AbortedTransaction(producer_id=transaction.producer_id, first_offset=transaction.first_offset)
                 for transaction in aborted
             ]
-    raise KafkaStorageError(f"the segments of {view.directory} were replaced while they were read")
+    raise errors.KafkaStorageError(f"the segments of {view.directory} were replaced while they were read")
 
 
 def _last_gap(view: LogView, state: Advanced, offset: int, committed: bool) -> bytes:
@@ -558,7 +549,7 @@ def _last_gap(view: LogView, state: Advanced, offset: int, committed: bool) -> b
         return b""
     try:
         view.check_gap(offset, end)
-    except StorageError:
+    except errors.StorageError:
         return b""  # this gap is damage, and a repair may bring its records back
     return build_batch([], base_offset=end - 1, last_offset=end - 1)
 
@@ -570,7 +561,7 @@ def _check_gap(link: Link, piece: ByteRange, offset: int) -> None:
     try:
         if topic is not None and "compact" not in str(image.topic_config(topic.name, "cleanup.policy")):
             link.source.view.check_gap(offset, piece.first_offset)
-    except StorageError:
+    except errors.StorageError:
         piece.release()
         raise
 
@@ -580,7 +571,7 @@ def fetch(partitions: Partitions, exchange: Exchange, request: FetchRequest) -> 
     cluster = partitions.cluster
     try:
         visit = partitions.sessions.visit(request, exchange.header.api_version >= IDS_SINCE, cluster.now_ms())
-    except KafkaError as error:
+    except errors.KafkaError as error:
         exchange.answer(FetchResponse(error_code=error.code, responses=[]))
         return
     cluster.confirmation.keep()

@@ -20,12 +20,8 @@ from typing import Any
 
 import msgspec
 
+from logeion.wire import errors
 from logeion.wire.apis import FetchPartition, FetchRequest, FetchResponse, PartitionData
-from logeion.wire.errors import (
-    FetchSessionIdNotFoundError,
-    FetchSessionTopicIdError,
-    InvalidFetchSessionEpochError,
-)
 
 # Kafka's max.incremental.fetch.session.cache.slots, and Kafka's time after which a session may be removed.
 SLOTS = 1000
@@ -185,7 +181,7 @@ class Visit:
         response.session_id = self._number
         if session is None:
             if self._number:
-                response.responses, response.error_code = [], InvalidFetchSessionEpochError.code
+                response.responses, response.error_code = [], errors.InvalidFetchSessionEpochError.code
             return
         due, with_news = session.due, []
         for topic, (name, _) in zip(response.responses, self.topics, strict=True):
@@ -255,13 +251,13 @@ class Sessions:
             return Visit(self, topics, by_id, opens=epoch == FIRST and bool(topics))
         session = self._sessions.get(request.session_id)
         if session is None:
-            raise FetchSessionIdNotFoundError(f"fetch session {request.session_id} does not exist, or has ended")
+            raise errors.FetchSessionIdNotFoundError(f"fetch session {request.session_id} does not exist, or has ended")
         if session.epoch != epoch:
-            raise InvalidFetchSessionEpochError(
+            raise errors.InvalidFetchSessionEpochError(
                 f"the fetch session's epoch is {epoch} in this request, but {session.epoch} is the next"
             )
         if session.by_id != by_id:
-            raise FetchSessionTopicIdError(
+            raise errors.FetchSessionTopicIdError(
                 "all requests of a fetch session must name topics in the same way: by name or by id"
             )
         # The client has given up the fetch that may still wait.
@@ -274,7 +270,7 @@ class Sessions:
             self.partitions > self._room and not self._make_room(0, 0, now_ms, spared=session)
         ):
             self._end(session.number)
-            raise FetchSessionIdNotFoundError(
+            raise errors.FetchSessionIdNotFoundError(
                 f"there is no room for the {len(session.parts)} partitions of the session"
             )
         session.epoch = session.epoch + 1 if session.epoch < HIGHEST else 1
@@ -289,7 +285,7 @@ class Sessions:
         for topic in request.topics:
             if len(topic.topic) > NAME_MAX:
                 self._end(session.number)
-                raise FetchSessionIdNotFoundError(f"a topic's name cannot have {len(topic.topic)} characters")
+                raise errors.FetchSessionIdNotFoundError(f"a topic's name cannot have {len(topic.topic)} characters")
         parts, before = session.parts, len(session.parts)
         for topic in request.topics:
             name = topic.topic_id if session.by_id else topic.topic

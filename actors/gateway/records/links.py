@@ -12,12 +12,7 @@ import logging
 from typing import TYPE_CHECKING
 
 from logeion.log.view import LogView
-from logeion.wire.errors import (
-    FencedLeaderEpochError,
-    KafkaError,
-    NotLeaderOrFollowerError,
-    UnknownLeaderEpochError,
-)
+from logeion.wire import errors
 
 from ...lanes.lane import Lane, LaneClosed, LaneError, RefusedError
 from ...messages import Append, Appended, Done, Message, Watch
@@ -59,7 +54,7 @@ class Link:
         self.source: Source = Source(self, view)
         self.held_batches: HeldBatches[Part] = HeldBatches()
         # Set when no process leads this partition here and none will start by itself (its disk failed, say).
-        self.offline: KafkaError | None = None
+        self.offline: errors.KafkaError | None = None
         self.away: bool = False
         self._forward: Forward | None = None
         self._forward_epoch = -1
@@ -95,7 +90,9 @@ class Link:
         self.lane = None
         self.source.unwatched()
         for held in self.held_batches.lost(self.cluster.now_ms()):
-            held.work.failed(NotLeaderOrFollowerError("the partition's leader ended; whether it kept this is unknown"))
+            held.work.failed(
+                errors.NotLeaderOrFollowerError("the partition's leader ended; whether it kept this is unknown")
+            )
         self.partitions.timers.holds(self, self.held_batches.next_deadline)
         if self.held_batches.holds:
             # Most likely the leader's process has ended, and Node will say so; but perhaps only the lane broke.
@@ -106,7 +103,7 @@ class Link:
         if self.lane is None and not self.away:
             self.partitions.want(self.key)
 
-    def give_up(self, error: KafkaError) -> None:
+    def give_up(self, error: errors.KafkaError) -> None:
         """No process will lead this partition here: all batches and fetches that wait for it fail with this error."""
         self.offline = error
         self._end_forward()
@@ -135,7 +132,7 @@ class Link:
             self.source.close_files()
         self.source.unreachable()
         for held in self.held_batches.moved(self.cluster.now_ms()):
-            held.work.failed(NotLeaderOrFollowerError("this node does not lead the partition any more"))
+            held.work.failed(errors.NotLeaderOrFollowerError("this node does not lead the partition any more"))
         self.partitions.timers.holds(self, self.held_batches.next_deadline)
         leader = self.cluster.image.brokers.get(partition.leader)
         if self.held_batches.holds and leader is not None and leader.cluster_port:
@@ -194,7 +191,7 @@ class Link:
             self._send(held)
         elif held.acks == 0 and not expected:
             self.held_batches.withdraw(held)
-            held.work.failed(NotLeaderOrFollowerError("no leader serves, and acks=0 is not held"))
+            held.work.failed(errors.NotLeaderOrFollowerError("no leader serves, and acks=0 is not held"))
         else:
             self.partitions.timers.holds(self, held.until_ms)
             self.need()
@@ -219,7 +216,7 @@ class Link:
         """Fail batches that were held too long, and those behind them."""
         late = self.held_batches.expire(now_ms)
         for held in late:
-            held.work.failed(NotLeaderOrFollowerError("no leader of the partition served in time"))
+            held.work.failed(errors.NotLeaderOrFollowerError("no leader of the partition served in time"))
         for held in self.held_batches.waiting() if late else ():
             self._is_refused(held)
         self._end_if_empty()
@@ -236,7 +233,7 @@ class Link:
         if sender is None or not self.partitions.refusals.before(sender.producer, sender.sequence):
             return False
         self.held_batches.withdraw(held)
-        held.work.failed(NotLeaderOrFollowerError("a batch before this one was refused: send that one first"))
+        held.work.failed(errors.NotLeaderOrFollowerError("a batch before this one was refused: send that one first"))
         return True
 
     def _send(self, held: Held[Part]) -> None:
@@ -249,7 +246,7 @@ class Link:
         call = part.call
         if held.acks and call.exchange.closed:
             self.held_batches.withdraw(held)
-            part.failed(NotLeaderOrFollowerError("the client went away before a leader served"))
+            part.failed(errors.NotLeaderOrFollowerError("the client went away before a leader served"))
             return
         from_zero = call.verification is not None and call.verification.from_zero
         message = Append(epoch=epoch, acks=held.acks, timeout_ms=call.timeout_ms, from_zero=from_zero)
@@ -271,9 +268,9 @@ class Link:
     def _on_append(self, held: Held[Part], lane: Lane, reply: Message | LaneError) -> None:
         if type(reply) is LaneClosed or lane is not (self.lane or (self._forward and self._forward.lane)):
             return  # the method that dealt with the lane's end has held or failed all its batches, in order
-        if type(reply) is RefusedError and reply.code == NotLeaderOrFollowerError.code:
+        if type(reply) is RefusedError and reply.code == errors.NotLeaderOrFollowerError.code:
             if not self.held_batches.not_leader(held, self.cluster.now_ms()):
-                held.work.failed(NotLeaderOrFollowerError(reply.reason))
+                held.work.failed(errors.NotLeaderOrFollowerError(reply.reason))
             self.partitions.timers.holds(self, held.until_ms)
             return
         if self.held_batches.answered(held):
@@ -288,10 +285,10 @@ class Link:
             self._end_if_empty()
 
 
-def check_client_epoch(asked: int, epoch: int) -> KafkaError | None:
+def check_client_epoch(asked: int, epoch: int) -> errors.KafkaError | None:
     """Kafka's check of ``current_leader_epoch`` (KIP-320): -1 skips it, a lower one is fenced, a higher one unknown."""
     if asked in (-1, epoch):
         return None
     if asked < epoch:
-        return FencedLeaderEpochError(f"leader epoch {asked} is over, the current one is {epoch}")
-    return UnknownLeaderEpochError(f"leader epoch {asked} is not known here yet, the current one is {epoch}")
+        return errors.FencedLeaderEpochError(f"leader epoch {asked} is over, the current one is {epoch}")
+    return errors.UnknownLeaderEpochError(f"leader epoch {asked} is not known here yet, the current one is {epoch}")

@@ -3,15 +3,7 @@
 from __future__ import annotations
 
 from logeion.log.records_end import RECORDS_END
-from logeion.wire import apis
-from logeion.wire.errors import (
-    KafkaError,
-    NotLeaderOrFollowerError,
-    OffsetNotAvailableError,
-    UnknownTopicOrPartitionError,
-    UnsupportedVersionError,
-    for_code,
-)
+from logeion.wire import apis, errors
 
 from ...messages import FindOffset, OffsetFound
 from ...metadata.image import Topic
@@ -48,10 +40,10 @@ async def list_offsets(
         topic, asked = item
         try:
             found = await _find(cluster, partitions, topic, asked, version, deadline, began, request)
-        except KafkaError as error:
+        except errors.KafkaError as error:
             code = error.code
-            if code == OffsetNotAvailableError.code and version < NOT_AVAILABLE_SINCE:
-                code = NotLeaderOrFollowerError.code
+            if code == errors.OffsetNotAvailableError.code and version < NOT_AVAILABLE_SINCE:
+                code = errors.NotLeaderOrFollowerError.code
             return apis.ListOffsetsPartitionResponse(partition_index=asked.partition_index, error_code=code)
         return apis.ListOffsetsPartitionResponse(
             partition_index=asked.partition_index,
@@ -87,13 +79,13 @@ async def _find(
     request: apis.ListOffsetsRequest,
 ) -> OffsetFound:
     if topic is None:
-        raise UnknownTopicOrPartitionError("there is no such topic")
+        raise errors.UnknownTopicOrPartitionError("there is no such topic")
     timestamp = asked.timestamp
     if timestamp < 0 and version < SPECIAL_SINCE.get(timestamp, 1 << 15):
-        raise UnsupportedVersionError(f"timestamp {timestamp} in version {version} of ListOffsets")
+        raise errors.UnsupportedVersionError(f"timestamp {timestamp} in version {version} of ListOffsets")
     code = cluster.leader_code(topic.topic_id, asked.partition_index)
     if code:
-        raise for_code(code)(f"partition {topic.name}-{asked.partition_index}")
+        raise errors.for_code(code)(f"partition {topic.name}-{asked.partition_index}")
     # A snapshot may have replaced the image since ``topic`` was found.
     present = cluster.image.topics[topic.topic_id].partitions[asked.partition_index]
     error = check_client_epoch(asked.current_leader_epoch, present.leader_epoch)
@@ -105,13 +97,13 @@ async def _find(
     needed = -1
     if timestamp not in OLDEST:
         if not await cluster.confirmation.confirm(min(deadline.left, CONFIRM_S), began=began):
-            raise OffsetNotAvailableError("this node cannot confirm that it still leads the partition")
+            raise errors.OffsetNotAvailableError("this node cannot confirm that it still leads the partition")
         state = cluster.image.partition(topic.topic_id, asked.partition_index)
         needed = state.leader_epoch if state is not None else -1
 
     def message(epoch: int) -> FindOffset:
         if epoch < needed:
-            raise NotLeaderOrFollowerError("the partition's new leader is not ready yet")
+            raise errors.NotLeaderOrFollowerError("the partition's new leader is not ready yet")
         read_committed, probe = request.isolation_level == READ_COMMITTED, request.replica_id == apis.PROBE_REPLICA_ID
         return FindOffset(epoch=epoch, timestamp=timestamp, read_committed=read_committed, probe=probe)
 

@@ -13,6 +13,7 @@ from collections.abc import Iterator
 
 import msgspec
 
+from logeion.wire import errors
 from logeion.wire.apis import (
     BatchIndexAndErrorMessage,
     PartitionProduceResponse,
@@ -21,17 +22,6 @@ from logeion.wire.apis import (
     TopicProduceResponse,
 )
 from logeion.wire.batch import HEADER_SIZE, claims_transaction
-from logeion.wire.errors import (
-    InvalidRecordError,
-    InvalidRequiredAcksError,
-    InvalidTopicError,
-    KafkaError,
-    NotLeaderOrFollowerError,
-    TransactionalIdAuthorizationFailedError,
-    UnknownTopicIdError,
-    UnknownTopicOrPartitionError,
-    for_code,
-)
 
 from ...lanes.lane import LaneError
 from ...lanes.stream import Frame
@@ -93,7 +83,7 @@ class Part(msgspec.Struct, eq=False):
         traffic.bytes_in += self.size
         self.call.part_done()
 
-    def failed(self, error: KafkaError) -> None:
+    def failed(self, error: errors.KafkaError) -> None:
         """Answer an error: this batch is not in the log, or it is unknown whether it is."""
         self.call.refused(self.call.cluster.image.topic_by_id(self.link.key[0]), self.response, error, self.sender)
         self.call.part_done()
@@ -144,20 +134,22 @@ class ProduceCall:
         count: int,
         sender: Sender | None,
         response: PartitionProduceResponse,
-    ) -> KafkaError | None:
+    ) -> errors.KafkaError | None:
         """Give this batch to its partition's link, or return the reason why not."""
         partitions, index = self.partitions, response.index
         link = partitions.led(topic, index)
         if link is None:
-            return for_code(self.cluster.leader_code(topic.topic_id, index))(f"partition {topic.name}-{index}")
+            return errors.for_code(self.cluster.leader_code(topic.topic_id, index))(f"partition {topic.name}-{index}")
         if not records:
-            return InvalidRecordError("no record batch: a Produce carries exactly one for each partition")
+            return errors.InvalidRecordError("no record batch: a Produce carries exactly one for each partition")
         if sender is not None:
             if partitions.refusals.behind(sender.producer, sender.sequence):
-                return NotLeaderOrFollowerError("a batch before this one was refused: send that one first")
+                return errors.NotLeaderOrFollowerError("a batch before this one was refused: send that one first")
             if claims_transaction(records):
                 if self.verification is None:
-                    return TransactionalIdAuthorizationFailedError("a transactional batch needs a transactional id")
+                    return errors.TransactionalIdAuthorizationFailedError(
+                        "a transactional batch needs a transactional id"
+                    )
                 if sender.sequence == 0:
                     self.verification.expect(sender.producer[1:], (topic.name, index))
         self.remaining += 1
@@ -179,11 +171,11 @@ class ProduceCall:
         self.exchange.drop()
         if codes:
             # With acks=0 there is no response: only a closed connection tells the client of the error, as in Kafka.
-            names = ", ".join(for_code(code).name for code in sorted(codes))
+            names = ", ".join(errors.for_code(code).name for code in sorted(codes))
             self.exchange.connection.close(f"a produce with acks=0 failed: {names}")
 
     def refused(
-        self, topic: Topic | None, response: PartitionProduceResponse, error: KafkaError, sender: Sender | None
+        self, topic: Topic | None, response: PartitionProduceResponse, error: errors.KafkaError, sender: Sender | None
     ) -> None:
         """Answer an error for this partition, and have later batches of the same producer refused (``refusals``)."""
         if sender is not None and error.retriable and self.acks != 0:
@@ -200,12 +192,12 @@ class ProduceCall:
                 for number, reason in error.records
             ]
         response.base_offset = -1
-        if topic is not None and error.code == NotLeaderOrFollowerError.code:
+        if topic is not None and error.code == errors.NotLeaderOrFollowerError.code:
             partition = topic.partitions.get(response.index)
             tell_leader(self.cluster, self.exchange.connection.local, partition, response, self.response)
 
 
-def _objection(call: ProduceCall, name: str, topic: Topic | None, by_id: bool) -> KafkaError | None:
+def _objection(call: ProduceCall, name: str, topic: Topic | None, by_id: bool) -> errors.KafkaError | None:
     """The error for all batches of a topic; None if they may be appended."""
     access = call.cluster.access
     if access is not None and (topic is not None or not by_id):
@@ -213,14 +205,16 @@ def _objection(call: ProduceCall, name: str, topic: Topic | None, by_id: bool) -
         if denial is not None:
             return denial
     if call.acks not in (-1, 0, 1):
-        return InvalidRequiredAcksError(f"acks must be -1 (all), 0 or 1, not {call.acks}")
+        return errors.InvalidRequiredAcksError(f"acks must be -1 (all), 0 or 1, not {call.acks}")
     if topic is None:
         return (
-            UnknownTopicIdError("no topic has this id")
+            errors.UnknownTopicIdError("no topic has this id")
             if by_id
-            else UnknownTopicOrPartitionError("there is no such topic")
+            else errors.UnknownTopicOrPartitionError("there is no such topic")
         )
-    return InvalidTopicError(f"{topic.name} is internal: clients may not write to it") if topic.internal else None
+    return (
+        errors.InvalidTopicError(f"{topic.name} is internal: clients may not write to it") if topic.internal else None
+    )
 
 
 def produce(partitions: Partitions, exchange: Exchange, request: ProduceRequest) -> None:

@@ -2,14 +2,7 @@
 
 from __future__ import annotations
 
-from logeion.wire import apis
-from logeion.wire.errors import (
-    CoordinatorNotAvailableError,
-    InvalidGroupIdError,
-    InvalidTxnStateError,
-    KafkaError,
-    TransactionAbortableError,
-)
+from logeion.wire import apis, errors
 
 from ... import messages as m
 from ...metadata.image import Key
@@ -48,15 +41,15 @@ async def txn_offset_commit(
         await commit.add(asked.name, apis.ZERO_UUID, asked.partitions, rows)
     try:
         if not request.group_id:
-            raise InvalidGroupIdError("the group id is empty")
+            raise errors.InvalidGroupIdError("the group id is empty")
         if offsets := commit.checked(request.group_id):
             answer = await _commit(
                 partitions, groups, transactions, request, offsets, add=header.api_version >= ADDS_SINCE
             )
             commit.answer(answer.code, answer.codes)
-    except KafkaError as error:
-        abortable = isinstance(error, InvalidTxnStateError) and header.api_version == ABORTABLE_SINCE
-        commit.answer(TransactionAbortableError.code if abortable else error.code)
+    except errors.KafkaError as error:
+        abortable = isinstance(error, errors.InvalidTxnStateError) and header.api_version == ABORTABLE_SINCE
+        commit.answer(errors.TransactionAbortableError.code if abortable else error.code)
     return response
 
 
@@ -85,9 +78,9 @@ async def _commit(
             transaction=await _enlist(partitions, groups, transactions, request, deadline, add=add),
         )
         answer = await groups.ask(request.group_id, message, m.OffsetsCommitted, COMMIT_S)
-        if answer.code != InvalidTxnStateError.code:
+        if answer.code != errors.InvalidTxnStateError.code:
             return answer
-    raise CoordinatorNotAvailableError(f"{OFFSETS_TOPIC} refuses the offsets of an open transaction")
+    raise errors.CoordinatorNotAvailableError(f"{OFFSETS_TOPIC} refuses the offsets of an open transaction")
 
 
 async def _enlist(
@@ -106,7 +99,7 @@ async def _enlist(
     refused = await transactions.enlist(request.transactional_id, producer_id, epoch, [place], add=add)
     if place in refused:
         error = refused[place]
-        raise CoordinatorNotAvailableError(str(error)) if error.retriable else error
+        raise errors.CoordinatorNotAvailableError(str(error)) if error.retriable else error
     return m.InTransaction(producer_id=producer_id, producer_epoch=epoch, enlisted_at=enlisted_at)
 
 
@@ -118,6 +111,6 @@ async def _high_watermark(partitions: Partitions, groups: Groups, home: Key, dea
         state = await ask_partition(
             partitions, *home, lambda epoch: m.Watch(epoch=epoch, offset=-1), m.Advanced, deadline
         )
-    except KafkaError as error:
-        raise CoordinatorNotAvailableError(f"{OFFSETS_TOPIC}-{home[1]} does not answer: {error}") from error
+    except errors.KafkaError as error:
+        raise errors.CoordinatorNotAvailableError(f"{OFFSETS_TOPIC}-{home[1]} does not answer: {error}") from error
     return state.high_watermark

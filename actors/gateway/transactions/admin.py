@@ -5,13 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable
 from itertools import groupby
 
-from logeion.wire import apis
-from logeion.wire.errors import (
-    CoordinatorLoadInProgressError,
-    InvalidRegularExpressionError,
-    KafkaError,
-    TransactionalIdNotFoundError,
-)
+from logeion.wire import apis, errors
 
 from ... import messages as m
 from ...rules.topic_patterns import compiled
@@ -34,13 +28,15 @@ async def describe_transactions(
 
     async def describe(name: str) -> apis.DescribedTransaction:
         if not deadline.left:
-            return apis.DescribedTransaction(error_code=CoordinatorLoadInProgressError.code, transactional_id=name)
+            return apis.DescribedTransaction(
+                error_code=errors.CoordinatorLoadInProgressError.code, transactional_id=name
+            )
         try:
             listed = await transactions.ask(name, m.ListTransactions(only=name), m.TransactionsListed)
-        except KafkaError as error:
+        except errors.KafkaError as error:
             return apis.DescribedTransaction(error_code=error.code, transactional_id=name)
         if not listed.entries:
-            return apis.DescribedTransaction(error_code=TransactionalIdNotFoundError.code, transactional_id=name)
+            return apis.DescribedTransaction(error_code=errors.TransactionalIdNotFoundError.code, transactional_id=name)
         return _described(listed.entries[0])
 
     names = list(await counted(request.transactional_ids))
@@ -73,9 +69,9 @@ async def list_transactions(
             async for entry in _entries(cluster, transactions)
             if is_wanted(entry)
         ]
-    except KafkaError as error:
+    except errors.KafkaError as error:
         # Clients ask each node, and ask again only after this code.
-        code = CoordinatorLoadInProgressError.code if error.retriable else error.code
+        code = errors.CoordinatorLoadInProgressError.code if error.retriable else error.code
         return apis.ListTransactionsResponse(error_code=code)
     unknown = [name async for name in paced(request.state_filters) if name not in STATE_NAMES]
     return apis.ListTransactionsResponse(unknown_state_filters=unknown, transaction_states=found)
@@ -86,7 +82,7 @@ def _filter(request: apis.ListTransactionsRequest, now_ms: int) -> Callable[[m.T
     try:
         pattern = compiled(request.transactional_id_pattern) if request.transactional_id_pattern else None
     except ValueError as error:
-        raise InvalidRegularExpressionError(str(error)) from error
+        raise errors.InvalidRegularExpressionError(str(error)) from error
     return lambda entry: (
         (not request.state_filters or entry.state in states)
         and (not producers or entry.producer_id in producers)

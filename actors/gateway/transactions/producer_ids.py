@@ -7,16 +7,8 @@ from __future__ import annotations
 
 import asyncio
 
+from logeion.wire import errors
 from logeion.wire.apis import InitProducerIdRequest, InitProducerIdResponse
-from logeion.wire.errors import (
-    CoordinatorLoadInProgressError,
-    InvalidProducerEpochError,
-    InvalidRequestError,
-    KafkaError,
-    NotControllerError,
-    ProducerFencedError,
-    RequestTimedOutError,
-)
 
 from ... import messages as m
 from ..core.cluster_view import ClusterView
@@ -49,9 +41,9 @@ class ProducerIds:
                     async with self._asking:
                         if self._next >= self._end:
                             await self._allocate(deadline)
-        except (TimeoutError, RequestTimedOutError, NotControllerError) as late:
+        except (TimeoutError, errors.RequestTimedOutError, errors.NotControllerError) as late:
             # Kafka's answer while it waits for a block, and the only code after which every client asks again.
-            raise CoordinatorLoadInProgressError("the controller did not assign producer ids in time") from late
+            raise errors.CoordinatorLoadInProgressError("the controller did not assign producer ids in time") from late
         self._next += 1
         return self._next - 1
 
@@ -68,22 +60,26 @@ async def init_producer_id(
     """Handler of InitProducerId. Without a transactional id, even an old producer gets a new id with epoch 0."""
     try:
         granted = await _assign(transactions, producer_ids, request)
-    except KafkaError as error:
+    except errors.KafkaError as error:
         code = code_for(error, knows_fenced=exchange.header.api_version >= FENCED_SINCE)
         return InitProducerIdResponse(error_code=code, producer_id=-1, producer_epoch=-1)
     return InitProducerIdResponse(producer_id=granted.producer_id, producer_epoch=granted.producer_epoch)
 
 
-def code_for(error: KafkaError, *, knows_fenced: bool) -> int:
+def code_for(error: errors.KafkaError, *, knows_fenced: bool) -> int:
     """The error's code. An old client gets INVALID_PRODUCER_EPOCH in place of PRODUCER_FENCED."""
-    return InvalidProducerEpochError.code if isinstance(error, ProducerFencedError) and not knows_fenced else error.code
+    return (
+        errors.InvalidProducerEpochError.code
+        if isinstance(error, errors.ProducerFencedError) and not knows_fenced
+        else error.code
+    )
 
 
 async def _assign(
     transactions: Transactions, producer_ids: ProducerIds, request: InitProducerIdRequest
 ) -> m.ProducerGranted:
     if (request.producer_id < 0) != (request.producer_epoch < 0):
-        raise InvalidRequestError("the request must have both a producer id and its epoch, or neither")
+        raise errors.InvalidRequestError("the request must have both a producer id and its epoch, or neither")
     if request.transactional_id is None:
         return m.ProducerGranted(producer_id=await producer_ids.take(), producer_epoch=0)
     transactions.check(request.transactional_id)

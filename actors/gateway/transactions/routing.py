@@ -11,14 +11,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
-from logeion.wire.errors import (
-    InvalidProducerEpochError,
-    InvalidRequestError,
-    InvalidTxnStateError,
-    KafkaError,
-    ProducerFencedError,
-    TransactionalIdAuthorizationFailedError,
-)
+from logeion.wire import errors
 
 from ... import messages as m
 from ...lanes.lane import LaneClosed, LaneError, OnReply
@@ -35,7 +28,7 @@ if TYPE_CHECKING:
 
 Reply = TypeVar("Reply", bound=m.Message)
 Result = TypeVar("Result")
-Refusals = dict[m.NamedPartition, KafkaError]
+Refusals = dict[m.NamedPartition, errors.KafkaError]
 
 # How long a request may take, and the pause before it is repeated.
 ANSWER_S, AGAIN_S = 5.0, 0.02
@@ -69,14 +62,14 @@ class Transactions(CoordinatorTopic):
         """Raise unless the cluster has finalised transactions."""
         if not self._cluster.image.features.get(TRANSACTION_VERSION):
             # Every client stops at this error; librdkafka takes any other for a temporary one and asks for ever.
-            raise TransactionalIdAuthorizationFailedError(
+            raise errors.TransactionalIdAuthorizationFailedError(
                 f"transactions are off: upgrade all nodes, then finalise {TRANSACTION_VERSION}={EPOCH_PER_TRANSACTION}"
             )
 
     def check(self, transactional_id: str) -> None:
         """Raise unless a transaction can have this id."""
         if not 0 < len(transactional_id.encode()) <= ID_BYTES:
-            raise InvalidRequestError(f"a transactional id must have 1 to {ID_BYTES} bytes")
+            raise errors.InvalidRequestError(f"a transactional id must have 1 to {ID_BYTES} bytes")
         self.check_enabled()
 
     async def ask(self, transactional_id: str, message: m.Message, expected: type[Reply]) -> Reply:
@@ -128,7 +121,7 @@ class Transactions(CoordinatorTopic):
         cluster = self._cluster
         try:
             self.check(transactional_id)
-        except KafkaError as error:
+        except errors.KafkaError as error:
             cluster.loop.call_soon(done, dict.fromkeys(partitions, error))
             return
         message = m.Enlist(
@@ -154,8 +147,8 @@ class Transactions(CoordinatorTopic):
             if error.retriable and until - loop.time() > 2 * AGAIN_S:
                 loop.call_later(AGAIN_S, self._enlist, message, done, until)
                 return
-            if isinstance(error, ProducerFencedError):
-                error = InvalidProducerEpochError(str(error))
+            if isinstance(error, errors.ProducerFencedError):
+                error = errors.InvalidProducerEpochError(str(error))
             done(dict.fromkeys(message.partitions, error))
 
         topic = self._cluster.image.topic(TRANSACTIONS_TOPIC)
@@ -172,8 +165,8 @@ class Transactions(CoordinatorTopic):
             self.lanes.call(image, topic.partitions[partition], message, on_reply, timeout_s)
 
 
-def _not_added(partition: m.NamedPartition) -> KafkaError:
-    return InvalidTxnStateError("{}-{} was not added to the transaction".format(*partition))
+def _not_added(partition: m.NamedPartition) -> errors.KafkaError:
+    return errors.InvalidTxnStateError("{}-{} was not added to the transaction".format(*partition))
 
 
 def _setter(future: asyncio.Future[Result]) -> Callable[[Result], None]:

@@ -2,14 +2,7 @@
 
 from __future__ import annotations
 
-from logeion.wire import apis
-from logeion.wire.errors import (
-    InvalidTopicError,
-    KafkaError,
-    OperationNotAttemptedError,
-    TransactionAbortableError,
-    UnknownTopicOrPartitionError,
-)
+from logeion.wire import apis, errors
 
 from ... import messages as m
 from ...metadata.features import EPOCH_PER_TRANSACTION
@@ -71,19 +64,21 @@ async def _add(
         async for partition in paced(topic.partitions)
     }
     if any(codes.values()):
-        return {partition: code or OperationNotAttemptedError.code async for partition, code in paced(codes.items())}
+        return {
+            partition: code or errors.OperationNotAttemptedError.code async for partition, code in paced(codes.items())
+        }
     try:
         enlisted = await _enlist(cluster, transactions, asked, list(codes), add=not asked.verify_only)
-    except KafkaError as error:
+    except errors.KafkaError as error:
         return dict.fromkeys(codes, code_for(error, knows_fenced=version >= FENCED_SINCE))
-    return dict.fromkeys(enlisted.missing, TransactionAbortableError.code)
+    return dict.fromkeys(enlisted.missing, errors.TransactionAbortableError.code)
 
 
 def _objection(cluster: ClusterView, name: str, partition: int) -> int:
     topic = cluster.image.topic(name)
     if topic is None or partition not in topic.partitions:
-        return UnknownTopicOrPartitionError.code
-    return InvalidTopicError.code if name == TRANSACTIONS_TOPIC else 0
+        return errors.UnknownTopicOrPartitionError.code
+    return errors.InvalidTopicError.code if name == TRANSACTIONS_TOPIC else 0
 
 
 async def _enlist(
@@ -122,7 +117,7 @@ async def add_offsets_to_txn(
             [(topic.name, partition_of(request.group_id, len(topic.partitions)))],
             add=True,
         )
-    except KafkaError as error:
+    except errors.KafkaError as error:
         return apis.AddOffsetsToTxnResponse(
             error_code=code_for(error, knows_fenced=exchange.header.api_version >= FENCED_SINCE)
         )
@@ -144,6 +139,6 @@ async def end_txn(
             spare_id=await producer_ids.take() if bumps and request.producer_epoch == LAST_EPOCH else -1,
         )
         granted = await transactions.ask(request.transactional_id, message, m.ProducerGranted)
-    except KafkaError as error:
+    except errors.KafkaError as error:
         return apis.EndTxnResponse(error_code=code_for(error, knows_fenced=exchange.header.api_version >= FENCED_SINCE))
     return apis.EndTxnResponse(producer_id=granted.producer_id, producer_epoch=granted.producer_epoch)

@@ -20,33 +20,9 @@ from logeion.wire.errors import KafkaStorageError, NotControllerError, StaleBrok
 from ... import messages as m
 from ...kinds import WITH_REPLICA, kind_of, placed
 from ...metadata.image import MetadataImage
+from . import events
 from .adoption import ActorTable
 from .companions import COMPANIONS, Companions
-from .events import (
-    AnyEffect,
-    AnyEvent,
-    AtWork,
-    BeatAnswered,
-    BeatFailed,
-    Bound,
-    Damaged,
-    DirectoryRemoved,
-    DownFailed,
-    DrainAsked,
-    Elapsed,
-    GrantFailed,
-    Greeted,
-    Mended,
-    Parted,
-    Ponged,
-    Register,
-    Reported,
-    Several,
-    Stale,
-    Stray,
-    Suspected,
-    Wanted,
-)
 from .following import Following, OnNews
 from .gateways import Gateways
 from .heartbeats import Heartbeats
@@ -95,15 +71,15 @@ class NodeMachine:
         """The metadata, as far as the log is applied."""
         return self.state.image
 
-    def step(self, event: AnyEvent, now: float) -> list[AnyEffect]:
+    def step(self, event: events.AnyEvent, now: float) -> list[events.AnyEffect]:
         """What to do about this event; ``now`` is a monotonic clock in seconds."""
         match event:
-            case Ponged():
+            case events.Ponged():
                 self.pings.ponged(event.actor, event.incarnation)
                 return self.outbox.take()
             case m.PartitionWanted():
                 self._starts.hurry((event.topic_id, event.partition))
-            case BeatAnswered():
+            case events.BeatAnswered():
                 self.beats.answered(event.attempt, event.may_stop, now)
                 return self.outbox.take()
             case m.Committed():
@@ -116,37 +92,37 @@ class NodeMachine:
                 self._starts.grants.answered(event.committed)
             case m.Recorded():
                 self._starts.downs.answered(event.committed)
-            case GrantFailed() | DownFailed() | BeatFailed() | Stale():
+            case events.GrantFailed() | events.DownFailed() | events.BeatFailed() | events.Stale():
                 self._refused(event, now)
             case m.ActorsListed() | m.ActorStarted() | m.ActorExited():
                 self._supervisor(event, now)
-            case Several():
+            case events.Several():
                 for inner in event.events:
                     self._supervisor(inner, now)
-            case Greeted():
+            case events.Greeted():
                 self._greeted(event, now)
-            case Reported():
+            case events.Reported():
                 self._reported(event, now)
-            case Bound():
+            case events.Bound():
                 self.gateways.bound(event)
-            case Parted():
+            case events.Parted():
                 self._parted(event, now)
-            case DirectoryRemoved():
+            case events.DirectoryRemoved():
                 self.replicas.removed(event, now)
-            case Damaged() | Mended():
+            case events.Damaged() | events.Mended():
                 if self.replicas.quarantine.take(event, now):
                     self.replicas.reconcile(event.key, now)
-            case Stray():
+            case events.Stray():
                 self.replicas.found_stray((event.topic_id, event.partition), now)
-            case Wanted():
+            case events.Wanted():
                 self.companions.want(event.actor, event.wish, now)
-            case Suspected():
+            case events.Suspected():
                 self.pings.suspect(event.actor, event.incarnation, now)
-            case AtWork():
+            case events.AtWork():
                 self.pings.at_work(event.actor, event.incarnation, now)
-            case DrainAsked():
+            case events.DrainAsked():
                 self.beats.drain(event.request, event.timeout_s, now)
-            case Elapsed():
+            case events.Elapsed():
                 self._elapsed(now)
             case _:
                 assert_never(event)
@@ -204,20 +180,22 @@ class NodeMachine:
             self.replicas.updates.configure_all()
         self.replicas.updates.slices()
 
-    def _refused(self, event: GrantFailed | DownFailed | BeatFailed | Stale, now: float) -> None:
+    def _refused(
+        self, event: events.GrantFailed | events.DownFailed | events.BeatFailed | events.Stale, now: float
+    ) -> None:
         """Handle a failed request. If the request was committed all the same, the metadata log will say so."""
-        stale = isinstance(event, Stale) or event.code == StaleBrokerEpochError.code
+        stale = isinstance(event, events.Stale) or event.code == StaleBrokerEpochError.code
         if stale and self.state.broker_epoch is not None:
             self.state.unregister()
             self.beats.pause()
-            self.outbox.emit(Register())
+            self.outbox.emit(events.Register())
         match event:
-            case GrantFailed() | DownFailed():
+            case events.GrantFailed() | events.DownFailed():
                 if event.code in (0, NotControllerError.code, KafkaStorageError.code):
                     self.beats.stay_home()
                 for key in self._starts.refused(event, now):
                     self.replicas.reconcile(key, now)
-            case BeatFailed():
+            case events.BeatFailed():
                 self.beats.failed(event.attempt, now)
             case _:
                 pass
@@ -265,7 +243,7 @@ class NodeMachine:
             return process.incarnation if process.answers else None
         return self._running.get(actor)
 
-    def _greeted(self, event: Greeted, now: float) -> None:
+    def _greeted(self, event: events.Greeted, now: float) -> None:
         hello = event.hello
         if hello.kind == "gateway":
             self.gateways.greeted(hello.actor)
@@ -273,12 +251,12 @@ class NodeMachine:
         elif hello.kind in HOUSED:
             self.table_of(hello.actor).greeted(event, now)
 
-    def _parted(self, event: Parted, now: float) -> None:
+    def _parted(self, event: events.Parted, now: float) -> None:
         self._gone(event.actor, event.incarnation)
         self.gateways.gone(event.actor)
         self.table_of(event.actor).parted(event.actor, event.incarnation, now)
 
-    def _reported(self, event: Reported, now: float) -> None:
+    def _reported(self, event: events.Reported, now: float) -> None:
         if kind_of(event.actor) in HOUSED:
             self.table_of(event.actor).reported(event, now)
         elif event.change.state == "running":

@@ -11,12 +11,7 @@ from logeion.cli.kit.common import CliError
 from logeion.client.admin.operations import Operations, PartitionState
 from logeion.client.consumer.resets import OFFSET_FOR_LEADER_EPOCH
 from logeion.client.net.cluster import Cluster
-from logeion.wire.apis import (
-    OffsetForLeaderEpochRequest,
-    OffsetForLeaderEpochResponse,
-    OffsetForLeaderPartition,
-    OffsetForLeaderTopic,
-)
+from logeion.wire import apis
 from logeion.wire.errors import for_code
 
 
@@ -56,11 +51,11 @@ async def _kept_end(cluster: Cluster, node: int, copy: Copy, state: PartitionSta
 
 
 async def _end_of_epoch(cluster: Cluster, copy: Copy, leader: int) -> tuple[int, int]:
-    row = OffsetForLeaderPartition(partition=copy.partition, current_leader_epoch=-1, leader_epoch=copy.epoch)
-    request = OffsetForLeaderEpochRequest(
-        replica_id=-1, topics=[OffsetForLeaderTopic(topic=copy.topic, partitions=[row])]
+    row = apis.OffsetForLeaderPartition(partition=copy.partition, current_leader_epoch=-1, leader_epoch=copy.epoch)
+    request = apis.OffsetForLeaderEpochRequest(
+        replica_id=-1, topics=[apis.OffsetForLeaderTopic(topic=copy.topic, partitions=[row])]
     )
-    answer = cast(OffsetForLeaderEpochResponse, await cluster.call(OFFSET_FOR_LEADER_EPOCH, request, node=leader))
+    answer = cast(apis.OffsetForLeaderEpochResponse, await cluster.call(OFFSET_FOR_LEADER_EPOCH, request, node=leader))
     partition = answer.topics[0].partitions[0]
     if partition.error_code:
         raise for_code(partition.error_code)(f"{copy.topic}-{copy.partition}: the leader cannot compare the two logs")

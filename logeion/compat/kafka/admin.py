@@ -25,24 +25,7 @@ from logeion.client.admin.groups import Groups
 from logeion.client.blocking.background import own_cluster
 from logeion.client.net.cluster import METADATA
 from logeion.client.settings import ClientSettings, checked
-from logeion.wire.apis import (
-    CreatableReplicaAssignment,
-    CreatableTopic,
-    CreatableTopicConfig,
-    CreatePartitionsAssignment,
-    CreatePartitionsRequest,
-    CreatePartitionsTopic,
-    CreateTopicsRequest,
-    DeleteTopicsRequest,
-    DeleteTopicState,
-    DescribeConfigsRequest,
-    DescribeConfigsResource,
-    IncrementalAlterableConfig,
-    IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResource,
-    MetadataRequest,
-    MetadataRequestTopic,
-)
+from logeion.wire import apis
 from logeion.wire.errors import KafkaError, for_code
 from logeion.wire.fields import Struct
 
@@ -183,17 +166,19 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
             ]
         else:
             wanted = [topic if isinstance(topic, NewTopic) else NewTopic(topic) for topic in new_topics]
-        request = CreateTopicsRequest(
+        request = apis.CreateTopicsRequest(
             topics=[
-                CreatableTopic(
+                apis.CreatableTopic(
                     name=topic.name,
                     num_partitions=topic.num_partitions,
                     replication_factor=topic.replication_factor,
                     assignments=[
-                        CreatableReplicaAssignment(partition_index=index, broker_ids=list(brokers))
+                        apis.CreatableReplicaAssignment(partition_index=index, broker_ids=list(brokers))
                         for index, brokers in topic.replica_assignments.items()
                     ],
-                    configs=[CreatableTopicConfig(name=key, value=value) for key, value in topic.topic_configs.items()],
+                    configs=[
+                        apis.CreatableTopicConfig(name=key, value=value) for key, value in topic.topic_configs.items()
+                    ],
                 )
                 for topic in wanted
             ],
@@ -228,8 +213,10 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
     ) -> dict[str, Any]:
         """Deletes topics. With ``raise_errors`` raises the first error that any topic has."""
         names = list(topics)
-        request = DeleteTopicsRequest(
-            topics=[DeleteTopicState(name=name) for name in names], topic_names=names, timeout_ms=timeout_ms or 30_000
+        request = apis.DeleteTopicsRequest(
+            topics=[apis.DeleteTopicState(name=name) for name in names],
+            topic_names=names,
+            timeout_ms=timeout_ms or 30_000,
         )
         answer = self._ask(DELETE_TOPICS, request)
         answer["topics"] = answer.pop("responses")
@@ -242,8 +229,8 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
 
     def describe_topics(self, topics: Iterable[str] | None = None) -> list[dict[str, Any]]:
         """These topics (None: all) with their partitions. A topic that does not exist has an error code."""
-        wanted = None if topics is None else [MetadataRequestTopic(name=name) for name in topics]
-        answer = self._ask(METADATA, MetadataRequest(topics=wanted, allow_auto_topic_creation=False))
+        wanted = None if topics is None else [apis.MetadataRequestTopic(name=name) for name in topics]
+        answer = self._ask(METADATA, apis.MetadataRequest(topics=wanted, allow_auto_topic_creation=False))
         found: list[dict[str, Any]] = answer["topics"]
         for topic in found:
             topic.pop("topic_authorized_operations", None)
@@ -251,7 +238,7 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
 
     def describe_cluster(self) -> dict[str, Any]:
         """The cluster's id, its brokers, and the id of the broker that takes administrative requests."""
-        answer = self._ask(METADATA, MetadataRequest(topics=[]))
+        answer = self._ask(METADATA, apis.MetadataRequest(topics=[]))
         brokers = [
             {"broker_id": broker["node_id"], "host": broker["host"], "port": broker["port"], "rack": broker["rack"]}
             for broker in answer["brokers"]
@@ -270,9 +257,11 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
         for name, partition in topic_partitions.items():
             new = partition if isinstance(partition, NewPartitions) else NewPartitions(partition)
             given = new.new_assignments
-            rows = None if given is None else [CreatePartitionsAssignment(broker_ids=list(ids)) for ids in given]
-            topics.append(CreatePartitionsTopic(name=name, count=new.total_count, assignments=rows))
-        request = CreatePartitionsRequest(topics=topics, timeout_ms=timeout_ms or 30_000, validate_only=validate_only)
+            rows = None if given is None else [apis.CreatePartitionsAssignment(broker_ids=list(ids)) for ids in given]
+            topics.append(apis.CreatePartitionsTopic(name=name, count=new.total_count, assignments=rows))
+        request = apis.CreatePartitionsRequest(
+            topics=topics, timeout_ms=timeout_ms or 30_000, validate_only=validate_only
+        )
         answer = self._ask(CREATE_PARTITIONS, request)
         _raise_first(answer["results"], raise_errors)
         return answer
@@ -306,10 +295,10 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
         found: dict[str, dict[str, dict[str, Any]]] = {}
         for given in config_resources:
             keys = list(given.configs) if given.configs else None
-            resource = DescribeConfigsResource(
+            resource = apis.DescribeConfigsResource(
                 resource_type=given.resource_type, resource_name=given.name, configuration_keys=keys
             )
-            answer = self._ask(DESCRIBE_CONFIGS, DescribeConfigsRequest(resources=[resource]))
+            answer = self._ask(DESCRIBE_CONFIGS, apis.DescribeConfigsRequest(resources=[resource]))
             _raise_first(answer["results"], True)
             rows = {row.pop("name"): row for row in answer["results"][0]["configs"]}
             if config_filter != "all" and keys is None:
@@ -330,17 +319,17 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
         for given in config_resources:
             values = given.configs if isinstance(given.configs, Mapping) else {}
             changes = [
-                IncrementalAlterableConfig(
+                apis.IncrementalAlterableConfig(
                     name=key,
                     config_operation=DELETE if value is None else SET,
                     value=None if value is None else str(value),
                 )
                 for key, value in values.items()
             ]
-            resource = IncrementalAlterConfigsResource(
+            resource = apis.IncrementalAlterConfigsResource(
                 resource_type=given.resource_type, resource_name=given.name, configs=changes
             )
-            request = IncrementalAlterConfigsRequest(resources=[resource], validate_only=validate_only)
+            request = apis.IncrementalAlterConfigsRequest(resources=[resource], validate_only=validate_only)
             answer = self._ask(INCREMENTAL_ALTER_CONFIGS, request)
             _raise_first(answer["responses"], True)
             found.setdefault(given.resource_type.name.lower(), {})[given.name] = "OK"
