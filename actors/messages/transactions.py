@@ -9,9 +9,6 @@ from .base import Message
 # A topic's name and the number of a partition. Kafka's records of transactions have no topic ids.
 NamedPartition = tuple[str, int]
 
-# ``Append.enlisted_at`` of a producer whose epoch rises with each marker: the epoch alone fences its late batches.
-ENLISTED_FOR_EPOCH = 2**62
-
 
 class InitProducer(Message, frozen=True, kw_only=True):
     """Gateway to TransactionCoordinator: fence the earlier producers of this id. The answer is ProducerGranted.

@@ -184,9 +184,6 @@ class Lines(msgspec.Struct, frozen=True):
 class Steering(Protocol):
     """One node, which answers for the whole cluster. The methods raise ``HttpError``."""
 
-    async def actors_here(self) -> list[ActorDetail]:
-        """The actors of this node."""
-
     async def tree(self, match: str, limit: int) -> Tree:
         """All processes, and for each node up to ``limit`` other actors with ``match`` in their ids, troubled first."""
 

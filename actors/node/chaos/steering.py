@@ -57,9 +57,6 @@ class NodeSteering:
 
     # Looking
 
-    async def actors_here(self) -> list[ActorDetail]:
-        return await self.inspector.actors()
-
     async def tree(self, match: str, limit: int) -> Tree:
         nodes = await self._trees(self._nodes(), m.DescribeActors(match=match, limit=limit))
         return Tree(chaos=self._shell.config.chaos.enabled, nodes=nodes, faults=list(self.injector.active.values()))
