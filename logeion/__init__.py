@@ -76,38 +76,9 @@ _HOMES = {
     "errors": "logeion.errors",
 }
 
-__all__ = [
-    "Acl",
-    "Admin",
-    "BufferFullError",
-    "Client",
-    "ClientError",
-    "ClosedError",
-    "ConfigError",
-    "ConnectError",
-    "ConnectionLostError",
-    "Consumer",
-    "DeadlineError",
-    "DecodeError",
-    "KafkaError",
-    "LogeionError",
-    "Producer",
-    "Record",
-    "RecordMetadata",
-    "Start",
-    "StorageError",
-    "Topic",
-    "TopicPartition",
-    "TransactionError",
-    "TransactionFailedError",
-    "TransactionFatalError",
-    "TransactionPendingError",
-    "TransactionStateError",
-    "WireError",
-    "aio",
-    "connect",
-    "errors",
-]
+# Type checkers cannot read a computed list. They follow the imports above.
+if not TYPE_CHECKING:
+    __all__ = sorted(_HOMES)
 
 
 def __getattr__(name: str) -> object:
@@ -121,4 +92,4 @@ def __getattr__(name: str) -> object:
 
 
 def __dir__() -> list[str]:
-    return sorted({*globals(), *__all__})
+    return sorted({*globals(), *_HOMES})

@@ -2,5 +2,9 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from .wire.errors import *  # noqa: F403
-from .wire.errors import __all__ as __all__
+
+if not TYPE_CHECKING:
+    from .wire.errors import __all__ as __all__

@@ -43,21 +43,9 @@ _HOMES = {
     "TopicFactory": "plugin",
 }
 
-__all__ = [
-    "Actor",
-    "Broker",
-    "BrokerError",
-    "Cluster",
-    "Fault",
-    "Faults",
-    "Kafka",
-    "Read",
-    "SecuredBroker",
-    "TopicFactory",
-    "secured_broker",
-    "broker",
-    "cluster",
-]
+# Type checkers cannot read a computed list. They follow the imports above.
+if not TYPE_CHECKING:
+    __all__ = sorted(_HOMES)
 
 
 def __getattr__(name: str) -> object:
