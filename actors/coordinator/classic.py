@@ -13,21 +13,7 @@ import msgspec
 
 from logeion.wire import errors
 
-from ..messages import (
-    DescribedMember,
-    GroupAnswered,
-    GroupDescribed,
-    GroupJoined,
-    GroupLeft,
-    GroupProtocol,
-    GroupSynced,
-    HeartbeatGroup,
-    JoinedMember,
-    JoinGroup,
-    LeaveGroup,
-    LeavingMember,
-    SyncGroup,
-)
+from .. import messages as m
 from ..rules.consumer_protocol import subscribed_topics
 from .records import ClassicValue, GroupKey, GroupRecord, SavedMember
 from .step import Now, Settings, Step, Token
@@ -61,7 +47,7 @@ class ClassicMember(msgspec.Struct, kw_only=True):
     client_host: str
     session_timeout_ms: int
     rebalance_timeout_ms: int
-    protocols: list[GroupProtocol]
+    protocols: list[m.GroupProtocol]
     assignment: bytes = b""
     joining: Token | None = None
     syncing: Token | None = None
@@ -104,11 +90,11 @@ class ClassicGroup:
 
     # Join ---------------------------------------------------------------------------------------------------------
 
-    def join(self, token: Token, request: JoinGroup, now: Now, fresh_id: str, step: Step) -> None:
+    def join(self, token: Token, request: m.JoinGroup, now: Now, fresh_id: str, step: Step) -> None:
         """Handle a JoinGroup. ``fresh_id`` is an unused member id, in case the request needs one."""
         code = self._refuse_join(request)
         if code:
-            step.reply(token, GroupJoined(code=code, member_id=request.member_id))
+            step.reply(token, m.GroupJoined(code=code, member_id=request.member_id))
             return
         if request.member_id:
             self._join_known(token, request, now, step)
@@ -116,17 +102,17 @@ class ClassicGroup:
             self._join_static(token, request, now, fresh_id, step)
         elif request.require_member_id:
             self.expect(fresh_id, now.mono + request.session_timeout_ms / 1000)
-            step.reply(token, GroupJoined(code=errors.MemberIdRequiredError.code, member_id=fresh_id))
+            step.reply(token, m.GroupJoined(code=errors.MemberIdRequiredError.code, member_id=fresh_id))
         else:
             self._add(token, request, fresh_id, now, step)
 
-    def _refuse_join(self, request: JoinGroup) -> int:
+    def _refuse_join(self, request: m.JoinGroup) -> int:
         settings = self.settings
         if not settings.min_session_timeout_ms <= request.session_timeout_ms <= settings.max_session_timeout_ms:
             return errors.InvalidSessionTimeoutError.code
         if not request.protocol_type or not request.protocols:
             return INCONSISTENT
-        others = [m for m in self.members.values() if m.member_id != request.member_id]
+        others = [member for member in self.members.values() if member.member_id != request.member_id]
         if others:
             supported = {p.name for p in request.protocols}
             for member in others:
@@ -138,13 +124,13 @@ class ClassicGroup:
             return errors.GroupMaxSizeReachedError.code
         return 0
 
-    def _join_known(self, token: Token, request: JoinGroup, now: Now, step: Step) -> None:
+    def _join_known(self, token: Token, request: m.JoinGroup, now: Now, step: Step) -> None:
         if request.instance_id is None and self.pending.pop(request.member_id, None) is not None:
             self._add(token, request, request.member_id, now, step)
             return
         code = self._check_member(request.member_id, request.instance_id)
         if code:
-            step.reply(token, GroupJoined(code=code, member_id=request.member_id))
+            step.reply(token, m.GroupJoined(code=code, member_id=request.member_id))
             return
         member = self.members[request.member_id]
         same = member.protocols == request.protocols
@@ -159,7 +145,7 @@ class ClassicGroup:
         else:
             self._rejoin(token, member, request, now, step)
 
-    def _join_static(self, token: Token, request: JoinGroup, now: Now, fresh_id: str, step: Step) -> None:
+    def _join_static(self, token: Token, request: m.JoinGroup, now: Now, fresh_id: str, step: Step) -> None:
         assert request.instance_id is not None
         old_id = self.static.get(request.instance_id)
         if old_id is None:
@@ -169,9 +155,9 @@ class ClassicGroup:
         old_leader = self.leader
         fenced = errors.FencedInstanceIdError.code
         if member.joining is not None:
-            step.reply(member.joining, GroupJoined(code=fenced, member_id=old_id))
+            step.reply(member.joining, m.GroupJoined(code=fenced, member_id=old_id))
         if member.syncing is not None:
-            step.reply(member.syncing, GroupSynced(code=fenced))
+            step.reply(member.syncing, m.GroupSynced(code=fenced))
         brought = next((p.metadata for p in request.protocols if p.name == self.protocol), None)
         unchanged = brought is not None and self._wants_the_same(member.metadata(self.protocol), brought)
         member.member_id, member.joining, member.syncing = fresh_id, None, None
@@ -210,7 +196,7 @@ class ClassicGroup:
         except ValueError:
             return False
 
-    def _add(self, token: Token, request: JoinGroup, member_id: str, now: Now, step: Step) -> None:
+    def _add(self, token: Token, request: m.JoinGroup, member_id: str, now: Now, step: Step) -> None:
         member = ClassicMember(
             member_id=member_id,
             instance_id=request.instance_id,
@@ -228,11 +214,11 @@ class ClassicGroup:
         self._initial_joined = True
         self._rejoin(token, member, request, now, step)
 
-    def _rejoin(self, token: Token, member: ClassicMember, request: JoinGroup, now: Now, step: Step) -> None:
+    def _rejoin(self, token: Token, member: ClassicMember, request: m.JoinGroup, now: Now, step: Step) -> None:
         self._describe(member, request)
         if member.joining is not None:
             # The same member joins again on another connection; its first request must not stay unanswered.
-            step.reply(member.joining, GroupJoined(code=REBALANCING, member_id=member.member_id))
+            step.reply(member.joining, m.GroupJoined(code=REBALANCING, member_id=member.member_id))
         member.joining = token
         self._touch(member, now)
         if self.state is State.PREPARING:
@@ -241,7 +227,7 @@ class ClassicGroup:
             self._prepare(now, step)
 
     @staticmethod
-    def _describe(member: ClassicMember, request: JoinGroup) -> None:
+    def _describe(member: ClassicMember, request: m.JoinGroup) -> None:
         member.client_id, member.client_host = request.client_id, request.client_host
         member.session_timeout_ms = request.session_timeout_ms
         member.rebalance_timeout_ms = request.rebalance_timeout_ms
@@ -251,7 +237,7 @@ class ClassicGroup:
         """Begin a rebalance. Members that wait for an assignment are told to join again."""
         for member in self.members.values():
             if member.syncing is not None:
-                step.reply(member.syncing, GroupSynced(code=REBALANCING))
+                step.reply(member.syncing, m.GroupSynced(code=REBALANCING))
                 member.syncing = None
                 self._touch(member, now)
         self.unsynced.clear()
@@ -275,15 +261,17 @@ class ClassicGroup:
             self.state is State.PREPARING
             and self._initial_limit is None
             and not self.pending
-            and all(m.joining is not None for m in self.members.values())
+            and all(member.joining is not None for member in self.members.values())
         ):
             self._begin_generation(now, step)
 
     def _begin_generation(self, now: Now, step: Step) -> None:
         """End the join phase. Dynamic members that did not join are removed; the others are the next generation."""
-        for member in [m for m in self.members.values() if m.joining is None and m.instance_id is None]:
+        for member in [
+            member for member in self.members.values() if member.joining is None and member.instance_id is None
+        ]:
             self._forget(member)
-        if self.members and all(m.joining is None for m in self.members.values()):
+        if self.members and all(member.joining is None for member in self.members.values()):
             # Only static members are left, and none has joined yet: they have their whole session to return.
             self._join_deadline = now.mono + self._rebalance_timeout()
             self._wake_at(self._join_deadline)
@@ -296,7 +284,7 @@ class ClassicGroup:
             self.empty_since_ms = now.wall_ms
             self._save(now, step)
             return
-        present = [m for m in self.members.values() if m.joining is not None]
+        present = [member for member in self.members.values() if member.joining is not None]
         if self.leader not in self.members or self.members[self.leader].joining is None:
             self.leader = present[0].member_id
         self.protocol = self._elect_protocol()
@@ -316,21 +304,23 @@ class ClassicGroup:
     def _elect_protocol(self) -> str:
         """Each member votes for the first of its protocols that all support."""
         members = list(self.members.values())
-        common = set.intersection(*({p.name for p in m.protocols} for m in members))
+        common = set.intersection(*({p.name for p in member.protocols} for member in members))
         votes: dict[str, int] = {}
         for member in members:
             choice = next(p.name for p in member.protocols if p.name in common)
             votes[choice] = votes.get(choice, 0) + 1
         return max(sorted(votes), key=lambda name: votes[name])
 
-    def _joined(self, member: ClassicMember, *, skip: bool = False) -> GroupJoined:
+    def _joined(self, member: ClassicMember, *, skip: bool = False) -> m.GroupJoined:
         members = []
         if member.member_id == self.leader:
             members = [
-                JoinedMember(member_id=m.member_id, instance_id=m.instance_id, metadata=m.metadata(self.protocol))
-                for m in self.members.values()
+                m.JoinedMember(
+                    member_id=member.member_id, instance_id=member.instance_id, metadata=member.metadata(self.protocol)
+                )
+                for member in self.members.values()
             ]
-        return GroupJoined(
+        return m.GroupJoined(
             generation=self.generation,
             protocol_type=self.protocol_type,
             protocol=self.protocol,
@@ -342,7 +332,7 @@ class ClassicGroup:
 
     # Sync, heartbeat, leave -----------------------------------------------------------------------------------------
 
-    def sync(self, token: Token, request: SyncGroup, now: Now, step: Step) -> None:
+    def sync(self, token: Token, request: m.SyncGroup, now: Now, step: Step) -> None:
         code = self.check(request.member_id, request.instance_id, request.generation)
         if not code and self.state is State.PREPARING:
             code = REBALANCING
@@ -351,7 +341,7 @@ class ClassicGroup:
         ):
             code = INCONSISTENT
         if code:
-            step.reply(token, GroupSynced(code=code))
+            step.reply(token, m.GroupSynced(code=code))
             return
         member = self.members[request.member_id]
         self.unsynced.discard(member.member_id)
@@ -360,7 +350,7 @@ class ClassicGroup:
             step.reply(token, self._synced(member))
             return
         if member.syncing is not None:
-            step.reply(member.syncing, GroupSynced(code=REBALANCING))
+            step.reply(member.syncing, m.GroupSynced(code=REBALANCING))
         member.syncing = token
         if member.member_id == self.leader:
             for other in self.members.values():
@@ -373,29 +363,29 @@ class ClassicGroup:
                     other.syncing = None
                     self._touch(other, now)
 
-    def _synced(self, member: ClassicMember) -> GroupSynced:
-        return GroupSynced(protocol_type=self.protocol_type, protocol=self.protocol, assignment=member.assignment)
+    def _synced(self, member: ClassicMember) -> m.GroupSynced:
+        return m.GroupSynced(protocol_type=self.protocol_type, protocol=self.protocol, assignment=member.assignment)
 
-    def heartbeat(self, token: Token, request: HeartbeatGroup, now: Now, step: Step) -> None:
+    def heartbeat(self, token: Token, request: m.HeartbeatGroup, now: Now, step: Step) -> None:
         code = self.check(request.member_id, request.instance_id, request.generation)
         if not code:
             self._touch(self.members[request.member_id], now)
             if self.state is State.PREPARING:
                 code = REBALANCING
-        step.reply(token, GroupAnswered(code=code))
+        step.reply(token, m.GroupAnswered(code=code))
 
-    def leave(self, token: Token, request: LeaveGroup, now: Now, step: Step) -> None:
+    def leave(self, token: Token, request: m.LeaveGroup, now: Now, step: Step) -> None:
         results = []
         left = False
         for leaving in request.members:
             code, gone = self._leave_one(leaving, step)
             left = left or gone
-            results.append(LeavingMember(member_id=leaving.member_id, instance_id=leaving.instance_id, code=code))
+            results.append(m.LeavingMember(member_id=leaving.member_id, instance_id=leaving.instance_id, code=code))
         if left:
             self._shrunk(now, step)
-        step.reply(token, GroupLeft(members=results))
+        step.reply(token, m.GroupLeft(members=results))
 
-    def _leave_one(self, leaving: LeavingMember, step: Step) -> tuple[int, bool]:
+    def _leave_one(self, leaving: m.LeavingMember, step: Step) -> tuple[int, bool]:
         if leaving.instance_id is not None and not leaving.member_id:
             member_id = self.static.get(leaving.instance_id)
             if member_id is None:
@@ -419,9 +409,9 @@ class ClassicGroup:
     def _dismiss(self, member: ClassicMember, step: Step) -> None:
         """Remove a member, and answer the requests that it still waits for."""
         if member.joining is not None:
-            step.reply(member.joining, GroupJoined(code=UNKNOWN_MEMBER, member_id=member.member_id))
+            step.reply(member.joining, m.GroupJoined(code=UNKNOWN_MEMBER, member_id=member.member_id))
         if member.syncing is not None:
-            step.reply(member.syncing, GroupSynced(code=UNKNOWN_MEMBER))
+            step.reply(member.syncing, m.GroupSynced(code=UNKNOWN_MEMBER))
         self._forget(member)
 
     def _forget(self, member: ClassicMember) -> None:
@@ -482,7 +472,7 @@ class ClassicGroup:
         self.deadline = min(self.deadline, when)
 
     def _rebalance_timeout(self) -> float:
-        return max((m.rebalance_timeout_ms for m in self.members.values()), default=0) / 1000
+        return max((member.rebalance_timeout_ms for member in self.members.values()), default=0) / 1000
 
     def elapsed(self, now: Now, step: Step) -> None:
         """Remove members whose session has lapsed, end overdue phases, and set the next deadline."""
@@ -492,7 +482,7 @@ class ClassicGroup:
         gone = [name for name, until in self.pending.items() if until <= now.mono]
         for name in gone:
             del self.pending[name]
-        lapsed = [m for m in self.members.values() if not m.parked and m.expires <= now.mono]
+        lapsed = [member for member in self.members.values() if not member.parked and member.expires <= now.mono]
         for member in lapsed:
             self._dismiss(member, step)
         if gone or lapsed:
@@ -518,7 +508,7 @@ class ClassicGroup:
         self._begin_generation(now, step)
 
     def _deadlines(self) -> list[float]:
-        waits = [m.expires for m in self.members.values() if not m.parked]
+        waits = [member.expires for member in self.members.values() if not member.parked]
         waits.extend(self.pending.values())
         if self.state is State.PREPARING:
             waits.append(self._join_deadline)
@@ -529,17 +519,17 @@ class ClassicGroup:
     def _save(self, now: Now, step: Step) -> None:
         members = [
             SavedMember(
-                member_id=m.member_id,
-                client_id=m.client_id,
-                client_host=m.client_host,
-                session_timeout_ms=m.session_timeout_ms,
-                rebalance_timeout_ms=m.rebalance_timeout_ms,
-                protocols=m.protocols,
-                instance_id=m.instance_id,
-                assignment=m.assignment,
-                behind=m.behind,
+                member_id=member.member_id,
+                client_id=member.client_id,
+                client_host=member.client_host,
+                session_timeout_ms=member.session_timeout_ms,
+                rebalance_timeout_ms=member.rebalance_timeout_ms,
+                protocols=member.protocols,
+                instance_id=member.instance_id,
+                assignment=member.assignment,
+                behind=member.behind,
             )
-            for m in self.members.values()
+            for member in self.members.values()
         ]
         value = ClassicValue(
             generation=self.generation,
@@ -557,20 +547,22 @@ class ClassicGroup:
         self.generation = value.generation
         self.protocol_type, self.protocol, self.leader = value.protocol_type, value.protocol, value.leader
         self.members = {
-            m.member_id: ClassicMember(
-                member_id=m.member_id,
-                instance_id=m.instance_id,
-                client_id=m.client_id,
-                client_host=m.client_host,
-                session_timeout_ms=m.session_timeout_ms,
-                rebalance_timeout_ms=m.rebalance_timeout_ms,
-                protocols=m.protocols,
-                assignment=m.assignment,
-                behind=m.behind,
+            member.member_id: ClassicMember(
+                member_id=member.member_id,
+                instance_id=member.instance_id,
+                client_id=member.client_id,
+                client_host=member.client_host,
+                session_timeout_ms=member.session_timeout_ms,
+                rebalance_timeout_ms=member.rebalance_timeout_ms,
+                protocols=member.protocols,
+                assignment=member.assignment,
+                behind=member.behind,
             )
-            for m in value.members
+            for member in value.members
         }
-        self.static = {m.instance_id: m.member_id for m in value.members if m.instance_id is not None}
+        self.static = {
+            member.instance_id: member.member_id for member in value.members if member.instance_id is not None
+        }
         if not self.members:
             self.state, self.empty_since_ms = State.EMPTY, value.time_ms
         else:
@@ -600,23 +592,23 @@ class ClassicGroup:
                 return None
         return frozenset(topics)
 
-    def describe(self) -> GroupDescribed:
+    def describe(self) -> m.GroupDescribed:
         settled = self.state is State.STABLE
-        return GroupDescribed(
+        return m.GroupDescribed(
             group=self.group,
             group_type="classic",
             state=self.state.value,
             protocol_type=self.protocol_type,
             protocol=self.protocol or "" if settled else "",
             members=[
-                DescribedMember(
-                    member_id=m.member_id,
-                    instance_id=m.instance_id,
-                    client_id=m.client_id,
-                    client_host=m.client_host,
-                    metadata=m.metadata(self.protocol) if settled else b"",
-                    assignment=m.assignment if settled else b"",
+                m.DescribedMember(
+                    member_id=member.member_id,
+                    instance_id=member.instance_id,
+                    client_id=member.client_id,
+                    client_host=member.client_host,
+                    metadata=member.metadata(self.protocol) if settled else b"",
+                    assignment=member.assignment if settled else b"",
                 )
-                for m in self.members.values()
+                for member in self.members.values()
             ],
         )

@@ -13,29 +13,7 @@ from typing import assert_never
 
 from logeion.wire import errors
 
-from ..messages import (
-    CommitOffsets,
-    ConsumerHeartbeat,
-    ConsumerHeartbeatAnswered,
-    DeleteGroup,
-    DeleteOffsets,
-    DescribeGroup,
-    FetchOffsets,
-    GroupAnswered,
-    GroupDescribed,
-    GroupEntry,
-    GroupJoined,
-    GroupLeft,
-    GroupSynced,
-    HeartbeatGroup,
-    JoinGroup,
-    LeaveGroup,
-    LeavingMember,
-    OffsetsCommitted,
-    OffsetsDeleted,
-    OffsetsFetched,
-    SyncGroup,
-)
+from .. import messages as m
 from ..rules.topic_patterns import Patterns
 from . import classic_members, migration
 from .classic import ClassicGroup
@@ -46,16 +24,16 @@ from .records import ClassicValue, ConsumerValue, GroupKey, GroupRecord, MemberK
 from .step import Now, PendingRecords, Settings, Step, Token, settings_for
 
 Request = (
-    JoinGroup
-    | SyncGroup
-    | HeartbeatGroup
-    | LeaveGroup
-    | CommitOffsets
-    | FetchOffsets
-    | DescribeGroup
-    | ConsumerHeartbeat
-    | DeleteGroup
-    | DeleteOffsets
+    m.JoinGroup
+    | m.SyncGroup
+    | m.HeartbeatGroup
+    | m.LeaveGroup
+    | m.CommitOffsets
+    | m.FetchOffsets
+    | m.DescribeGroup
+    | m.ConsumerHeartbeat
+    | m.DeleteGroup
+    | m.DeleteOffsets
 )
 
 # A decision about more partitions than these may take longer than 20 ms.
@@ -108,51 +86,51 @@ class GroupMachine:
 
     def takes_long(self, request: Request | None = None) -> bool:
         """Whether this request, or a change of the time or the topics, may concern many partitions."""
-        if isinstance(request, CommitOffsets):
+        if isinstance(request, m.CommitOffsets):
             return len(request.offsets) > MANY
         if max(self.partitions, len(self.topics)) <= MANY:
             return False
-        if isinstance(request, ConsumerHeartbeat):
+        if isinstance(request, m.ConsumerHeartbeat):
             subscribes = request.subscribed_topics is not None or request.subscribed_regex is not None
             return subscribes or request.member_epoch <= JOIN
-        often = isinstance(request, (FetchOffsets, HeartbeatGroup))
+        often = isinstance(request, (m.FetchOffsets, m.HeartbeatGroup))
         return isinstance(self.membership, ConsumerGroup) and not often
 
     def handle(self, token: Token, request: Request, now: Now, fresh_id: str) -> Step:
         """Handle one request. ``fresh_id`` is an unused member id, in case the request needs one."""
         step = Step()
         match request:
-            case JoinGroup():
+            case m.JoinGroup():
                 self._join(token, request, now, fresh_id, step)
-            case ConsumerHeartbeat():
+            case m.ConsumerHeartbeat():
                 self._consumer_heartbeat(token, request, now, fresh_id, step)
-            case SyncGroup():
+            case m.SyncGroup():
                 match self.membership:
                     case ClassicGroup() as classic:
                         classic.sync(token, request, now, step)
                     case ConsumerGroup() as consumer:
                         classic_members.sync(consumer, token, request, now, step)
                     case None:
-                        step.reply(token, GroupSynced(code=errors.UnknownMemberIdError.code))
-            case HeartbeatGroup():
+                        step.reply(token, m.GroupSynced(code=errors.UnknownMemberIdError.code))
+            case m.HeartbeatGroup():
                 match self.membership:
                     case ClassicGroup() as classic:
                         classic.heartbeat(token, request, now, step)
                     case ConsumerGroup() as consumer:
                         classic_members.heartbeat(consumer, token, request, now, step)
                     case None:
-                        step.reply(token, GroupAnswered(code=errors.UnknownMemberIdError.code))
-            case LeaveGroup():
+                        step.reply(token, m.GroupAnswered(code=errors.UnknownMemberIdError.code))
+            case m.LeaveGroup():
                 self._leave(token, request, now, step)
-            case CommitOffsets():
+            case m.CommitOffsets():
                 self._commit(token, request, now, step)
-            case FetchOffsets():
+            case m.FetchOffsets():
                 step.reply(token, self.fetch(request))
-            case DescribeGroup():
+            case m.DescribeGroup():
                 step.reply(token, self.describe())
-            case DeleteGroup():
+            case m.DeleteGroup():
                 self._delete(token, step)
-            case DeleteOffsets():
+            case m.DeleteOffsets():
                 self._delete_offsets(token, request, step)
             case _:
                 assert_never(request)
@@ -247,12 +225,12 @@ class GroupMachine:
 
     # Requests -------------------------------------------------------------------------------------------------------
 
-    def _join(self, token: Token, request: JoinGroup, now: Now, fresh_id: str, step: Step) -> None:
+    def _join(self, token: Token, request: m.JoinGroup, now: Now, fresh_id: str, step: Step) -> None:
         group = self.membership
         if isinstance(group, ConsumerGroup) and group.members:
             if not self.migrates and not any(member.classic for member in group.members.values()):
                 code = errors.InconsistentGroupProtocolError.code
-                step.reply(token, GroupJoined(code=code, member_id=request.member_id))
+                step.reply(token, m.GroupJoined(code=code, member_id=request.member_id))
                 return
             if not classic_members.takes_the_last_place(group, request):
                 classic_members.join(group, token, request, self.topics, now, fresh_id, step)
@@ -265,17 +243,17 @@ class GroupMachine:
         elif group is None:
             if request.member_id and request.instance_id is None:
                 code = errors.UnknownMemberIdError.code
-                step.reply(token, GroupJoined(code=code, member_id=request.member_id))
+                step.reply(token, m.GroupJoined(code=code, member_id=request.member_id))
                 return
             self.membership = group = ClassicGroup(self.group, self.settings)
         group.join(token, request, now, fresh_id, step)
 
     def _consumer_heartbeat(
-        self, token: Token, request: ConsumerHeartbeat, now: Now, fresh_id: str, step: Step
+        self, token: Token, request: m.ConsumerHeartbeat, now: Now, fresh_id: str, step: Step
     ) -> None:
         refused = refusal(request)
         if refused is not None:
-            step.reply(token, ConsumerHeartbeatAnswered(code=refused[0], reason=refused[1]))
+            step.reply(token, m.ConsumerHeartbeatAnswered(code=refused[0], reason=refused[1]))
             return
         group = self.membership
         if isinstance(group, ConsumerGroup):
@@ -286,7 +264,7 @@ class GroupMachine:
             # With UNKNOWN_MEMBER_ID it joins again, and the group becomes a consumer group. A member that leaves has
             # left already.
             code = (errors.UnknownMemberIdError if request.member_epoch > JOIN else errors.GroupIdNotFoundError).code
-            step.reply(token, ConsumerHeartbeatAnswered(code=code, reason=f"{self.group} is not a consumer group"))
+            step.reply(token, m.ConsumerHeartbeatAnswered(code=code, reason=f"{self.group} is not a consumer group"))
             return
         if group is not None and group.state is not ClassicState.EMPTY:
             self._take_along(group, token, request, now, fresh_id, step)
@@ -297,7 +275,7 @@ class GroupMachine:
         fresh.heartbeat(token, request, self.topics, now, fresh_id, step)
 
     def _take_along(
-        self, classic: ClassicGroup, token: Token, request: ConsumerHeartbeat, now: Now, fresh_id: str, step: Step
+        self, classic: ClassicGroup, token: Token, request: m.ConsumerHeartbeat, now: Now, fresh_id: str, step: Step
     ) -> None:
         """Let the first member of the consumer protocol join a classic group that has members, and change its
         protocol."""
@@ -307,12 +285,12 @@ class GroupMachine:
             group = migration.upgraded(classic, self.topics, now, step)
         except ValueError as error:
             reason = f"{self.group} is a classic group and cannot become a consumer group now: {error}"
-            step.reply(token, ConsumerHeartbeatAnswered(code=errors.GroupIdNotFoundError.code, reason=reason))
+            step.reply(token, m.ConsumerHeartbeatAnswered(code=errors.GroupIdNotFoundError.code, reason=reason))
             return
         self.membership, group.patterns = group, self._patterns
         group.heartbeat(token, request, self.topics, now, fresh_id, step)
         for syncing in migration.syncing(classic):
-            step.reply(syncing, GroupSynced(code=errors.RebalanceInProgressError.code))
+            step.reply(syncing, m.GroupSynced(code=errors.RebalanceInProgressError.code))
         for joining, again in migration.joining(classic):
             classic_members.join(group, joining, again, self.topics, now, "", step)
 
@@ -321,7 +299,7 @@ class GroupMachine:
         if isinstance(self.membership, ConsumerGroup) and self.membership.only_classic:
             self.membership = migration.downgraded(self.membership, now, step)
 
-    def _leave(self, token: Token, request: LeaveGroup, now: Now, step: Step) -> None:
+    def _leave(self, token: Token, request: m.LeaveGroup, now: Now, step: Step) -> None:
         if isinstance(self.membership, ClassicGroup):
             self.membership.leave(token, request, now, step)
             return
@@ -330,24 +308,25 @@ class GroupMachine:
             return
         unknown = errors.UnknownMemberIdError.code
         members = [
-            LeavingMember(member_id=m.member_id, instance_id=m.instance_id, code=unknown) for m in request.members
+            m.LeavingMember(member_id=member.member_id, instance_id=member.instance_id, code=unknown)
+            for member in request.members
         ]
-        step.reply(token, GroupLeft(members=members))
+        step.reply(token, m.GroupLeft(members=members))
 
-    def _commit(self, token: Token, request: CommitOffsets, now: Now, step: Step) -> None:
+    def _commit(self, token: Token, request: m.CommitOffsets, now: Now, step: Step) -> None:
         transaction = request.transaction
         code = self._check_commit(request, now) if transaction is None else self._check_transactional(request)
         if code:
-            step.reply(token, OffsetsCommitted(code=code))
+            step.reply(token, m.OffsetsCommitted(code=code))
             return
         records, codes = self.offsets.commit(request.offsets, now, pending=transaction is not None)
         if transaction is None:
             step.records += records
         elif records:
             step.pending = PendingRecords(token, transaction, records)
-        step.reply(token, OffsetsCommitted(codes=codes))
+        step.reply(token, m.OffsetsCommitted(codes=codes))
 
-    def _check_commit(self, request: CommitOffsets, now: Now) -> int:
+    def _check_commit(self, request: m.CommitOffsets, now: Now) -> int:
         match self.membership:
             case ClassicGroup() as classic:
                 return classic.check_commit(request.member_id, request.instance_id, request.generation, now)
@@ -357,7 +336,7 @@ class GroupMachine:
             return 0
         return (errors.UnknownMemberIdError if self.exists else errors.GroupIdNotFoundError).code
 
-    def _check_transactional(self, request: CommitOffsets) -> int:
+    def _check_transactional(self, request: m.CommitOffsets) -> int:
         """Fence a producer whose consumer is no longer a member of this generation (KIP-447).
 
         A producer that names no member is not checked. A rebalance refuses nothing: the next owner of the partition
@@ -374,22 +353,22 @@ class GroupMachine:
         code = group.check_commit(request.member_id, request.generation, request.offsets)
         return illegal if code == errors.StaleMemberEpochError.code else code
 
-    def fetch(self, request: FetchOffsets) -> OffsetsFetched:
+    def fetch(self, request: m.FetchOffsets) -> m.OffsetsFetched:
         """The committed positions. A member of a consumer group (KIP-848) gets an error if its id or epoch is
         unknown."""
         code = 0
         if request.member_id is not None and request.member_epoch >= 0 and isinstance(self.membership, ConsumerGroup):
             code = self.membership.check_member(request.member_id, request.member_epoch)
-        return OffsetsFetched(code=code, offsets=[] if code else self.offsets.fetch(request.partitions))
+        return m.OffsetsFetched(code=code, offsets=[] if code else self.offsets.fetch(request.partitions))
 
     def _delete(self, token: Token, step: Step) -> None:
         if not self.exists:
-            step.reply(token, GroupAnswered(code=errors.GroupIdNotFoundError.code))
+            step.reply(token, m.GroupAnswered(code=errors.GroupIdNotFoundError.code))
         elif not self.idle:
-            step.reply(token, GroupAnswered(code=errors.NonEmptyGroupError.code))
+            step.reply(token, m.GroupAnswered(code=errors.NonEmptyGroupError.code))
         else:
             self._bury(step)
-            step.reply(token, GroupAnswered())
+            step.reply(token, m.GroupAnswered())
 
     def _bury(self, step: Step) -> None:
         step.records += self.offsets.drop(self.offsets.newest)
@@ -399,15 +378,15 @@ class GroupMachine:
             step.records.append(GroupRecord(GroupKey(self.group), None))
         self.membership = None
 
-    def _delete_offsets(self, token: Token, request: DeleteOffsets, step: Step) -> None:
+    def _delete_offsets(self, token: Token, request: m.DeleteOffsets, step: Step) -> None:
         if not self.exists:
-            step.reply(token, OffsetsDeleted(code=errors.GroupIdNotFoundError.code))
+            step.reply(token, m.OffsetsDeleted(code=errors.GroupIdNotFoundError.code))
             return
         subscribed: frozenset[str] | None = frozenset()
         group = self.membership
         if isinstance(group, ClassicGroup) and group.state is not ClassicState.EMPTY:
             if group.protocol_type != "consumer":
-                step.reply(token, OffsetsDeleted(code=errors.NonEmptyGroupError.code))
+                step.reply(token, m.OffsetsDeleted(code=errors.NonEmptyGroupError.code))
                 return
             subscribed = group.subscribed()
         elif isinstance(group, ConsumerGroup):
@@ -416,24 +395,24 @@ class GroupMachine:
         codes = [in_use if subscribed is None or topic in subscribed else 0 for topic, _ in request.partitions]
         free = [p for p, code in zip(request.partitions, codes, strict=True) if not code]
         step.records += self.offsets.drop(free)
-        step.reply(token, OffsetsDeleted(codes=codes))
+        step.reply(token, m.OffsetsDeleted(codes=codes))
 
-    def describe(self) -> GroupDescribed:
+    def describe(self) -> m.GroupDescribed:
         """The group's description, with Kafka's states; an unknown group is Dead."""
         if self.membership is not None:
             return self.membership.describe()
         if self.offsets:
-            return GroupDescribed(group=self.group, state=ClassicState.EMPTY.value)
-        return GroupDescribed(group=self.group, code=errors.GroupIdNotFoundError.code)
+            return m.GroupDescribed(group=self.group, state=ClassicState.EMPTY.value)
+        return m.GroupDescribed(group=self.group, code=errors.GroupIdNotFoundError.code)
 
-    def entry(self) -> GroupEntry:
+    def entry(self) -> m.GroupEntry:
         """The group's entry in a list of groups."""
         group = self.membership
         if group is None:
-            return GroupEntry(group=self.group, state=ClassicState.EMPTY.value if self.exists else "Dead")
+            return m.GroupEntry(group=self.group, state=ClassicState.EMPTY.value if self.exists else "Dead")
         if isinstance(group, ClassicGroup):
-            return GroupEntry(group=self.group, state=group.state.value, protocol_type=group.protocol_type)
-        return GroupEntry(group=self.group, group_type="consumer", state=group.state, protocol_type="consumer")
+            return m.GroupEntry(group=self.group, state=group.state.value, protocol_type=group.protocol_type)
+        return m.GroupEntry(group=self.group, group_type="consumer", state=group.state, protocol_type="consumer")
 
     def _expire(self, now: Now, step: Step) -> None:
         group = self.membership
