@@ -31,7 +31,7 @@ from .member import Member, Surroundings
 from .observer import Observer
 from .peers import PeerLanes
 from .probe import Probe
-from .raft.state import Settings
+from .raft.state import RaftSettings
 from .storage import VoterStorage
 from .subscribers import Subscribers
 from .topics import Defaults
@@ -179,10 +179,10 @@ class ControllerShell(Shell):
         settings = machine.Settings(session_s=config.rhythm()[1], rebalance_s=config.controller.rebalance_ms / 1000)
         return self.machine_class(defaults, self._new_id, image, settings)
 
-    def raft_settings(self) -> Settings:
+    def raft_settings(self) -> RaftSettings:
         """The times of the quorum's elections."""
         election_s = self.config.controller.election_ms / 1000
-        return Settings(
+        return RaftSettings(
             heartbeat_s=election_s / 5,
             election_min_s=election_s,
             election_max_s=2 * election_s,

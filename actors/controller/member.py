@@ -60,7 +60,7 @@ from .quorum_description import described
 from .raft.effects import Effects
 from .raft.machine import Raft
 from .raft.roles import LONG_AGO, Follower, Leader
-from .raft.state import Settings, Stored
+from .raft.state import RaftSettings, Stored
 
 # Limit for the requests that are decided together, and so share one write and one sync.
 DECIDED_AT_ONCE = 1_000
@@ -236,7 +236,7 @@ class Member:
 
     # Steps -----------------------------------------------------------------------------------------------------------
 
-    def join(self, stored: Stored, settings: Settings, seed: int, now: float) -> list[Commit]:
+    def join(self, stored: Stored, settings: RaftSettings, seed: int, now: float) -> list[Commit]:
         """Start Raft from what the disk holds. Returns what the disk knows to be committed beyond ``applied``."""
         self.closed = None
         self.raft = Raft(self.me, stored, settings, seed, now)
@@ -586,7 +586,7 @@ def snapshot_after(last_size: int, most: int) -> int:
     return min(most, max(64 * 1024, 8 * last_size))
 
 
-def lonely_s(settings: Settings) -> float:
+def lonely_s(settings: RaftSettings) -> float:
     """After how long without a leader a voter also follows others, like an observer: the time of several elections."""
     return 3 * settings.election_max_s
 

@@ -38,7 +38,7 @@ class Copy(msgspec.Struct, frozen=True):
     damaged: bool = False
 
 
-class Report(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class SurvivorReport(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """What a stopped node has. ``metadata`` is the last term and the end of its metadata log, if it has that log."""
 
     node: int
@@ -59,7 +59,7 @@ class Findings(NamedTuple):
     unclean: list[str]
 
 
-def first_voter(reports: Sequence[Report]) -> int:
+def first_voter(reports: Sequence[SurvivorReport]) -> int:
     """The survivor with the newest metadata. Raises ``ConfigError``."""
     if len({report.cluster_id for report in reports}) > 1:
         raise ConfigError("the reports are from different clusters")
@@ -71,7 +71,7 @@ def first_voter(reports: Sequence[Report]) -> int:
     return -max(ranked)[1]
 
 
-def rewrite(image: MetadataImage, reports: Sequence[Report]) -> Findings:
+def rewrite(image: MetadataImage, reports: Sequence[SurvivorReport]) -> Findings:
     """Change the first voter's image into that of the recovered cluster."""
     copies: dict[Key, dict[int, Copy]] = defaultdict(dict)
     for report in reports:

@@ -17,7 +17,7 @@ from ..controller.entries import pack_snapshot, read_records, unpack_records
 from ..controller.raft.effects import SaveSnapshot, SaveVote
 from ..controller.raft.log import RaftLog
 from ..controller.raft.state import Stored
-from ..controller.recovery import EPOCH_LEAP, ID_LEAP, Copy, Report
+from ..controller.recovery import EPOCH_LEAP, ID_LEAP, Copy, SurvivorReport
 from ..controller.storage import DIRECTORY, VoterStorage
 from ..messages.quorum import Snapshot
 from ..metadata.image import MetadataImage
@@ -50,7 +50,7 @@ class Survivor:
         """Release the lock."""
         self._claim.release()
 
-    def report(self) -> Report:
+    def report(self) -> SurvivorReport:
         """How far the metadata and each partition reach on this disk."""
         metadata = None
         if (self._directory / DIRECTORY).exists():
@@ -58,7 +58,7 @@ class Survivor:
                 log = RaftLog(stored.snapshot, stored.entries)
                 metadata = (log.last_term, log.end) if log.end else None
         copies = [_copy(partition) for partition in sorted(partitions(self._directory))]
-        return Report(self._node, self._cluster_id, self.generation, metadata, copies)
+        return SurvivorReport(self._node, self._cluster_id, self.generation, metadata, copies)
 
     def image(self) -> MetadataImage:
         """The metadata after all entries. The last entries may have been committed without this voter's knowledge."""

@@ -18,7 +18,7 @@ from ..aio.subscriber import source_of
 from ..errors import BufferFullError, ClientError, ClosedError, TransactionStateError
 from ..forks import closed_here, of_the_parent, watch
 from ..net.cluster import Cluster
-from ..producer.batches import Batch
+from ..producer.batches import OutgoingBatch
 from ..producer.deliveries import Delivery, RecordMetadata
 from ..producer.producer import Headers, unsent
 from ..producer.producer import Producer as Core
@@ -47,7 +47,7 @@ class SendFuture:
 
     def __init__(self, producer: Producer) -> None:
         self._producer = producer
-        self._batch: Batch | None = None
+        self._batch: OutgoingBatch | None = None
         self._error: BaseException | None = None
         self._waiting: list[Callable[[], object]] | None = None  # made at the first callback: few records have one
 
@@ -123,7 +123,7 @@ class SendFuture:
         else:
             self._waiting.append(notify)
 
-    def given(self, batch: Batch, index: int, timestamp_ms: int) -> None:
+    def given(self, batch: OutgoingBatch, index: int, timestamp_ms: int) -> None:
         """The core producer has put the record into ``batch``, at ``index``."""
         self._index = index
         self._timestamp_ms = timestamp_ms

@@ -38,7 +38,7 @@ from logeion.wire.errors import (
 from ..errors import BufferFullError, ClientError, DeadlineError, said
 from ..net.retries import advise
 from .batches import SEQUENCE_LIMIT, Sizes
-from .batches import Batch as Batch
+from .batches import OutgoingBatch as OutgoingBatch
 from .record_bytes import BATCH_OVERHEAD, Encoded, size_bound
 
 EPOCH_MAX = (1 << 15) - 1
@@ -55,10 +55,10 @@ class _Queue:
 
     def __init__(self, batch_bytes: int) -> None:
         self.batch_bytes = batch_bytes
-        self.open: Batch | None = None
-        self.waiting: deque[Batch] = deque()
-        self.again: list[Batch] = []
-        self.flying: list[Batch] = []
+        self.open: OutgoingBatch | None = None
+        self.waiting: deque[OutgoingBatch] = deque()
+        self.again: list[OutgoingBatch] = []
+        self.flying: list[OutgoingBatch] = []
         self.node = -1  # the broker of the batches in flight
         self.identity = 0  # which of the producer's ids it uses, counted from 1
         self.spent = False  # this partition can no longer use that id
@@ -72,16 +72,16 @@ class _Queue:
     def empty(self) -> bool:
         return self.open is None and not self.waiting and not self.again and not self.flying
 
-    def unsettled(self) -> list[Batch]:
+    def unsettled(self) -> list[OutgoingBatch]:
         """The partition's batches that are neither acknowledged nor failed."""
         flying = [batch for batch in self.flying if not batch.done]
         return [*flying, *self.again, *self.waiting, *([self.open] if self.open is not None else [])]
 
-    def has_before(self, batch: Batch) -> bool:
+    def has_before(self, batch: OutgoingBatch) -> bool:
         """Whether a batch with an earlier sequence is in flight, or will be sent again."""
         return any(_before(other, batch) for other in (*self.flying, *self.again))
 
-    def remove(self, batch: Batch) -> None:
+    def remove(self, batch: OutgoingBatch) -> None:
         """Removes a batch that is not in flight."""
         if batch is self.open:
             self.open = None
@@ -133,7 +133,7 @@ class Accumulator:
         timestamp_ms: int,
         clock: Callable[[], float],
         movable: bool = False,
-    ) -> tuple[Batch, int, bool]:
+    ) -> tuple[OutgoingBatch, int, bool]:
         """Adds a record. Returns (its batch, its index there, whether a batch was closed).
 
         ``clock`` is called only for a new batch: a call for each of hundreds of thousands of records would be slow. A
@@ -163,7 +163,7 @@ class Accumulator:
             closed = True
         if batch is None:
             self._made += 1
-            batch = queue.open = Batch(topic, partition, clock(), (self._made, 0))
+            batch = queue.open = OutgoingBatch(topic, partition, clock(), (self._made, 0))
         batch.entries.append((timestamp_ms, key, value, headers))
         batch.size += size
         self.used += size
@@ -216,7 +216,7 @@ class Accumulator:
                 times.append(oldest.born + self.delivery_timeout_s)
         return min(times) if times else None
 
-    def _next(self, queue: _Queue, now: float) -> Batch | None:
+    def _next(self, queue: _Queue, now: float) -> OutgoingBatch | None:
         if queue.again:
             first = queue.again[0]
             if queue.flying or first.retry_at > now:
@@ -227,14 +227,14 @@ class Accumulator:
             return None
         return first if self._may_number(queue, first) else None
 
-    def _may_number(self, queue: _Queue, batch: Batch) -> bool:
+    def _may_number(self, queue: _Queue, batch: OutgoingBatch) -> bool:
         if not self.idempotent or batch.sequence >= 0:
             return True
         if queue.numbered:
             return not queue.gap
         return self._identity > 0 and not (queue.spent and queue.identity == self._identity)
 
-    def take(self, slot: Slot, now: float, node: int = -1) -> Batch | None:
+    def take(self, slot: Slot, now: float, node: int = -1) -> OutgoingBatch | None:
         """The partition's next batch, encoded, with a sequence, and now in flight to ``node``; None if there is none.
 
         If the encoding raises, nothing has changed; see ``refuse``.
@@ -270,7 +270,7 @@ class Accumulator:
             self._pop(queue)
             self._fail(queue, batch, error)
 
-    def bytes_of(self, batch: Batch) -> bytes:
+    def bytes_of(self, batch: OutgoingBatch) -> bytes:
         """The batch's bytes for a Produce request."""
         assert batch.encoded is not None
         if not self.idempotent:
@@ -278,7 +278,7 @@ class Accumulator:
         queue = self._queues[batch.topic, batch.partition]
         return batch.encoded.batch(queue.producer_id, queue.producer_epoch, batch.sequence)
 
-    def succeeded(self, batch: Batch, base_offset: int, log_append_time_ms: int = -1) -> None:
+    def succeeded(self, batch: OutgoingBatch, base_offset: int, log_append_time_ms: int = -1) -> None:
         """Settles a batch that the broker has acknowledged."""
         queue = self._queues[batch.topic, batch.partition]
         self._landed(queue, batch)
@@ -289,7 +289,7 @@ class Accumulator:
         batch.log_append_time_ms = log_append_time_ms
         self._settle(queue, batch)
 
-    def failed(self, batch: Batch, error: LogeionError, now: float, backoff_s: float) -> bool:
+    def failed(self, batch: OutgoingBatch, error: LogeionError, now: float, backoff_s: float) -> bool:
         """Handles a batch that was refused or got no answer. Returns whether it will be sent again."""
         queue = self._queues[batch.topic, batch.partition]
         self._landed(queue, batch)
@@ -326,7 +326,7 @@ class Accumulator:
         self._fail(queue, batch, error)
         return False
 
-    def _renumbered(self, queue: _Queue, batch: Batch, error: LogeionError) -> bool | None:
+    def _renumbered(self, queue: _Queue, batch: OutgoingBatch, error: LogeionError) -> bool | None:
         """Handles an error about sequences, epochs or producer ids. Returns None for every other error.
 
         True: the batch is sent again, with a new sequence if necessary. False: it fails.
@@ -355,13 +355,13 @@ class Accumulator:
             return True
         return None
 
-    def expire(self, now: float, why: Callable[[Slot], LogeionError | None] = lambda _: None) -> list[Batch]:
+    def expire(self, now: float, why: Callable[[Slot], LogeionError | None] = lambda _: None) -> list[OutgoingBatch]:
         """Fails the batches that are older than ``delivery_timeout_s``, and returns them.
 
         A batch in flight still counts towards the buffer and the sequences until it is answered. ``why`` returns the
         error that has kept a partition's batches from being sent.
         """
-        expired: list[tuple[_Queue, Batch]] = []
+        expired: list[tuple[_Queue, OutgoingBatch]] = []
         for queue in self._queues.values():
             heads = [*queue.flying, *queue.again, queue.waiting[0] if queue.waiting else queue.open]
             if any(head is not None and now - head.born >= self.delivery_timeout_s for head in heads):
@@ -393,7 +393,7 @@ class Accumulator:
         self._queues.clear()
         self.used = self.records = 0
 
-    def unsettled(self) -> list[Batch]:
+    def unsettled(self) -> list[OutgoingBatch]:
         """All batches that are neither acknowledged nor failed."""
         return [batch for queue in self._queues.values() for batch in queue.unsettled()]
 
@@ -439,12 +439,12 @@ class Accumulator:
         else:
             queue.waiting.popleft()
 
-    def _landed(self, queue: _Queue, batch: Batch) -> None:
+    def _landed(self, queue: _Queue, batch: OutgoingBatch) -> None:
         if batch.in_flight:
             batch.in_flight = False
             queue.flying.remove(batch)
 
-    def _cut(self, queue: _Queue, batch: Batch) -> None:
+    def _cut(self, queue: _Queue, batch: OutgoingBatch) -> None:
         """Replaces a waiting batch by smaller ones, and limits the size of the topic's future batches."""
         parts = batch.cut(self.sizes.fit(batch))
         if batch in queue.again:
@@ -459,24 +459,24 @@ class Accumulator:
             if topic == batch.topic:
                 other.batch_bytes = self.sizes.of(topic)
 
-    def _again(self, queue: _Queue, batch: Batch) -> None:
+    def _again(self, queue: _Queue, batch: OutgoingBatch) -> None:
         """Puts a batch among those to be sent again. Batches without a sequence come last, in order of age."""
         queue.again.append(batch)
         queue.again.sort(key=lambda batch: (batch.sequence < 0, batch.number))
 
-    def _unnumber(self, queue: _Queue, batch: Batch) -> None:
+    def _unnumber(self, queue: _Queue, batch: OutgoingBatch) -> None:
         if batch.sequence >= 0:
             batch.sequence = -1
             queue.numbered -= 1
 
-    def _fail(self, queue: _Queue, batch: Batch, error: LogeionError) -> None:
+    def _fail(self, queue: _Queue, batch: OutgoingBatch, error: LogeionError) -> None:
         if batch.sequence >= 0:
             self._leave_gap(queue)
         if not batch.done:
             batch.error = error
         self._settle(queue, batch)
 
-    def _settle(self, queue: _Queue, batch: Batch) -> None:
+    def _settle(self, queue: _Queue, batch: OutgoingBatch) -> None:
         if batch.sequence >= 0:
             queue.numbered -= 1
         self.used -= batch.size - BATCH_OVERHEAD
@@ -484,7 +484,7 @@ class Accumulator:
         if not batch.done:
             self._complete(batch)
 
-    def _complete(self, batch: Batch) -> None:
+    def _complete(self, batch: OutgoingBatch) -> None:
         batch.done = True
         self.records -= len(batch.entries)
         batch.entries = []
@@ -496,12 +496,12 @@ class Accumulator:
 _UNANSWERED = ClientError("the broker has not answered, but may have stored the records", "check the broker's load")
 
 
-def _before(batch: Batch, other: Batch) -> bool:
+def _before(batch: OutgoingBatch, other: OutgoingBatch) -> bool:
     """Whether the sequence of ``one`` comes before that of ``other``; sequences wrap at 2^31."""
     return batch.sequence >= 0 and 0 < (other.sequence - batch.sequence) % SEQUENCE_LIMIT < SEQUENCE_LIMIT // 2
 
 
-def _late(batch: Batch, limit_s: float, last: LogeionError | None) -> DeadlineError:
+def _late(batch: OutgoingBatch, limit_s: float, last: LogeionError | None) -> DeadlineError:
     why = f"; last: {said(last)}" if last is not None else ""
     hint = last.hint if isinstance(last, ClientError) and last.hint else "check that the partition has a leader"
     return DeadlineError(

@@ -11,10 +11,10 @@ from .record_bytes import BATCH_OVERHEAD, Encoded, Entry, size_bound
 SEQUENCE_LIMIT = 1 << 31
 # The share of the limit that a cut batch may use: how well its records compress is only a guess.
 MARGIN = 0.9
-Done = Callable[["Batch"], object]
+Done = Callable[["OutgoingBatch"], object]
 
 
-class Batch:
+class OutgoingBatch:
     """Records of one partition that are sent together.
 
     Once the batch is ``done``, either ``error`` or ``base_offset`` is set. The offset stays -1 with acks=0, and for a
@@ -47,13 +47,13 @@ class Batch:
         self.base_offset: int = -1
         self.log_append_time_ms: int = -1
         self.callbacks: list[tuple[int, Done]] = []
-        self.parts: list[tuple[int, Batch]] = []  # (index of the part's first record here, the part)
+        self.parts: list[tuple[int, OutgoingBatch]] = []  # (index of the part's first record here, the part)
 
     def when_done(self, callback: Done, index: int = -1) -> None:
         """Calls ``callback(batch)`` once the record at ``index`` is acknowledged or has failed (-1: all records)."""
         self.callbacks.append((index, callback))
 
-    def part(self, index: int) -> tuple[Batch, int]:
+    def part(self, index: int) -> tuple[OutgoingBatch, int]:
         """(the batch that has the record at ``index`` now, the record's index there)."""
         batch = self
         while batch.parts:
@@ -61,12 +61,12 @@ class Batch:
             batch, index = found, index - start
         return batch, index
 
-    def cut(self, most: int) -> list[Batch]:
+    def cut(self, most: int) -> list[OutgoingBatch]:
         """Cuts the batch into parts of at most ``most`` bytes before compression, each with its share of the sequence.
 
         A record that is larger by itself gets its own part.
         """
-        found: list[tuple[int, Batch]] = []
+        found: list[tuple[int, OutgoingBatch]] = []
         for index, entry in enumerate(self.entries):
             size = size_bound(*entry[1:])
             if not found or found[-1][1].size + size > most:
@@ -87,8 +87,8 @@ class Batch:
         self.callbacks, self.entries, self.encoded = [], [], None
         return [part for _, part in found]
 
-    def _part(self, index: int) -> Batch:
-        part = Batch(self.topic, self.partition, self.born, (self.number[0], self.number[1] + index))
+    def _part(self, index: int) -> OutgoingBatch:
+        part = OutgoingBatch(self.topic, self.partition, self.born, (self.number[0], self.number[1] + index))
         if self.sequence >= 0:
             part.sequence = (self.sequence + index) % SEQUENCE_LIMIT
         part.torn = self.torn or self.unsure
@@ -96,11 +96,11 @@ class Batch:
         return part
 
 
-def _after(count: int, callback: Done, whole: Batch) -> Done:
+def _after(count: int, callback: Done, whole: OutgoingBatch) -> Done:
     """A callback that calls ``callback(whole)`` once it was called ``count`` times."""
     left = count
 
-    def counted(_: Batch) -> None:
+    def counted(_: OutgoingBatch) -> None:
         nonlocal left
         left -= 1
         if not left:
@@ -121,7 +121,7 @@ class Sizes:
         """The size before compression at which a batch of this topic is full."""
         return self._fitting.get(topic, self._batch_bytes)
 
-    def fits(self, batch: Batch) -> bool:
+    def fits(self, batch: OutgoingBatch) -> bool:
         """Whether the batch is sent uncut: it is within the limit, or cannot be cut.
 
         A batch that may have been written is not cut, so that the broker recognises its sequence.
@@ -131,7 +131,7 @@ class Sizes:
             return True
         return batch.encoded.size <= limit
 
-    def refused(self, batch: Batch) -> None:
+    def refused(self, batch: OutgoingBatch) -> None:
         """Notes that the broker refused this batch as too large.
 
         If the batch is within the known limit, the real limit is unknown: the topic may use another codec, or the
@@ -141,7 +141,7 @@ class Sizes:
         if len(batch.entries) > 1 and size <= self.limits.get(batch.topic, size):
             self.limits[batch.topic] = size // 2
 
-    def fit(self, batch: Batch) -> int:
+    def fit(self, batch: OutgoingBatch) -> int:
         """The size before compression that fits the topic's limit, estimated from how well this batch was compressed.
 
         It becomes the size of the topic's future batches, too.

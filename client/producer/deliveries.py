@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 from logeion.wire.errors import LogeionError
 
-from .batches import Batch
+from .batches import OutgoingBatch
 
 log: logging.Logger = logging.getLogger("logeion.client")
 
@@ -32,7 +32,7 @@ class Delivery:
 
     __slots__ = ("_batch", "_index", "_timestamp_ms")
 
-    def __init__(self, batch: Batch, index: int, timestamp_ms: int) -> None:
+    def __init__(self, batch: OutgoingBatch, index: int, timestamp_ms: int) -> None:
         self._batch = batch
         self._index = index
         self._timestamp_ms = timestamp_ms

@@ -17,7 +17,7 @@ from ..errors import BufferFullError, ClosedError, TransactionStateError
 from ..net.cluster import Cluster
 from ..partitioner import Partitioner
 from ..topics import Topic
-from .accumulator import Accumulator, Batch
+from .accumulator import Accumulator, OutgoingBatch
 from .deliveries import Delivery as Delivery
 from .deliveries import RecordMetadata as RecordMetadata
 from .deliveries import as_bytes
@@ -292,7 +292,7 @@ class Producer:
         headers: Headers,
         partition: int | None,
         timestamp_ms: int,
-    ) -> tuple[Batch, int]:
+    ) -> tuple[OutgoingBatch, int]:
         """Like ``send_nowait``, but for encoded records; returns the record's batch and its index there.
 
         ``headers`` and ``timestamp_ms`` have passed ``checked_headers`` and ``checked_timestamp``. Raises what

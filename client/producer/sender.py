@@ -26,7 +26,7 @@ from ..net.backoff import Troubles
 from ..net.cluster import ONE_LOOP, Cluster
 from ..net.connection import Connection
 from ..net.retries import advise, backoff_s
-from .accumulator import Accumulator, Batch, Slot
+from .accumulator import Accumulator, OutgoingBatch, Slot
 from .placement import Placement
 from .too_large import limit_of, of_one_record
 
@@ -116,7 +116,7 @@ class Sender:
             arrived = self._loop.create_future()
             count = len(left)
 
-            def settled(_: Batch) -> None:
+            def settled(_: OutgoingBatch) -> None:
                 nonlocal count
                 count -= 1
                 if not count and not arrived.done():
@@ -344,7 +344,7 @@ class Sender:
 
     def _send_to(self, connection: Connection, node: int, slots: list[Slot]) -> bool:
         now = clock.now()
-        batches: list[Batch] = []
+        batches: list[OutgoingBatch] = []
         size = 0
         # Requests in flight begin with different partitions, so that a small size limit starves none.
         turn = self._busy.get(node, 0) % len(slots)
@@ -387,7 +387,7 @@ class Sender:
     def _produce(self, connection: Connection, request: ProduceRequest) -> asyncio.Future[Struct]:
         return connection.send(PRODUCE, request, timeout_s=self._request_timeout_s)
 
-    def _request(self, batches: list[Batch]) -> ProduceRequest:
+    def _request(self, batches: list[OutgoingBatch]) -> ProduceRequest:
         topics: dict[str, list[PartitionProduceData]] = {}
         for batch in batches:
             data = PartitionProduceData(index=batch.partition, records=self._accumulator.bytes_of(batch))
@@ -398,7 +398,7 @@ class Sender:
             topic_data=[TopicProduceData(name=name, partition_data=data) for name, data in topics.items()],
         )
 
-    async def _answered(self, node: int, batches: list[Batch], answer: asyncio.Future[Any]) -> None:
+    async def _answered(self, node: int, batches: list[OutgoingBatch], answer: asyncio.Future[Any]) -> None:
         try:
             if large := self._settle_answer(batches, cast(ProduceResponse, await answer)):
                 await self._settle_large(large)
@@ -422,7 +422,7 @@ class Sender:
             self._release()
             self.wake.set()
 
-    def _settle_answer(self, batches: list[Batch], response: ProduceResponse) -> list[Batch]:
+    def _settle_answer(self, batches: list[OutgoingBatch], response: ProduceResponse) -> list[OutgoingBatch]:
         """Settles batches by the answer. Returns those that are too large, whose topics' limits must be looked up."""
         answers = {
             (topic.name, partition.index): partition
@@ -446,7 +446,7 @@ class Sender:
                 self._accumulator.succeeded(batch, entry.base_offset, entry.log_append_time_ms)
         return large
 
-    async def _settle_large(self, batches: list[Batch]) -> None:
+    async def _settle_large(self, batches: list[OutgoingBatch]) -> None:
         """Cuts batches to their topics' limits, which are looked up once. A batch of one record fails."""
         self._release()
         for batch in batches:
@@ -458,7 +458,7 @@ class Sender:
                     self._accumulator.sizes.limits[topic] = limit
             self._settle_failure(batch, of_one_record(batch, limit))
 
-    def _settle_failure(self, batch: Batch, error: LogeionError) -> None:
+    def _settle_failure(self, batch: OutgoingBatch, error: LogeionError) -> None:
         self._accumulator.failed(batch, error, clock.now(), backoff_s(batch.tries))
         if advise(error).refresh:
             self._refresh_wanted = True

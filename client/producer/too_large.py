@@ -9,7 +9,7 @@ from logeion.wire.errors import LogeionError, MessageTooLargeError
 
 from .. import clock
 from ..net.cluster import Cluster
-from .batches import Batch
+from .batches import OutgoingBatch
 
 DESCRIBE_CONFIGS, TOPIC_RESOURCE = 32, 2
 LIMIT = "max.message.bytes"
@@ -33,7 +33,7 @@ async def limit_of(cluster: Cluster, topic: str) -> int | None:
     return None
 
 
-def of_one_record(batch: Batch, limit: int | None) -> MessageTooLargeError:
+def of_one_record(batch: OutgoingBatch, limit: int | None) -> MessageTooLargeError:
     """The error of a batch that has only one record, and so cannot be cut."""
     assert batch.encoded is not None
     size = f"{batch.encoded.size:,} bytes" + (" after compression" if batch.encoded.attributes else "")

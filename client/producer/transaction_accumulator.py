@@ -18,7 +18,7 @@ from typing import Any
 from logeion.wire.batch import TRANSACTIONAL
 from logeion.wire.errors import LogeionError, OutOfOrderSequenceNumberError
 
-from .accumulator import Accumulator, Batch, Slot, _Queue
+from .accumulator import Accumulator, OutgoingBatch, Slot, _Queue
 from .transaction_state import TransactionState
 
 
@@ -30,7 +30,7 @@ class TransactionAccumulator(Accumulator):
         self.state: TransactionState = state
         self._known: set[Slot] = set()  # the partitions that have acknowledged a batch
 
-    def append(self, *record: Any, **options: Any) -> tuple[Batch, int, bool]:
+    def append(self, *record: Any, **options: Any) -> tuple[OutgoingBatch, int, bool]:
         """Adds a record to the open transaction. Raises TransactionError, BufferFullError."""
         self.state.check_sending()
         return super().append(*record, **options)
@@ -42,7 +42,7 @@ class TransactionAccumulator(Accumulator):
         added = self.state.added
         return [slot for slot, queue in self._queues.items() if (queue.open or queue.waiting) and slot not in added]
 
-    def take(self, slot: Slot, now: float, node: int = -1) -> Batch | None:
+    def take(self, slot: Slot, now: float, node: int = -1) -> OutgoingBatch | None:
         """The partition's next batch, marked as transactional."""
         batch = super().take(slot, now, node)
         if batch is not None and batch.encoded is not None:
@@ -50,7 +50,7 @@ class TransactionAccumulator(Accumulator):
             self.state.started = True
         return batch
 
-    def expire(self, now: float, why: Callable[[Slot], LogeionError | None] = lambda _: None) -> list[Batch]:
+    def expire(self, now: float, why: Callable[[Slot], LogeionError | None] = lambda _: None) -> list[OutgoingBatch]:
         """Fails the batches that are too old, and the waiting batches of a failed transaction. Returns both."""
         expired = super().expire(now, why)
         if self.state.failure is not None:
@@ -62,10 +62,10 @@ class TransactionAccumulator(Accumulator):
         """When a batch next becomes ready or expires; None: never."""
         return now if self._doomed() else super().next_wake(now)
 
-    def _doomed(self) -> list[Batch]:
+    def _doomed(self) -> list[OutgoingBatch]:
         return [] if self.state.failure is None else [batch for batch in self.unsettled() if not batch.in_flight]
 
-    def _may_number(self, queue: _Queue, batch: Batch) -> bool:
+    def _may_number(self, queue: _Queue, batch: OutgoingBatch) -> bool:
         state, slot = self.state, (batch.topic, batch.partition)
         if state.failure is not None or (queue.flying and slot not in self._known):
             return False
@@ -73,10 +73,10 @@ class TransactionAccumulator(Accumulator):
             return False  # an expired batch of an aborted transaction is still in flight
         return state.version > 1 or slot in state.added
 
-    def _renumbered(self, queue: _Queue, batch: Batch, error: LogeionError) -> bool | None:
+    def _renumbered(self, queue: _Queue, batch: OutgoingBatch, error: LogeionError) -> bool | None:
         return queue.has_before(batch) if isinstance(error, OutOfOrderSequenceNumberError) else None
 
-    def _complete(self, batch: Batch) -> None:
+    def _complete(self, batch: OutgoingBatch) -> None:
         if batch.error is None:
             self._known.add((batch.topic, batch.partition))
         else:

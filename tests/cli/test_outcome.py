@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from logeion.cli.records.outcome import Outcome
-from logeion.client.producer.batches import Batch
+from logeion.client.producer.batches import OutgoingBatch
 from logeion.errors import MessageTooLargeError
 
 
-def batch_of(outcome: Outcome, records: int) -> Batch:
-    batch = Batch("t", 0, 0.0, (1, 0))
+def batch_of(outcome: Outcome, records: int) -> OutgoingBatch:
+    batch = OutgoingBatch("t", 0, 0.0, (1, 0))
     for index in range(records):
         batch.entries.append((0, None, b"x" * 10, ()))
         outcome.add(batch, index)

@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from logeion.client.errors import BufferFullError, ClosedError, ConnectionLostError, DeadlineError
-from logeion.client.producer.accumulator import EPOCH_MAX, Accumulator, Batch
+from logeion.client.producer.accumulator import EPOCH_MAX, Accumulator, OutgoingBatch
 from logeion.client.producer.deliveries import Delivery
 from logeion.errors import (
     DuplicateSequenceNumberError,
@@ -49,7 +49,7 @@ def zero() -> float:
     return 0.0
 
 
-def put(acc: Accumulator, *values: bytes) -> list[Batch]:
+def put(acc: Accumulator, *values: bytes) -> list[OutgoingBatch]:
     """Each value in a batch of its own."""
     batches = []
     for value in values:
@@ -58,7 +58,7 @@ def put(acc: Accumulator, *values: bytes) -> list[Batch]:
     return batches
 
 
-def numbers(acc: Accumulator, batch: Batch) -> tuple[int, int, int]:
+def numbers(acc: Accumulator, batch: OutgoingBatch) -> tuple[int, int, int]:
     header = read_header(acc.bytes_of(batch))
     return header.producer_id, header.producer_epoch, header.base_sequence
 
@@ -368,7 +368,7 @@ def test_whatever_the_network_loses_each_record_is_there_once_and_in_order(fates
     acc = accumulator()
     batches = put(acc, *(b"%d" % number for number in range(count)))
     broker, fate, ids = Partition(), iter(fates), 8
-    flying: list[tuple[Batch, LogeionError | int]] = []
+    flying: list[tuple[OutgoingBatch, LogeionError | int]] = []
     for _ in range(400):
         if acc.needs_producer_id:
             acc.set_producer_id(ids, 0)

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from logeion.client.producer.accumulator import Accumulator, Batch
+from logeion.client.producer.accumulator import Accumulator, OutgoingBatch
 from logeion.client.producer.deliveries import Delivery
 from logeion.errors import (
     ClusterAuthorizationFailedError,
@@ -54,7 +54,7 @@ def deliveries(acc: Accumulator, values: list[bytes]) -> list[Delivery]:
 def deliver(acc: Accumulator, broker: SmallPartition, fates: str = "") -> None:
     """Until nothing is left. Fates of requests: l lost, r answer lost, else answered, up to five at a time."""
     fate, ids = iter(fates), 8
-    flying: list[tuple[Batch, LogeionError | int]] = []
+    flying: list[tuple[OutgoingBatch, LogeionError | int]] = []
     for _ in range(10_000):
         if acc.needs_producer_id:
             acc.set_producer_id(ids, 0)

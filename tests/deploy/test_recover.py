@@ -11,7 +11,7 @@ from click.testing import CliRunner
 from msgspec.structs import replace
 
 from logeion import TopicPartition, connect
-from logeion.actors.controller.recovery import Copy, Report, first_voter, rewrite
+from logeion.actors.controller.recovery import Copy, SurvivorReport, first_voter, rewrite
 from logeion.actors.controller.storage import DIRECTORY
 from logeion.actors.metadata.image import MetadataImage, PartitionChanged, TopicCreated
 from logeion.cli.main import cli
@@ -268,9 +268,9 @@ def image() -> MetadataImage:
 def test_the_newest_copy_leads_whatever_the_metadata_says(
     held: dict[int, tuple[int, ...]], eligible: list[int], finding: str | None
 ) -> None:
-    reports = [Report(node, "c", 0, None, [Copy("t", "id", 0, *log)]) for node, log in held.items()]
+    reports = [SurvivorReport(node, "c", 0, None, [Copy("t", "id", 0, *log)]) for node, log in held.items()]
     recovered = image()
-    findings = rewrite(recovered, [*reports, Report(9, "c", 0, (1, 1), [])])
+    findings = rewrite(recovered, [*reports, SurvivorReport(9, "c", 0, (1, 1), [])])
     [state] = recovered.partitions()
     assert state.elr == eligible and state.leader_epoch > 8 and held.keys() <= set(state.replicas)
     assert [kind for kind, names in findings._asdict().items() if names] == ([finding] if finding else [])
@@ -278,19 +278,19 @@ def test_the_newest_copy_leads_whatever_the_metadata_says(
 
 def test_no_unclean_election_lets_an_empty_host_lead() -> None:
     recovered = MetadataImage({"unclean.leader.election.enable": "true"}).restored(image().records())
-    assert rewrite(recovered, [Report(1, "c", 0, (1, 1), [])]).unclean == ["t"]
+    assert rewrite(recovered, [SurvivorReport(1, "c", 0, (1, 1), [])]).unclean == ["t"]
     assert not recovered.unclean_election("t")
 
 
 def test_added_partitions_are_kept_and_a_second_topic_of_a_name_is_reported() -> None:
     recovered = image()
     copies = [Copy("t", "id", 2, 0, 1, 0), Copy("t", "other", 0, 0, 1, 0)]
-    assert rewrite(recovered, [Report(1, "c", 0, (1, 1), copies)]).strays == ["t-0"]
+    assert rewrite(recovered, [SurvivorReport(1, "c", 0, (1, 1), copies)]).strays == ["t-0"]
     assert recovered.partition_count == 3
 
 
 def test_the_newest_metadata_wins_and_reports_must_fit_together() -> None:
-    longer, newer = Report(1, "c", 0, (4, 90), []), Report(2, "c", 0, (5, 80), [])
+    longer, newer = SurvivorReport(1, "c", 0, (4, 90), []), SurvivorReport(2, "c", 0, (5, 80), [])
     assert first_voter([replace(newer, node=3), longer, newer]) == 2
     for reports in ([longer, longer], [longer, replace(newer, cluster_id="d")], [replace(newer, metadata=None)]):
         with pytest.raises(ConfigError):

@@ -25,7 +25,7 @@ from logeion.actors.controller.raft.effects import AppendLog, Effects, SaveSnaps
 from logeion.actors.controller.raft.log import continued
 from logeion.actors.controller.raft.machine import Raft
 from logeion.actors.controller.raft.roles import Leader
-from logeion.actors.controller.raft.state import Settings, Stored
+from logeion.actors.controller.raft.state import RaftSettings, Stored
 from logeion.actors.messages.quorum import (
     AddVoter,
     AskVote,
@@ -47,7 +47,7 @@ from logeion.wire.errors import KafkaError
 from tests.sim.judges.raft import Judge, chained
 from tests.sim.world.engine import Stuck, Violated
 
-SETTINGS = Settings(append_bytes_max=48)  # a few entries, or a piece of a snapshot
+SETTINGS = RaftSettings(append_bytes_max=48)  # a few entries, or a piece of a snapshot
 
 
 class Disk:

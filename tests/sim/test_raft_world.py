@@ -9,7 +9,7 @@ from logeion.actors.controller.raft import leader as raft_leader
 from logeion.actors.controller.raft.effects import AppendLog, Effects, SaveVote
 from logeion.actors.controller.raft.machine import Raft
 from logeion.actors.controller.raft.roles import Leader
-from logeion.actors.controller.raft.state import Settings, Stored, Voter
+from logeion.actors.controller.raft.state import RaftSettings, Stored, Voter
 from logeion.actors.messages.quorum import AskVote, Elapsed, Entry, Proposal, Propose, Snapshot
 from tests.sim.raft_world import Violated, World, run_seed
 
@@ -26,7 +26,7 @@ def test_one_seed_is_one_history() -> None:
 
 
 def test_one_voter_elects_itself_and_commits_in_the_step_that_proposes() -> None:
-    raft = Raft(1, Stored(0, None, Snapshot(0, 0, (1,))), Settings(), seed=1, now=0.0)
+    raft = Raft(1, Stored(0, None, Snapshot(0, 0, (1,))), RaftSettings(), seed=1, now=0.0)
     elected = raft.step(Elapsed(), raft.deadline)
     assert isinstance(raft.role, Leader)
     assert elected.writes == [SaveVote(1, 1), AppendLog([Entry(0, 1)])]
@@ -99,7 +99,7 @@ def test_a_world_has_what_the_seeds_are_for() -> None:
 @pytest.mark.parametrize("seed", range(10))
 def test_voters_whose_syncs_take_a_fifth_of_a_second_elect_a_leader(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     world = World(seed, voters=3)
-    world.faults_until, world.pace, world.settings = 0.0, 1.0, Settings()
+    world.faults_until, world.pace, world.settings = 0.0, 1.0, RaftSettings()
     monkeypatch.setattr(world, "disk_time", lambda: 0.2)
     world.run()
     assert world.judge.end > 0

@@ -14,7 +14,7 @@ from .roles import LONG_AGO, Follower, Role
 VOTE_WAITS_MAX = 4
 
 
-class Settings(msgspec.Struct, frozen=True, kw_only=True):
+class RaftSettings(msgspec.Struct, frozen=True, kw_only=True):
     """Timeouts and limits, the same on all voters. Times are in seconds of each voter's own clock.
 
     A lease is safe while the leader's clock runs at no less than ``lease_s`` / ``election_min_s`` times the speed of
@@ -73,7 +73,7 @@ class Voter:
     in an election where all logs are empty, or where all voters agree.
     """
 
-    def __init__(self, me: VoterId, stored: Stored, settings: Settings, seed: int, now: float) -> None:
+    def __init__(self, me: VoterId, stored: Stored, settings: RaftSettings, seed: int, now: float) -> None:
         self.me = me
         self.settings = settings
         self.term: int = stored.term

@@ -24,7 +24,7 @@ from logeion.cli.kit.paths import UserPath
 from logeion.cli.kit.terminal import say
 
 if TYPE_CHECKING:
-    from logeion.actors.controller.recovery import Report
+    from logeion.actors.controller.recovery import SurvivorReport
     from logeion.actors.tree.survivor import Survivor
 
 FINDINGS = {
@@ -137,7 +137,7 @@ def rejoin(config_file: Path, data: Path | None, discard: bool, yes: bool, boots
         _follow(survivor, yes)
 
 
-def _check_no_loss(report: Report, bootstrap: str, timeout_s: float) -> None:
+def _check_no_loss(report: SurvivorReport, bootstrap: str, timeout_s: float) -> None:
     from logeion.cli.node.rejoining import only_here
 
     if found := run_client(bootstrap, timeout_s, lambda cluster: only_here(cluster, report)):
@@ -150,13 +150,13 @@ def _check_no_loss(report: Report, bootstrap: str, timeout_s: float) -> None:
     say("the cluster has all records of this disk, or will get them from it")
 
 
-def _report(file: Path) -> Report:
+def _report(file: Path) -> SurvivorReport:
     import msgspec
 
-    from logeion.actors.controller.recovery import Report
+    from logeion.actors.controller.recovery import SurvivorReport
 
     try:
-        return msgspec.json.decode(file.read_bytes(), type=Report)
+        return msgspec.json.decode(file.read_bytes(), type=SurvivorReport)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise CliError(f"{file} is no report: {error}", "`logeion recover inspect` prints a report") from error
 
@@ -171,7 +171,7 @@ def _check_generation(survivor: Survivor, old: int) -> None:
         )
 
 
-def _lead(survivor: Survivor, reports: list[Report], lost: set[int], yes: bool) -> None:
+def _lead(survivor: Survivor, reports: list[SurvivorReport], lost: set[int], yes: bool) -> None:
     from logeion.actors.controller.recovery import rewrite
 
     image = survivor.image()

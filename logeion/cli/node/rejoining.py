@@ -6,7 +6,7 @@ from functools import partial
 from typing import cast
 from uuid import UUID
 
-from logeion.actors.controller.recovery import EPOCH_LEAP, Copy, Report
+from logeion.actors.controller.recovery import EPOCH_LEAP, Copy, SurvivorReport
 from logeion.cli.kit.common import CliError
 from logeion.client.admin.operations import Operations, PartitionState
 from logeion.client.consumer.resets import OFFSET_FOR_LEADER_EPOCH
@@ -15,7 +15,7 @@ from logeion.wire import apis
 from logeion.wire.errors import for_code
 
 
-async def only_here(cluster: Cluster, report: Report) -> list[str]:
+async def only_here(cluster: Cluster, report: SurvivorReport) -> list[str]:
     """The records that the node would give up, one line for each partition. Raises CliError for a wrong cluster."""
     operations = Operations(cluster)
     if (await operations.describe()).cluster_id != report.cluster_id:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from logeion.cli.kit.common import count
 
 if TYPE_CHECKING:
-    from logeion.client.producer.batches import Batch
+    from logeion.client.producer.batches import OutgoingBatch
 
 
 class Outcome:
@@ -21,9 +21,9 @@ class Outcome:
         self.unsent: int = 0  # read, but not given to the producer
         self.unanswered: int = 0  # sent without an answer: the brokers may have stored them
         self.more: bool = False  # there are more unsent records than were counted
-        self._counts: dict[Batch, int] = {}
+        self._counts: dict[OutgoingBatch, int] = {}
 
-    def add(self, batch: Batch, index: int) -> None:
+    def add(self, batch: OutgoingBatch, index: int) -> None:
         """Records that the producer has put a record into this batch, at this index."""
         self._counts[batch] = index + 1
 
@@ -56,7 +56,7 @@ class Outcome:
         return text
 
 
-def _parts(batch: Batch, records: int) -> Iterator[tuple[Batch, int]]:
+def _parts(batch: OutgoingBatch, records: int) -> Iterator[tuple[OutgoingBatch, int]]:
     """The batches that now hold these records, with their counts: the producer splits batches that are too large."""
     if not batch.parts:
         yield batch, records

@@ -17,7 +17,7 @@ from logeion.cli.records.items import BadLineError, Form, Items
 from logeion.cli.records.outcome import Outcome
 from logeion.cli.records.record_json import Item
 from logeion.client.errors import BufferFullError, said
-from logeion.client.producer.batches import Batch
+from logeion.client.producer.batches import OutgoingBatch
 from logeion.client.producer.producer import Delivery, Producer
 from logeion.client.producer.record_bytes import size_bound
 from logeion.errors import UnknownTopicOrPartitionError
@@ -113,7 +113,7 @@ class Publishing:
                 f"after {self.items.where}: cannot read on: {cause.strerror}", "check the input"
             ) from cause
 
-    async def _place(self, producer: Producer, item: Item, stamp: int) -> tuple[Batch, int]:
+    async def _place(self, producer: Producer, item: Item, stamp: int) -> tuple[OutgoingBatch, int]:
         """Places a record after waiting for room in the buffer or for metadata of its partition."""
         value, key, headers, partition, _ = item
         if producer.lacks(self._topic, partition):

@@ -23,7 +23,7 @@ class LoadSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     record_bytes: Annotated[int, Meta(ge=16, le=100_000)] = 100
 
 
-class Step(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class ScenarioStep(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """One fault. The next step comes after ``wait`` seconds, or else once the cluster has recovered from the fault."""
 
     do: Verb
@@ -59,7 +59,7 @@ class Step(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 class Scenario(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The whole file."""
 
-    step: Annotated[list[Step], Meta(min_length=1)]
+    step: Annotated[list[ScenarioStep], Meta(min_length=1)]
     load: LoadSettings = LoadSettings()
     max_gap_ms: Annotated[int, Meta(ge=1)] | None = None
 

@@ -17,7 +17,7 @@ from logeion.client.blocking.client import Client
 from logeion.console.steering import Fault, Order
 from logeion.errors import LogeionError
 
-from .file import Scenario, Step
+from .file import Scenario, ScenarioStep
 from .load import Load
 from .report import Played, ScenarioReport, make_report
 
@@ -94,7 +94,7 @@ class _Player:
         if self._played[-1].recovered_s is None:
             self._recovered()
 
-    def _step(self, step: Step) -> None:
+    def _step(self, step: ScenarioStep) -> None:
         began, others_end = time.monotonic(), self._faults_end
         # Ctrl-C may come between the fault and its answer.
         self._faults_end = max(others_end, began + step.seconds)

@@ -6,7 +6,7 @@ from logeion.actors.controller.raft import leader
 from logeion.actors.controller.raft.effects import AppendLog, SaveVote
 from logeion.actors.controller.raft.machine import Raft
 from logeion.actors.controller.raft.roles import Leader
-from logeion.actors.controller.raft.state import Settings, Stored
+from logeion.actors.controller.raft.state import RaftSettings, Stored
 from logeion.actors.messages.quorum import (
     AppendEntries,
     AskVote,
@@ -24,7 +24,7 @@ from logeion.actors.messages.quorum import (
 )
 
 VOTERS = (1, 2, 3)
-SETTINGS = Settings()
+SETTINGS = RaftSettings()
 
 
 def empty(voter: int, now: float) -> Raft:

@@ -15,7 +15,7 @@ from logeion.actors.controller.events import Ask, Asks, Event, Learned, NotRelay
 from logeion.actors.controller.machine import ControllerMachine
 from logeion.actors.controller.member import Member, Surroundings
 from logeion.actors.controller.raft.effects import Send
-from logeion.actors.controller.raft.state import Settings, Stored
+from logeion.actors.controller.raft.state import RaftSettings, Stored
 from logeion.actors.controller.topics import Defaults
 from logeion.actors.messages.quorum import (
     AddVoter,
@@ -48,7 +48,7 @@ class Net:
         self.ids = 0
         self.members = {voter: self.member(voter) for voter in voters}
         for voter, member in self.members.items():
-            member.join(Stored(0, None, Snapshot(0, 0, voters)), Settings(), voter, self.now)
+            member.join(Stored(0, None, Snapshot(0, 0, voters)), RaftSettings(), voter, self.now)
 
     def member(self, node: int) -> Member:
         self.published[node] = []
@@ -275,7 +275,7 @@ def test_what_the_quorum_writes_for_itself_shifts_the_broker_epochs() -> None:
     net = Net()
     leader = net.lead()
     net.members[4] = net.member(4)
-    net.members[4].join(Stored(0, None, Snapshot(0, 0, ())), Settings(), 4, net.now)
+    net.members[4].join(Stored(0, None, Snapshot(0, 0, ())), RaftSettings(), 4, net.now)
     [change] = net.ask(leader, m.ChangeVoters(add=4))
     net.pass_time(0.5)
     assert isinstance(net.answers[change], m.Recorded)
@@ -299,7 +299,7 @@ def test_a_change_of_voters_that_comes_to_nothing_is_said() -> None:
     [change] = net.ask(leader, m.ChangeVoters(add=9))
     [second] = net.ask(leader, m.ChangeVoters(remove=1))
     assert refused(net.answers[second]) == 7, "one at a time"
-    net.pass_time(Settings().join_s + 1)
+    net.pass_time(RaftSettings().join_s + 1)
     assert refused(net.answers[change]) == 7
     both, none = net.ask(leader, m.ChangeVoters(add=1, remove=2), m.ChangeVoters())
     net.settle()
@@ -370,7 +370,7 @@ def test_whoever_was_removed_while_it_was_away_learns_of_it_from_a_voter() -> No
     assert isinstance(net.answers[change], m.Recorded)
     net.cut = set()
     lonely = net.members[away]
-    net.pass_time(module.lonely_s(Settings()) + 2.0)
+    net.pass_time(module.lonely_s(RaftSettings()) + 2.0)
     assert net.members[leader].decides, "nobody is disturbed"
     # No leader speaks to it, so it looks for somebody who knows more.
     assert lonely.votes and lonely.leader == -1 and lonely.follows
@@ -394,8 +394,8 @@ def test_whoever_stands_on_an_addition_that_came_to_nothing_learns_of_it() -> No
     leader = net.lead()
     four = net.members[4] = net.member(4)
     founding = Snapshot(0, 0, ())
-    four.join(Stored(0, None, founding, [Entry(0, 1), Entry(1, 1, voters=(1, 2, 3, 4))]), Settings(), 4, net.now)
-    net.pass_time(module.lonely_s(Settings()) + 2.0)
+    four.join(Stored(0, None, founding, [Entry(0, 1), Entry(1, 1, voters=(1, 2, 3, 4))]), RaftSettings(), 4, net.now)
+    net.pass_time(module.lonely_s(RaftSettings()) + 2.0)
     assert four.votes and four.follows
     net.ask(leader, ids())
     net.settle()
@@ -408,13 +408,13 @@ def test_whoever_stands_on_an_addition_that_came_to_nothing_learns_of_it() -> No
 def test_a_voter_follows_nobody_while_it_is_led() -> None:
     net = Net()
     leader = net.lead()
-    net.pass_time(module.lonely_s(Settings()) + 2.0)
+    net.pass_time(module.lonely_s(RaftSettings()) + 2.0)
     assert all(member.votes and not member.follows for member in net.members.values())
     follower = next(voter for voter in VOTERS if voter != leader)
     net.cut = {follower}
     net.pass_time(1.5)
     assert not net.members[follower].follows, "an election may be all it takes"
-    net.pass_time(module.lonely_s(Settings()))
+    net.pass_time(module.lonely_s(RaftSettings()))
     assert net.members[follower].follows
     net.cut = set()
     net.pass_time(2.0)
@@ -427,7 +427,7 @@ def test_a_voter_finds_one_that_was_added_by_its_own_log() -> None:
     alone = net.member(1)
     seven = registered(7, "host-7")
     entries = [Entry(0, 1), Entry(1, 1, 1, pack_records([seven], 0)), Entry(2, 1, voters=(1, 7))]
-    alone.join(Stored(1, 1, Snapshot(0, 0, (1,)), entries), Settings(), 1, 0.0)
+    alone.join(Stored(1, 1, Snapshot(0, 0, (1,)), entries), RaftSettings(), 1, 0.0)
     assert alone.applied == 0 and alone.image.brokers == {}
     assert alone.where(7) == ("host-7", 9645) and alone.where(8) is None
     moved = Entry(3, 1, 1, pack_records([registered(7, "elsewhere")], 0))
@@ -446,7 +446,7 @@ def test_one_that_does_not_know_who_voted_first_makes_no_snapshot() -> None:
     net = Net()
     joined = net.member(4)
     joined._around = msgspec.structs.replace(joined._around, snapshot_bytes=1)
-    joined.join(Stored(0, None, Snapshot(0, 0, ()), blank=True), Settings(), 4, 0.0)
+    joined.join(Stored(0, None, Snapshot(0, 0, ()), blank=True), RaftSettings(), 4, 0.0)
     first = [Entry(0, 1), Entry(1, 1, 1, pack_records([record(1)], 0))]
     append = AppendEntries(term=1, voter=1, sent=0.0, prev_end=0, prev_term=0, entries=first, committed=2)
     joined.step(append, 0.1)
@@ -484,7 +484,7 @@ def test_whom_to_follow_is_who_votes_then_who_did_then_anybody() -> None:
 
 def test_a_small_cluster_makes_a_snapshot_long_before_the_configured_size() -> None:
     joined = Net().member(4)
-    joined.join(Stored(0, None, Snapshot(0, 0, (1, 2, 3, 4))), Settings(), 4, 0.0)
+    joined.join(Stored(0, None, Snapshot(0, 0, (1, 2, 3, 4))), RaftSettings(), 4, 0.0)
     data = pack_records([record(1)], 0)
     entries = [Entry(offset, 1, 1, data) for offset in range(70_000 // len(data))]
     append = AppendEntries(term=1, voter=1, sent=0.0, prev_end=0, prev_term=0, entries=entries, committed=len(entries))

@@ -14,7 +14,7 @@ from logeion.actors.controller.raft.effects import AppendLog, SaveSnapshot, Save
 from logeion.actors.controller.raft.log import continued
 from logeion.actors.controller.raft.machine import Raft
 from logeion.actors.controller.raft.roles import Leader
-from logeion.actors.controller.raft.state import Settings, Stored
+from logeion.actors.controller.raft.state import RaftSettings, Stored
 from logeion.actors.controller.storage import DIRECTORY, TOPIC_ID, VoterStorage, doubt_vote
 from logeion.actors.messages.quorum import Elapsed, Entry, Snapshot
 from logeion.actors.metadata.image import ClusterCreated, MetadataRecord, ProducerIdsReserved, TopicCreated
@@ -142,7 +142,7 @@ def test_a_voter_whose_log_is_cut_waits_for_no_founder_that_was_removed(tmp_path
     cut(tmp_path / DIRECTORY, 3)
     storage, stored = opened(tmp_path)
     storage.close()
-    settings = Settings()
+    settings = RaftSettings()
     other = Stored(3, 1, Snapshot(3, 3, (1, 2), b"x"), (Entry(3, 3),))
     rafts, now = {1: Raft(1, stored, settings, 1, 0.0), 2: Raft(2, other, settings, 2, 0.0)}, 0.0
     while now < 10 * settings.election_max_s and not any(isinstance(raft.role, Leader) for raft in rafts.values()):

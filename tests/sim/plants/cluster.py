@@ -16,7 +16,7 @@ from logeion.actors.controller.raft import leader as raft_leader
 from logeion.actors.controller.raft.effects import AppendLog, SaveVote, TruncateLog
 from logeion.actors.controller.raft.log import RaftLog
 from logeion.actors.controller.raft.machine import Raft
-from logeion.actors.controller.raft.state import Settings as RaftSettings
+from logeion.actors.controller.raft.state import RaftSettings
 from logeion.actors.controller.subscribers import Subscribers
 from logeion.actors.coordinator.classic import ClassicGroup
 from logeion.actors.gateway.admin.metadata_cache import MetadataCache

@@ -11,7 +11,7 @@ from logeion.actors.controller.actor import ControllerShell
 from logeion.actors.controller.entries import Commit
 from logeion.actors.controller.machine import ControllerMachine, Decision, Request
 from logeion.actors.controller.member import Member
-from logeion.actors.controller.raft.state import Settings
+from logeion.actors.controller.raft.state import RaftSettings
 from logeion.actors.messages.quorum import Told
 from tests.sim.world.engine import Violated
 from tests.sim.world.shells import ShellProcess, spec_of
@@ -57,7 +57,7 @@ class _Controller(ControllerShell):
         machine.judge = self.process.world.judge
         return machine
 
-    def raft_settings(self) -> Settings:
+    def raft_settings(self) -> RaftSettings:
         settings, found = self.process.world.settings, super().raft_settings()
         longest = found.election_min_s * settings.patience
         return msgspec.structs.replace(found, election_max_s=longest, append_bytes_max=settings.raft_bytes)
