@@ -85,7 +85,7 @@ class Log:
         self.config: LogConfig = config
         segments = Segments(store, found.segments, found.log_start, found.next_offset, found.synced)
         self.segment_files: Segments = segments
-        self.durability = durability = Durability(
+        durability = Durability(
             store,
             opened.boot_id,
             synced=found.synced,
@@ -93,14 +93,17 @@ class Log:
             end=segments.end,
             saved_end=found.saved_end,
         )
-        self.lock = WriterLock(lock_fd, segments, durability)
-        self.links = JournalLinks(segments, durability, opened.links, journals)
-        self.producer_state = ProducerStateManager(segments, found.replayed, found.snapshots, now_ms)
-        self.watermark = Watermark(segments, self.producer_state, saved.high_watermark)
-        self.state = StateFiles(segments, durability, self.lock, self.watermark, found.epochs, saved.epoch)
+        self.durability: Durability = durability
+        self.lock: WriterLock = WriterLock(lock_fd, segments, durability)
+        self.links: JournalLinks = JournalLinks(segments, durability, opened.links, journals)
+        self.producer_state: ProducerStateManager = ProducerStateManager(
+            segments, found.replayed, found.snapshots, now_ms
+        )
+        self.watermark: Watermark = Watermark(segments, self.producer_state, saved.high_watermark)
+        self.state: StateFiles = StateFiles(segments, durability, self.lock, self.watermark, found.epochs, saved.epoch)
         self._appender = Appender(segments, durability, self.links, self.producer_state, self.watermark, self.state)
         self._truncation = Truncation(segments, durability, self.links, self.producer_state, self.watermark, self.state)
-        self.retention = Retention(
+        self.retention: Retention = Retention(
             segments, durability, self.lock, self.snapshots, self.watermark, self.state, self._appender
         )
         self.was_clean: bool = found.clean

@@ -34,6 +34,10 @@ class Replayed(NamedTuple):
 class ProducerStateManager:
     """What a log's batches say about producers and their transactions, and the ``snapshots`` that shorten a replay."""
 
+    producers: ProducerStates
+    aborts: Aborts
+    stability: Stability
+
     def __init__(self, segments: Segments, replayed: Replayed, snapshots: list[int], now_ms: int) -> None:
         self._segments = segments
         self.producers, self.aborts, self.stability, batches = replayed
