@@ -27,23 +27,7 @@ from logeion.actors.gateway.admin.topics_metadata import _described as described
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.metadata.features import SUPPORTED
 from logeion.actors.metadata.image import MetadataImage, MetadataRecord
-from logeion.actors.node.machine.events import (
-    AnyEvent,
-    Ask,
-    Beat,
-    BeatAnswered,
-    Bound,
-    DirectoryRemoved,
-    Elapsed,
-    Greeted,
-    Ponged,
-    Register,
-    RemoveDirectory,
-    Reported,
-    SendPing,
-    Start,
-    Stop,
-)
+from logeion.actors.node.machine import events
 from logeion.actors.node.machine.machine import NodeMachine
 from logeion.actors.settings.config import Config, LimitsSection
 
@@ -105,9 +89,9 @@ class Host:
     def __init__(self, cluster: Cluster, meter: Meter, starts_max: int) -> None:
         self.cluster, self.meter, self.starts_max = cluster, meter, starts_max
         self.phase = "start"
-        self.running: dict[str, Start] = {}
+        self.running: dict[str, events.Start] = {}
         self.incarnations = count(1)
-        self.events: deque[AnyEvent] = deque()
+        self.events: deque[events.AnyEvent] = deque()
         self.boot()
 
     def boot(self) -> None:
@@ -124,15 +108,15 @@ class Host:
         self.events += (
             self.cluster.register(),  # type: ignore[arg-type]
             m.ActorsListed(actors=[self._entry(process) for process in self.running.values()]),
-            Greeted(hello=GATEWAY),
-            Bound(actor=GATEWAY.actor, addresses=["127.0.0.1:9092"]),
+            events.Greeted(hello=GATEWAY),
+            events.Bound(actor=GATEWAY.actor, addresses=["127.0.0.1:9092"]),
         )
         for start in self.running.values():
             self._comes_up(start)
         self.settle()
 
     @staticmethod
-    def _entry(start: Start) -> m.ActorEntry:
+    def _entry(start: events.Start) -> m.ActorEntry:
         return m.ActorEntry(actor=start.actor, kind=start.kind, incarnation=start.incarnation, pid=1)
 
     def settle(self) -> None:
@@ -144,7 +128,7 @@ class Host:
             elif self.events:
                 self.step(self.events.popleft())
             elif self.deadline is not None and self.deadline <= self.cluster.now:
-                self.step(Elapsed())
+                self.step(events.Elapsed())
             else:
                 return
 
@@ -155,7 +139,7 @@ class Host:
             self.settle()
         self.cluster.now = end
 
-    def step(self, event: AnyEvent) -> None:
+    def step(self, event: events.AnyEvent) -> None:
         with self.meter.measures(f"node: {self.phase}"):
             effects = self.node.step(event, self.cluster.now)
             self.deadline = self.node.deadline
@@ -163,27 +147,27 @@ class Host:
             self.ready = self.ready or self.node.readiness.ready
         for effect in effects:
             match effect:
-                case Start():
+                case events.Start():
                     self.running[effect.actor] = effect
                     self.events.append(m.ActorStarted(actor=effect.actor, incarnation=effect.incarnation, pid=1))
                     self._comes_up(effect)
-                case Stop():
+                case events.Stop():
                     self.kill(effect.actor)
-                case Ask():
+                case events.Ask():
                     self.events.append(self.cluster.ask("grant epochs", effect.message))  # type: ignore[arg-type]
-                case Register():
+                case events.Register():
                     self.events.append(self.cluster.register())  # type: ignore[arg-type]
-                case Beat():
+                case events.Beat():
                     self.cluster.ask("heartbeats", effect.message)
-                    self.events.append(BeatAnswered(attempt=effect.attempt))
-                case SendPing():
-                    self.events.append(Ponged(actor=effect.actor, incarnation=effect.incarnation))
-                case RemoveDirectory():
-                    self.events.append(DirectoryRemoved(topic_id=effect.topic_id, partition=effect.partition))
+                    self.events.append(events.BeatAnswered(attempt=effect.attempt))
+                case events.SendPing():
+                    self.events.append(events.Ponged(actor=effect.actor, incarnation=effect.incarnation))
+                case events.RemoveDirectory():
+                    self.events.append(events.DirectoryRemoved(topic_id=effect.topic_id, partition=effect.partition))
                 case _:
                     pass
 
-    def _comes_up(self, start: Start) -> None:
+    def _comes_up(self, start: events.Start) -> None:
         hello = m.Hello(
             actor=start.actor,
             kind=start.kind,
@@ -195,7 +179,10 @@ class Host:
             epoch=start.epoch,
         )
         change = m.StateChanged(state="running", epoch=start.epoch)
-        self.events += (Greeted(hello=hello), Reported(actor=start.actor, incarnation=start.incarnation, change=change))
+        self.events += (
+            events.Greeted(hello=hello),
+            events.Reported(actor=start.actor, incarnation=start.incarnation, change=change),
+        )
 
     def kill(self, actor: str) -> None:
         start = self.running.pop(actor, None)

@@ -12,15 +12,7 @@ import time
 from collections.abc import Callable, Iterator
 
 from bench.loads.ordinary_load import load_named
-from logeion.wire.apis import (
-    FetchPartition,
-    FetchRequest,
-    FetchTopic,
-    InitProducerIdRequest,
-    PartitionProduceData,
-    ProduceRequest,
-    TopicProduceData,
-)
+from logeion.wire import apis
 from logeion.wire.records import Record, build_batch
 from tests.harness.command import ANSWER_S
 from tests.harness.polling import until
@@ -46,11 +38,11 @@ class Reader:
 
     def ask(self, wait_ms: int) -> None:
         partitions = [
-            FetchPartition(partition=number, fetch_offset=offset, partition_max_bytes=1 << 20)
+            apis.FetchPartition(partition=number, fetch_offset=offset, partition_max_bytes=1 << 20)
             for number, offset in self.moved.items()
         ]
-        topics = [FetchTopic(topic_id=self.topic_id, partitions=partitions)] if partitions else []
-        request = FetchRequest(
+        topics = [apis.FetchTopic(topic_id=self.topic_id, partitions=partitions)] if partitions else []
+        request = apis.FetchRequest(
             max_wait_ms=wait_ms, min_bytes=1, session_id=self.session, session_epoch=self.epoch, topics=topics
         )
         self.client.send(FETCH, FETCH_VERSION, request)
@@ -72,7 +64,7 @@ class Writer:
 
     def __init__(self, client: WireClient) -> None:
         def identified() -> object:
-            self.identity = client.ask(INIT_PRODUCER_ID, 4, InitProducerIdRequest(transactional_id=None))
+            self.identity = client.ask(INIT_PRODUCER_ID, 4, apis.InitProducerIdRequest(transactional_id=None))
             return not self.identity.error_code
 
         self.client = client
@@ -86,11 +78,11 @@ class Writer:
         data = []
         for number in partitions:
             batch = build_batch([record], base_sequence=self.sequences[number], **who)
-            data.append(PartitionProduceData(index=number, records=batch))
+            data.append(apis.PartitionProduceData(index=number, records=batch))
             self.sequences[number] += 1
-        topics = [TopicProduceData(name=LOAD.topic, partition_data=data)]
+        topics = [apis.TopicProduceData(name=LOAD.topic, partition_data=data)]
         answer = self.client.ask(
-            PRODUCE, PRODUCE_VERSION, ProduceRequest(acks=-1, timeout_ms=30_000, topic_data=topics)
+            PRODUCE, PRODUCE_VERSION, apis.ProduceRequest(acks=-1, timeout_ms=30_000, topic_data=topics)
         )
         found = answer.responses[0].partition_responses
         assert not any(partition.error_code for partition in found), answer

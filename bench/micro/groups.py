@@ -25,20 +25,7 @@ from logeion.client.errors import ClientError
 from logeion.client.net.addresses import parse_bootstrap
 from logeion.client.net.cluster import Cluster
 from logeion.client.net.connection import Connection
-from logeion.wire.apis import (
-    HeartbeatRequest,
-    HeartbeatResponse,
-    JoinGroupRequest,
-    JoinGroupRequestProtocol,
-    JoinGroupResponse,
-    OffsetCommitRequest,
-    OffsetCommitRequestPartition,
-    OffsetCommitRequestTopic,
-    OffsetCommitResponse,
-    SyncGroupRequest,
-    SyncGroupRequestAssignment,
-    SyncGroupResponse,
-)
+from logeion.wire import apis
 from tests.harness.broker import Broker, running_broker
 from tests.harness.group_offsets import fill
 from tests.harness.members.driver import MemberProcess, until_owned, until_told
@@ -70,15 +57,15 @@ class RawMember:
         """Joins the group and returns when this member has an assignment."""
         self.settled = False
         while True:
-            request = JoinGroupRequest(
+            request = apis.JoinGroupRequest(
                 group_id=self.group,
                 session_timeout_ms=45_000,
                 rebalance_timeout_ms=60_000,
                 member_id=self.member_id,
                 protocol_type="consumer",
-                protocols=[JoinGroupRequestProtocol(name="range", metadata=SUBSCRIPTION)],
+                protocols=[apis.JoinGroupRequestProtocol(name="range", metadata=SUBSCRIPTION)],
             )
-            joined = cast(JoinGroupResponse, await self.ask(JOIN, request))
+            joined = cast(apis.JoinGroupResponse, await self.ask(JOIN, request))
             if joined.error_code == MEMBER_ID_REQUIRED:
                 self.member_id = joined.member_id
                 continue
@@ -89,10 +76,10 @@ class RawMember:
                 continue
             self.member_id, self.generation = joined.member_id, joined.generation_id
             assignments = [
-                SyncGroupRequestAssignment(member_id=member.member_id, assignment=b"x" * 40)
+                apis.SyncGroupRequestAssignment(member_id=member.member_id, assignment=b"x" * 40)
                 for member in joined.members
             ]
-            sync = SyncGroupRequest(
+            sync = apis.SyncGroupRequest(
                 group_id=self.group,
                 generation_id=self.generation,
                 member_id=self.member_id,
@@ -100,7 +87,7 @@ class RawMember:
                 protocol_name="range",
                 assignments=assignments,
             )
-            synced = cast(SyncGroupResponse, await self.ask(SYNC, sync))
+            synced = cast(apis.SyncGroupResponse, await self.ask(SYNC, sync))
             if not synced.error_code:
                 self.settled = True
                 return
@@ -109,23 +96,25 @@ class RawMember:
         """Sends heartbeats, and joins again when the answer asks for it."""
         while True:
             await asyncio.sleep(HEARTBEAT_S)
-            request = HeartbeatRequest(group_id=self.group, generation_id=self.generation, member_id=self.member_id)
-            answer = cast(HeartbeatResponse, await self.ask(HEARTBEAT, request))
+            request = apis.HeartbeatRequest(
+                group_id=self.group, generation_id=self.generation, member_id=self.member_id
+            )
+            answer = cast(apis.HeartbeatResponse, await self.ask(HEARTBEAT, request))
             if answer.error_code in (REBALANCING, UNKNOWN_MEMBER):
                 await self.join()
 
     async def commit(self, offset: int) -> int:
-        request = OffsetCommitRequest(
+        request = apis.OffsetCommitRequest(
             group_id=self.group,
             generation_id_or_member_epoch=self.generation,
             member_id=self.member_id,
             topics=[
-                OffsetCommitRequestTopic(
-                    name="t", partitions=[OffsetCommitRequestPartition(partition_index=0, committed_offset=offset)]
+                apis.OffsetCommitRequestTopic(
+                    name="t", partitions=[apis.OffsetCommitRequestPartition(partition_index=0, committed_offset=offset)]
                 )
             ],
         )
-        return cast(OffsetCommitResponse, await self.ask(COMMIT, request)).topics[0].partitions[0].error_code
+        return cast(apis.OffsetCommitResponse, await self.ask(COMMIT, request)).topics[0].partitions[0].error_code
 
     async def live(self) -> None:
         await self.join()

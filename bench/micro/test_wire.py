@@ -11,35 +11,9 @@ from typing import Any
 
 import pytest
 
-from logeion.wire.apis import (
-    FetchableTopicResponse,
-    FetchPartition,
-    FetchRequest,
-    FetchResponse,
-    FetchTopic,
-    MetadataResponse,
-    MetadataResponseBroker,
-    MetadataResponsePartition,
-    MetadataResponseTopic,
-    PartitionData,
-    PartitionProduceData,
-    PartitionProduceResponse,
-    ProduceRequest,
-    ProduceResponse,
-    Struct,
-    TopicProduceData,
-    TopicProduceResponse,
-)
+from logeion.wire import apis, codec
 from logeion.wire.batch import check_produced, read_header, stamped, verify_crc
 from logeion.wire.buffers import FileRange
-from logeion.wire.codec import (
-    RequestHeader,
-    decode_request,
-    decode_response,
-    encode_request,
-    encode_response,
-    parse_header,
-)
 from logeion.wire.compression import CODECS, compress, decompress
 from logeion.wire.records import Record, build_batch, read_records
 
@@ -53,66 +27,70 @@ def joined(pieces: list[Any]) -> memoryview:
     return memoryview(b"".join(bytes(piece) for piece in pieces))[4:]
 
 
-def asked(key: int, version: int) -> RequestHeader:
-    return RequestHeader(key, version, 7, "bench", 0)
+def asked(key: int, version: int) -> codec.RequestHeader:
+    return codec.RequestHeader(key, version, 7, "bench", 0)
 
 
 @pytest.mark.parametrize("version", [3, 9, 13])
 def test_produce_header_and_decode(benchmark: Any, version: int) -> None:
-    part = PartitionProduceData(index=0, records=BATCH)
-    topic = TopicProduceData(name="orders", topic_id=TOPIC_ID, partition_data=[part])
+    part = apis.PartitionProduceData(index=0, records=BATCH)
+    topic = apis.TopicProduceData(name="orders", topic_id=TOPIC_ID, partition_data=[part])
     frame = joined(
-        encode_request(0, version, 7, "bench", ProduceRequest(acks=-1, timeout_ms=30_000, topic_data=[topic]))
+        codec.encode_request(
+            0, version, 7, "bench", apis.ProduceRequest(acks=-1, timeout_ms=30_000, topic_data=[topic])
+        )
     )
-    benchmark(lambda: decode_request(parse_header(frame), frame))
+    benchmark(lambda: codec.decode_request(codec.parse_header(frame), frame))
 
 
 @pytest.mark.parametrize("version", [7, 11, 13])
 def test_produce_response_build_and_encode(benchmark: Any, version: int) -> None:
     def answer() -> object:
-        part = PartitionProduceResponse(index=0, base_offset=12_345, log_start_offset=0)
-        body = ProduceResponse(responses=[TopicProduceResponse(name="orders", partition_responses=[part])])
-        return encode_response(asked(0, version), body)
+        part = apis.PartitionProduceResponse(index=0, base_offset=12_345, log_start_offset=0)
+        body = apis.ProduceResponse(responses=[apis.TopicProduceResponse(name="orders", partition_responses=[part])])
+        return codec.encode_response(asked(0, version), body)
 
     benchmark(answer)
 
 
 @pytest.mark.parametrize("version", [11, 12, 16])
 def test_fetch_header_and_decode(benchmark: Any, version: int) -> None:
-    part = FetchPartition(partition=0, fetch_offset=12_345, partition_max_bytes=1 << 20)
-    topic = FetchTopic(topic="orders", topic_id=TOPIC_ID, partitions=[part])
-    frame = joined(encode_request(1, version, 7, "bench", FetchRequest(max_wait_ms=500, min_bytes=1, topics=[topic])))
-    benchmark(lambda: decode_request(parse_header(frame), frame))
+    part = apis.FetchPartition(partition=0, fetch_offset=12_345, partition_max_bytes=1 << 20)
+    topic = apis.FetchTopic(topic="orders", topic_id=TOPIC_ID, partitions=[part])
+    frame = joined(
+        codec.encode_request(1, version, 7, "bench", apis.FetchRequest(max_wait_ms=500, min_bytes=1, topics=[topic]))
+    )
+    benchmark(lambda: codec.decode_request(codec.parse_header(frame), frame))
 
 
 @pytest.mark.parametrize("version", [11, 12, 16])
 def test_fetch_response_build_and_encode(benchmark: Any, version: int) -> None:
     def answer() -> object:
-        part = PartitionData(
+        part = apis.PartitionData(
             high_watermark=9, last_stable_offset=9, log_start_offset=0, records=FileRange(3, 0, 65_597)
         )
-        return encode_response(
-            asked(1, version), FetchResponse(responses=[FetchableTopicResponse("orders", partitions=[part])])
+        return codec.encode_response(
+            asked(1, version), apis.FetchResponse(responses=[apis.FetchableTopicResponse("orders", partitions=[part])])
         )
 
     benchmark(answer)
 
 
 def test_fetch_response_decode(benchmark: Any) -> None:
-    part = PartitionData(high_watermark=9, records=BATCH)
-    body = FetchResponse(responses=[FetchableTopicResponse("orders", partitions=[part])])
-    frame = joined(encode_response(asked(1, 12), body))
-    benchmark(lambda: decode_response(1, 12, frame))
+    part = apis.PartitionData(high_watermark=9, records=BATCH)
+    body = apis.FetchResponse(responses=[apis.FetchableTopicResponse("orders", partitions=[part])])
+    frame = joined(codec.encode_response(asked(1, 12), body))
+    benchmark(lambda: codec.decode_response(1, 12, frame))
 
 
-def metadata() -> Struct:
-    brokers = [MetadataResponseBroker(node_id=node, host=f"host-{node}", port=9092) for node in range(3)]
+def metadata() -> apis.Struct:
+    brokers = [apis.MetadataResponseBroker(node_id=node, host=f"host-{node}", port=9092) for node in range(3)]
     topics = [
-        MetadataResponseTopic(
+        apis.MetadataResponseTopic(
             name=f"topic-{number}",
             topic_id=TOPIC_ID,
             partitions=[
-                MetadataResponsePartition(
+                apis.MetadataResponsePartition(
                     partition_index=index, leader_id=index % 3, replica_nodes=[0, 1, 2], isr_nodes=[0, 1, 2]
                 )
                 for index in range(6)
@@ -120,17 +98,17 @@ def metadata() -> Struct:
         )
         for number in range(20)
     ]
-    return MetadataResponse(brokers=brokers, cluster_id="bench", topics=topics)
+    return apis.MetadataResponse(brokers=brokers, cluster_id="bench", topics=topics)
 
 
 def test_metadata_response_encode(benchmark: Any) -> None:
     body = metadata()
-    benchmark(lambda: encode_response(asked(3, 12), body))
+    benchmark(lambda: codec.encode_response(asked(3, 12), body))
 
 
 def test_metadata_response_decode(benchmark: Any) -> None:
-    frame = joined(encode_response(asked(3, 12), metadata()))
-    benchmark(lambda: decode_response(3, 12, frame))
+    frame = joined(codec.encode_response(asked(3, 12), metadata()))
+    benchmark(lambda: codec.decode_response(3, 12, frame))
 
 
 def test_batch_header(benchmark: Any) -> None:

@@ -8,33 +8,26 @@ from typing import Any
 
 from kio.serial import entity_reader
 
+from logeion.wire import codec
 from logeion.wire.apis import APIS, Struct
-from logeion.wire.codec import (
-    RequestHeader,
-    decode_request,
-    decode_response,
-    encode_request,
-    encode_response,
-    parse_header,
-)
 
 # kio 0.6 ends at these versions.
 KIO_ENDS = {35: 4}
 
 
-def received(key: int, version: int, request: Struct) -> tuple[RequestHeader, Any]:
+def received(key: int, version: int, request: Struct) -> tuple[codec.RequestHeader, Any]:
     """What a gateway decodes when a client sends this request."""
-    frame = b"".join(bytes(piece) for piece in encode_request(key, version, 7, "a client", request))[4:]
-    header = parse_header(frame)
-    return header, decode_request(header, frame)
+    frame = b"".join(bytes(piece) for piece in codec.encode_request(key, version, 7, "a client", request))[4:]
+    header = codec.parse_header(frame)
+    return header, codec.decode_request(header, frame)
 
 
-def answered(header: RequestHeader, body: Struct | list[Any]) -> tuple[Any, Any]:
+def answered(header: codec.RequestHeader, body: Struct | list[Any]) -> tuple[Any, Any]:
     """What a client decodes from the answer: our codec's form and kio's (None where kio does not know the version)."""
-    pieces = body if isinstance(body, list) else encode_response(header, body)
+    pieces = body if isinstance(body, list) else codec.encode_response(header, body)
     frame = b"".join(bytes(piece) for piece in pieces)
     assert int.from_bytes(frame[:4], "big") == len(frame) - 4
-    correlation_id, ours = decode_response(header.api_key, header.api_version, frame[4:])
+    correlation_id, ours = codec.decode_response(header.api_key, header.api_version, frame[4:])
     assert correlation_id == header.correlation_id == 7
     api = APIS[header.api_key]
     if header.api_version > KIO_ENDS.get(api.key, api.max_version):

@@ -16,13 +16,7 @@ import pytest
 from logeion.actors.gateway.port.authentication import REQUESTS_MAX
 from logeion.actors.node.http.tls import HANDSHAKES_MAX
 from logeion.certificates import LOOPBACK
-from logeion.wire.apis import (
-    APIS,
-    ApiVersionsRequest,
-    MetadataRequest,
-    SaslAuthenticateRequest,
-    SaslHandshakeRequest,
-)
+from logeion.wire import apis
 from logeion.wire.codec import encode_request
 from tests.harness.broker import Broker
 from tests.harness.polling import until
@@ -30,7 +24,7 @@ from tests.harness.secured import MECHANISMS, PASSWORDS, Secrets, SecuredClient,
 
 Connect = Callable[..., SecuredClient]
 REAUTH_MS, HANDSHAKES = 600_000, 20
-NO_TOPICS = MetadataRequest(topics=[])
+NO_TOPICS = apis.MetadataRequest(topics=[])
 
 
 @pytest.fixture(scope="module")
@@ -165,15 +159,15 @@ def test_no_other_request_is_served_within_an_exchange(files: Secrets, connect: 
     new, known = connect("SASL_PLAINTEXT"), connect("SASL_PLAINTEXT")
     known.log_in("PLAIN", files.conversation("PLAIN"))
     for client in (new, known):
-        assert not client.ask(17, 1, SaslHandshakeRequest(mechanism="PLAIN")).error_code
+        assert not client.ask(17, 1, apis.SaslHandshakeRequest(mechanism="PLAIN")).error_code
         client.send(3, 12, NO_TOPICS)
         assert client.is_closed()
 
 
 def test_no_api_is_served_before_authentication(broker: Broker, connect: Connect) -> None:
-    for key in APIS.keys() - {17, 18, 36}:
+    for key in apis.APIS.keys() - {17, 18, 36}:
         with connect("SASL_PLAINTEXT") as client:
-            client.send(key, APIS[key].max_version, APIS[key].request())
+            client.send(key, apis.APIS[key].max_version, apis.APIS[key].request())
             assert client.is_closed(), key
     logged(broker, "set the client's security.protocol to SASL_PLAINTEXT")
 
@@ -183,22 +177,22 @@ def test_a_request_behind_the_password_waits_for_it(
     files: Secrets, connect: Connect, password: str, served: bool
 ) -> None:
     client = connect("SASL_SSL", files.context())
-    client.ask(17, 1, SaslHandshakeRequest(mechanism="PLAIN"))
-    login = SaslAuthenticateRequest(auth_bytes=f"\0alice\0{password}".encode())
+    client.ask(17, 1, apis.SaslHandshakeRequest(mechanism="PLAIN"))
+    login = apis.SaslAuthenticateRequest(auth_bytes=f"\0alice\0{password}".encode())
     client.socket.sendall(b"".join(encode_request(36, 2, 1, "", login) + encode_request(3, 12, 1, "", NO_TOPICS)))
     client.receive(36, 2)
     assert client.is_closed() != served
 
 
 def test_requests_out_of_order_get_kafkas_errors(connect: Connect) -> None:
-    answer = connect("SASL_PLAINTEXT").ask(17, 1, SaslHandshakeRequest(mechanism="GSSAPI"))
+    answer = connect("SASL_PLAINTEXT").ask(17, 1, apis.SaslHandshakeRequest(mechanism="GSSAPI"))
     assert (answer.error_code, answer.mechanisms) == (33, MECHANISMS)
-    assert connect("SASL_PLAINTEXT").ask(36, 2, SaslAuthenticateRequest()).error_code == 34
+    assert connect("SASL_PLAINTEXT").ask(36, 2, apis.SaslAuthenticateRequest()).error_code == 34
 
 
 def test_version_0_of_the_handshake_is_followed_by_bare_messages(files: Secrets, connect: Connect) -> None:
     client, message = connect("SASL_PLAINTEXT"), next(files.conversation("PLAIN"))
-    client.ask(17, 0, SaslHandshakeRequest(mechanism="PLAIN"))
+    client.ask(17, 0, apis.SaslHandshakeRequest(mechanism="PLAIN"))
     client.socket.sendall(len(message).to_bytes(4) + message)
     assert client.socket.recv(4) == bytes(4) and told_address(client)
 
@@ -206,9 +200,9 @@ def test_version_0_of_the_handshake_is_followed_by_bare_messages(files: Secrets,
 def test_size_and_number_of_requests_before_authentication_are_limited(broker: Broker, connect: Connect) -> None:
     with connect("SASL_PLAINTEXT") as large, connect("SASL_PLAINTEXT") as many, connect("SSL") as plain:
         large.socket.sendall((1 << 20).to_bytes(4))
-        plain.send(18, 0, ApiVersionsRequest())
+        plain.send(18, 0, apis.ApiVersionsRequest())
         for _ in range(REQUESTS_MAX):
-            many.ask(18, 0, ApiVersionsRequest())
+            many.ask(18, 0, apis.ApiVersionsRequest())
         assert large.is_closed() and many.is_closed() and plain.is_closed()
     for words in ("is too large", f"within {REQUESTS_MAX} requests", "does not use TLS"):
         logged(broker, words)
@@ -230,9 +224,9 @@ def test_half_open_handshakes_make_room_and_end_in_time(broker: Broker, files: S
 def test_the_log_says_why_a_token_is_refused_if_the_client_overlooks_it(tmp_path: Path) -> None:
     files = Secrets(tmp_path)
     with secured_broker(files) as broker, SecuredClient(addresses_of(broker)["SASL_PLAINTEXT"]) as client:
-        client.ask(17, 1, SaslHandshakeRequest(mechanism="OAUTHBEARER"))
+        client.ask(17, 1, apis.SaslHandshakeRequest(mechanism="OAUTHBEARER"))
         message = next(files.conversation("OAUTHBEARER", password=files.signer.token(seconds=-60)))
-        assert b"invalid_token" in bytes(client.ask(36, 2, SaslAuthenticateRequest(auth_bytes=message)).auth_bytes)
+        assert b"invalid_token" in bytes(client.ask(36, 2, apis.SaslAuthenticateRequest(auth_bytes=message)).auth_bytes)
         client.send(3, 12, NO_TOPICS)
         assert client.is_closed()
         logged(broker, "the token has expired")

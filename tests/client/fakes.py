@@ -8,42 +8,7 @@ from typing import Any, cast
 
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
-from logeion.wire.apis import (
-    AbortedTransaction,
-    FetchableTopicResponse,
-    FetchRequest,
-    FetchResponse,
-    FindCoordinatorResponse,
-    HeartbeatResponse,
-    JoinGroupRequest,
-    JoinGroupResponse,
-    JoinGroupResponseMember,
-    LeaveGroupResponse,
-    ListOffsetsPartitionResponse,
-    ListOffsetsRequest,
-    ListOffsetsResponse,
-    ListOffsetsTopicResponse,
-    MetadataResponse,
-    MetadataResponseBroker,
-    MetadataResponsePartition,
-    MetadataResponseTopic,
-    OffsetCommitRequest,
-    OffsetCommitResponse,
-    OffsetCommitResponsePartition,
-    OffsetCommitResponseTopic,
-    OffsetFetchRequest,
-    OffsetFetchResponse,
-    OffsetFetchResponseGroup,
-    OffsetFetchResponsePartitions,
-    OffsetFetchResponseTopics,
-    OffsetForLeaderEpochRequest,
-    OffsetForLeaderEpochResponse,
-    OffsetForLeaderPartitionResult,
-    OffsetForLeaderTopicResult,
-    PartitionData,
-    SyncGroupRequest,
-    SyncGroupResponse,
-)
+from logeion.wire import apis
 from logeion.wire.errors import UnknownTopicOrPartitionError
 from logeion.wire.fields import ZERO_UUID, Struct
 from logeion.wire.records import Record, build_batch
@@ -121,13 +86,13 @@ class FakeCluster(Cluster):
         for name in names:
             code = 0 if name in self.counts else UnknownTopicOrPartitionError.code
             entries = [
-                MetadataResponsePartition(partition_index=index, leader_id=1, leader_epoch=self.epoch)
+                apis.MetadataResponsePartition(partition_index=index, leader_id=1, leader_epoch=self.epoch)
                 for index in range(self.counts.get(name, 0))
             ]
             topic_id = self.ids.get(name, name.ljust(32))
-            rows.append(MetadataResponseTopic(error_code=code, name=name, topic_id=topic_id, partitions=entries))
-        brokers = [MetadataResponseBroker(node_id=node, host="fake", port=node) for node in (1, 2)]
-        self.metadata.apply(MetadataResponse(brokers=brokers, topics=rows), everything=topics is None)
+            rows.append(apis.MetadataResponseTopic(error_code=code, name=name, topic_id=topic_id, partitions=entries))
+        brokers = [apis.MetadataResponseBroker(node_id=node, host="fake", port=node) for node in (1, 2)]
+        self.metadata.apply(apis.MetadataResponse(brokers=brokers, topics=rows), everything=topics is None)
 
     async def call(
         self,
@@ -155,14 +120,14 @@ class FakeCluster(Cluster):
             case 9:
                 return self._committed(request)
             case 10:
-                return FindCoordinatorResponse(node_id=self.coordinator, host="fake", port=self.coordinator)
+                return apis.FindCoordinatorResponse(node_id=self.coordinator, host="fake", port=self.coordinator)
             case 11:
                 return self._join(request)
             case 12:
                 codes = self.codes.get(HEARTBEAT)
-                return HeartbeatResponse(error_code=codes.pop(0) if codes else 0)
+                return apis.HeartbeatResponse(error_code=codes.pop(0) if codes else 0)
             case 13:
-                return LeaveGroupResponse()
+                return apis.LeaveGroupResponse()
             case 14:
                 return self._sync(request)
             case 23:
@@ -172,7 +137,7 @@ class FakeCluster(Cluster):
     def _is_gone(self, name: str, topic_id: str) -> bool:
         return name not in self.counts or topic_id != self.ids.get(name, name.ljust(32))
 
-    async def _fetch(self, request: FetchRequest, by_id: bool) -> FetchResponse:
+    async def _fetch(self, request: apis.FetchRequest, by_id: bool) -> apis.FetchResponse:
         answers = []
         for topic in request.topics:
             named: dict[str, Any] = {"topic_id": topic.topic_id} if by_id else {"topic": topic.topic}
@@ -188,31 +153,31 @@ class FakeCluster(Cluster):
                 records = b"".join(batch for end, batch in self.logs.get(tp, ()) if end > partition.fetch_offset)
                 if code or records:
                     aborted = self.aborted.get(tp, ())
-                    gone = [AbortedTransaction(producer_id=pid, first_offset=at) for pid, at in aborted]
-                    data = PartitionData(
+                    gone = [apis.AbortedTransaction(producer_id=pid, first_offset=at) for pid, at in aborted]
+                    data = apis.PartitionData(
                         partition_index=tp.partition,
                         error_code=code,
                         high_watermark=self.end(tp),
                         aborted_transactions=gone,
                         records=None if code else memoryview(records),
                     )
-                    answers.append(FetchableTopicResponse(partitions=[data], **named))
+                    answers.append(apis.FetchableTopicResponse(partitions=[data], **named))
         if not answers:
             await asyncio.sleep(0.01)
-        return FetchResponse(responses=answers)
+        return apis.FetchResponse(responses=answers)
 
-    def _offsets(self, request: ListOffsetsRequest) -> ListOffsetsResponse:
+    def _offsets(self, request: apis.ListOffsetsRequest) -> apis.ListOffsetsResponse:
         rows = []
         for topic in request.topics:
             entries = []
             for partition in topic.partitions:
                 tp = TopicPartition(topic.name, partition.partition_index)
                 offset = self.end(tp) if partition.timestamp == -1 else self.starts.get(tp, 0)
-                entries.append(ListOffsetsPartitionResponse(partition_index=tp.partition, offset=offset))
-            rows.append(ListOffsetsTopicResponse(name=topic.name, partitions=entries))
-        return ListOffsetsResponse(topics=rows)
+                entries.append(apis.ListOffsetsPartitionResponse(partition_index=tp.partition, offset=offset))
+            rows.append(apis.ListOffsetsTopicResponse(name=topic.name, partitions=entries))
+        return apis.ListOffsetsResponse(topics=rows)
 
-    def _commit(self, request: OffsetCommitRequest, by_id: bool) -> OffsetCommitResponse:
+    def _commit(self, request: apis.OffsetCommitRequest, by_id: bool) -> apis.OffsetCommitResponse:
         codes = self.codes.get(OFFSET_COMMIT)
         code = codes.pop(0) if codes else 0
         if by_id and any(self._is_gone(topic.name, topic.topic_id) for topic in request.topics):
@@ -230,13 +195,13 @@ class FakeCluster(Cluster):
                 for partition in topic.partitions
             }
             self.commits.append(news)
-        return OffsetCommitResponse(
+        return apis.OffsetCommitResponse(
             topics=[
-                OffsetCommitResponseTopic(
+                apis.OffsetCommitResponseTopic(
                     name="" if by_id else topic.name,
                     topic_id=topic.topic_id if by_id else ZERO_UUID,
                     partitions=[
-                        OffsetCommitResponsePartition(partition_index=partition.partition_index, error_code=code)
+                        apis.OffsetCommitResponsePartition(partition_index=partition.partition_index, error_code=code)
                         for partition in topic.partitions
                     ],
                 )
@@ -244,14 +209,14 @@ class FakeCluster(Cluster):
             ]
         )
 
-    def _committed(self, request: OffsetFetchRequest) -> OffsetFetchResponse:
+    def _committed(self, request: apis.OffsetFetchRequest) -> apis.OffsetFetchResponse:
         codes = self.codes.get(OFFSET_FETCH) if request.require_stable else None
         code = codes.pop(0) if codes else 0
         rows = [
-            OffsetFetchResponseTopics(
+            apis.OffsetFetchResponseTopics(
                 name=tp.topic,
                 partitions=[
-                    OffsetFetchResponsePartitions(
+                    apis.OffsetFetchResponsePartitions(
                         partition_index=tp.partition,
                         committed_offset=-1 if code else offset,
                         committed_leader_epoch=-1 if code else self.committed_epochs.get(tp, -1),
@@ -261,9 +226,9 @@ class FakeCluster(Cluster):
             )
             for tp, offset in self.committed.items()
         ]
-        return OffsetFetchResponse(groups=[OffsetFetchResponseGroup(group_id=request.group_id, topics=rows)])
+        return apis.OffsetFetchResponse(groups=[apis.OffsetFetchResponseGroup(group_id=request.group_id, topics=rows)])
 
-    def _epoch_ends(self, request: OffsetForLeaderEpochRequest) -> OffsetForLeaderEpochResponse:
+    def _epoch_ends(self, request: apis.OffsetForLeaderEpochRequest) -> apis.OffsetForLeaderEpochResponse:
         rows = []
         for topic in request.topics:
             entries = []
@@ -273,18 +238,18 @@ class FakeCluster(Cluster):
                 known = self.epochs.get(tp, [])
                 later = [first for first, epoch in known if epoch > partition.leader_epoch]
                 before = [epoch for _, epoch in known if epoch <= partition.leader_epoch]
-                found = OffsetForLeaderPartitionResult(partition=tp.partition)
+                found = apis.OffsetForLeaderPartitionResult(partition=tp.partition)
                 if before:
                     found.leader_epoch, found.end_offset = before[-1], min(later, default=self.end(tp))
                 entries.append(found)
-            rows.append(OffsetForLeaderTopicResult(topic=topic.topic, partitions=entries))
-        return OffsetForLeaderEpochResponse(topics=rows)
+            rows.append(apis.OffsetForLeaderTopicResult(topic=topic.topic, partitions=entries))
+        return apis.OffsetForLeaderEpochResponse(topics=rows)
 
-    def _join(self, request: JoinGroupRequest) -> JoinGroupResponse:
+    def _join(self, request: apis.JoinGroupRequest) -> apis.JoinGroupResponse:
         self.generation += 1
         protocol = request.protocols[0]
-        member = JoinGroupResponseMember(member_id="m", metadata=protocol.metadata)
-        return JoinGroupResponse(
+        member = apis.JoinGroupResponseMember(member_id="m", metadata=protocol.metadata)
+        return apis.JoinGroupResponse(
             generation_id=self.generation,
             protocol_type="consumer",
             protocol_name=protocol.name,
@@ -293,5 +258,5 @@ class FakeCluster(Cluster):
             members=[member],
         )
 
-    def _sync(self, request: SyncGroupRequest) -> SyncGroupResponse:
-        return SyncGroupResponse(assignment=request.assignments[0].assignment)
+    def _sync(self, request: apis.SyncGroupRequest) -> apis.SyncGroupResponse:
+        return apis.SyncGroupResponse(assignment=request.assignments[0].assignment)

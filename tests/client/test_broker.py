@@ -11,14 +11,8 @@ from typing import Any
 
 import pytest
 
+from logeion import errors
 from logeion.client import Client, Start, TopicPartition, connect
-from logeion.errors import (
-    InvalidConfigError,
-    MessageTooLargeError,
-    OffsetOutOfRangeError,
-    TopicAlreadyExistsError,
-    UnknownTopicOrPartitionError,
-)
 from tests.harness.broker import Broker, running_broker
 
 
@@ -133,7 +127,7 @@ def test_reading_starts_at_offsets_ends_and_times(bootstrap: str) -> None:
         assert await values(Start("time", 1_000_004)) == [4, 5, 6, 7, 8, 9]
         assert await values(Start("time", 2_000_000)) == []
         assert await values(Start("end")) == []
-        with pytest.raises(OffsetOutOfRangeError):
+        with pytest.raises(errors.OffsetOutOfRangeError):
             await values(Start("offset", 11))
 
     run(bootstrap, work)
@@ -158,16 +152,16 @@ def test_what_the_broker_refuses_is_a_typed_error_and_the_producer_goes_on(boots
         await client.admin.create_topic(topic, partitions=1, configs={"max.message.bytes": "500"})
         async with client.producer() as producer:
             await producer.send(topic, b"before")
-            with pytest.raises(MessageTooLargeError):
+            with pytest.raises(errors.MessageTooLargeError):
                 await producer.send(topic, b"x" * 1000)
             assert (await producer.send(topic, b"after")).offset == 1
-            with pytest.raises(UnknownTopicOrPartitionError):
+            with pytest.raises(errors.UnknownTopicOrPartitionError):
                 await producer.send(topic, b"x", partition=5)
-        with pytest.raises(TopicAlreadyExistsError):
+        with pytest.raises(errors.TopicAlreadyExistsError):
             await client.admin.create_topic(topic)
-        with pytest.raises(InvalidConfigError):
+        with pytest.raises(errors.InvalidConfigError):
             await client.admin.alter_topic(topic, set_values={"retention.ms": "soon"})
-        with pytest.raises(UnknownTopicOrPartitionError):
+        with pytest.raises(errors.UnknownTopicOrPartitionError):
             await client.admin.topic(topic + "-not")
 
     run(bootstrap, work)

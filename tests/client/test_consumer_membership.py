@@ -6,20 +6,10 @@ import random
 
 import pytest
 
+from logeion import errors
 from logeion.client.consumer.consumer_membership import ConsumerMembership
 from logeion.client.positions import TopicPartition
-from logeion.errors import (
-    FencedMemberEpochError,
-    GroupAuthorizationFailedError,
-    NotCoordinatorError,
-    StaleMemberEpochError,
-    UnknownMemberIdError,
-)
-from logeion.wire.apis import (
-    ConsumerGroupHeartbeatAssignment,
-    ConsumerGroupHeartbeatResponse,
-    ConsumerGroupHeartbeatTopicPartitions,
-)
+from logeion.wire import apis
 
 T_ID, NAMES = "a" * 32, {"a" * 32: "t"}
 
@@ -28,13 +18,13 @@ def tps(*indexes: int) -> list[TopicPartition]:
     return [TopicPartition("t", index) for index in indexes]
 
 
-def answer(epoch: int, *indexes: int, silent: bool = False) -> ConsumerGroupHeartbeatResponse:
-    rows = [ConsumerGroupHeartbeatTopicPartitions(topic_id=T_ID, partitions=list(indexes))] if indexes else []
-    return ConsumerGroupHeartbeatResponse(
+def answer(epoch: int, *indexes: int, silent: bool = False) -> apis.ConsumerGroupHeartbeatResponse:
+    rows = [apis.ConsumerGroupHeartbeatTopicPartitions(topic_id=T_ID, partitions=list(indexes))] if indexes else []
+    return apis.ConsumerGroupHeartbeatResponse(
         member_id="m",
         member_epoch=epoch,
         heartbeat_interval_ms=500,
-        assignment=None if silent else ConsumerGroupHeartbeatAssignment(topic_partitions=rows),
+        assignment=None if silent else apis.ConsumerGroupHeartbeatAssignment(topic_partitions=rows),
     )
 
 
@@ -99,11 +89,11 @@ def test_a_topic_without_a_name_waits_until_it_has_one() -> None:
 @pytest.mark.parametrize(
     ("error", "meaning"),
     [
-        (FencedMemberEpochError("x"), "lost"),
-        (UnknownMemberIdError("x"), "lost"),
-        (StaleMemberEpochError("x"), "behind"),
-        (NotCoordinatorError("x"), "elsewhere"),
-        (GroupAuthorizationFailedError("x"), "fatal"),
+        (errors.FencedMemberEpochError("x"), "lost"),
+        (errors.UnknownMemberIdError("x"), "lost"),
+        (errors.StaleMemberEpochError("x"), "behind"),
+        (errors.NotCoordinatorError("x"), "elsewhere"),
+        (errors.GroupAuthorizationFailedError("x"), "fatal"),
     ],
 )
 def test_what_a_refusal_means(error: Exception, meaning: str) -> None:

@@ -7,6 +7,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from logeion import errors
 from logeion.client.consumer.assignors import (
     Subscription,
     cooperative_assign,
@@ -21,16 +22,6 @@ from logeion.client.consumer.classic_membership import ClassicMembership
 from logeion.client.positions import TopicPartition
 from logeion.client.settings import ProducerSettings, StandaloneConsumerSettings, checked
 from logeion.client.topics import DecodeError, Topic
-from logeion.errors import (
-    ConfigError,
-    FencedInstanceIdError,
-    IllegalGenerationError,
-    MemberIdRequiredError,
-    NotCoordinatorError,
-    RebalanceInProgressError,
-    UnknownMemberIdError,
-    WireError,
-)
 from logeion.wire.apis import JoinGroupResponse, JoinGroupResponseMember, SyncGroupResponse
 from logeion.wire.records import Record as RawRecord
 
@@ -66,7 +57,7 @@ def test_settings_are_taken_by_their_dotted_names_and_as_text() -> None:
 def test_settings_that_make_no_sense_are_refused(
     given_settings: dict[str, object], config: dict[str, str] | None, told: str
 ) -> None:
-    with pytest.raises(ConfigError, match=told):
+    with pytest.raises(errors.ConfigError, match=told):
         checked(ProducerSettings, given_settings, config)
 
 
@@ -86,7 +77,7 @@ def test_settings_that_make_no_sense_are_refused(
 def test_values_of_a_list_and_settings_that_cannot_be_had_are_explained(
     given_settings: dict[str, object], config: dict[str, str] | None, told: str
 ) -> None:
-    with pytest.raises(ConfigError, match=told):
+    with pytest.raises(errors.ConfigError, match=told):
         checked(StandaloneConsumerSettings, given_settings, config)
 
 
@@ -96,7 +87,7 @@ def test_a_list_leaves_room_for_what_else_its_setting_may_be() -> None:
 
     for given_settings in ({"partitioner": mine}, {"compression_type": None}, {"acks": 1}, {"acks": -1}):
         assert checked(ProducerSettings, given_settings) == given_settings
-    with pytest.raises(ConfigError, match="did you mean murmur2"):
+    with pytest.raises(errors.ConfigError, match="did you mean murmur2"):
         checked(ProducerSettings, {"partitioner": "murmur"})
     assert checked(ProducerSettings, {}, {"acks": "1"}) == {"acks": 1}
 
@@ -125,7 +116,7 @@ def test_topics_say_how_keys_and_values_become_bytes() -> None:
     with pytest.raises(TypeError, match="the topic takes bytes, not str"):
         Topic("t").encode("text", None)  # type: ignore[arg-type]
     for wrong in ("stop", "dead-letter", "skip:x"):
-        with pytest.raises(ConfigError):
+        with pytest.raises(errors.ConfigError):
             Topic("t", on_decode_error=wrong)
 
 
@@ -194,7 +185,7 @@ def test_what_other_members_send_is_read_or_refused(data: bytes) -> None:
     for decode in (decode_subscription, decode_assignment):
         try:
             decode(data)
-        except WireError:
+        except errors.WireError:
             pass
 
 
@@ -218,7 +209,7 @@ def test_a_member_gets_its_id_joins_leads_and_follows_what_it_is_told() -> None:
     machine = ClassicMembership("g", ["t"], assignors=["cooperative-sticky"])
     assert machine.leave() is None
     assert machine.join().member_id == ""
-    assert not machine.joined(JoinGroupResponse(error_code=MemberIdRequiredError.code, member_id="m"))
+    assert not machine.joined(JoinGroupResponse(error_code=errors.MemberIdRequiredError.code, member_id="m"))
     assert machine.join().member_id == "m"
     answer = answered("m", "m", 1, {"m": Subscription(("t",))})
     assert machine.joined(answer) and machine.topics_of(answer) == {"t"}
@@ -226,7 +217,7 @@ def test_a_member_gets_its_id_joins_leads_and_follows_what_it_is_told() -> None:
     change = machine.synced(SyncGroupResponse(assignment=bytes(own.assignment)))
     assert (change.revoked, change.added, change.again) == ([], [T0, T1], False)
     # Another member joins: this one keeps reading, announces what it has, and gives up one partition afterwards.
-    assert machine.refused(RebalanceInProgressError("")) == "rejoin" and machine.to_revoke() == []
+    assert machine.refused(errors.RebalanceInProgressError("")) == "rejoin" and machine.to_revoke() == []
     joining = decode_subscription(bytes(machine.join().protocols[0].metadata))
     assert joining.owned == (T0, T1)
     answer = answered("m", "m", 2, {"m": joining, "n": Subscription(("t",))})
@@ -244,11 +235,11 @@ def test_errors_of_the_group_mean_what_kafka_means_by_them() -> None:
     machine = ClassicMembership("g", ["t"], instance_id="i")
     machine.member_id, machine.generation, machine.owned = "m", 3, [T0]
     assert machine.to_revoke() == [T0]
-    assert machine.refused(NotCoordinatorError("")) == "elsewhere"
-    assert machine.refused(FencedInstanceIdError("")) == "fatal"
-    assert machine.refused(IllegalGenerationError("")) == "lost"
+    assert machine.refused(errors.NotCoordinatorError("")) == "elsewhere"
+    assert machine.refused(errors.FencedInstanceIdError("")) == "fatal"
+    assert machine.refused(errors.IllegalGenerationError("")) == "lost"
     assert (machine.member_id, machine.generation, machine.owned) == ("m", -1, [])
-    assert machine.refused(UnknownMemberIdError("")) == "lost" and machine.member_id == ""
+    assert machine.refused(errors.UnknownMemberIdError("")) == "lost" and machine.member_id == ""
     assert machine.leave() is None
-    with pytest.raises(ConfigError):
+    with pytest.raises(errors.ConfigError):
         ClassicMembership("g", ["t"], assignors=["best"])

@@ -22,31 +22,21 @@ from logeion.client.producer.placement import Placement
 from logeion.client.producer.producer import Producer
 from logeion.client.producer.record_bytes import Encoded
 from logeion.errors import ConfigError, UnknownTopicOrPartitionError
-from logeion.wire.apis import (
-    InitProducerIdResponse,
-    MetadataResponse,
-    MetadataResponseBroker,
-    MetadataResponsePartition,
-    MetadataResponseTopic,
-    PartitionProduceResponse,
-    ProduceRequest,
-    ProduceResponse,
-    TopicProduceResponse,
-)
+from logeion.wire import apis
 from logeion.wire.records import read_records
 from tests.harness import async_polling, waiting_clock
 
 Work = Callable[[], Coroutine[Any, Any, None]]
 
 
-def heard(count: int, leaderless: Iterable[int] = ()) -> MetadataResponse:
+def heard(count: int, leaderless: Iterable[int] = ()) -> apis.MetadataResponse:
     """Metadata of topic "t", led by broker 1."""
     partitions = [
-        MetadataResponsePartition(partition_index=number, leader_id=-1 if number in leaderless else 1)
+        apis.MetadataResponsePartition(partition_index=number, leader_id=-1 if number in leaderless else 1)
         for number in range(count)
     ]
-    brokers = [MetadataResponseBroker(node_id=1, host="h", port=1)]
-    return MetadataResponse(brokers=brokers, topics=[MetadataResponseTopic(name="t", partitions=partitions)])
+    brokers = [apis.MetadataResponseBroker(node_id=1, host="h", port=1)]
+    return apis.MetadataResponse(brokers=brokers, topics=[apis.MetadataResponseTopic(name="t", partitions=partitions)])
 
 
 class FakeBroker:
@@ -58,7 +48,7 @@ class FakeBroker:
         self.metadata.apply(heard(partitions), everything=True)
         self.batches: list[tuple[int, list[Any]]] = []  # partition, its records
         self.hold = False
-        self.held: list[tuple[asyncio.Future[ProduceResponse], ProduceResponse]] = []
+        self.held: list[tuple[asyncio.Future[apis.ProduceResponse], apis.ProduceResponse]] = []
         self.writable = True
         self.writers: set[Callable[[], object]] = set()
         self.refreshed = 0
@@ -78,25 +68,27 @@ class FakeBroker:
     async def retrying(self, attempt: Callable[[], Awaitable[Any]], *, what: str, deadline_s: float) -> Any:
         return await attempt()
 
-    async def call(self, api_key: int, body: object) -> InitProducerIdResponse:
-        return InitProducerIdResponse(producer_id=7, producer_epoch=0)
+    async def call(self, api_key: int, body: object) -> apis.InitProducerIdResponse:
+        return apis.InitProducerIdResponse(producer_id=7, producer_epoch=0)
 
     def open_connection(self, node: int) -> FakeBroker:
         return self
 
     # What it uses of a connection
 
-    def _taken(self, request: ProduceRequest) -> ProduceResponse:
+    def _taken(self, request: apis.ProduceRequest) -> apis.ProduceResponse:
         responses = []
         for topic in request.topic_data:
             for data in topic.partition_data:
                 self.batches.append((data.index, list(read_records(data.records or b"", max_bytes=1 << 30))))
-                placed = PartitionProduceResponse(index=data.index, base_offset=len(self.batches))
-                responses.append(TopicProduceResponse(name=topic.name, partition_responses=[placed]))
-        return ProduceResponse(responses=responses)
+                placed = apis.PartitionProduceResponse(index=data.index, base_offset=len(self.batches))
+                responses.append(apis.TopicProduceResponse(name=topic.name, partition_responses=[placed]))
+        return apis.ProduceResponse(responses=responses)
 
-    def send(self, api_key: int, body: ProduceRequest, *, timeout_s: float) -> asyncio.Future[ProduceResponse]:
-        answer: asyncio.Future[ProduceResponse] = asyncio.get_running_loop().create_future()
+    def send(
+        self, api_key: int, body: apis.ProduceRequest, *, timeout_s: float
+    ) -> asyncio.Future[apis.ProduceResponse]:
+        answer: asyncio.Future[apis.ProduceResponse] = asyncio.get_running_loop().create_future()
         response = self._taken(body)
         if self.hold:
             self.held.append((answer, response))
@@ -104,7 +96,7 @@ class FakeBroker:
             answer.set_result(response)
         return answer
 
-    def send_unanswered(self, api_key: int, body: ProduceRequest) -> None:
+    def send_unanswered(self, api_key: int, body: apis.ProduceRequest) -> None:
         self._taken(body)
         self.writable = not self.hold
 

@@ -29,12 +29,7 @@ from logeion.errors import (
     NotLeaderOrFollowerError,
     UnknownTopicOrPartitionError,
 )
-from logeion.wire.apis import (
-    MetadataResponse,
-    MetadataResponseBroker,
-    MetadataResponsePartition,
-    MetadataResponseTopic,
-)
+from logeion.wire import apis
 from logeion.wire.batch import check_produced
 from logeion.wire.records import Record, build_batch, read_records
 
@@ -166,10 +161,12 @@ def test_a_fetch_that_begins_inside_a_batch_and_ends_inside_another_gives_what_w
 
 
 def test_an_older_leader_epoch_never_replaces_a_newer_one() -> None:
-    def heard(leader: int, epoch: int) -> MetadataResponse:
-        partition = MetadataResponsePartition(partition_index=0, leader_id=leader, leader_epoch=epoch)
-        brokers = [MetadataResponseBroker(node_id=node, host="h", port=node) for node in (1, 2)]
-        return MetadataResponse(brokers=brokers, topics=[MetadataResponseTopic(name="t", partitions=[partition])])
+    def heard(leader: int, epoch: int) -> apis.MetadataResponse:
+        partition = apis.MetadataResponsePartition(partition_index=0, leader_id=leader, leader_epoch=epoch)
+        brokers = [apis.MetadataResponseBroker(node_id=node, host="h", port=node) for node in (1, 2)]
+        return apis.MetadataResponse(
+            brokers=brokers, topics=[apis.MetadataResponseTopic(name="t", partitions=[partition])]
+        )
 
     known = Metadata()
     known.apply(heard(2, 5), everything=True)

@@ -19,21 +19,7 @@ import cramjam
 import psutil
 import pytest
 
-from logeion.wire.apis import (
-    APIS,
-    CreatableTopic,
-    CreateTopicsRequest,
-    FindCoordinatorRequest,
-    ListOffsetsPartition,
-    ListOffsetsRequest,
-    ListOffsetsTopic,
-    MetadataRequest,
-    MetadataRequestTopic,
-    PartitionProduceData,
-    ProduceRequest,
-    Struct,
-    TopicProduceData,
-)
+from logeion.wire import apis
 from logeion.wire.batch import pack_batch, read_header
 from logeion.wire.errors import TransactionalIdAuthorizationFailedError
 from logeion.wire.records import Record, build_batch
@@ -96,15 +82,15 @@ def closed(sock: socket.socket, seconds: float = 30.0) -> bool:
         return True
 
 
-def ask(broker: Broker, key: int, version: int, request: Struct) -> Any:
+def ask(broker: Broker, key: int, version: int, request: apis.Struct) -> Any:
     """The decoded response."""
     return wire_client.ask(broker.bootstrap, key, version, request, 60)
 
 
 def produced(broker: Broker, topic: str, records: bytes, *, acks: int = -1) -> int:
     """The error code of the one partition."""
-    data = TopicProduceData(name=topic, partition_data=[PartitionProduceData(index=0, records=records)])
-    answer = ask(broker, 0, 9, ProduceRequest(acks=acks, timeout_ms=50_000, topic_data=[data]))
+    data = apis.TopicProduceData(name=topic, partition_data=[apis.PartitionProduceData(index=0, records=records)])
+    answer = ask(broker, 0, 9, apis.ProduceRequest(acks=acks, timeout_ms=50_000, topic_data=[data]))
     return int(answer.responses[0].partition_responses[0].error_code)
 
 
@@ -300,9 +286,12 @@ def test_a_batch_that_nobody_can_read_does_not_end_the_partition_that_stored_it(
         batch = with_header(with_body(body, count, 1), base_timestamp=late, max_timestamp=late)
         assert produced(broker, "opaque", batch) == NONE
         late += 1
-    asked = ListOffsetsPartition(partition_index=0, timestamp=late - 1)
+    asked = apis.ListOffsetsPartition(partition_index=0, timestamp=late - 1)
     answer = ask(
-        broker, 2, 6, ListOffsetsRequest(replica_id=-1, topics=[ListOffsetsTopic(name="opaque", partitions=[asked])])
+        broker,
+        2,
+        6,
+        apis.ListOffsetsRequest(replica_id=-1, topics=[apis.ListOffsetsTopic(name="opaque", partitions=[asked])]),
     )
     found = answer.topics[0].partitions[0]
     assert found.error_code == NONE and found.timestamp == late - 1
@@ -373,17 +362,17 @@ def test_a_bomb_for_a_topic_that_stores_batches_as_they_come_is_not_opened(broke
 )
 @pytest.mark.usefixtures("undisturbed")
 def test_a_bad_topic_name_is_refused_everywhere(broker: Broker, name: str) -> None:
-    topic = CreatableTopic(name=name, num_partitions=1, replication_factor=1)
-    made = ask(broker, 19, 5, CreateTopicsRequest(topics=[topic], timeout_ms=50_000))
+    topic = apis.CreatableTopic(name=name, num_partitions=1, replication_factor=1)
+    made = ask(broker, 19, 5, apis.CreateTopicsRequest(topics=[topic], timeout_ms=50_000))
     assert made.topics[0].error_code == INVALID_TOPIC
-    asked = MetadataRequest(topics=[MetadataRequestTopic(name=name)], allow_auto_topic_creation=True)
+    asked = apis.MetadataRequest(topics=[apis.MetadataRequestTopic(name=name)], allow_auto_topic_creation=True)
     assert ask(broker, 3, 9, asked).topics[0].error_code == INVALID_TOPIC
     assert produced(broker, name, good()) in (UNKNOWN_TOPIC, INVALID_TOPIC)
 
 
 @pytest.mark.usefixtures("undisturbed")
 def test_an_internal_topic_takes_nothing_from_clients(broker: Broker) -> None:
-    request = FindCoordinatorRequest(key="any group", key_type=0)
+    request = apis.FindCoordinatorRequest(key="any group", key_type=0)
     until(lambda: ask(broker, 10, 3, request).error_code == NONE, 30, "the first coordinator")
     until(lambda: produced(broker, "__consumer_offsets", good()) != UNKNOWN_TOPIC, 30, "the offsets topic")
     assert produced(broker, "__consumer_offsets", good()) == INVALID_TOPIC
@@ -489,7 +478,7 @@ def test_a_connection_that_asks_for_something_now_and_then_stays(tmp_path: Path)
 def test_every_advertised_api_was_considered_in_the_fuzz() -> None:
     from ..wire.fuzz import seeds
 
-    assert {kind[0] for kind, _ in seeds() if kind[2] == "request"} >= {key for key, api in APIS.items()}
+    assert {kind[0] for kind, _ in seeds() if kind[2] == "request"} >= {key for key, api in apis.APIS.items()}
 
 
 def test_bystanders_notice_a_lost_record() -> None:

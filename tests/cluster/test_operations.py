@@ -12,12 +12,7 @@ from collections.abc import Iterator, Sequence
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 
-from logeion.wire.schema.topics import (
-    CreatableReplicaAssignment,
-    CreatableTopic,
-    CreatableTopicConfig,
-    CreateTopicsRequest,
-)
+from logeion.wire import apis
 from tests.harness.polling import until
 from tests.harness.served import Served, served
 
@@ -38,18 +33,18 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Served]:
 
 def create(cluster: Served, topic: str, replicas: Sequence[int], partitions: int = 1, **configs: str) -> None:
     """A topic whose partitions have these replicas, the preferred leader first."""
-    wanted = CreatableTopic(
+    wanted = apis.CreatableTopic(
         name=topic,
         num_partitions=-1,
         replication_factor=-1,
         assignments=[
-            CreatableReplicaAssignment(partition_index=number, broker_ids=list(replicas))
+            apis.CreatableReplicaAssignment(partition_index=number, broker_ids=list(replicas))
             for number in range(partitions)
         ],
-        configs=[CreatableTopicConfig(name=key.replace("_", "."), value=value) for key, value in configs.items()],
+        configs=[apis.CreatableTopicConfig(name=key.replace("_", "."), value=value) for key, value in configs.items()],
     )
     answer = cluster.request(
-        CREATE_TOPICS, CREATE_TOPICS_VERSION, CreateTopicsRequest(topics=[wanted], timeout_ms=30_000)
+        CREATE_TOPICS, CREATE_TOPICS_VERSION, apis.CreateTopicsRequest(topics=[wanted], timeout_ms=30_000)
     )
     assert answer.topics[0].error_code == 0, answer
     until(lambda: cluster.partition(topic).isr == tuple(replicas), ELECTED_S, f"{topic} is whole")

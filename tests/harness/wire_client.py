@@ -5,24 +5,7 @@ from __future__ import annotations
 import time
 from typing import Any
 
-from logeion.wire.apis import (
-    CreatableTopic,
-    CreateTopicsRequest,
-    DeleteTopicsRequest,
-    FetchPartition,
-    FetchRequest,
-    FetchTopic,
-    ForgottenTopic,
-    ListOffsetsPartition,
-    ListOffsetsRequest,
-    ListOffsetsTopic,
-    MetadataRequest,
-    MetadataRequestTopic,
-    PartitionProduceData,
-    ProduceRequest,
-    Struct,
-    TopicProduceData,
-)
+from logeion.wire import apis
 from logeion.wire.codec import decode_response, encode_request
 from tests.harness.raw_client import Connection, batch
 
@@ -36,7 +19,7 @@ class WireClient(Connection):
 
     _number = 0
 
-    def send(self, key: int, version: int, body: Struct) -> None:
+    def send(self, key: int, version: int, body: apis.Struct) -> None:
         self._number += 1
         self.socket.sendall(b"".join(encode_request(key, version, self._number, "wire", body)))
 
@@ -45,7 +28,7 @@ class WireClient(Connection):
         assert number == self._number
         return answer
 
-    def ask(self, key: int, version: int, body: Struct) -> Any:
+    def ask(self, key: int, version: int, body: apis.Struct) -> Any:
         self.send(key, version, body)
         return self.receive(key, version)
 
@@ -53,17 +36,17 @@ class WireClient(Connection):
 
     def create(self, name: str, partitions: int, replicas: int = 1) -> str:
         """A topic whose partitions can all be written to; its id."""
-        topic = CreatableTopic(name=name, num_partitions=partitions, replication_factor=replicas)
+        topic = apis.CreatableTopic(name=name, num_partitions=partitions, replication_factor=replicas)
         deadline = time.monotonic() + WITHIN_S
         while (
-            code := self.ask(CREATE_TOPICS, 7, CreateTopicsRequest(topics=[topic], timeout_ms=10_000))
+            code := self.ask(CREATE_TOPICS, 7, apis.CreateTopicsRequest(topics=[topic], timeout_ms=10_000))
             .topics[0]
             .error_code
         ):
             assert time.monotonic() < deadline, f"creating {name}: error {code}"
             time.sleep(0.05)
         while True:
-            asked = MetadataRequest(topics=[MetadataRequestTopic(name=name)])
+            asked = apis.MetadataRequest(topics=[apis.MetadataRequestTopic(name=name)])
             told = self.ask(METADATA, 12, asked).topics[0]
             if len(told.partitions) == partitions and all(partition.leader_id >= 0 for partition in told.partitions):
                 break
@@ -76,16 +59,16 @@ class WireClient(Connection):
         return str(told.topic_id)
 
     def delete(self, name: str) -> None:
-        answer = self.ask(DELETE_TOPICS, 5, DeleteTopicsRequest(topic_names=[name], timeout_ms=10_000))
+        answer = self.ask(DELETE_TOPICS, 5, apis.DeleteTopicsRequest(topic_names=[name], timeout_ms=10_000))
         assert not answer.responses[0].error_code
 
     # Records
 
     def produce(self, topic: str, partition: int, *, acks: int = -1, count: int = 1) -> int:
         """Some records in one batch, acknowledged; the offset of the first."""
-        data = PartitionProduceData(index=partition, records=batch(count, b"a value"))
-        body = ProduceRequest(
-            acks=acks, timeout_ms=10_000, topic_data=[TopicProduceData(name=topic, partition_data=[data])]
+        data = apis.PartitionProduceData(index=partition, records=batch(count, b"a value"))
+        body = apis.ProduceRequest(
+            acks=acks, timeout_ms=10_000, topic_data=[apis.TopicProduceData(name=topic, partition_data=[data])]
         )
         result = self.ask(PRODUCE, 9, body).responses[0].partition_responses[0]
         assert not result.error_code
@@ -93,8 +76,8 @@ class WireClient(Connection):
 
     def latest(self, topic: str, partition: int) -> int:
         """What ListOffsets calls latest; -1 for an error."""
-        asked = ListOffsetsPartition(partition_index=partition, timestamp=LATEST)
-        body = ListOffsetsRequest(topics=[ListOffsetsTopic(name=topic, partitions=[asked])])
+        asked = apis.ListOffsetsPartition(partition_index=partition, timestamp=LATEST)
+        body = apis.ListOffsetsRequest(topics=[apis.ListOffsetsTopic(name=topic, partitions=[asked])])
         return int(self.ask(LIST_OFFSETS, 7, body).topics[0].partitions[0].offset)
 
     def fetch(
@@ -110,18 +93,18 @@ class WireClient(Connection):
     ) -> Any:
         """One Fetch; from version 13 on topics are named by their ids. ``session`` is (id, epoch)."""
         by_id = version >= 13
-        topics: dict[str, FetchTopic] = {}
+        topics: dict[str, apis.FetchTopic] = {}
         for (name, partition), offset in positions.items():
-            topic = topics.setdefault(name, FetchTopic(**{"topic_id" if by_id else "topic": name}))
+            topic = topics.setdefault(name, apis.FetchTopic(**{"topic_id" if by_id else "topic": name}))
             topic.partitions = [
                 *topic.partitions,
-                FetchPartition(partition=partition, fetch_offset=offset, partition_max_bytes=1 << 20),
+                apis.FetchPartition(partition=partition, fetch_offset=offset, partition_max_bytes=1 << 20),
             ]
         forgotten = [
-            ForgottenTopic(**{"topic_id" if by_id else "topic": name}, partitions=[partition])
+            apis.ForgottenTopic(**{"topic_id" if by_id else "topic": name}, partitions=[partition])
             for name, partition in forget or ()
         ]
-        body = FetchRequest(
+        body = apis.FetchRequest(
             max_wait_ms=wait_ms,
             min_bytes=min_bytes,
             max_bytes=max_bytes,
@@ -133,7 +116,7 @@ class WireClient(Connection):
         return self.ask(FETCH, version, body)
 
 
-def ask(bootstrap: str, key: int, version: int, request: Struct, timeout_s: float = WITHIN_S) -> Any:
+def ask(bootstrap: str, key: int, version: int, request: apis.Struct, timeout_s: float = WITHIN_S) -> Any:
     """The answer to one request, on a connection of its own. Raises OSError."""
     with WireClient(bootstrap, timeout_s=timeout_s) as client:
         return client.ask(key, version, request)

@@ -5,20 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
-from logeion.wire.apis import (
-    APIS,
-    CreatableTopic,
-    CreatableTopicConfig,
-    CreateTopicsRequest,
-    DeleteTopicsRequest,
-    DeleteTopicState,
-    DescribeConfigsRequest,
-    DescribeConfigsResource,
-    IncrementalAlterableConfig,
-    IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResource,
-    ListConfigResourcesRequest,
-)
+from logeion.wire import apis
 from logeion.wire.fields import Struct
 from tests.harness import polling
 from tests.harness.wire_client import ask
@@ -36,28 +23,32 @@ class Admin:
         self.broker = next(name for kind, name in self.listed([BROKER]) if kind == BROKER)
 
     def ask(self, key: int, body: Struct, version: int | None = None) -> Any:
-        version = APIS[key].max_version if version is None else version
+        version = apis.APIS[key].max_version if version is None else version
         return ask(self.bootstrap, key, version, body)
 
     def create(self, name: str, configs: dict[str, str | None] | None = None) -> int:
-        wanted = [CreatableTopicConfig(name=key, value=value) for key, value in (configs or {}).items()]
-        topic = CreatableTopic(name=name, num_partitions=1, replication_factor=1, configs=wanted)
-        code = self.ask(19, CreateTopicsRequest(topics=[topic], timeout_ms=20_000)).topics[0].error_code
+        wanted = [apis.CreatableTopicConfig(name=key, value=value) for key, value in (configs or {}).items()]
+        topic = apis.CreatableTopic(name=name, num_partitions=1, replication_factor=1, configs=wanted)
+        code = self.ask(19, apis.CreateTopicsRequest(topics=[topic], timeout_ms=20_000)).topics[0].error_code
         if not code:
             until(lambda: self.describe(TOPIC, name).error_code == 0)
         return int(code)
 
     def delete(self, name: str) -> None:
-        self.ask(20, DeleteTopicsRequest(topics=[DeleteTopicState(name=name)], timeout_ms=20_000))
+        self.ask(20, apis.DeleteTopicsRequest(topics=[apis.DeleteTopicState(name=name)], timeout_ms=20_000))
 
     def alter(self, kind: int, name: str, *changes: tuple[str, int, str | None]) -> int:
-        configs = [IncrementalAlterableConfig(name=key, config_operation=how, value=to) for key, how, to in changes]
-        resource = IncrementalAlterConfigsResource(resource_type=kind, resource_name=name, configs=configs)
-        return int(self.ask(44, IncrementalAlterConfigsRequest(resources=[resource])).responses[0].error_code)
+        configs = [
+            apis.IncrementalAlterableConfig(name=key, config_operation=how, value=to) for key, how, to in changes
+        ]
+        resource = apis.IncrementalAlterConfigsResource(resource_type=kind, resource_name=name, configs=configs)
+        return int(self.ask(44, apis.IncrementalAlterConfigsRequest(resources=[resource])).responses[0].error_code)
 
     def describe(self, kind: int, name: str, *keys: str) -> Any:
-        resource = DescribeConfigsResource(resource_type=kind, resource_name=name, configuration_keys=[*keys] or None)
-        request = DescribeConfigsRequest(resources=[resource], include_synonyms=True, include_documentation=True)
+        resource = apis.DescribeConfigsResource(
+            resource_type=kind, resource_name=name, configuration_keys=[*keys] or None
+        )
+        request = apis.DescribeConfigsRequest(resources=[resource], include_synonyms=True, include_documentation=True)
         return self.ask(32, request).results[0]
 
     def value(self, kind: int, name: str, key: str) -> tuple[str | None, int]:
@@ -66,7 +57,7 @@ class Admin:
         return row.value, row.config_source
 
     def listed(self, kinds: list[int], version: int = 1) -> list[tuple[int, str]]:
-        answer = self.ask(74, ListConfigResourcesRequest(resource_types=kinds), version)
+        answer = self.ask(74, apis.ListConfigResourcesRequest(resource_types=kinds), version)
         assert answer.error_code == 0
         return [(resource.resource_type, resource.resource_name) for resource in answer.config_resources]
 

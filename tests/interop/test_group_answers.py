@@ -8,14 +8,7 @@ from typing import Any
 
 import pytest
 
-from logeion.wire.apis import (
-    ConsumerGroupHeartbeatRequest,
-    ConsumerGroupHeartbeatTopicPartitions,
-    FindCoordinatorRequest,
-    OffsetCommitRequest,
-    OffsetCommitRequestPartition,
-    OffsetCommitRequestTopic,
-)
+from logeion.wire import apis
 from tests.harness.polling import until
 from tests.harness.wire_client import ask
 from tests.interop.asking import NOT_YET, settled
@@ -38,17 +31,17 @@ class Asker:
     def __init__(self, bootstrap: str, topic: str) -> None:
         self.bootstrap, self.topic, self.group = bootstrap, topic, f"g-{uuid.uuid4().hex[:8]}"
         # The first of these questions makes a broker create the topic of all groups.
-        question = FindCoordinatorRequest(key=self.group)
+        question = apis.FindCoordinatorRequest(key=self.group)
         assert settled(lambda: int(ask(bootstrap, FIND_COORDINATOR, 3, question).error_code)) == 0
 
     def commit(self, version: int, epoch: int, member: str, *partitions: int) -> int:
         """The error of these positions: it is one for all."""
-        rows = [OffsetCommitRequestPartition(partition_index=p, committed_offset=3) for p in partitions]
-        request = OffsetCommitRequest(
+        rows = [apis.OffsetCommitRequestPartition(partition_index=p, committed_offset=3) for p in partitions]
+        request = apis.OffsetCommitRequest(
             group_id=self.group,
             generation_id_or_member_epoch=epoch,
             member_id=member,
-            topics=[OffsetCommitRequestTopic(name=self.topic, partitions=rows)],
+            topics=[apis.OffsetCommitRequestTopic(name=self.topic, partitions=rows)],
         )
 
         def once() -> int:
@@ -65,7 +58,7 @@ class Asker:
             fields |= {"rebalance_timeout_ms": 60_000, "subscribed_topic_names": [self.topic], "topic_partitions": []}
         if owned is not None:
             fields["topic_partitions"] = owned
-        request = ConsumerGroupHeartbeatRequest(**(fields | changes))
+        request = apis.ConsumerGroupHeartbeatRequest(**(fields | changes))
         answers: list[Any] = []
 
         def once() -> int:
@@ -105,7 +98,7 @@ def test_what_a_member_may_subscribe_to(subscription: dict[str, Any], code: int,
     assert bool(answer.error_message) == bool(code)
 
 
-def numbers(partitions: list[ConsumerGroupHeartbeatTopicPartitions]) -> list[int]:
+def numbers(partitions: list[apis.ConsumerGroupHeartbeatTopicPartitions]) -> list[int]:
     return sorted(number for partition in partitions for number in partition.partitions)
 
 

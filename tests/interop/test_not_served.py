@@ -17,14 +17,7 @@ from confluent_kafka.admin import AdminClient
 from kafka import KafkaProducer
 from kafka.errors import KafkaError as PythonError
 
-from logeion.wire.apis import (
-    ZERO_UUID,
-    ApiVersionsRequest,
-    FeatureUpdate,
-    GetTelemetrySubscriptionsRequest,
-    PushTelemetryRequest,
-    UpdateFeaturesRequest,
-)
+from logeion.wire import apis
 from logeion.wire.errors import UnknownSubscriptionIdError
 from tests.harness.broker import running_broker
 from tests.harness.peers import java
@@ -83,20 +76,22 @@ def test_java_is_told_that_there_are_no_access_control_lists(bootstrap: str) -> 
 
 
 def test_no_client_is_asked_for_its_metrics(bootstrap: str) -> None:
-    assert not {71, 72} & {api.api_key for api in ask(bootstrap, 18, 0, ApiVersionsRequest()).api_keys}
-    told = ask(bootstrap, 71, 0, GetTelemetrySubscriptionsRequest())
+    assert not {71, 72} & {api.api_key for api in ask(bootstrap, 18, 0, apis.ApiVersionsRequest()).api_keys}
+    told = ask(bootstrap, 71, 0, apis.GetTelemetrySubscriptionsRequest())
     assert (told.error_code, list(told.requested_metrics), told.push_interval_ms) == (0, [], 300_000)
-    assert told.client_instance_id != ZERO_UUID
-    push = PushTelemetryRequest(client_instance_id=told.client_instance_id, subscription_id=told.subscription_id ^ 1)
+    assert told.client_instance_id != apis.ZERO_UUID
+    push = apis.PushTelemetryRequest(
+        client_instance_id=told.client_instance_id, subscription_id=told.subscription_id ^ 1
+    )
     assert ask(bootstrap, 72, 0, push).error_code == UnknownSubscriptionIdError.code
 
 
 @pytest.fixture
 def without_transactions(tmp_path: Path) -> Iterator[str]:
     """A broker as after an upgrade, before transaction.version is finalised."""
-    off = FeatureUpdate(feature="transaction.version", max_version_level=0, upgrade_type=3)
+    off = apis.FeatureUpdate(feature="transaction.version", max_version_level=0, upgrade_type=3)
     with running_broker(tmp_path) as broker:
-        assert ask(broker.bootstrap, 57, 2, UpdateFeaturesRequest(feature_updates=[off])).error_code == 0
+        assert ask(broker.bootstrap, 57, 2, apis.UpdateFeaturesRequest(feature_updates=[off])).error_code == 0
         yield broker.bootstrap
 
 

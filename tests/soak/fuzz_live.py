@@ -35,13 +35,7 @@ import psutil
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from logeion.wire.apis import (
-    APIS,
-    PartitionProduceData,
-    ProduceRequest,
-    TopicProduceData,
-    UnregisterBrokerRequest,
-)
+from logeion.wire import apis
 from logeion.wire.codec import decode_request, encode_request, parse_header
 from logeion.wire.errors import LogeionError
 from logeion.wire.records import Record, build_batch
@@ -180,8 +174,10 @@ def settle_topic(bootstrap: str, topic: str, partitions: int, **config: str) -> 
 
 def produce_frame(topic: str, partition: int, records: bytes, *, acks: int = -1, version: int = 9) -> bytes:
     """A Produce request without its length."""
-    data = [PartitionProduceData(index=partition, records=records)]
-    request = ProduceRequest(acks=acks, timeout_ms=1000, topic_data=[TopicProduceData(name=topic, partition_data=data)])
+    data = [apis.PartitionProduceData(index=partition, records=records)]
+    request = apis.ProduceRequest(
+        acks=acks, timeout_ms=1000, topic_data=[apis.TopicProduceData(name=topic, partition_data=data)]
+    )
     return b"".join(bytes(piece) for piece in encode_request(0, version, 7, "fuzz", request))[4:]
 
 
@@ -194,7 +190,7 @@ def unregisters(raw: bytes) -> bool:
         request = decode_request(header, raw)
     except LogeionError:
         return False
-    return isinstance(request, UnregisterBrokerRequest) and request.broker_id == NODE
+    return isinstance(request, apis.UnregisterBrokerRequest) and request.broker_id == NODE
 
 
 def damaged(seed: int) -> Iterator[tuple[bytes, float]]:
@@ -205,7 +201,7 @@ def damaged(seed: int) -> Iterator[tuple[bytes, float]]:
         for codec in range(5)
     ]
     good = [produce_frame(TARGET, 0, batch, version=version) for batch in batches for version in range(3, 13)]
-    slots = [slot for slot in SLOTS if slot[2] == "request" and APIS[slot[0]].advertised]
+    slots = [slot for slot in SLOTS if slot[2] == "request" and apis.APIS[slot[0]].advertised]
     for block in count():
         for _, raw in fuzz.frames(seed, block, kinds=("request",)):
             kind = rng.random()

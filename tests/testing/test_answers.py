@@ -5,19 +5,7 @@ from __future__ import annotations
 import pytest
 
 from logeion.testing.answers import FETCH, METADATA, PRODUCE, refusal, refused_metadata, takes_no_answer
-from logeion.wire.apis import (
-    APIS,
-    FetchPartition,
-    FetchRequest,
-    FetchResponse,
-    FetchTopic,
-    MetadataRequest,
-    MetadataResponse,
-    MetadataResponseBroker,
-    MetadataResponsePartition,
-    MetadataResponseTopic,
-    ProduceRequest,
-)
+from logeion.wire import apis
 from logeion.wire.codec import decode_response, parse_header
 from logeion.wire.fields import Struct
 from tests.wire.samples import frame, full_message
@@ -37,9 +25,9 @@ def codes(message: object) -> list[int]:
     return found
 
 
-@pytest.mark.parametrize("key", sorted(APIS.keys() - {METADATA}), ids=lambda key: APIS[key].name)
+@pytest.mark.parametrize("key", sorted(apis.APIS.keys() - {METADATA}), ids=lambda key: apis.APIS[key].name)
 def test_a_refusal_carries_the_error_in_every_version(key: int) -> None:
-    api = APIS[key]
+    api = apis.APIS[key]
     for version in range(api.min_version, api.max_version + 1):
         asked = frame((key, version, "request"), full_message(api.request, version), 77)
         answer = refusal(parse_header(asked), asked, CODE)
@@ -51,16 +39,18 @@ def test_a_refusal_carries_the_error_in_every_version(key: int) -> None:
         assert set(codes(decoded)) <= {CODE, 0}
 
 
-def fetch(*topics: FetchTopic) -> bytes:
-    return frame((FETCH, 12, "request"), FetchRequest(topics=list(topics)))
+def fetch(*topics: apis.FetchTopic) -> bytes:
+    return frame((FETCH, 12, "request"), apis.FetchRequest(topics=list(topics)))
 
 
 def test_a_refused_fetch_names_the_partitions_that_were_asked_for() -> None:
-    asked = fetch(FetchTopic(topic="a", partitions=[FetchPartition(partition=3), FetchPartition(partition=5)]))
+    asked = fetch(
+        apis.FetchTopic(topic="a", partitions=[apis.FetchPartition(partition=3), apis.FetchPartition(partition=5)])
+    )
     answer = refusal(parse_header(asked), asked, 6)
     assert answer is not None
     _, decoded = decode_response(FETCH, 12, answer[4:])
-    assert isinstance(decoded, FetchResponse)
+    assert isinstance(decoded, apis.FetchResponse)
     assert decoded.error_code == 0
     (topic,) = decoded.responses
     assert topic.topic == "a"
@@ -70,26 +60,28 @@ def test_a_refused_fetch_names_the_partitions_that_were_asked_for() -> None:
 def test_a_fetch_of_nothing_is_not_refused_but_an_error_of_its_session_is_said_of_the_whole() -> None:
     asked = fetch()
     assert refusal(parse_header(asked), asked, 6) is None
-    asked = fetch(FetchTopic(topic="a", partitions=[FetchPartition(partition=3)]))
+    asked = fetch(apis.FetchTopic(topic="a", partitions=[apis.FetchPartition(partition=3)]))
     answer = refusal(parse_header(asked), asked, 70)
     assert answer is not None
     _, decoded = decode_response(FETCH, 12, answer[4:])
-    assert isinstance(decoded, FetchResponse)
+    assert isinstance(decoded, apis.FetchResponse)
     assert (decoded.error_code, decoded.responses) == (70, [])
 
 
 def test_refused_metadata_keeps_the_brokers() -> None:
-    asked = frame((METADATA, 9, "request"), MetadataRequest(topics=None))
-    topic = MetadataResponseTopic(name="a", partitions=[MetadataResponsePartition(partition_index=0, leader_id=1)])
-    broker = MetadataResponseBroker(node_id=1, host="127.0.0.1", port=9092)
-    told = frame((METADATA, 9, "response"), MetadataResponse(brokers=[broker], topics=[topic]))
+    asked = frame((METADATA, 9, "request"), apis.MetadataRequest(topics=None))
+    topic = apis.MetadataResponseTopic(
+        name="a", partitions=[apis.MetadataResponsePartition(partition_index=0, leader_id=1)]
+    )
+    broker = apis.MetadataResponseBroker(node_id=1, host="127.0.0.1", port=9092)
+    told = frame((METADATA, 9, "response"), apis.MetadataResponse(brokers=[broker], topics=[topic]))
     _, decoded = decode_response(METADATA, 9, refused_metadata(parse_header(asked), told, 5)[4:])
-    assert isinstance(decoded, MetadataResponse)
+    assert isinstance(decoded, apis.MetadataResponse)
     assert [broker.port for broker in decoded.brokers] == [9092]
     assert [(topic.name, topic.error_code, topic.partitions) for topic in decoded.topics] == [("a", 5, [])]
 
 
 @pytest.mark.parametrize(("acks", "silent"), [(0, True), (1, False), (-1, False)])
 def test_only_a_produce_with_acks_0_waits_for_no_answer(acks: int, silent: bool) -> None:
-    asked = frame((PRODUCE, 9, "request"), ProduceRequest(acks=acks))
+    asked = frame((PRODUCE, 9, "request"), apis.ProduceRequest(acks=acks))
     assert takes_no_answer(parse_header(asked), asked) is silent

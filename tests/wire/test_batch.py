@@ -19,6 +19,7 @@ from kafka.record.default_records import (  # type: ignore[import-untyped]
     DefaultRecordBatchBuilder,
 )
 
+from logeion.wire import errors
 from logeion.wire.batch import (
     CRC_AT,
     CRC_FROM,
@@ -30,15 +31,6 @@ from logeion.wire.batch import (
     restamp_time,
     stamped,
     verify_crc,
-)
-from logeion.wire.errors import (
-    CorruptMessageError,
-    InvalidRecordError,
-    KafkaError,
-    LogeionError,
-    MessageTooLargeError,
-    OversizedError,
-    UnsupportedForMessageFormatError,
 )
 from logeion.wire.records import Record, build_batch, read_records
 
@@ -197,32 +189,32 @@ def test_batches_are_walked_until_one_is_cut_short() -> None:
     log = one + two + one[:-1]
     assert [at for at, _ in iter_headers(log)] == [0, len(one)]
     assert [at for at, _ in iter_headers(log, len(one))] == [len(one)]
-    with pytest.raises(CorruptMessageError, match="no record batch"):
+    with pytest.raises(errors.CorruptMessageError, match="no record batch"):
         list(iter_headers(one + bytes(HEADER_SIZE)))
 
 
 GOOD = build_batch(RECORDS, producer_id=1, producer_epoch=0, base_sequence=0)
 
 REFUSED = {
-    "nothing": (b"", InvalidRecordError),
-    "cut in the header": (GOOD[:40], CorruptMessageError),
-    "cut in the records": (GOOD[:-1], CorruptMessageError),
-    "two batches": (GOOD + GOOD, InvalidRecordError),
-    "magic 1": (patched(GOOD, 16, ">b", 1), UnsupportedForMessageFormatError),
-    "magic 0": (patched(GOOD, 16, ">b", 0), UnsupportedForMessageFormatError),
-    "magic 3": (patched(GOOD, 16, ">b", 3), CorruptMessageError),
-    "negative length": (patched(GOOD, 8, ">i", -1), CorruptMessageError),
-    "length of 48": (patched(GOOD, 8, ">i", 48), CorruptMessageError),
-    "a flipped bit": (GOOD[:-1] + bytes([GOOD[-1] ^ 1]), CorruptMessageError),
-    "base offset": (patched(GOOD, 0, ">q", 1), InvalidRecordError),
-    "count above the offsets": (patched(GOOD, 57, ">i", 5), InvalidRecordError),
-    "no records": (patched(patched(GOOD, 57, ">i", 0), 23, ">i", -1), InvalidRecordError),
-    "control batch": (patched(GOOD, 21, ">h", 0x20), InvalidRecordError),
-    "delete horizon": (patched(GOOD, 21, ">h", 0x40), InvalidRecordError),
-    "unknown codec": (patched(GOOD, 21, ">h", 5), InvalidRecordError),
-    "producer without sequence": (patched(GOOD, 53, ">i", -1), InvalidRecordError),
-    "producer without epoch": (patched(GOOD, 51, ">h", -1), InvalidRecordError),
-    "transaction without producer": (patched(patched(GOOD, 43, ">q", -1), 21, ">h", 0x10), InvalidRecordError),
+    "nothing": (b"", errors.InvalidRecordError),
+    "cut in the header": (GOOD[:40], errors.CorruptMessageError),
+    "cut in the records": (GOOD[:-1], errors.CorruptMessageError),
+    "two batches": (GOOD + GOOD, errors.InvalidRecordError),
+    "magic 1": (patched(GOOD, 16, ">b", 1), errors.UnsupportedForMessageFormatError),
+    "magic 0": (patched(GOOD, 16, ">b", 0), errors.UnsupportedForMessageFormatError),
+    "magic 3": (patched(GOOD, 16, ">b", 3), errors.CorruptMessageError),
+    "negative length": (patched(GOOD, 8, ">i", -1), errors.CorruptMessageError),
+    "length of 48": (patched(GOOD, 8, ">i", 48), errors.CorruptMessageError),
+    "a flipped bit": (GOOD[:-1] + bytes([GOOD[-1] ^ 1]), errors.CorruptMessageError),
+    "base offset": (patched(GOOD, 0, ">q", 1), errors.InvalidRecordError),
+    "count above the offsets": (patched(GOOD, 57, ">i", 5), errors.InvalidRecordError),
+    "no records": (patched(patched(GOOD, 57, ">i", 0), 23, ">i", -1), errors.InvalidRecordError),
+    "control batch": (patched(GOOD, 21, ">h", 0x20), errors.InvalidRecordError),
+    "delete horizon": (patched(GOOD, 21, ">h", 0x40), errors.InvalidRecordError),
+    "unknown codec": (patched(GOOD, 21, ">h", 5), errors.InvalidRecordError),
+    "producer without sequence": (patched(GOOD, 53, ">i", -1), errors.InvalidRecordError),
+    "producer without epoch": (patched(GOOD, 51, ">h", -1), errors.InvalidRecordError),
+    "transaction without producer": (patched(patched(GOOD, 43, ">q", -1), 21, ">h", 0x10), errors.InvalidRecordError),
 }
 
 
@@ -235,7 +227,7 @@ def test_a_produced_batch_is_refused_for(name: str) -> None:
 
 def test_a_produced_batch_may_be_as_large_as_the_topic_takes() -> None:
     assert isinstance(check_produced(GOOD, len(GOOD)), BatchHeader)
-    with pytest.raises(MessageTooLargeError, match=r"max\.message\.bytes"):
+    with pytest.raises(errors.MessageTooLargeError, match=r"max\.message\.bytes"):
         check_produced(GOOD, len(GOOD) - 1)
 
 
@@ -247,7 +239,7 @@ def test_control_batches_are_left_out_unless_asked_for() -> None:
 
 def test_a_bomb_in_a_batch_is_refused() -> None:
     bomb = build_batch([Record(0, 1, None, bytes(10_000_000))], codec=4)
-    with pytest.raises(OversizedError):
+    with pytest.raises(errors.OversizedError):
         read_records(bomb, max_bytes=LIMIT)
 
 
@@ -262,5 +254,5 @@ def test_damaged_records_raise_typed_errors_only() -> None:
                 bad[rng.randrange(HEADER_SIZE, len(bad))] = rng.randrange(256)
             try:
                 read_records(restamped(bad), max_bytes=LIMIT)
-            except LogeionError as error:
-                assert not isinstance(error, KafkaError) or isinstance(error, CorruptMessageError)
+            except errors.LogeionError as error:
+                assert not isinstance(error, errors.KafkaError) or isinstance(error, errors.CorruptMessageError)

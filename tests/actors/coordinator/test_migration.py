@@ -6,17 +6,9 @@ from typing import Any
 
 import pytest
 
+from logeion.actors import messages as m
 from logeion.actors.coordinator.classic import ClassicGroup
 from logeion.actors.coordinator.consumer import ConsumerGroup
-from logeion.actors.messages import (
-    DescribeGroup,
-    FetchOffsets,
-    GroupProtocol,
-    HeartbeatGroup,
-    LeaveGroup,
-    LeavingMember,
-    SyncGroup,
-)
 from logeion.actors.rules.consumer_protocol import (
     Subscription,
     read_assignment,
@@ -37,9 +29,9 @@ class Group(Driver):
         super().__init__(**settings)
         self.machine.migrates = True
 
-    def protocols(self, owned: list[int] | None = None) -> list[GroupProtocol]:
+    def protocols(self, owned: list[int] | None = None) -> list[m.GroupProtocol]:
         held = [("t", number) for number in owned or []]
-        return [GroupProtocol(name="range", metadata=write_subscription(Subscription(3, ["t"], held, 1)))]
+        return [m.GroupProtocol(name="range", metadata=write_subscription(Subscription(3, ["t"], held, 1)))]
 
     def joins(self, member: str = "", owned: list[int] | None = None, **changes: Any) -> Any:
         """The answer to this join; the member is alone in what it waits for."""
@@ -47,10 +39,10 @@ class Group(Driver):
 
     def syncs(self, member: str, generation: int, **assignments: list[int]) -> Any:
         shares = {name: write_assignment(3, [("t", p) for p in some]) for name, some in assignments.items()}
-        return self.ask(SyncGroup(group="g", generation=generation, member_id=member, assignments=shares))
+        return self.ask(m.SyncGroup(group="g", generation=generation, member_id=member, assignments=shares))
 
     def beats(self, member: str, generation: int) -> int:
-        return int(self.ask(HeartbeatGroup(group="g", generation=generation, member_id=member)).code)
+        return int(self.ask(m.HeartbeatGroup(group="g", generation=generation, member_id=member)).code)
 
     def classic(self) -> tuple[str, int]:
         """One classic member that owns all; its id and generation."""
@@ -78,8 +70,8 @@ def test_a_live_classic_group_takes_a_consumer_in_and_hands_over_what_was_given_
     got = given(group.ask(beat("new", new.member_epoch))) or []
     assert sorted(kept + got) == ALL and len(kept) == len(got) == 2
     assert group.beats(old, again.generation) == 0
-    assert group.ask(DescribeGroup(group="g")).group_type == "consumer"
-    assert [offset.offset for offset in group.ask(FetchOffsets(group="g", partitions=[("t", 0)])).offsets] == [3]
+    assert group.ask(m.DescribeGroup(group="g")).group_type == "consumer"
+    assert [offset.offset for offset in group.ask(m.FetchOffsets(group="g", partitions=[("t", 0)])).offsets] == [3]
 
 
 def test_a_cooperative_member_gives_up_only_what_it_must_and_says_when_it_has() -> None:
@@ -108,7 +100,7 @@ def test_the_last_consumer_that_leaves_makes_it_a_classic_group_again() -> None:
     for coordinator in (group, group.reborn()):
         assert isinstance(coordinator.machine.membership, ClassicGroup)
         coordinator.wait(7.0)
-        code = coordinator.ask(HeartbeatGroup(group="g", generation=again.generation, member_id=old)).code
+        code = coordinator.ask(m.HeartbeatGroup(group="g", generation=again.generation, member_id=old)).code
         assert code == REBALANCING, "what the consumer had is nobody's yet"
     joined = group.joins(old)
     assert joined.generation > new.member_epoch and joined.leader == old
@@ -152,7 +144,7 @@ def test_joins_and_syncs_that_wait_are_answered_when_the_protocol_changes() -> N
     second = other.join(protocols=other.protocols())
     back = other.joins(first.member_id)
     follower = other.answers[second].member_id
-    parked = other.send(SyncGroup(group="g", generation=back.generation, member_id=follower))
+    parked = other.send(m.SyncGroup(group="g", generation=back.generation, member_id=follower))
     assert other.ask(beat("new", 0)).code == 0
     assert other.answers[parked].code == REBALANCING
 
@@ -197,7 +189,7 @@ def test_a_coordinator_that_dies_on_the_way_knows_both_kinds_of_members() -> Non
     kept = shares(group.syncs(old, again.generation))
     back = group.reborn()
     assert isinstance(back.machine.membership, ConsumerGroup)
-    assert back.ask(HeartbeatGroup(group="g", generation=again.generation, member_id=old)).code == 0
+    assert back.ask(m.HeartbeatGroup(group="g", generation=again.generation, member_id=old)).code == 0
     assert sorted((given(back.ask(beat("new", new.member_epoch))) or []) + kept) == ALL
 
 
@@ -207,7 +199,7 @@ def test_a_classic_member_that_is_gone_leaves_its_partitions_to_the_others(how: 
     old, _ = group.classic()
     new = group.ask(beat("new", 0))
     if how == "leaves":
-        group.ask(LeaveGroup(group="g", members=[LeavingMember(member_id=old)]))
+        group.ask(m.LeaveGroup(group="g", members=[m.LeavingMember(member_id=old)]))
     else:
         group.wait(11.0)
     assert given(group.ask(beat("new", new.member_epoch))) == ALL

@@ -4,27 +4,21 @@ from __future__ import annotations
 
 from typing import Any
 
-from logeion.actors.messages import (
-    CommitOffsets,
-    ConsumerHeartbeat,
-    DeleteGroup,
-    InTransaction,
-    OffsetToCommit,
-)
+from logeion.actors import messages as m
 from logeion.wire import errors
 from tests.actors.coordinator.test_machine import TOPIC_ID, Driver
 
 UNKNOWN, ILLEGAL = errors.UnknownMemberIdError.code, errors.IllegalGenerationError.code
-TRANSACTION = InTransaction(producer_id=1, producer_epoch=0, enlisted_at=0)
+TRANSACTION = m.InTransaction(producer_id=1, producer_epoch=0, enlisted_at=0)
 
 
-def at(offset: int, **more: Any) -> list[OffsetToCommit]:
-    return [OffsetToCommit(topic="t", partition=0, offset=offset, **{"topic_id": TOPIC_ID} | more)]
+def at(offset: int, **more: Any) -> list[m.OffsetToCommit]:
+    return [m.OffsetToCommit(topic="t", partition=0, offset=offset, **{"topic_id": TOPIC_ID} | more)]
 
 
 def commit(group: Driver, member_id: str = "", generation: int = -1, **more: Any) -> int:
     request = {"offsets": at(5), "transaction": TRANSACTION} | more
-    return group.ask(CommitOffsets(group="g", generation=generation, member_id=member_id, **request)).code
+    return group.ask(m.CommitOffsets(group="g", generation=generation, member_id=member_id, **request)).code
 
 
 def test_a_classic_group_fences_old_members_but_not_a_producer_that_names_no_member() -> None:
@@ -48,7 +42,7 @@ def test_a_rebalance_does_not_refuse_the_offsets_of_a_transaction() -> None:
 def test_a_consumer_group_fences_with_the_codes_that_producers_know() -> None:
     group = Driver()
     joining = {"rebalance_timeout_ms": 1, "subscribed_topics": ["t"], "owned": [], "client_id": "", "client_host": ""}
-    epoch = group.ask(ConsumerHeartbeat(group="g", member_id="a", member_epoch=0, **joining)).member_epoch
+    epoch = group.ask(m.ConsumerHeartbeat(group="g", member_id="a", member_epoch=0, **joining)).member_epoch
     assert [commit(group, "a", epoch - 1), commit(group, "b", epoch)] == [ILLEGAL, UNKNOWN]
     assert commit(group, "a", epoch) == commit(group) == 0
 
@@ -82,5 +76,5 @@ def test_a_position_in_doubt_is_deleted_with_its_group_or_topic() -> None:
     commit(group)
     assert [record.value for record in group.machine.topics_gone([TOPIC_ID]).records] == [None]
     commit(group)
-    assert group.ask(DeleteGroup(group="g")).code == 0
+    assert group.ask(m.DeleteGroup(group="g")).code == 0
     assert [stored.value for stored in group.log] == [None] and not group.machine.exists

@@ -24,16 +24,7 @@ from logeion.actors.settings.config import Config, NodeSection
 from logeion.log.config import LogConfig
 from logeion.log.files import Files
 from logeion.log.log import Log
-from logeion.wire.apis import (
-    FetchPartition,
-    FetchRequest,
-    FetchResponse,
-    FetchTopic,
-    PartitionData,
-    PartitionProduceData,
-    ProduceRequest,
-    TopicProduceData,
-)
+from logeion.wire import apis
 from logeion.wire.buffers import FileRange
 from logeion.wire.records import Record, build_batch
 from tests.actors.gateway.gateway_world import RECORDS, partition
@@ -86,13 +77,13 @@ class Client(Exchange):
         self.from_files = False
 
     def answer(self, body: Any, on_sent: Callable[[], None] | None = None) -> None:
-        for topic in body.responses if isinstance(body, FetchResponse) else ():
+        for topic in body.responses if isinstance(body, apis.FetchResponse) else ():
             for row in topic.partitions:
                 if isinstance(place := row.records, FileRange):
                     row.records, self.from_files = os.pread(place.fd, place.size, place.position), True
         super().answer(body, on_sent)
 
-    async def rows(self) -> list[PartitionData]:
+    async def rows(self) -> list[apis.PartitionData]:
         await until(lambda: self.answers)
         return [row for topic in self.answers[0].responses for row in topic.partitions]
 
@@ -140,9 +131,9 @@ class Gateway:
 
     async def produce(self, records: bytes = batch(), index: int = 0) -> int:
         """The offset that is acknowledged."""
-        client, data = Client(), PartitionProduceData(index=index, records=records)
-        topics = [TopicProduceData(name=NAME, partition_data=[data])]
-        produce(self.state.partitions, client, ProduceRequest(acks=-1, timeout_ms=HOUR_MS, topic_data=topics))  # type: ignore[arg-type]
+        client, data = Client(), apis.PartitionProduceData(index=index, records=records)
+        topics = [apis.TopicProduceData(name=NAME, partition_data=[data])]
+        produce(self.state.partitions, client, apis.ProduceRequest(acks=-1, timeout_ms=HOUR_MS, topic_data=topics))  # type: ignore[arg-type]
         await until(lambda: client.answers)
         [row] = client.answers[0].responses[0].partition_responses  # type: ignore[attr-defined]
         assert row.error_code == 0, row
@@ -152,14 +143,14 @@ class Gateway:
         self, offsets: dict[int, int], *, wait_ms: int = 0, session: tuple[int, int] = (0, -1), **options: Any
     ) -> Client:
         asked = [
-            FetchPartition(partition=offset, fetch_offset=at, partition_max_bytes=1 << 20)
+            apis.FetchPartition(partition=offset, fetch_offset=at, partition_max_bytes=1 << 20)
             for offset, at in offsets.items()
         ]
-        request = FetchRequest(
+        request = apis.FetchRequest(
             max_wait_ms=wait_ms,
             session_id=session[0],
             session_epoch=session[1],
-            topics=[FetchTopic(topic=NAME, partitions=asked)] if asked else [],
+            topics=[apis.FetchTopic(topic=NAME, partitions=asked)] if asked else [],
             **{"min_bytes": 1, "max_bytes": 1 << 20} | options,
         )
         client = Client()

@@ -16,19 +16,7 @@ from logeion.actors.gateway.transactions.producer_ids import init_producer_id
 from logeion.actors.lanes.lane import LaneClosed, RefusedError
 from logeion.actors.metadata.image import BrokerChanged, ConfigChanged
 from logeion.actors.settings.config import Config
-from logeion.wire.apis import (
-    DeleteRecordsPartition,
-    DeleteRecordsRequest,
-    DeleteRecordsTopic,
-    DescribableLogDirTopic,
-    DescribeClusterRequest,
-    DescribeLogDirsRequest,
-    FindCoordinatorRequest,
-    InitProducerIdRequest,
-    OffsetForLeaderEpochRequest,
-    OffsetForLeaderPartition,
-    OffsetForLeaderTopic,
-)
+from logeion.wire import apis
 from logeion.wire.errors import RequestTimedOutError
 from tests.actors.gateway.gateway_world import INTERNAL, ORDERS, RECORDS, World, partition
 
@@ -40,7 +28,7 @@ def ask(world: World, handler: Any, key: int, version: int, request: Any) -> Any
 
 @pytest.mark.parametrize("version", range(3))
 def test_the_cluster_as_the_client_can_reach_it(version: int) -> None:
-    request = DescribeClusterRequest(include_cluster_authorized_operations=True)
+    request = apis.DescribeClusterRequest(include_cluster_authorized_operations=True)
     ours = ask(World(), describe_cluster, 60, version, request)
     assert (ours.error_code, ours.cluster_id, ours.controller_id) == (0, "the-cluster", 1)
     brokers = [(broker.broker_id, broker.host, broker.port, broker.rack) for broker in ours.brokers]
@@ -52,7 +40,7 @@ def test_fenced_brokers_are_told_only_to_those_who_ask() -> None:
     world = World()
     world.image.apply(BrokerChanged(node=2, broker_epoch=2, fenced=True))
     for version, fenced, told in [(0, False, [1]), (2, False, [1]), (2, True, [1, 2])]:
-        ours = ask(world, describe_cluster, 60, version, DescribeClusterRequest(include_fenced_brokers=fenced))
+        ours = ask(world, describe_cluster, 60, version, apis.DescribeClusterRequest(include_fenced_brokers=fenced))
         assert [broker.broker_id for broker in ours.brokers] == told
         assert [broker.is_fenced for broker in ours.brokers] == [False, True][: len(told)]
 
@@ -73,7 +61,7 @@ def test_the_leader_of_the_quorum_is_the_controller(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(("endpoints", "code"), [(2, 114), (7, 115)])
 def test_controllers_have_no_port_of_kafkas(endpoints: int, code: int) -> None:
-    ours = ask(World(), describe_cluster, 60, 1, DescribeClusterRequest(endpoint_type=endpoints))
+    ours = ask(World(), describe_cluster, 60, 1, apis.DescribeClusterRequest(endpoint_type=endpoints))
     assert ours.error_code == code and ours.error_message
 
 
@@ -93,7 +81,7 @@ def sizes(topic_id: str, index: int, message: m.Message) -> m.Message:
 def test_sizes_of_the_partitions_that_answer(version: int, tmp_path: Path) -> None:
     world = World(tmp_path)
     world.partition = world.replica = sizes
-    ours = ask(world, describe_log_dirs, 35, version, DescribeLogDirsRequest(topics=None))
+    ours = ask(world, describe_log_dirs, 35, version, apis.DescribeLogDirsRequest(topics=None))
     [result] = ours.results
     assert (result.error_code, result.log_dir) == (0, str(tmp_path))
     [topic] = result.topics
@@ -109,8 +97,8 @@ def test_sizes_of_the_partitions_that_answer(version: int, tmp_path: Path) -> No
 def test_sizes_of_the_partitions_that_are_named(tmp_path: Path) -> None:
     world = World(tmp_path)
     world.partition = world.replica = sizes
-    topics = [DescribableLogDirTopic(topic="orders", partitions=[1, 9]), DescribableLogDirTopic(topic="x")]
-    ours = ask(world, describe_log_dirs, 35, 4, DescribeLogDirsRequest(topics=topics))
+    topics = [apis.DescribableLogDirTopic(topic="orders", partitions=[1, 9]), apis.DescribableLogDirTopic(topic="x")]
+    ours = ask(world, describe_log_dirs, 35, 4, apis.DescribeLogDirsRequest(topics=topics))
     [topic] = ours.results[0].topics
     assert [partition.partition_index for partition in topic.partitions] == [1]
 
@@ -133,7 +121,7 @@ def test_each_producer_gets_an_id_of_its_own_from_blocks(version: int) -> None:
     asked = blocks(world)
 
     async def three() -> list[Any]:
-        request = InitProducerIdRequest(transactional_id=None)
+        request = apis.InitProducerIdRequest(transactional_id=None)
         return await asyncio.gather(*(world.ask(init_producer_id, 22, version, request) for _ in range(3)))
 
     answers = [ours for ours, _ in asyncio.run(three())]
@@ -150,12 +138,12 @@ def test_each_producer_gets_an_id_of_its_own_from_blocks(version: int) -> None:
 def test_transactions_are_refused_until_their_feature_is_finalised(
     version: int, transactional_id: str, code: int
 ) -> None:
-    ours = ask(World(), init_producer_id, 22, version, InitProducerIdRequest(transactional_id=transactional_id))
+    ours = ask(World(), init_producer_id, 22, version, apis.InitProducerIdRequest(transactional_id=transactional_id))
     assert (ours.error_code, ours.producer_id, ours.producer_epoch) == (code, -1, -1)
 
 
 def test_an_id_without_its_epoch_is_refused() -> None:
-    request = InitProducerIdRequest(transactional_id=None, producer_id=5)
+    request = apis.InitProducerIdRequest(transactional_id=None, producer_id=5)
     assert ask(World(), init_producer_id, 22, 4, request).error_code == 42
 
 
@@ -169,7 +157,7 @@ def test_a_controller_that_goes_away_is_asked_again() -> None:
         raise LaneClosed("gone")
 
     world.controller = gone
-    ours = ask(world, init_producer_id, 22, 4, InitProducerIdRequest(transactional_id=None))
+    ours = ask(world, init_producer_id, 22, 4, apis.InitProducerIdRequest(transactional_id=None))
     assert (ours.error_code, ours.producer_id) == (0, 1000)
 
 
@@ -180,13 +168,15 @@ def test_a_controller_that_stays_away_is_answered_by_what_clients_ask_again_afte
         raise RequestTimedOutError("the controller cannot be reached")
 
     world.controller = away
-    ours = ask(world, init_producer_id, 22, 4, InitProducerIdRequest(transactional_id=None))
+    ours = ask(world, init_producer_id, 22, 4, apis.InitProducerIdRequest(transactional_id=None))
     assert ours.error_code == 14
 
 
 @pytest.mark.parametrize("version", range(7))
 def test_a_group_is_coordinated_by_the_leader_of_its_offsets_partition(version: int) -> None:
-    ours = ask(World(), find_coordinator, 10, version, FindCoordinatorRequest(key="g", coordinator_keys=["g", "h"]))
+    ours = ask(
+        World(), find_coordinator, 10, version, apis.FindCoordinatorRequest(key="g", coordinator_keys=["g", "h"])
+    )
     if version < 4:
         assert (ours.error_code, ours.node_id, ours.host, ours.port) == (0, 1, "127.0.0.1", 9092)
     else:
@@ -200,7 +190,7 @@ def test_a_group_of_another_nodes_partition_is_coordinated_there_unless_that_is_
     world = World()
     world.image.apply(partition(INTERNAL, 0, leader=2))
     world.image.apply(BrokerChanged(node=2, broker_epoch=2, fenced=fenced))
-    ours = ask(world, find_coordinator, 10, 4, FindCoordinatorRequest(coordinator_keys=["g"]))
+    ours = ask(world, find_coordinator, 10, 4, apis.FindCoordinatorRequest(coordinator_keys=["g"]))
     [coordinator] = ours.coordinators
     assert (coordinator.error_code, coordinator.node_id, coordinator.host) == (
         (15, -1, "") if fenced else (0, 2, "other")
@@ -209,14 +199,14 @@ def test_a_group_of_another_nodes_partition_is_coordinated_there_unless_that_is_
 
 @pytest.mark.parametrize(("key_type", "code"), [(1, 53), (7, 42)])
 def test_no_coordinator_is_found_without_the_feature_or_for_an_unknown_type(key_type: int, code: int) -> None:
-    request = FindCoordinatorRequest(key="tx", key_type=key_type, coordinator_keys=["tx"])
+    request = apis.FindCoordinatorRequest(key="tx", key_type=key_type, coordinator_keys=["tx"])
     assert ask(World(), find_coordinator, 10, 3, request).error_code == code
     assert ask(World(), find_coordinator, 10, 4, request).coordinators[0].error_code == code
 
 
 def trim(world: World, version: int, topic: str, *partitions: tuple[int, int]) -> Any:
-    asked = [DeleteRecordsPartition(partition_index=index, offset=offset) for index, offset in partitions]
-    request = DeleteRecordsRequest(topics=[DeleteRecordsTopic(name=topic, partitions=asked)], timeout_ms=1000)
+    asked = [apis.DeleteRecordsPartition(partition_index=index, offset=offset) for index, offset in partitions]
+    request = apis.DeleteRecordsRequest(topics=[apis.DeleteRecordsTopic(name=topic, partitions=asked)], timeout_ms=1000)
     [result] = ask(world, delete_records, 21, version, request).topics
     assert result.name == topic
     return [
@@ -257,10 +247,12 @@ def test_where_an_epoch_ended(version: int) -> None:
 
     world.partition = ends
     partitions = [
-        OffsetForLeaderPartition(partition=index, current_leader_epoch=current, leader_epoch=2)
+        apis.OffsetForLeaderPartition(partition=index, current_leader_epoch=current, leader_epoch=2)
         for index, current in [(0, -1), (0, 3), (0, 2), (0, 4), (1, -1), (9, -1)]
     ]
-    request = OffsetForLeaderEpochRequest(topics=[OffsetForLeaderTopic(topic="orders", partitions=partitions)])
+    request = apis.OffsetForLeaderEpochRequest(
+        topics=[apis.OffsetForLeaderTopic(topic="orders", partitions=partitions)]
+    )
     [topic] = ask(world, offset_for_leader_epoch, 23, version, request).topics
     rows = [
         (partition.partition, partition.error_code, partition.leader_epoch, partition.end_offset)

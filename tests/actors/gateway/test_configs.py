@@ -15,17 +15,7 @@ from logeion.actors.metadata.image import ConfigChanged
 from logeion.actors.settings.config import Config, StorageSection
 from logeion.actors.settings.resources import BROKER_CONFIGS
 from logeion.log.config import TOPIC_CONFIGS
-from logeion.wire.apis import (
-    AlterableConfig,
-    AlterConfigsRequest,
-    AlterConfigsResource,
-    DescribeConfigsRequest,
-    DescribeConfigsResource,
-    IncrementalAlterableConfig,
-    IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResource,
-    ListConfigResourcesRequest,
-)
+from logeion.wire import apis
 from tests.actors.gateway.gateway_world import World
 from tests.actors.gateway.test_topics_admin import governed
 
@@ -33,10 +23,10 @@ TOPIC, BROKER, LOGGER, METRICS, GROUP = 2, 4, 8, 16, 32
 
 
 def describe(world: World, version: int, kind: int, name: str, *keys: str, **more: Any) -> Any:
-    resource = DescribeConfigsResource(
+    resource = apis.DescribeConfigsResource(
         resource_type=kind, resource_name=name, configuration_keys=list(keys) if keys else None
     )
-    request = DescribeConfigsRequest(resources=[resource], **more)
+    request = apis.DescribeConfigsRequest(resources=[resource], **more)
     ours, _ = asyncio.run(world.ask(describe_configs, 32, version, request))
     [result] = ours.results
     assert (result.resource_type, result.resource_name) == (kind, name)
@@ -119,9 +109,11 @@ def test_the_cluster_wide_broker_defaults_are_empty() -> None:
 
 
 def incremental(world: World, version: int, kind: int, name: str, *changes: tuple[str, int, str | None]) -> Any:
-    configs = [IncrementalAlterableConfig(name=key, config_operation=op, value=value) for key, op, value in changes]
-    resource = IncrementalAlterConfigsResource(resource_type=kind, resource_name=name, configs=configs)
-    request = IncrementalAlterConfigsRequest(resources=[resource])
+    configs = [
+        apis.IncrementalAlterableConfig(name=key, config_operation=op, value=value) for key, op, value in changes
+    ]
+    resource = apis.IncrementalAlterConfigsResource(resource_type=kind, resource_name=name, configs=configs)
+    request = apis.IncrementalAlterConfigsRequest(resources=[resource])
     ours, _ = asyncio.run(world.ask(incremental_alter_configs, 44, version, request))
     return ours.responses[0]
 
@@ -167,10 +159,10 @@ def test_a_change_that_cannot_be_made_says_why(
 @pytest.mark.parametrize("version", range(3))
 def test_the_old_form_replaces_all_that_was_set(version: int) -> None:
     world = governed()
-    configs = [AlterableConfig(name="segment.bytes", value="1048576")]
-    resource = AlterConfigsResource(resource_type=TOPIC, resource_name="orders", configs=configs)
+    configs = [apis.AlterableConfig(name="segment.bytes", value="1048576")]
+    resource = apis.AlterConfigsResource(resource_type=TOPIC, resource_name="orders", configs=configs)
     for validate_only in (True, False):
-        request = AlterConfigsRequest(resources=[resource], validate_only=validate_only)
+        request = apis.AlterConfigsRequest(resources=[resource], validate_only=validate_only)
         ours, _ = asyncio.run(world.ask(alter_configs, 33, version, request))
         assert [(response.error_code, response.error_message) for response in ours.responses] == [(0, None)]
         now = world.image.configs_of("topic", "orders")
@@ -178,8 +170,10 @@ def test_the_old_form_replaces_all_that_was_set(version: int) -> None:
 
 
 def test_a_resource_that_is_listed_twice_is_refused() -> None:
-    resource = AlterConfigsResource(resource_type=TOPIC, resource_name="orders", configs=[])
-    ours, _ = asyncio.run(governed().ask(alter_configs, 33, 2, AlterConfigsRequest(resources=[resource, resource])))
+    resource = apis.AlterConfigsResource(resource_type=TOPIC, resource_name="orders", configs=[])
+    ours, _ = asyncio.run(
+        governed().ask(alter_configs, 33, 2, apis.AlterConfigsRequest(resources=[resource, resource]))
+    )
     assert [response.error_code for response in ours.responses] == [42, 42]
 
 
@@ -198,7 +192,7 @@ def test_resources_with_a_configuration_are_listed(
     world = World()
     for resource, name, key in (("group", "billing", "x"), ("client-metrics", "all", "y")):
         world.image.apply(ConfigChanged(resource=resource, name=name, key=key, value="1"))
-    request = ListConfigResourcesRequest(resource_types=kinds)
+    request = apis.ListConfigResourcesRequest(resource_types=kinds)
     answer, _ = asyncio.run(world.ask(list_config_resources, 74, version, request))
     assert answer.error_code == (35 if found is None else 0)
     rows = [(row.resource_type, row.resource_name) for row in answer.config_resources]

@@ -20,19 +20,6 @@ from logeion.actors.gateway.records.links import Link
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.lanes import kept_lane
 from logeion.actors.lanes.lane import Lane, LaneListener, introduce, socket_path
-from logeion.actors.messages import (
-    Committed,
-    GroupsListed,
-    Hello,
-    IndexRunning,
-    IndexStopped,
-    ListGroups,
-    PartitionRunning,
-    PartitionStopped,
-    PartitionWanted,
-    Ping,
-    Refused,
-)
 from logeion.actors.settings.config import Config
 from logeion.actors.storage.leader_state import StateFile
 from logeion.log.files import Files
@@ -42,8 +29,8 @@ from tests.actors.gateway.test_fetch import Exchange, fetching, state
 from tests.harness.async_polling import until
 
 
-def leader(epoch: int) -> Hello:
-    return Hello(
+def leader(epoch: int) -> m.Hello:
+    return m.Hello(
         actor="partition/orders-0", kind="partition", node=1, pid=os.getpid(), topic_id=ORDERS, partition=0, epoch=epoch
     )
 
@@ -67,7 +54,7 @@ def test_a_new_leader_that_node_names_before_the_old_ones_lane_is_gone_is_dialle
 
         def on_lane(lane: Lane) -> None:
             opened.append(lane)
-            lane.on_message = lambda lane, request, message, frame: lane.reply(request, Refused(code=6, reason="no"))
+            lane.on_message = lambda lane, request, message, frame: lane.reply(request, m.Refused(code=6, reason="no"))
 
         async def until_epoch(epoch: int) -> None:
             while not (
@@ -78,12 +65,12 @@ def test_a_new_leader_that_node_names_before_the_old_ones_lane_is_gone_is_dialle
         park(gateway)
         introduce(leader(3))
         first = LaneListener(loop, path, on_lane)
-        dialler.node_said(PartitionRunning(topic_id=ORDERS, partition=0, epoch=3))
+        dialler.node_said(m.PartitionRunning(topic_id=ORDERS, partition=0, epoch=3))
         await asyncio.wait_for(until_epoch(3), 5)
         introduce(leader(4))
         opened.clear()
         second = LaneListener(loop, path, on_lane)
-        dialler.node_said(PartitionRunning(topic_id=ORDERS, partition=0, epoch=4))
+        dialler.node_said(m.PartitionRunning(topic_id=ORDERS, partition=0, epoch=4))
         tasks = asyncio.all_tasks() - {asyncio.current_task()}
         await asyncio.wait_for(until_epoch(4), 5)
         await asyncio.wait_for(asyncio.gather(*tasks), 5)
@@ -108,12 +95,12 @@ def test_a_leader_that_node_says_serves_is_dialled_at_once_however_long_the_retr
         gateway.apply(0, len(RECORDS), RECORDS, False)
         dialler = Dialler(gateway, tmp_path)
         link = park(gateway)
-        dialler.node_said(PartitionRunning(topic_id=ORDERS, partition=0, epoch=3))
+        dialler.node_said(m.PartitionRunning(topic_id=ORDERS, partition=0, epoch=3))
         await asyncio.sleep(0.02)  # nothing may happen
         assert link.lane is None, "nobody listens yet"
         introduce(leader(4))
         listener = LaneListener(loop, socket_path(tmp_path, f"partition-{ORDERS}-0"), lambda lane: None)
-        dialler.node_said(PartitionRunning(topic_id=ORDERS, partition=0, epoch=4))
+        dialler.node_said(m.PartitionRunning(topic_id=ORDERS, partition=0, epoch=4))
         while link.lane is None:
             await asyncio.sleep(0.002)
         dialler.close()
@@ -130,9 +117,9 @@ async def test_node_hears_once_of_each_missing_leader_for_which_a_client_waits(t
     told: list[Any] = []
     dialler = Dialler(gateway, tmp_path, told.append)
     park(gateway).need()
-    assert told == [PartitionWanted(topic_id=ORDERS, partition=0)]
-    dialler.node_said(PartitionRunning(topic_id=ORDERS, partition=0, epoch=3))
-    dialler.node_said(PartitionStopped(topic_id=ORDERS, partition=0, epoch=3))
+    assert told == [m.PartitionWanted(topic_id=ORDERS, partition=0)]
+    dialler.node_said(m.PartitionRunning(topic_id=ORDERS, partition=0, epoch=3))
+    dialler.node_said(m.PartitionStopped(topic_id=ORDERS, partition=0, epoch=3))
     assert told == [told[0]] * 2
     dialler.close()
     gateway.close()
@@ -144,13 +131,13 @@ class Silent:
     closed = False
 
     async def request(self, message: object, payload: object = (), *, timeout_s: float) -> object:
-        return Refused(code=0, reason="reached")
+        return m.Refused(code=0, reason="reached")
 
 
 def test_a_controller_that_comes_and_goes_at_once_is_waited_for_again(tmp_path: Path) -> None:
     async def run() -> None:
         gateway = GatewayState(node=1, config=Config(), data_dir=tmp_path, loop=asyncio.get_running_loop())
-        asked = asyncio.ensure_future(gateway.cluster.ask_controller(Ping(), 5))
+        asked = asyncio.ensure_future(gateway.cluster.ask_controller(m.Ping(), 5))
         await asyncio.sleep(0)
         gateway.cluster.controller_connected(Silent())  # type: ignore[arg-type]
         gateway.cluster.controller_connected(None)
@@ -158,7 +145,7 @@ def test_a_controller_that_comes_and_goes_at_once_is_waited_for_again(tmp_path: 
             await asyncio.sleep(0)
         assert not asked.done()
         gateway.cluster.controller_connected(Silent())  # type: ignore[arg-type]
-        assert await asked == Refused(code=0, reason="reached")
+        assert await asked == m.Refused(code=0, reason="reached")
         gateway.close()
 
     asyncio.run(run())
@@ -171,7 +158,7 @@ def test_a_leader_that_comes_and_goes_at_once_is_waited_for_again(tmp_path: Path
         topic = gateway.cluster.image.topic_by_id(ORDERS)
         assert topic is not None
         link = gateway.partitions.link(topic, 0)
-        asked = asyncio.ensure_future(gateway.partitions.ask_partition(ORDERS, 0, lambda epoch: Ping(), 600))
+        asked = asyncio.ensure_future(gateway.partitions.ask_partition(ORDERS, 0, lambda epoch: m.Ping(), 600))
         await asyncio.sleep(0)
         link.lane = Silent()  # type: ignore[assignment]
         gateway.partitions.changed([link.key])
@@ -181,7 +168,7 @@ def test_a_leader_that_comes_and_goes_at_once_is_waited_for_again(tmp_path: Path
         assert not asked.done()
         link.lane = Silent()  # type: ignore[assignment]
         gateway.partitions.changed([link.key])
-        assert await asked == Refused(code=0, reason="reached")
+        assert await asked == m.Refused(code=0, reason="reached")
         gateway.close()
 
     asyncio.run(run())
@@ -191,10 +178,10 @@ def test_a_group_index_that_comes_and_goes_at_once_is_waited_for_again(tmp_path:
     async def run() -> None:
         gateway = GatewayState(node=1, config=Config(), data_dir=tmp_path, loop=asyncio.get_running_loop())
         groups = gateway.groups
-        asked = asyncio.ensure_future(groups.ask_index((INTERNAL, 0), ListGroups(), GroupsListed, Deadline(0.2)))
+        asked = asyncio.ensure_future(groups.ask_index((INTERNAL, 0), m.ListGroups(), m.GroupsListed, Deadline(0.2)))
         await asyncio.sleep(0)
-        groups.node_said(IndexRunning(topic_id=INTERNAL, partition=0, epoch=3, incarnation=5))
-        groups.node_said(IndexStopped(topic_id=INTERNAL, partition=0, incarnation=5))
+        groups.node_said(m.IndexRunning(topic_id=INTERNAL, partition=0, epoch=3, incarnation=5))
+        groups.node_said(m.IndexStopped(topic_id=INTERNAL, partition=0, incarnation=5))
         with pytest.raises(CoordinatorLoadInProgressError):
             await asked
         gateway.close()
@@ -214,11 +201,11 @@ def test_a_snapshot_that_leads_back_is_not_taken_and_its_lane_ends(tmp_path: Pat
 
         def on_lane(lane: Lane) -> None:
             lane.on_message = lambda lane, request, message, frame: lane.reply(
-                request, Committed(offset=0, next_offset=1, records=[], snapshot=True)
+                request, m.Committed(offset=0, next_offset=1, records=[], snapshot=True)
             )
             lane.on_closed = lambda lane, reason: over.append(reason)
 
-        introduce(Hello(actor="controller/1", kind="controller", node=1, pid=os.getpid()))
+        introduce(m.Hello(actor="controller/1", kind="controller", node=1, pid=os.getpid()))
         controller = LaneListener(loop, socket_path(tmp_path, "controller"), on_lane)
         dialler.start()
         async with asyncio.timeout(5):
@@ -244,7 +231,7 @@ class OnDemand:
         self.heard: list[m.AnyMessage] = []
         introduce(leader(3))
         self.listener = LaneListener(loop, socket_path(folder, f"partition-{ORDERS}-0"), self._on_lane)
-        self.dialler.node_said(PartitionRunning(topic_id=ORDERS, partition=0, epoch=3))
+        self.dialler.node_said(m.PartitionRunning(topic_id=ORDERS, partition=0, epoch=3))
 
     def _on_lane(self, lane: Lane) -> None:
         self.lanes.append(lane)
@@ -345,7 +332,7 @@ def test_the_state_file_is_believed_from_the_epoch_on_that_node_has_named(tmp_pa
         assert world.link.source.state is None
         told.write(state(5, epoch=3))
         assert world.link.source.look() and world.link.source.state == state(5)
-        world.dialler.node_said(PartitionRunning(topic_id=ORDERS, partition=0, epoch=4))
+        world.dialler.node_said(m.PartitionRunning(topic_id=ORDERS, partition=0, epoch=4))
         assert not world.link.source.look()
         assert not world.lanes
         told.close()
@@ -358,10 +345,10 @@ def test_who_waits_for_a_leader_that_ends_while_it_is_dialled_gets_the_next_one(
         part, told = Part(), list[bool]()
         world.link.submit(Held(part, True, -1, 5_000))  # type: ignore[arg-type]
         world.link.source.refresh(told.append)
-        world.dialler.node_said(PartitionStopped(topic_id=ORDERS, partition=0, epoch=3))
+        world.dialler.node_said(m.PartitionStopped(topic_id=ORDERS, partition=0, epoch=3))
         assert told == [False] and not world.gateway.cluster.running(ORDERS, 0) and not world.dialler._dialling
         introduce(leader(4))
-        world.dialler.node_said(PartitionRunning(topic_id=ORDERS, partition=0, epoch=4))
+        world.dialler.node_said(m.PartitionRunning(topic_id=ORDERS, partition=0, epoch=4))
         await until(lambda: part.answers)
         assert isinstance(part.answers[0], m.Appended) and [append.epoch for append in world.appends] == [4]
 
@@ -371,11 +358,11 @@ def test_who_waits_for_a_leader_that_ends_while_it_is_dialled_gets_the_next_one(
 def test_a_partition_is_offline_until_node_names_a_leader_again(tmp_path: Path) -> None:
     async def body(world: OnDemand) -> None:
         gateway, part = world.gateway, Part()
-        world.dialler.node_said(PartitionStopped(topic_id=ORDERS, partition=0, epoch=3, cause="its disk", code=56))
+        world.dialler.node_said(m.PartitionStopped(topic_id=ORDERS, partition=0, epoch=3, cause="its disk", code=56))
         shown = gateway.cluster.shown
         world.link.submit(Held(part, True, -1, 5_000))  # type: ignore[arg-type]
         assert gateway.cluster.offline(ORDERS, 0) and isinstance(part.answers[0], KafkaError)
-        world.dialler.node_said(PartitionRunning(topic_id=ORDERS, partition=0, epoch=4))
+        world.dialler.node_said(m.PartitionRunning(topic_id=ORDERS, partition=0, epoch=4))
         assert not gateway.cluster.offline(ORDERS, 0) and gateway.cluster.shown != shown
 
     on_demand(tmp_path, body)

@@ -9,20 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from logeion.actors.gateway.records.fetch_sessions import EVICTION_MS, HIGHEST, NAME_MAX, Bed, Sessions, Visit
-from logeion.wire.apis import (
-    FetchableTopicResponse,
-    FetchPartition,
-    FetchRequest,
-    FetchResponse,
-    FetchTopic,
-    ForgottenTopic,
-    PartitionData,
-)
-from logeion.wire.errors import (
-    FetchSessionIdNotFoundError,
-    FetchSessionTopicIdError,
-    InvalidFetchSessionEpochError,
-)
+from logeion.wire import apis, errors
 
 Place = tuple[str, int]
 LATER = EVICTION_MS + 1
@@ -36,34 +23,34 @@ def numbers() -> Any:
 
 def request(
     session: tuple[int, int], positions: dict[Place, int], forget: tuple[Place, ...] = (), *, by_id: bool = False
-) -> FetchRequest:
+) -> apis.FetchRequest:
     name = "topic_id" if by_id else "topic"
-    return FetchRequest(
+    return apis.FetchRequest(
         session_id=session[0],
         session_epoch=session[1],
         topics=[
-            FetchTopic(**{name: topic}, partitions=[FetchPartition(partition=number, fetch_offset=offset)])
+            apis.FetchTopic(**{name: topic}, partitions=[apis.FetchPartition(partition=number, fetch_offset=offset)])
             for (topic, number), offset in positions.items()
         ],
-        forgotten_topics_data=[ForgottenTopic(**{name: topic}, partitions=[number]) for topic, number in forget],
+        forgotten_topics_data=[apis.ForgottenTopic(**{name: topic}, partitions=[number]) for topic, number in forget],
     )
 
 
-def visited(sessions: Sessions, asked: FetchRequest, by_id: bool, now_ms: int) -> Visit:
+def visited(sessions: Sessions, asked: apis.FetchRequest, by_id: bool, now_ms: int) -> Visit:
     """The visit as the first attempt of its fetch finds it."""
     visit = sessions.visit(asked, by_id, now_ms)
     visit.renew(0)
     return visit
 
 
-def served(visit: Visit, log: dict[Place, PartitionData], now_ms: int = 0) -> FetchResponse:
+def served(visit: Visit, log: dict[Place, apis.PartitionData], now_ms: int = 0) -> apis.FetchResponse:
     """The answer to this fetch, of a broker that has this to say of each partition."""
-    response = FetchResponse(
+    response = apis.FetchResponse(
         responses=[
-            FetchableTopicResponse(
+            apis.FetchableTopicResponse(
                 topic=name,
                 partitions=[
-                    PartitionData(
+                    apis.PartitionData(
                         partition_index=asked.partition,
                         error_code=log[name, asked.partition].error_code,
                         high_watermark=log[name, asked.partition].high_watermark,
@@ -80,12 +67,14 @@ def served(visit: Visit, log: dict[Place, PartitionData], now_ms: int = 0) -> Fe
     return response
 
 
-def shown(response: FetchResponse) -> list[Place]:
+def shown(response: apis.FetchResponse) -> list[Place]:
     return [(topic.topic, partition.partition_index) for topic in response.responses for partition in topic.partitions]
 
 
-def log_of(*places: Place, end: int = 0) -> dict[Place, PartitionData]:
-    return {place: PartitionData(partition_index=place[1], high_watermark=end, log_start_offset=0) for place in places}
+def log_of(*places: Place, end: int = 0) -> dict[Place, apis.PartitionData]:
+    return {
+        place: apis.PartitionData(partition_index=place[1], high_watermark=end, log_start_offset=0) for place in places
+    }
 
 
 def opened(sessions: Sessions, *places: Place, now_ms: int = 0) -> int:
@@ -148,12 +137,12 @@ def test_forgotten_partitions_are_gone_and_a_session_without_any_ends() -> None:
 def test_wrong_ids_epochs_and_names_are_refused_as_kafka_does() -> None:
     sessions = Sessions(numbers())
     number = opened(sessions, A)
-    with pytest.raises(FetchSessionIdNotFoundError):
+    with pytest.raises(errors.FetchSessionIdNotFoundError):
         visited(sessions, request((number + 1, 1), {}), False, 0)
     for epoch in (2, HIGHEST):
-        with pytest.raises(InvalidFetchSessionEpochError):
+        with pytest.raises(errors.InvalidFetchSessionEpochError):
             visited(sessions, request((number, epoch), {}), False, 0)
-    with pytest.raises(FetchSessionTopicIdError):
+    with pytest.raises(errors.FetchSessionTopicIdError):
         visited(sessions, request((number, 1), {}, by_id=True), True, 0)
     # None of these has moved it.
     assert visited(sessions, request((number, 1), {}), False, 0).topics
@@ -175,7 +164,7 @@ def test_an_answer_that_comes_after_the_next_request_says_so() -> None:
     parked = visited(sessions, request((number, 1), {}), False, 0)
     visited(sessions, request((number, 2), {}), False, 0)
     late = served(parked, log_of(A, end=3))
-    assert late.error_code == InvalidFetchSessionEpochError.code and not late.responses
+    assert late.error_code == errors.InvalidFetchSessionEpochError.code and not late.responses
 
 
 def test_the_epoch_begins_anew_at_one_after_the_highest() -> None:
@@ -196,7 +185,7 @@ def test_who_finds_no_room_has_no_session_and_the_idle_and_the_small_make_room()
     assert opened(sessions, A, now_ms=LATER) == 0
     third = opened(sessions, A, B, now_ms=LATER)
     assert third
-    with pytest.raises(FetchSessionIdNotFoundError):
+    with pytest.raises(errors.FetchSessionIdNotFoundError):
         visited(sessions, request((small, 2), {}), False, LATER)
     # Whoever was silent for so long goes for anybody.
     assert opened(sessions, A, now_ms=2 * LATER + 1)
@@ -206,7 +195,7 @@ def test_partitions_of_all_sessions_have_one_limit() -> None:
     sessions = Sessions(numbers(), partitions=4)
     first, second = opened(sessions, A, B), opened(sessions, A)
     assert opened(sessions, B, C) == 0 and sessions.partitions == 3
-    with pytest.raises(FetchSessionIdNotFoundError):
+    with pytest.raises(errors.FetchSessionIdNotFoundError):
         visited(sessions, request((second, 1), {B: 0, C: 0}), False, 0)
     assert sessions.partitions == 2
     assert visited(sessions, request((first, 1), {C: 0, ("d", 0): 0}), False, 0).topics
@@ -218,7 +207,7 @@ def test_names_that_no_topic_can_have_are_not_remembered() -> None:
     long = ("x" * (NAME_MAX + 1), 0)
     assert opened(sessions, long) == 0
     number = opened(sessions, A)
-    with pytest.raises(FetchSessionIdNotFoundError):
+    with pytest.raises(errors.FetchSessionIdNotFoundError):
         visited(sessions, request((number, 1), {B: 0, C: 0, long: 0}), False, 0)
     assert not len(sessions) and not sessions.partitions
 
@@ -324,7 +313,7 @@ def test_who_reads_in_a_session_knows_what_he_would_know_without_one(
             # "lose": the broker has forgotten it.
             if then == "lose" and session[1]:
                 sessions._end(session[0])
-                with pytest.raises(FetchSessionIdNotFoundError):
+                with pytest.raises(errors.FetchSessionIdNotFoundError):
                     visited(sessions, request(session, {}), False, 0)
             # Whatever there was ends with the full fetch that names it.
             session, sent, known = (session[0], 0), {}, {}

@@ -24,15 +24,7 @@ from logeion.actors.lanes.lane import Lane, LaneListener, introduce, socket_path
 from logeion.actors.messages import Advanced, AnyMessage, Append, Appended, Hello, PartitionRunning, Refused, Watch
 from logeion.actors.metadata.image import BrokerChanged, BrokerRegistered
 from logeion.actors.settings.config import ClusterSection, Config, GatewaySection
-from logeion.wire.apis import (
-    FetchPartition,
-    FetchRequest,
-    FetchTopic,
-    PartitionProduceData,
-    ProduceRequest,
-    Struct,
-    TopicProduceData,
-)
+from logeion.wire import apis
 from logeion.wire.batch import read_header
 from logeion.wire.codec import decode_response, encode_request
 from logeion.wire.records import Record, build_batch
@@ -112,15 +104,15 @@ class Client:
         self._asked: list[tuple[int, int]] = []
         self._reading = asyncio.ensure_future(self._read())
 
-    async def ask(self, key: int, version: int, body: Struct) -> None:
+    async def ask(self, key: int, version: int, body: apis.Struct) -> None:
         pieces = encode_request(key, version, len(self._asked), "c", body)
         self._asked.append((key, version))
         await asyncio.get_running_loop().sock_sendall(self.sock, b"".join(bytes(piece) for piece in pieces))  # type: ignore[arg-type]
 
     async def produce(self, number: int, *, producer: int = 7, timeout_ms: int = 20_000) -> None:
-        data = PartitionProduceData(index=0, records=memoryview(batch(number, producer)))
-        topics = [TopicProduceData(name="orders", partition_data=[data])]
-        await self.ask(PRODUCE, PRODUCE_VERSION, ProduceRequest(acks=-1, timeout_ms=timeout_ms, topic_data=topics))
+        data = apis.PartitionProduceData(index=0, records=memoryview(batch(number, producer)))
+        topics = [apis.TopicProduceData(name="orders", partition_data=[data])]
+        await self.ask(PRODUCE, PRODUCE_VERSION, apis.ProduceRequest(acks=-1, timeout_ms=timeout_ms, topic_data=topics))
 
     async def _read(self) -> None:
         data = b""
@@ -451,9 +443,11 @@ def test_a_parked_fetch_is_told_at_once_who_leads_now(in_world: Any) -> None:
     async def body(world: World) -> None:
         await world.leader(world.here, 3)
         client = await world.client()
-        asked = FetchTopic(topic_id=ORDERS, partitions=[FetchPartition(partition=0, partition_max_bytes=1000)])
+        asked = apis.FetchTopic(
+            topic_id=ORDERS, partitions=[apis.FetchPartition(partition=0, partition_max_bytes=1000)]
+        )
         await client.ask(
-            FETCH, FETCH_VERSION, FetchRequest(max_wait_ms=20_000, min_bytes=1, max_bytes=1000, topics=[asked])
+            FETCH, FETCH_VERSION, apis.FetchRequest(max_wait_ms=20_000, min_bytes=1, max_bytes=1000, topics=[asked])
         )
         await until(lambda: len(world.gateway.partitions.parked_fetches))
         world.lead(2, 4)

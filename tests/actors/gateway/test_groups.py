@@ -27,31 +27,7 @@ from logeion.actors.gateway.groups.membership import (
     sync_group,
 )
 from logeion.actors.gateway.groups.offsets import offset_commit, offset_delete, offset_fetch
-from logeion.wire import errors
-from logeion.wire.apis import (
-    ConsumerGroupDescribeRequest,
-    ConsumerGroupHeartbeatRequest,
-    DeleteGroupsRequest,
-    DescribeGroupsRequest,
-    HeartbeatRequest,
-    JoinGroupRequest,
-    JoinGroupRequestProtocol,
-    LeaveGroupRequest,
-    ListGroupsRequest,
-    MemberIdentity,
-    OffsetCommitRequest,
-    OffsetCommitRequestPartition,
-    OffsetCommitRequestTopic,
-    OffsetDeleteRequest,
-    OffsetDeleteRequestPartition,
-    OffsetDeleteRequestTopic,
-    OffsetFetchRequest,
-    OffsetFetchRequestGroup,
-    OffsetFetchRequestTopic,
-    OffsetFetchRequestTopics,
-    SyncGroupRequest,
-    SyncGroupRequestAssignment,
-)
+from logeion.wire import apis, errors
 from tests.actors.gateway.gateway_world import ORDERS, World
 
 NOWHERE = "f" * 32
@@ -111,31 +87,31 @@ class GroupWorld(World):
             "rebalance_timeout_ms": 20_000,
             "member_id": member_id,
             "protocol_type": "consumer",
-            "protocols": [JoinGroupRequestProtocol(name="range", metadata=SUBSCRIPTION)],
+            "protocols": [apis.JoinGroupRequestProtocol(name="range", metadata=SUBSCRIPTION)],
         }
-        return self.call(join_group, 11, version, JoinGroupRequest(**(fields | changes)))
+        return self.call(join_group, 11, version, apis.JoinGroupRequest(**(fields | changes)))
 
     def member(self) -> str:
         """The id of the one member of a settled group."""
         member_id = str(self.join().member_id)
         assert self.join(member_id=member_id).error_code == 0
-        request = SyncGroupRequest(
+        request = apis.SyncGroupRequest(
             group_id="g",
             generation_id=1,
             member_id=member_id,
-            assignments=[SyncGroupRequestAssignment(member_id=member_id, assignment=b"all")],
+            assignments=[apis.SyncGroupRequestAssignment(member_id=member_id, assignment=b"all")],
         )
         assert self.call(sync_group, 14, 5, request).assignment == b"all"
         return member_id
 
     def commit(self, version: int, partition: int = 0, offset: int = 7, **changes: Any) -> list[int]:
-        row = OffsetCommitRequestPartition(
+        row = apis.OffsetCommitRequestPartition(
             partition_index=partition, committed_offset=offset, committed_metadata=changes.pop("metadata", "note")
         )
-        topic = OffsetCommitRequestTopic(
+        topic = apis.OffsetCommitRequestTopic(
             name=changes.pop("topic", "orders"), topic_id=changes.pop("topic_id", ORDERS), partitions=[row]
         )
-        request = OffsetCommitRequest(**({"group_id": "g", "topics": [topic]} | changes))
+        request = apis.OffsetCommitRequest(**({"group_id": "g", "topics": [topic]} | changes))
         answer = self.call(offset_commit, 8, version, request)
         return [partition.error_code for topic in answer.topics for partition in topic.partitions]
 
@@ -160,12 +136,12 @@ def test_joining_gives_an_id_first_where_the_version_knows_that(version: int) ->
 def test_a_group_without_a_name_and_metadata_that_cannot_be_stored_are_refused_before_they_do_harm() -> None:
     world = GroupWorld()
     assert world.join(group_id="").error_code == errors.InvalidGroupIdError.code
-    huge = [JoinGroupRequestProtocol(name="range", metadata=bytes(3 << 20))]
+    huge = [apis.JoinGroupRequestProtocol(name="range", metadata=bytes(3 << 20))]
     assert world.join(protocols=huge).error_code == errors.UnknownServerError.code
     assert world.groups.machines == {}
     member = world.member()
-    assignments = [SyncGroupRequestAssignment(member_id=member, assignment=bytes(3 << 20))]
-    request = SyncGroupRequest(group_id="g", generation_id=1, member_id=member, assignments=assignments)
+    assignments = [apis.SyncGroupRequestAssignment(member_id=member, assignment=bytes(3 << 20))]
+    request = apis.SyncGroupRequest(group_id="g", generation_id=1, member_id=member, assignments=assignments)
     assert world.call(sync_group, 14, 5, request).error_code == errors.UnknownServerError.code
 
 
@@ -173,7 +149,7 @@ def test_a_group_without_a_name_and_metadata_that_cannot_be_stored_are_refused_b
 def test_a_heartbeat_to_a_group_that_still_loads_is_well(version: int) -> None:
     world = GroupWorld()
     world.groups.refusal = errors.CoordinatorLoadInProgressError("it starts")
-    assert world.call(heartbeat, 12, version, HeartbeatRequest(group_id="g")).error_code == 0
+    assert world.call(heartbeat, 12, version, apis.HeartbeatRequest(group_id="g")).error_code == 0
     assert world.join().error_code == errors.CoordinatorLoadInProgressError.code
 
 
@@ -182,26 +158,28 @@ def test_a_refusal_of_the_coordinator_is_the_clients_code_in_every_answer() -> N
     world.groups.refusal = errors.NotCoordinatorError("it died")
     code = errors.NotCoordinatorError.code
     assert world.join().error_code == code
-    assert world.call(sync_group, 14, 5, SyncGroupRequest(group_id="g")).error_code == code
-    assert world.call(heartbeat, 12, 4, HeartbeatRequest(group_id="g")).error_code == code
-    assert world.call(leave_group, 13, 5, LeaveGroupRequest(group_id="g")).error_code == code
+    assert world.call(sync_group, 14, 5, apis.SyncGroupRequest(group_id="g")).error_code == code
+    assert world.call(heartbeat, 12, 4, apis.HeartbeatRequest(group_id="g")).error_code == code
+    assert world.call(leave_group, 13, 5, apis.LeaveGroupRequest(group_id="g")).error_code == code
     assert world.commit(9) == [code]
     for version in (1, 2, 7):
         answer = world.call(
             offset_fetch,
             9,
             version,
-            OffsetFetchRequest(group_id="g", topics=[OffsetFetchRequestTopic(name="orders", partition_indexes=[0])]),
+            apis.OffsetFetchRequest(
+                group_id="g", topics=[apis.OffsetFetchRequestTopic(name="orders", partition_indexes=[0])]
+            ),
         )
         row = answer.topics[0].partitions[0]
         # aiokafka speaks version 3 and looks at the partitions only: without a code it would begin anew at offset 0.
         assert (answer.error_code, row.error_code) == (0 if version < 2 else code, code)
         assert row.committed_offset == -1
-    request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id="g", topics=None)])
+    request = apis.OffsetFetchRequest(groups=[apis.OffsetFetchRequestGroup(group_id="g", topics=None)])
     assert world.call(offset_fetch, 9, 8, request).groups[0].error_code == code
     assert world.call(consumer_group_heartbeat, 68, 1, beat()).error_code == code
-    assert world.call(delete_groups, 42, 2, DeleteGroupsRequest(groups_names=["g"])).results[0].error_code == code
-    assert world.call(describe_groups, 15, 6, DescribeGroupsRequest(groups=["g"])).groups[0].error_code == code
+    assert world.call(delete_groups, 42, 2, apis.DeleteGroupsRequest(groups_names=["g"])).results[0].error_code == code
+    assert world.call(describe_groups, 15, 6, apis.DescribeGroupsRequest(groups=["g"])).groups[0].error_code == code
 
 
 @pytest.mark.parametrize("version", range(5))
@@ -210,7 +188,7 @@ def test_heartbeats_know_member_and_generation(version: int) -> None:
     member = world.member()
 
     def beaten(member_id: str, generation: int) -> int:
-        request = HeartbeatRequest(group_id="g", generation_id=generation, member_id=member_id)
+        request = apis.HeartbeatRequest(group_id="g", generation_id=generation, member_id=member_id)
         return int(world.call(heartbeat, 12, version, request).error_code)
 
     assert [beaten(member, 1), beaten(member, 0), beaten("nobody", 1)] == [0, 22, 25]
@@ -220,8 +198,10 @@ def test_heartbeats_know_member_and_generation(version: int) -> None:
 def test_leaving_is_one_member_in_old_versions_and_several_in_new_ones(version: int) -> None:
     world = GroupWorld()
     member = world.member()
-    request = LeaveGroupRequest(
-        group_id="g", member_id=member, members=[MemberIdentity(member_id=member), MemberIdentity(member_id="nobody")]
+    request = apis.LeaveGroupRequest(
+        group_id="g",
+        member_id=member,
+        members=[apis.MemberIdentity(member_id=member), apis.MemberIdentity(member_id="nobody")],
     )
     answer = world.call(leave_group, 13, version, request)
     assert answer.error_code == 0
@@ -234,7 +214,9 @@ def test_leaving_is_one_member_in_old_versions_and_several_in_new_ones(version: 
 def test_members_with_very_long_ids_leave_in_several_messages() -> None:
     world = GroupWorld()
     ids = [*(str(number).ljust(30_000) for number in range(100)), world.member()]
-    request = LeaveGroupRequest(group_id="g", members=[MemberIdentity(member_id=group_id) for group_id in ids])
+    request = apis.LeaveGroupRequest(
+        group_id="g", members=[apis.MemberIdentity(member_id=group_id) for group_id in ids]
+    )
     with patch.object(GroupMachine, "handle", autospec=True, side_effect=GroupMachine.handle) as handle:
         answer = world.call(leave_group, 13, 5, request)
     assert [(member.member_id, member.error_code) for member in answer.members] == [
@@ -252,9 +234,9 @@ def test_what_is_committed_is_fetched_in_every_version(version: int) -> None:
     assert unknown == [errors.UnknownTopicIdError.code if version >= 10 else errors.UnknownTopicOrPartitionError.code]
     assert world.commit(version, metadata="x" * 5000) == [errors.OffsetMetadataTooLargeError.code]
     for fetching in range(1, 8):
-        asked = [OffsetFetchRequestTopic(name="orders", partition_indexes=[0, 1])]
+        asked = [apis.OffsetFetchRequestTopic(name="orders", partition_indexes=[0, 1])]
         for topics in [asked] if fetching < 2 else [asked, None]:
-            answer = world.call(offset_fetch, 9, fetching, OffsetFetchRequest(group_id="g", topics=topics))
+            answer = world.call(offset_fetch, 9, fetching, apis.OffsetFetchRequest(group_id="g", topics=topics))
             (topic,) = answer.topics
             rows = [
                 (partition.partition_index, partition.committed_offset, partition.metadata)
@@ -268,14 +250,14 @@ def test_several_groups_are_fetched_at_once_by_name_or_by_id(version: int) -> No
     world = GroupWorld()
     world.commit(9)
     topics = [
-        OffsetFetchRequestTopics(name="orders", topic_id=ORDERS, partition_indexes=[0]),
-        OffsetFetchRequestTopics(name="nope", topic_id=NOWHERE, partition_indexes=[0]),
+        apis.OffsetFetchRequestTopics(name="orders", topic_id=ORDERS, partition_indexes=[0]),
+        apis.OffsetFetchRequestTopics(name="nope", topic_id=NOWHERE, partition_indexes=[0]),
     ]
-    request = OffsetFetchRequest(
+    request = apis.OffsetFetchRequest(
         groups=[
-            OffsetFetchRequestGroup(group_id="g", topics=topics),
-            OffsetFetchRequestGroup(group_id="other", topics=None),
-            OffsetFetchRequestGroup(group_id="g", topics=None),
+            apis.OffsetFetchRequestGroup(group_id="g", topics=topics),
+            apis.OffsetFetchRequestGroup(group_id="other", topics=None),
+            apis.OffsetFetchRequestGroup(group_id="g", topics=None),
         ]
     )
     named, other, all_of_it = world.call(offset_fetch, 9, version, request).groups
@@ -294,8 +276,10 @@ def test_several_groups_are_fetched_at_once_by_name_or_by_id(version: int) -> No
 
 def test_a_commit_larger_than_a_record_batch_is_refused_as_a_whole() -> None:
     world = GroupWorld()
-    rows = [OffsetCommitRequestPartition(partition_index=0, committed_metadata="x" * 4000) for _ in range(3000)]
-    request = OffsetCommitRequest(group_id="g", topics=[OffsetCommitRequestTopic(name="orders", partitions=rows)])
+    rows = [apis.OffsetCommitRequestPartition(partition_index=0, committed_metadata="x" * 4000) for _ in range(3000)]
+    request = apis.OffsetCommitRequest(
+        group_id="g", topics=[apis.OffsetCommitRequestTopic(name="orders", partitions=rows)]
+    )
     codes = {partition.error_code for partition in world.call(offset_commit, 8, 9, request).topics[0].partitions}
     assert codes == {errors.InvalidCommitOffsetSizeError.code} and world.groups.machines == {}
 
@@ -304,7 +288,7 @@ def test_a_commit_larger_than_a_record_batch_is_refused_as_a_whole() -> None:
 def test_groups_are_described_and_unknown_ones_are_dead_or_not_found(version: int) -> None:
     world = GroupWorld()
     member = world.member()
-    request = DescribeGroupsRequest(groups=["g", "nope", ""], include_authorized_operations=version >= 3)
+    request = apis.DescribeGroupsRequest(groups=["g", "nope", ""], include_authorized_operations=version >= 3)
     group, nope, unnamed = world.call(describe_groups, 15, version, request).groups
     assert (group.group_state, group.protocol_type, group.protocol_data) == ("Stable", "consumer", "range")
     (described,) = group.members
@@ -324,7 +308,7 @@ def test_groups_are_listed_by_state_and_type(version: int) -> None:
     world.commit(9, group_id="simple")
 
     def listed(**filters: Any) -> list[str]:
-        answer = world.call(list_groups, 16, version, ListGroupsRequest(**filters))
+        answer = world.call(list_groups, 16, version, apis.ListGroupsRequest(**filters))
         return [group.group_id for group in answer.groups]
 
     assert listed() == ["g", "simple"]
@@ -339,7 +323,9 @@ def test_only_groups_without_members_are_deleted(version: int) -> None:
     world = GroupWorld()
     world.member()
     world.commit(9, group_id="simple")
-    results = world.call(delete_groups, 42, version, DeleteGroupsRequest(groups_names=["g", "simple", "nope"])).results
+    results = world.call(
+        delete_groups, 42, version, apis.DeleteGroupsRequest(groups_names=["g", "simple", "nope"])
+    ).results
     assert [(result.group_id, result.error_code) for result in results] == [("g", 68), ("simple", 0), ("nope", 69)]
 
 
@@ -347,16 +333,16 @@ def test_single_positions_are_deleted() -> None:
     world = GroupWorld()
     world.commit(9)
     world.commit(9, partition=1)
-    topic = OffsetDeleteRequestTopic(
-        name="orders", partitions=[OffsetDeleteRequestPartition(partition_index=at) for at in (0, 9)]
+    topic = apis.OffsetDeleteRequestTopic(
+        name="orders", partitions=[apis.OffsetDeleteRequestPartition(partition_index=at) for at in (0, 9)]
     )
-    answer = world.call(offset_delete, 47, 0, OffsetDeleteRequest(group_id="g", topics=[topic]))
+    answer = world.call(offset_delete, 47, 0, apis.OffsetDeleteRequest(group_id="g", topics=[topic]))
     assert [partition.error_code for partition in answer.topics[0].partitions] == [0, 3]
     assert list(world.groups.machines["g"].offsets.committed) == [("orders", 1)]
-    assert world.call(offset_delete, 47, 0, OffsetDeleteRequest(group_id="no", topics=[topic])).error_code == 69
+    assert world.call(offset_delete, 47, 0, apis.OffsetDeleteRequest(group_id="no", topics=[topic])).error_code == 69
 
 
-def beat(**changes: Any) -> ConsumerGroupHeartbeatRequest:
+def beat(**changes: Any) -> apis.ConsumerGroupHeartbeatRequest:
     fields: dict[str, Any] = {
         "group_id": "c",
         "member_id": "me",
@@ -365,7 +351,7 @@ def beat(**changes: Any) -> ConsumerGroupHeartbeatRequest:
         "subscribed_topic_names": ["orders"],
         "topic_partitions": [],
     }
-    return ConsumerGroupHeartbeatRequest(**(fields | changes))
+    return apis.ConsumerGroupHeartbeatRequest(**(fields | changes))
 
 
 @pytest.mark.parametrize("version", (0, 1))
@@ -380,9 +366,9 @@ def test_a_member_of_the_new_protocol_is_assigned_by_topic_id_and_described(vers
     assert refused.error_code == errors.UnsupportedAssignorError.code and "uniform" in refused.error_message
     nameless = world.call(consumer_group_heartbeat, 68, version, beat(member_id=""))
     assert nameless.error_code == (errors.InvalidRequestError.code if version else 0)
-    request = ConsumerGroupDescribeRequest(group_ids=["c", "nope"], include_authorized_operations=True)
+    request = apis.ConsumerGroupDescribeRequest(group_ids=["c", "nope"], include_authorized_operations=True)
     described, nope = world.call(consumer_group_describe, 69, version, request).groups
     assert described.members[0].assignment.topic_partitions[0].topic_name == "orders"
     assert (described.assignor_name, nope.error_code) == ("uniform", errors.GroupIdNotFoundError.code)
-    classic = world.call(describe_groups, 15, 5, DescribeGroupsRequest(groups=["c"])).groups[0]
+    classic = world.call(describe_groups, 15, 5, apis.DescribeGroupsRequest(groups=["c"])).groups[0]
     assert classic.group_state == "Dead", "the old request does not know groups of the new protocol"

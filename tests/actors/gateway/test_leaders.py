@@ -14,18 +14,10 @@ from logeion.actors.gateway.admin.leaders import (
     list_partition_reassignments,
 )
 from logeion.actors.lanes.lane import LaneClosed, RefusedError
-from logeion.wire.apis import (
-    AlterPartitionReassignmentsRequest,
-    ElectLeadersRequest,
-    ListPartitionReassignmentsRequest,
-    ListPartitionReassignmentsTopics,
-    ReassignablePartition,
-    ReassignableTopic,
-    TopicPartitionsToElect,
-)
+from logeion.wire import apis
 from tests.actors.gateway.gateway_world import ORDERS, World, partition
 
-ELECT = ElectLeadersRequest(topic_partitions=[TopicPartitionsToElect(topic="orders", partitions=[0, 1, 0])])
+ELECT = apis.ElectLeadersRequest(topic_partitions=[apis.TopicPartitionsToElect(topic="orders", partitions=[0, 1, 0])])
 
 
 def ask(world: World, handler: Any, key: int, version: int, request: Any) -> Any:
@@ -81,7 +73,7 @@ def test_leaders_are_elected_partition_by_partition(version: int) -> None:
 def test_asked_for_all_partitions_it_tells_of_those_that_needed_it() -> None:
     world, asked = World(), []
     world.controller = deciding(asked, 84, 0)
-    ours = ask(world, elect_leaders, 43, 2, ElectLeadersRequest(topic_partitions=None))
+    ours = ask(world, elect_leaders, 43, 2, apis.ElectLeadersRequest(topic_partitions=None))
     assert elected(ours) == [("orders", 1, 0, None)]
     assert asked == [m.ElectLeaders(partitions=None)]
 
@@ -99,9 +91,13 @@ def test_an_unknown_type_of_election_is_refused(version: int) -> None:
     assert ours.error_code == 42 and [row[2] for row in elected(ours)] == [42, 42]
 
 
-def moving(*replicas: list[int] | None) -> AlterPartitionReassignmentsRequest:
-    partitions = [ReassignablePartition(partition_index=at, replicas=replica) for at, replica in enumerate(replicas)]
-    return AlterPartitionReassignmentsRequest(topics=[ReassignableTopic(name="orders", partitions=partitions)])
+def moving(*replicas: list[int] | None) -> apis.AlterPartitionReassignmentsRequest:
+    partitions = [
+        apis.ReassignablePartition(partition_index=at, replicas=replica) for at, replica in enumerate(replicas)
+    ]
+    return apis.AlterPartitionReassignmentsRequest(
+        topics=[apis.ReassignableTopic(name="orders", partitions=partitions)]
+    )
 
 
 def rows(ours: Any) -> list[tuple[str, int, int]]:
@@ -143,7 +139,7 @@ def test_a_cancellation_whose_first_answer_was_lost_counts_as_done() -> None:
 
 
 def test_a_partition_that_is_listed_twice_is_refused() -> None:
-    request = AlterPartitionReassignmentsRequest(topics=moving([1]).topics * 2)
+    request = apis.AlterPartitionReassignmentsRequest(topics=moving([1]).topics * 2)
     ours = ask(World(), alter_partition_reassignments, 45, 0, request)
     assert ours.error_code == 42 and ours.responses == []
 
@@ -163,11 +159,11 @@ def test_what_moves_is_listed_and_what_rests_is_not() -> None:
     world = World()
     state = partition(ORDERS, 1, leader=2)
     world.image.apply(msgspec.structs.replace(state, replicas=[1, 2, 3], adding=[3], removing=[1]))
-    everything = ListPartitionReassignmentsRequest(topics=None)
-    named = ListPartitionReassignmentsRequest(
+    everything = apis.ListPartitionReassignmentsRequest(topics=None)
+    named = apis.ListPartitionReassignmentsRequest(
         topics=[
-            ListPartitionReassignmentsTopics(name="orders", partition_indexes=[0, 1, 9]),
-            ListPartitionReassignmentsTopics(name="nope", partition_indexes=[0]),
+            apis.ListPartitionReassignmentsTopics(name="orders", partition_indexes=[0, 1, 9]),
+            apis.ListPartitionReassignmentsTopics(name="nope", partition_indexes=[0]),
         ]
     )
     for request in (everything, named):
@@ -181,7 +177,7 @@ def test_what_moves_is_listed_and_what_rests_is_not() -> None:
             [3],
             [1],
         )
-    at_rest = ListPartitionReassignmentsRequest(
-        topics=[ListPartitionReassignmentsTopics(name="orders", partition_indexes=[0])]
+    at_rest = apis.ListPartitionReassignmentsRequest(
+        topics=[apis.ListPartitionReassignmentsTopics(name="orders", partition_indexes=[0])]
     )
     assert ask(world, list_partition_reassignments, 46, 0, at_rest).topics == []

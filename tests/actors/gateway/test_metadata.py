@@ -11,30 +11,23 @@ from logeion.actors.gateway.admin.metadata_cache import ENTRIES, MetadataCache
 from logeion.actors.gateway.admin.topics_metadata import describe_topic_partitions, metadata
 from logeion.actors.metadata.image import BrokerChanged, TopicCreated
 from logeion.actors.settings.config import Config, TopicsSection
-from logeion.wire.apis import (
-    Cursor,
-    DescribeTopicPartitionsRequest,
-    MetadataRequest,
-    MetadataRequestTopic,
-    MetadataResponse,
-    TopicRequest,
-)
+from logeion.wire import apis
 from logeion.wire.codec import RequestHeader, encode_response
 from tests.actors.gateway.gateway_world import ORDERS, World, partition
 
 
-def ask(world: World, version: int, request: MetadataRequest) -> tuple[Any, Any]:
+def ask(world: World, version: int, request: apis.MetadataRequest) -> tuple[Any, Any]:
     return asyncio.run(world.ask(metadata, 3, version, request))
 
 
-def named(*names: str, **more: Any) -> MetadataRequest:
+def named(*names: str, **more: Any) -> apis.MetadataRequest:
     more.setdefault("allow_auto_topic_creation", False)
-    return MetadataRequest(topics=[MetadataRequestTopic(name=name) for name in names], **more)
+    return apis.MetadataRequest(topics=[apis.MetadataRequestTopic(name=name) for name in names], **more)
 
 
 @pytest.mark.parametrize("version", range(14))
 def test_all_topics_in_every_version(version: int) -> None:
-    ours, theirs = ask(World(), version, MetadataRequest(topics=[] if version == 0 else None))
+    ours, theirs = ask(World(), version, apis.MetadataRequest(topics=[] if version == 0 else None))
     assert [(broker.node_id, broker.host, broker.port) for broker in ours.brokers] == [
         (1, "127.0.0.1", 9092),
         (2, "other", 9093),
@@ -58,7 +51,7 @@ def test_all_topics_in_every_version(version: int) -> None:
 
 @pytest.mark.parametrize("version", [1, 13])
 def test_an_empty_list_asks_for_the_brokers_alone(version: int) -> None:
-    ours, _ = ask(World(), version, MetadataRequest(topics=[]))
+    ours, _ = ask(World(), version, apis.MetadataRequest(topics=[]))
     assert ours.topics == [] and len(ours.brokers) == 2
 
 
@@ -69,8 +62,11 @@ def test_names_are_answered_once_each_with_an_error_of_their_own(version: int) -
 
 
 def test_topics_by_id_from_version_12() -> None:
-    request = MetadataRequest(
-        topics=[MetadataRequestTopic(topic_id=ORDERS, name=None), MetadataRequestTopic(topic_id="e" * 32, name=None)]
+    request = apis.MetadataRequest(
+        topics=[
+            apis.MetadataRequestTopic(topic_id=ORDERS, name=None),
+            apis.MetadataRequestTopic(topic_id="e" * 32, name=None),
+        ]
     )
     ours, theirs = ask(World(), 12, request)
     assert [(topic.name, topic.topic_id, topic.error_code) for topic in ours.topics] == [
@@ -115,7 +111,7 @@ def test_who_may_lead_though_not_in_sync_is_told() -> None:
     world = World()
     state = partition(ORDERS, 2, leader=-1)
     world.image.apply(msgspec.structs.replace(state, isr=[], elr=[2], last_known=[1]))
-    request = DescribeTopicPartitionsRequest(topics=[TopicRequest(name="orders")])
+    request = apis.DescribeTopicPartitionsRequest(topics=[apis.TopicRequest(name="orders")])
     ours, _ = asyncio.run(world.ask(describe_topic_partitions, 75, 0, request))
     row = ours.topics[0].partitions[2]
     assert (row.eligible_leader_replicas, row.last_known_elr, row.isr_nodes) == ([2], [1], [])
@@ -184,7 +180,7 @@ def test_an_answer_is_kept_until_something_changes() -> None:
 def test_kept_answers_bear_the_correlation_id_of_their_request() -> None:
     store = MetadataCache()
     header = RequestHeader(api_key=3, api_version=9, correlation_id=1, client_id=None, body_at=0)
-    [kept] = encode_response(header, MetadataResponse(cluster_id="c"))
+    [kept] = encode_response(header, apis.MetadataResponse(cluster_id="c"))
     store.keep("now", "all?", [kept])
     [again] = store.find("now", "all?", 77) or [b""]
     assert isinstance(kept, bytearray) and isinstance(again, bytearray)
@@ -196,11 +192,11 @@ def test_no_more_answers_are_kept_than_fit() -> None:
     store = MetadataCache()
     header = RequestHeader(api_key=3, api_version=9, correlation_id=1, client_id=None, body_at=0)
     for at in range(ENTRIES + 1):
-        store.keep("now", at, encode_response(header, MetadataResponse()))
+        store.keep("now", at, encode_response(header, apis.MetadataResponse()))
     assert store.find("now", 0, 1) is None and store.find("now", ENTRIES, 1) is not None
 
 
-def pages(world: World, version: int, request: DescribeTopicPartitionsRequest) -> list[Any]:
+def pages(world: World, version: int, request: apis.DescribeTopicPartitionsRequest) -> list[Any]:
     found = []
     while True:
         ours, _ = asyncio.run(world.ask(describe_topic_partitions, 75, version, request))
@@ -213,7 +209,7 @@ def pages(world: World, version: int, request: DescribeTopicPartitionsRequest) -
 
 
 def test_topics_are_described_in_pages() -> None:
-    request = DescribeTopicPartitionsRequest(response_partition_limit=2)
+    request = apis.DescribeTopicPartitionsRequest(response_partition_limit=2)
     assert pages(World(), 0, request) == [
         [("__consumer_offsets", 0, [0]), ("orders", 0, [0])],
         [("orders", 0, [1, 2])],
@@ -221,7 +217,7 @@ def test_topics_are_described_in_pages() -> None:
 
 
 def test_a_page_that_ends_with_a_topic_goes_on_with_the_next() -> None:
-    request = DescribeTopicPartitionsRequest(response_partition_limit=1)
+    request = apis.DescribeTopicPartitionsRequest(response_partition_limit=1)
     assert pages(World(), 0, request) == [
         [("__consumer_offsets", 0, [0])],
         [("orders", 0, [0])],
@@ -231,17 +227,19 @@ def test_a_page_that_ends_with_a_topic_goes_on_with_the_next() -> None:
 
 
 def test_topics_that_are_not_there_are_described_as_such() -> None:
-    request = DescribeTopicPartitionsRequest(topics=[TopicRequest(name=name) for name in ("zz", "orders", "a b")])
+    request = apis.DescribeTopicPartitionsRequest(
+        topics=[apis.TopicRequest(name=name) for name in ("zz", "orders", "a b")]
+    )
     assert pages(World(), 0, request) == [[("a b", 17, []), ("orders", 0, [0, 1, 2]), ("zz", 3, [])]]
 
 
 def test_a_cursor_that_cannot_be_is_refused() -> None:
-    request = DescribeTopicPartitionsRequest(cursor=Cursor(topic_name="orders", partition_index=-1))
+    request = apis.DescribeTopicPartitionsRequest(cursor=apis.Cursor(topic_name="orders", partition_index=-1))
     assert pages(World(), 0, request) == [[("orders", 42, [])]]
 
 
 def test_a_described_partition_tells_what_metadata_tells() -> None:
-    ours, theirs = asyncio.run(World().ask(describe_topic_partitions, 75, 0, DescribeTopicPartitionsRequest()))
+    ours, theirs = asyncio.run(World().ask(describe_topic_partitions, 75, 0, apis.DescribeTopicPartitionsRequest()))
     topic = ours.topics[1]
     assert (topic.topic_id, topic.topic_authorized_operations) == (ORDERS, 3576)
     row = topic.partitions[0]

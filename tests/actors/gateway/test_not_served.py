@@ -13,21 +13,7 @@ from logeion.actors.gateway.admin.cluster import alter_replica_log_dirs
 from logeion.actors.gateway.core.log_limit import LogLimit
 from logeion.actors.gateway.port import reauthentication, telemetry
 from logeion.actors.gateway.port.wrong_protocol import HTTP, PROXY, TLS, recognise
-from logeion.wire.apis import (
-    ZERO_UUID,
-    AclCreation,
-    AlterReplicaLogDir,
-    AlterReplicaLogDirsRequest,
-    AlterReplicaLogDirTopic,
-    CreateAclsRequest,
-    DeleteAclsFilter,
-    DeleteAclsRequest,
-    DescribeAclsRequest,
-    GetTelemetrySubscriptionsRequest,
-    PushTelemetryRequest,
-    SaslAuthenticateRequest,
-    SaslHandshakeRequest,
-)
+from logeion.wire import apis
 from tests.actors.gateway.gateway_world import World
 
 
@@ -39,34 +25,36 @@ def ask(handler: Any, key: int, version: int, request: Any, world: World | None 
 
 def test_a_sasl_client_learns_that_nobody_authenticates_here() -> None:
     for version in (0, 1):
-        ours = ask(reauthentication.sasl_handshake, 17, version, SaslHandshakeRequest(mechanism="PLAIN"))
+        ours = ask(reauthentication.sasl_handshake, 17, version, apis.SaslHandshakeRequest(mechanism="PLAIN"))
         assert (ours.error_code, ours.mechanisms) == (34, [])
     for version in (0, 1, 2):
-        ours = ask(reauthentication.sasl_authenticate, 36, version, SaslAuthenticateRequest(auth_bytes=b"\0a\0b"))
+        ours = ask(reauthentication.sasl_authenticate, 36, version, apis.SaslAuthenticateRequest(auth_bytes=b"\0a\0b"))
         assert ours.error_code == 34 and "PLAINTEXT" in ours.error_message
 
 
 @pytest.mark.parametrize("version", [1, 2, 3])
 def test_access_control_lists_are_disabled(version: int) -> None:
-    assert ask(acls.describe_acls, 29, version, DescribeAclsRequest()).error_code == 54
-    made = ask(acls.create_acls, 30, version, CreateAclsRequest(creations=[AclCreation(), AclCreation()]))
+    assert ask(acls.describe_acls, 29, version, apis.DescribeAclsRequest()).error_code == 54
+    made = ask(
+        acls.create_acls, 30, version, apis.CreateAclsRequest(creations=[apis.AclCreation(), apis.AclCreation()])
+    )
     assert [result.error_code for result in made.results] == [54, 54]
-    gone = ask(acls.delete_acls, 31, version, DeleteAclsRequest(filters=[DeleteAclsFilter()]))
+    gone = ask(acls.delete_acls, 31, version, apis.DeleteAclsRequest(filters=[apis.DeleteAclsFilter()]))
     assert [(result.error_code, result.matching_acls) for result in gone.filter_results] == [(54, [])]
 
 
 def test_no_metrics_are_wanted_of_a_client() -> None:
-    first = ask(telemetry.get_telemetry_subscriptions, 71, 0, GetTelemetrySubscriptionsRequest())
-    assert first.error_code == 0 and first.requested_metrics == [] and first.client_instance_id != ZERO_UUID
-    again = GetTelemetrySubscriptionsRequest(client_instance_id=first.client_instance_id)
+    first = ask(telemetry.get_telemetry_subscriptions, 71, 0, apis.GetTelemetrySubscriptionsRequest())
+    assert first.error_code == 0 and first.requested_metrics == [] and first.client_instance_id != apis.ZERO_UUID
+    again = apis.GetTelemetrySubscriptionsRequest(client_instance_id=first.client_instance_id)
     assert ask(telemetry.get_telemetry_subscriptions, 71, 0, again) == first
 
     def push(**fields: Any) -> int:
         known = {"client_instance_id": first.client_instance_id, "subscription_id": first.subscription_id}
-        return int(ask(telemetry.push_telemetry, 72, 0, PushTelemetryRequest(**(known | fields))).error_code)
+        return int(ask(telemetry.push_telemetry, 72, 0, apis.PushTelemetryRequest(**(known | fields))).error_code)
 
     assert push(metrics=b"x") == 0
-    assert push(client_instance_id=ZERO_UUID) == 42
+    assert push(client_instance_id=apis.ZERO_UUID) == 42
     assert push(subscription_id=first.subscription_id + 1) == 117
     assert push(metrics=b"x" * (telemetry.MAX_BYTES + 1)) == 118
 
@@ -75,8 +63,10 @@ def test_a_replica_is_in_the_one_directory_or_nowhere() -> None:
     world = World(Path("/data"))
 
     def placed(path: str, topic: str, *partitions: int) -> dict[int, int]:
-        wanted = AlterReplicaLogDir(path=path, topics=[AlterReplicaLogDirTopic(name=topic, partitions=[*partitions])])
-        ours = ask(alter_replica_log_dirs, 34, 2, AlterReplicaLogDirsRequest(dirs=[wanted]), world)
+        wanted = apis.AlterReplicaLogDir(
+            path=path, topics=[apis.AlterReplicaLogDirTopic(name=topic, partitions=[*partitions])]
+        )
+        ours = ask(alter_replica_log_dirs, 34, 2, apis.AlterReplicaLogDirsRequest(dirs=[wanted]), world)
         [result] = ours.results
         assert result.topic_name == topic
         return {partition.partition_index: partition.error_code for partition in result.partitions}

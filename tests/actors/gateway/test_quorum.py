@@ -18,16 +18,7 @@ from logeion.actors.gateway.admin.quorum import (
 )
 from logeion.actors.lanes.lane import RefusedError
 from logeion.actors.metadata.image import BrokerRegistered
-from logeion.wire.apis import (
-    AddRaftVoterRequest,
-    DescribeQuorumRequest,
-    FeatureUpdate,
-    QuorumPartition,
-    QuorumTopic,
-    RemoveRaftVoterRequest,
-    UnregisterBrokerRequest,
-    UpdateFeaturesRequest,
-)
+from logeion.wire import apis
 from tests.actors.gateway.gateway_world import World
 
 DIRECTORY = "d" * 32
@@ -56,9 +47,12 @@ def voters() -> World:
     return world
 
 
-def about(*topics: tuple[str, int]) -> DescribeQuorumRequest:
-    return DescribeQuorumRequest(
-        topics=[QuorumTopic(topic_name=name, partitions=[QuorumPartition(partition_index=at)]) for name, at in topics]
+def about(*topics: tuple[str, int]) -> apis.DescribeQuorumRequest:
+    return apis.DescribeQuorumRequest(
+        topics=[
+            apis.QuorumTopic(topic_name=name, partitions=[apis.QuorumPartition(partition_index=at)])
+            for name, at in topics
+        ]
     )
 
 
@@ -120,7 +114,7 @@ def recording(asked: list[m.Message]) -> Callable[[m.Message], m.Message]:
     return controller
 
 
-UPDATE = FeatureUpdate(feature="metadata.version", max_version_level=2)
+UPDATE = apis.FeatureUpdate(feature="metadata.version", max_version_level=2)
 
 
 @pytest.mark.parametrize(("asked_for", "level"), [(1, 1), (2, 2), (29, 1), (30, 2), (31, 31), (7, 7), (0, 0)])
@@ -128,10 +122,10 @@ def test_a_metadata_version_may_be_asked_for_by_kafkas_number(asked_for: int, le
     world, asked = World(), list[m.Message]()
     world.controller = recording(asked)
     updates = [
-        FeatureUpdate(feature="metadata.version", max_version_level=asked_for),
-        FeatureUpdate(feature="another", max_version_level=30),
+        apis.FeatureUpdate(feature="metadata.version", max_version_level=asked_for),
+        apis.FeatureUpdate(feature="another", max_version_level=30),
     ]
-    ask(world, update_features, 57, 2, UpdateFeaturesRequest(feature_updates=updates))
+    ask(world, update_features, 57, 2, apis.UpdateFeaturesRequest(feature_updates=updates))
     [message] = asked
     assert isinstance(message, m.UpdateFeatures)
     assert [change.level for change in message.changes] == [level, 30]
@@ -141,7 +135,7 @@ def test_a_metadata_version_may_be_asked_for_by_kafkas_number(asked_for: int, le
 def test_feature_levels_are_finalised(version: int) -> None:
     world, asked = World(), []
     world.controller = recording(asked)
-    request = UpdateFeaturesRequest(feature_updates=[UPDATE], validate_only=version > 0)
+    request = apis.UpdateFeaturesRequest(feature_updates=[UPDATE], validate_only=version > 0)
     ours = ask(world, update_features, 57, version, request)
     assert (ours.error_code, ours.error_message) == (0, None)
     assert [(result.feature, result.error_code) for result in ours.results] == (
@@ -157,33 +151,36 @@ def test_the_kind_of_a_features_change(version: int, downgrade: bool, kind: int,
     world, asked = World(), []
     world.controller = recording(asked)
     update = msgspec.structs.replace(UPDATE, allow_downgrade=bool(downgrade), upgrade_type=kind)
-    ask(world, update_features, 57, version, UpdateFeaturesRequest(feature_updates=[update]))
+    ask(world, update_features, 57, version, apis.UpdateFeaturesRequest(feature_updates=[update]))
     assert isinstance(asked[0], m.UpdateFeatures) and asked[0].changes[0].upgrade == upgrade
 
 
 def test_a_features_change_that_is_refused() -> None:
     world = World()
     world.controller = refusing(95, "node 2 does not support level 2")
-    ours = ask(world, update_features, 57, 1, UpdateFeaturesRequest(feature_updates=[UPDATE]))
+    ours = ask(world, update_features, 57, 1, apis.UpdateFeaturesRequest(feature_updates=[UPDATE]))
     assert (ours.error_code, ours.error_message) == (95, "node 2 does not support level 2")
-    assert ask(world, update_features, 57, 1, UpdateFeaturesRequest(feature_updates=[UPDATE, UPDATE])).error_code == 42
-    assert ask(world, update_features, 57, 1, UpdateFeaturesRequest()).error_code == 42
-    too_many = ask(world, update_features, 57, 1, UpdateFeaturesRequest(feature_updates=[UPDATE] * 1_001))
+    assert (
+        ask(world, update_features, 57, 1, apis.UpdateFeaturesRequest(feature_updates=[UPDATE, UPDATE])).error_code
+        == 42
+    )
+    assert ask(world, update_features, 57, 1, apis.UpdateFeaturesRequest()).error_code == 42
+    too_many = ask(world, update_features, 57, 1, apis.UpdateFeaturesRequest(feature_updates=[UPDATE] * 1_001))
     assert (too_many.error_code, too_many.error_message) == (42, "1001 features in one request, 1000 are allowed")
 
 
-def add(**more: Any) -> AddRaftVoterRequest:
-    return AddRaftVoterRequest(cluster_id=None, timeout_ms=5000, voter_id=2, **more)
+def add(**more: Any) -> apis.AddRaftVoterRequest:
+    return apis.AddRaftVoterRequest(cluster_id=None, timeout_ms=5000, voter_id=2, **more)
 
 
 def test_a_broker_is_unregistered() -> None:
     world, asked = World(), []
     world.controller = recording(asked)
-    ours = ask(world, unregister_broker, 64, 0, UnregisterBrokerRequest(broker_id=2))
+    ours = ask(world, unregister_broker, 64, 0, apis.UnregisterBrokerRequest(broker_id=2))
     assert (ours.error_code, ours.error_message) == (0, None)
     assert asked == [m.UnregisterNode(node=2)] and world.applied_waits == [90]
     world.controller = refusing(102, "node 2 is not registered")
-    ours = ask(world, unregister_broker, 64, 0, UnregisterBrokerRequest(broker_id=2))
+    ours = ask(world, unregister_broker, 64, 0, apis.UnregisterBrokerRequest(broker_id=2))
     assert (ours.error_code, ours.error_message) == (102, "node 2 is not registered")
 
 
@@ -193,14 +190,14 @@ def test_voters_come_and_go() -> None:
     for version in (0, 1):
         ours = ask(world, add_raft_voter, 80, version, add(voter_directory_id=DIRECTORY))
         assert (ours.error_code, ours.error_message) == (0, None)
-    ours = ask(world, remove_raft_voter, 81, 0, RemoveRaftVoterRequest(cluster_id="the-cluster", voter_id=9))
+    ours = ask(world, remove_raft_voter, 81, 0, apis.RemoveRaftVoterRequest(cluster_id="the-cluster", voter_id=9))
     assert ours.error_code == 0
     assert asked == [m.ChangeVoters(add=2), m.ChangeVoters(add=2), m.ChangeVoters(remove=9)]
 
 
 def test_the_voter_of_another_cluster_or_disk_is_refused() -> None:
     world = voters()
-    assert ask(world, add_raft_voter, 80, 1, AddRaftVoterRequest(cluster_id="other", voter_id=2)).error_code == 104
+    assert ask(world, add_raft_voter, 80, 1, apis.AddRaftVoterRequest(cluster_id="other", voter_id=2)).error_code == 104
     assert ask(world, add_raft_voter, 80, 1, add(voter_directory_id="e" * 32)).error_code == 127
     world.controller = refusing(126, "node 2 is a voter")
     assert ask(world, add_raft_voter, 80, 1, add()).error_code == 126

@@ -15,12 +15,7 @@ from logeion.actors.metadata.image import TopicDeleted
 from logeion.actors.metadata.security import Acl, AclChanged
 from logeion.actors.partition import publisher
 from logeion.actors.storage import bell
-from logeion.wire.errors import (
-    NotLeaderOrFollowerError,
-    OffsetOutOfRangeError,
-    TopicAuthorizationFailedError,
-    UnknownTopicOrPartitionError,
-)
+from logeion.wire import errors
 from tests.actors.gateway.gateway_world import partition
 from tests.actors.gateway.reading_world import EPOCH, HOUR_MS, NAME, TOPIC, Gateway, Node, batch, on_node
 from tests.actors.lanes.lane_table_world import until
@@ -182,7 +177,7 @@ def test_deleted_records_are_not_served_from_the_tail(tmp_path: Path) -> None:
         await gateway.produce()
         await gateway.state.partitions.ask_partition(TOPIC, 0, lambda epoch: TrimLog(epoch=epoch, offset=1), 60)
         [row] = await gateway.fetch({0: 0}).rows()
-        assert row.error_code == OffsetOutOfRangeError.code and not row.records
+        assert row.error_code == errors.OffsetOutOfRangeError.code and not row.records
 
     on_node(tmp_path, body)
 
@@ -261,7 +256,7 @@ def test_all_who_wait_at_a_partition_are_sent_away_when_it_goes(tmp_path: Path, 
         source, number = gateway.source(), await session(gateway, 0)
         readers = [gateway.fetch({0: 0}, wait_ms=HOUR_MS), gateway.fetch({}, wait_ms=HOUR_MS, session=(number, 1))]
         gateway.apply(TopicDeleted(topic_id=TOPIC) if deleted else partition(TOPIC, 0, leader=2, epoch=EPOCH + 1))
-        error = UnknownTopicOrPartitionError if deleted else NotLeaderOrFollowerError
+        error = errors.UnknownTopicOrPartitionError if deleted else errors.NotLeaderOrFollowerError
         for reader in readers:
             assert [row.error_code for row in await reader.rows()] == [error.code]
         assert not source.sleepers and not gateway.state.partitions.sources.current
@@ -320,10 +315,10 @@ def test_a_sleeping_partition_is_refused_once_its_right_is_gone(tmp_path: Path) 
         await gateway.watch()
         number = await session(gateway, 0)
         assert await gateway.fetch({}, session=(number, 1)).rows() == [] and gateway.source().sleepers
-        gateway.state.cluster.access = mock.Mock(denial=lambda *_: TopicAuthorizationFailedError("no"))
+        gateway.state.cluster.access = mock.Mock(denial=lambda *_: errors.TopicAuthorizationFailedError("no"))
         gateway.apply(AclChanged(acl=Acl(2, 3, NAME, "User:a", "*", 3, 3), removed=True))
         [row] = await gateway.fetch({}, session=(number, 2)).rows()
-        assert row.error_code == TopicAuthorizationFailedError.code
+        assert row.error_code == errors.TopicAuthorizationFailedError.code
 
     on_node(tmp_path, body)
 

@@ -19,31 +19,7 @@ from logeion.actors.controller.machine import ControllerMachine, Request, Settin
 from logeion.actors.controller.topics import Defaults
 from logeion.actors.metadata.features import SUPPORTED
 from logeion.actors.metadata.image import MetadataImage, MetadataRecord
-from logeion.actors.node.machine.events import (
-    AnyEffect,
-    AnyEvent,
-    Ask,
-    Beat,
-    BeatAnswered,
-    BeatFailed,
-    Bound,
-    DirectoryRemoved,
-    DownFailed,
-    Drained,
-    Elapsed,
-    GrantFailed,
-    Greeted,
-    List,
-    Ponged,
-    Register,
-    RemoveDirectory,
-    Reported,
-    SendPing,
-    Start,
-    Stop,
-    Tell,
-    ToGateways,
-)
+from logeion.actors.node.machine import events
 from logeion.actors.node.machine.machine import NodeMachine
 
 GATEWAY = m.Hello(actor="gateway/1", kind="gateway", node=1, pid=9)
@@ -59,30 +35,30 @@ class Host:
             Defaults(), lambda: next(self._ids), MetadataImage(), Settings(session_s=10 * heartbeat_s)
         )
         self.log: list[MetadataRecord] = list(self.controller.found("test"))
-        self.processes: dict[str, Start] = {}
+        self.processes: dict[str, events.Start] = {}
         self.pids = count(1000)
         self.incarnations = count(1)
         self.highest = 0
         # Every start that was ever asked for, and every one that became a process.
-        self.starts: list[Start] = []
-        self.forked: list[Start] = []
+        self.starts: list[events.Start] = []
+        self.forked: list[events.Start] = []
         self.told: list[m.Message] = []
-        self.removing: deque[RemoveDirectory] = deque()
-        self.removed: list[RemoveDirectory] = []
+        self.removing: deque[events.RemoveDirectory] = deque()
+        self.removed: list[events.RemoveDirectory] = []
         self.to_controller: deque[m.GrantEpochs | m.ReplicasDown] = deque()
-        self.to_supervisor: deque[AnyEffect] = deque()
+        self.to_supervisor: deque[events.AnyEffect] = deque()
         # Starts of an actor whose directory another one holds.
-        self.collisions: list[Start] = []
+        self.collisions: list[events.Start] = []
         # The incarnations that a dead Node's late order has started while the living Node had its own start out.
         # That Node stops them, but keeps no record of them.
         self.overtaking: set[int] = set()
         self.asked: list[m.Message] = []
         self.registering = False
-        self.soon: deque[Beat | SendPing] = deque()
-        self.beats: list[Beat] = []
-        self.pings: list[SendPing] = []
+        self.soon: deque[events.Beat | events.SendPing] = deque()
+        self.beats: list[events.Beat] = []
+        self.pings: list[events.SendPing] = []
         # What was told to actors, and who was told that the host may be stopped.
-        self.tells: list[Tell] = []
+        self.tells: list[events.Tell] = []
         self.drained: list[int] = []
         # Whether heartbeats by the local Controller are lost; the actors that answer no ping.
         self.cut = False
@@ -116,19 +92,19 @@ class Host:
         self.catch_up()
         self.register()
         self.list_actors()
-        self.step(Greeted(hello=GATEWAY))
-        self.step(Bound(actor=GATEWAY.actor, addresses=["127.0.0.1:9092"]))
+        self.step(events.Greeted(hello=GATEWAY))
+        self.step(events.Bound(actor=GATEWAY.actor, addresses=["127.0.0.1:9092"]))
         self.register()
         self.elapse(0)
         for actor in [] if silent else list(self.processes):
             self.greet(actor)
             self.run(actor)
 
-    def step(self, event: AnyEvent) -> None:
+    def step(self, event: events.AnyEvent) -> None:
         self.overtaking -= {process.incarnation for process in self.node.state.processes.values()}
         for effect in self.node.step(event, self.now):
             match effect:
-                case Start():
+                case events.Start():
                     self.starts.append(effect)
                     directory = effect.actor.partition("/")[2]
                     known = [
@@ -137,44 +113,44 @@ class Host:
                     held = effect.kind in ("partition", "replica") and directory in map(_directory, known)
                     self.collisions += [effect] * held
                     self.to_supervisor.append(effect)
-                case Stop() | List():
+                case events.Stop() | events.List():
                     self.to_supervisor.append(effect)
-                case Ask():
+                case events.Ask():
                     self.to_controller.append(effect.message)
-                case ToGateways():
+                case events.ToGateways():
                     self.told.append(effect.message)
-                case RemoveDirectory():
+                case events.RemoveDirectory():
                     self.removing.append(effect)
-                case Tell():
+                case events.Tell():
                     self.tells.append(effect)
-                case Register():
+                case events.Register():
                     self.registering = True
-                case Drained():
+                case events.Drained():
                     self.drained.append(effect.request)
-                case Beat():
+                case events.Beat():
                     self.beats.append(effect)
                     self.soon.append(effect)
-                case SendPing():
+                case events.SendPing():
                     self.pings.append(effect)
                     self.soon.append(effect)
         while self.soon:
             self.answer(self.soon.popleft())
 
-    def answer(self, effect: Beat | SendPing) -> None:
+    def answer(self, effect: events.Beat | events.SendPing) -> None:
         """What is answered at once, if at all."""
-        if isinstance(effect, SendPing):
+        if isinstance(effect, events.SendPing):
             if effect.actor not in self.hung:
-                self.step(Ponged(actor=effect.actor, incarnation=effect.incarnation))
+                self.step(events.Ponged(actor=effect.actor, incarnation=effect.incarnation))
         elif not self.cut:
             self.beat(effect)
 
-    def beat(self, effect: Beat) -> None:
+    def beat(self, effect: events.Beat) -> None:
         reply = self.ask(effect.message)
         if isinstance(reply, m.HeartbeatAnswered):
-            self.step(BeatAnswered(attempt=effect.attempt, may_stop=reply.may_stop))
+            self.step(events.BeatAnswered(attempt=effect.attempt, may_stop=reply.may_stop))
         else:
             assert isinstance(reply, m.Refused)
-            self.step(BeatFailed(attempt=effect.attempt, code=reply.code))
+            self.step(events.BeatFailed(attempt=effect.attempt, code=reply.code))
 
     def elapse(self, seconds: float) -> None:
         """Time passes, with the node's timer going off whenever it is set."""
@@ -185,7 +161,7 @@ class Host:
                 break
             self.now = max(self.now, deadline)
             self.tick()
-            self.step(Elapsed())
+            self.step(events.Elapsed())
         else:
             raise AssertionError("the timer goes off again and again")
         self.now = end
@@ -307,7 +283,7 @@ class Host:
     def supervise(self) -> None:
         """The oldest thing the node asked of it."""
         effect = self.to_supervisor.popleft()
-        if isinstance(effect, Start):
+        if isinstance(effect, events.Start):
             self.highest = max(self.highest, effect.incarnation)
             if effect.actor in self.processes:
                 self.step(m.ActorExited(actor=effect.actor, incarnation=effect.incarnation))
@@ -315,11 +291,11 @@ class Host:
                 self.processes[effect.actor] = effect
                 self.forked.append(effect)
                 self.step(m.ActorStarted(actor=effect.actor, incarnation=effect.incarnation, pid=next(self.pids)))
-        elif isinstance(effect, Stop):
+        elif isinstance(effect, events.Stop):
             process = self.processes.get(effect.actor)
             if process is not None and process.incarnation == effect.incarnation:
                 self.kill(effect.actor)
-        elif isinstance(effect, List):
+        elif isinstance(effect, events.List):
             self.list_actors(effect.number)
 
     def list_actors(self, number: int = 0) -> None:
@@ -336,7 +312,7 @@ class Host:
     def greet(self, actor: str) -> None:
         process = self.processes[actor]
         self.step(
-            Greeted(
+            events.Greeted(
                 hello=m.Hello(
                     actor=actor,
                     kind=process.kind,
@@ -354,16 +330,16 @@ class Host:
         process = self.processes.get(actor)
         if process is not None:
             change = m.StateChanged(state=state, cause=cause, code=code, epoch=process.epoch)
-            self.step(Reported(actor=actor, incarnation=process.incarnation, change=change))
+            self.step(events.Reported(actor=actor, incarnation=process.incarnation, change=change))
 
     def run_fixed(self, actor: str, incarnation: int) -> None:
         """A gateway or the controller says that it runs."""
-        self.step(Reported(actor=actor, incarnation=incarnation, change=m.StateChanged(state="running")))
+        self.step(events.Reported(actor=actor, incarnation=incarnation, change=m.StateChanged(state="running")))
 
     def remove(self, *, failed: bool = False) -> None:
         effect = self.removing.popleft()
         self.removed.append(effect)
-        self.step(DirectoryRemoved(topic_id=effect.topic_id, partition=effect.partition, failed=failed))
+        self.step(events.DirectoryRemoved(topic_id=effect.topic_id, partition=effect.partition, failed=failed))
 
     def settle(self) -> None:
         """Everything that is under way comes to its good end, without time passing."""
@@ -383,7 +359,7 @@ class Host:
             elif self.registering:
                 self.register()
             elif self.node.deadline is not None and self.node.deadline <= self.now:
-                self.step(Elapsed())
+                self.step(events.Elapsed())
             else:
                 return
         raise AssertionError("the host does not come to rest")
@@ -394,6 +370,6 @@ def _directory(actor: str) -> str:
     return name if kind in ("partition", "replica") else ""
 
 
-def _failed(request: m.GrantEpochs | m.ReplicasDown, code: int) -> GrantFailed | DownFailed:
-    kind = GrantFailed if isinstance(request, m.GrantEpochs) else DownFailed
+def _failed(request: m.GrantEpochs | m.ReplicasDown, code: int) -> events.GrantFailed | events.DownFailed:
+    kind = events.GrantFailed if isinstance(request, m.GrantEpochs) else events.DownFailed
     return kind(code=code, reason="the lane closed")

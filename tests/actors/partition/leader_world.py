@@ -5,16 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, TypeVar
 
-from logeion.actors.messages import (
-    AlterPartition,
-    Appended,
-    FetchLog,
-    LogFetched,
-    PartitionAltered,
-    Peer,
-    Refused,
-    Slice,
-)
+from logeion.actors import messages as m
 from logeion.actors.partition.effects import (
     Answer,
     Effect,
@@ -33,13 +24,13 @@ LAG_S = 1.5
 E = TypeVar("E")
 
 
-def peer(node: int, *, eligible: bool = True, broker_epoch: int | None = None) -> Peer:
-    return Peer(
+def peer(node: int, *, eligible: bool = True, broker_epoch: int | None = None) -> m.Peer:
+    return m.Peer(
         host="h", port=9000 + node, broker_epoch=node * 100 if broker_epoch is None else broker_epoch, eligible=eligible
     )
 
 
-def part(isr: Sequence[int] = (1, 2, 3), **changes: Any) -> Slice:
+def part(isr: Sequence[int] = (1, 2, 3), **changes: Any) -> m.Slice:
     fields: dict[str, Any] = {
         "topic_id": "t",
         "partition": 0,
@@ -52,7 +43,7 @@ def part(isr: Sequence[int] = (1, 2, 3), **changes: Any) -> Slice:
         "peers": {2: peer(2), 3: peer(3)},
         "applied": 50,
     }
-    return Slice(**(fields | changes))
+    return m.Slice(**(fields | changes))
 
 
 def leader(isr: Sequence[int] = (1, 2, 3), **options: Any) -> Machine:
@@ -70,7 +61,7 @@ def leader(isr: Sequence[int] = (1, 2, 3), **options: Any) -> Machine:
     return Machine(**(settings | options))
 
 
-def fetch(node: int, offset: int, **changes: Any) -> FetchLog:
+def fetch(node: int, offset: int, **changes: Any) -> m.FetchLog:
     fields: dict[str, Any] = {
         "epoch": 7,
         "node": node,
@@ -86,7 +77,7 @@ def fetch(node: int, offset: int, **changes: Any) -> FetchLog:
         "wait_ms": 30_000,
         "partition_epoch": 5,
     }
-    return FetchLog(**(fields | changes))
+    return m.FetchLog(**(fields | changes))
 
 
 def mail(ticket: str, acks: int = ALL, deadline: float = 60.0) -> Mail:
@@ -132,28 +123,28 @@ def only(effects: Sequence[Effect], kind: Callable[..., E]) -> list[E]:
 def answers(effects: Sequence[Effect]) -> dict[object, int]:
     found: dict[object, int] = {effect.mail.ticket: -effect.message.code for effect in only(effects, Refuse)}
     for effect in only(effects, Answer):
-        assert isinstance(effect.message, Appended | Refused)
+        assert isinstance(effect.message, m.Appended | m.Refused)
         found[effect.ticket] = (
-            effect.message.base_offset if isinstance(effect.message, Appended) else -effect.message.code
+            effect.message.base_offset if isinstance(effect.message, m.Appended) else -effect.message.code
         )
     return found
 
 
-def proposal(effects: Sequence[Effect]) -> AlterPartition:
+def proposal(effects: Sequence[Effect]) -> m.AlterPartition:
     (found,) = only(effects, ProposeIsr)
     return found.message
 
 
-def told(effects: Sequence[Effect]) -> LogFetched:
+def told(effects: Sequence[Effect]) -> m.LogFetched:
     (found,) = only(effects, Tell)
-    assert isinstance(found.message, LogFetched)
+    assert isinstance(found.message, m.LogFetched)
     return found.message
 
 
 def altered(
     isr: Sequence[int], partition_epoch: int = 6, leader_epoch: int = 7, leader: int = 1, min_insync: int = 1
-) -> PartitionAltered:
-    return PartitionAltered(
+) -> m.PartitionAltered:
+    return m.PartitionAltered(
         leader=leader,
         leader_epoch=leader_epoch,
         partition_epoch=partition_epoch,

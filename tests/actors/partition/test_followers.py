@@ -5,11 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from logeion.actors.messages import (
-    LogFetched,
-    Persisted,
-    Watermark,
-)
+from logeion.actors import messages as m
 from logeion.actors.partition.effects import (
     Commit,
     Drop,
@@ -48,7 +44,7 @@ def test_a_parked_fetch_is_answered_with_what_is_appended_before_the_leader_has_
     assert kinds == [SendLog, SendLog, Sync]
     sent = only(effects, SendLog)
     assert [(effect.lane, effect.offset) for effect in sent] == [("lane2", 0), ("lane3", 0)]
-    assert sent[0].message == LogFetched(epoch=7, log_start=0, high_watermark=0, end=10)
+    assert sent[0].message == m.LogFetched(epoch=7, log_start=0, high_watermark=0, end=10)
 
 
 def test_a_fetch_of_another_epoch_is_refused_with_the_epoch_that_is_led() -> None:
@@ -69,7 +65,7 @@ def test_a_fetch_waits_no_longer_than_it_asked_for() -> None:
     assert machine.deadline == pytest.approx(10.4)
     assert only(machine.tick(10.39), Tell) == []
     (answer,) = only(machine.tick(10.4), Tell)
-    assert answer.lane == "lane2" and isinstance(answer.message, LogFetched) and answer.message.end == 0
+    assert answer.lane == "lane2" and isinstance(answer.message, m.LogFetched) and answer.message.end == 0
     assert machine.deadline == pytest.approx(40.0)
 
 
@@ -97,7 +93,7 @@ def test_where_the_logs_part_is_all_a_diverging_follower_is_told(
     assert only(effects, SendLog) == []
     # It is no progress (KAFKA-13141), and neither is what its old tail's sync brings.
     assert machine.progress.followers[2].end == -1 and machine.high_watermark == 10
-    machine.persisted("lane2", Persisted(epoch=7, incarnation=1, durable_end=offset), 0.0)
+    machine.persisted("lane2", m.Persisted(epoch=7, incarnation=1, durable_end=offset), 0.0)
     assert machine.progress.followers[2].end == -1
 
 
@@ -143,7 +139,7 @@ def test_the_watermark_is_the_lowest_durable_end_of_the_isr_and_never_falls() ->
     assert machine.high_watermark == 0
     machine.fetched("lane3", fetch(3, 20, durable_end=10), 1.0)
     assert machine.high_watermark == 10
-    assert answers(machine.persisted("lane3", Persisted(epoch=7, incarnation=1, durable_end=20), 1.0)) == {"b": 10}
+    assert answers(machine.persisted("lane3", m.Persisted(epoch=7, incarnation=1, durable_end=20), 1.0)) == {"b": 10}
     assert machine.high_watermark == 20
     machine.fetched("lane3", fetch(3, 20, durable_end=5), 1.0)
     assert machine.high_watermark == 20
@@ -174,13 +170,13 @@ def test_what_is_said_of_another_epoch_incarnation_or_lane_is_no_progress() -> N
     persist(machine, 3, 10)
     machine.fetched("lane2", fetch(2, 10, durable_end=0), 1.0)
     for lane, message in (
-        ("lane2", Persisted(epoch=6, incarnation=1, durable_end=10)),
-        ("lane2", Persisted(epoch=7, incarnation=0, durable_end=10)),
-        ("other", Persisted(epoch=7, incarnation=1, durable_end=10)),
+        ("lane2", m.Persisted(epoch=6, incarnation=1, durable_end=10)),
+        ("lane2", m.Persisted(epoch=7, incarnation=0, durable_end=10)),
+        ("other", m.Persisted(epoch=7, incarnation=1, durable_end=10)),
     ):
         machine.persisted(lane, message, 1.0)
         assert machine.high_watermark == 0
-    machine.persisted("lane2", Persisted(epoch=7, incarnation=1, durable_end=10), 1.0)
+    machine.persisted("lane2", m.Persisted(epoch=7, incarnation=1, durable_end=10), 1.0)
     assert machine.high_watermark == 10
 
 
@@ -188,7 +184,7 @@ def test_no_more_counts_than_the_last_fetch_that_agreed_had() -> None:
     machine = leader(end=30, synced_end=30, high_watermark=0)
     follow(machine, 3)
     machine.fetched("lane2", fetch(2, 10), 0.0)
-    machine.persisted("lane2", Persisted(epoch=7, incarnation=1, durable_end=30), 0.0)
+    machine.persisted("lane2", m.Persisted(epoch=7, incarnation=1, durable_end=30), 0.0)
     assert machine.high_watermark == 10
 
 
@@ -245,11 +241,11 @@ def test_a_parked_follower_hears_of_the_watermark_soon() -> None:
     assert machine.high_watermark == 10
     assert machine.deadline == pytest.approx(1.05)
     effects = machine.tick(1.05)
-    watermark = Watermark(epoch=7, high_watermark=10, log_start=0)
+    watermark = m.Watermark(epoch=7, high_watermark=10, log_start=0)
     assert effects == [Tell("lane2", watermark), Tell("lane3", watermark)]
     assert only(machine.tick(1.2), Tell) == []
     machine.trimmed(5, 2.0)
-    assert Tell("lane2", Watermark(epoch=7, high_watermark=10, log_start=5)) in machine.tick(2.05)
+    assert Tell("lane2", m.Watermark(epoch=7, high_watermark=10, log_start=5)) in machine.tick(2.05)
 
 
 def test_a_follower_whose_answer_brings_the_watermark_needs_no_other_word() -> None:
@@ -315,7 +311,7 @@ def test_a_follower_that_lost_something_does_not_hear_of_the_watermark_while_it_
     effects = machine.fetched("again", fetch(2, 5, incarnation=2, wait_ms=400), 1.2)
     machine.altered(proposal(effects) and 1, 0, 1.2)
     said = [effect.message for effect in only(wait(machine, 2.0), Tell) if effect.lane == "again"]
-    assert [message.code for message in said if isinstance(message, LogFetched)] == [9] and len(said) == 1
+    assert [message.code for message in said if isinstance(message, m.LogFetched)] == [9] and len(said) == 1
 
 
 def test_a_follower_in_another_directory_is_another_replica() -> None:

@@ -4,11 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from logeion.actors.messages import (
-    AlterPartition,
-    Persisted,
-    Slice,
-)
+from logeion.actors import messages as m
 from logeion.actors.partition.effects import (
     Drop,
     ProposeIsr,
@@ -39,7 +35,7 @@ def test_a_follower_joins_once_it_has_all_that_is_committed_and_this_epochs_star
     machine = leader([1, 3], epochs=epochs, end=20, synced_end=20, high_watermark=10)
     assert only(machine.fetched("lane2", fetch(2, 10, last_epoch=3), 0.0), ProposeIsr) == []
     effects = machine.fetched("lane2", fetch(2, 20, last_epoch=3), 0.0)
-    assert proposal(effects) == AlterPartition(
+    assert proposal(effects) == m.AlterPartition(
         topic_id="t", partition=0, leader_epoch=7, partition_epoch=5, isr=[1, 2, 3], isr_epochs=[100, 200, -1]
     )
     assert machine.isr == {1, 3} and machine.progress.isr.maximal == {1, 2, 3}
@@ -63,7 +59,7 @@ def test_the_watermark_waits_for_one_that_may_have_joined() -> None:
         part([1], peers={3: peer(3)}),
     ],
 )
-def test_a_replica_that_may_not_be_in_the_isr_neither_joins_nor_holds_the_watermark(slice: Slice) -> None:
+def test_a_replica_that_may_not_be_in_the_isr_neither_joins_nor_holds_the_watermark(slice: m.Slice) -> None:
     machine = leader(slice=slice)
     effects = machine.fetched("lane2", fetch(2, 0), 0.0)
     assert only(effects, ProposeIsr) == []
@@ -80,10 +76,10 @@ def test_one_that_was_taken_out_comes_back_only_after_it_has_heard_of_that() -> 
     assert answers(effects) == {"a": 0}
     assert only(effects, ProposeIsr) == []
     assert only(persist(machine, 3, 10, now=1.0), ProposeIsr) == []
-    last = Persisted(epoch=7, incarnation=1, durable_end=10, partition_epoch=5)
+    last = m.Persisted(epoch=7, incarnation=1, durable_end=10, partition_epoch=5)
     assert only(machine.persisted("lane3", last, 1.0), ProposeIsr) == []
     # Another that was only slow hears of it, and says so.
-    heard = Persisted(epoch=7, incarnation=1, durable_end=10, partition_epoch=6)
+    heard = m.Persisted(epoch=7, incarnation=1, durable_end=10, partition_epoch=6)
     assert proposal(machine.persisted("lane3", heard, 1.0)).isr == [1, 2, 3]
 
 
@@ -244,7 +240,7 @@ def test_one_proposal_is_under_way_at_a_time_and_the_next_follows_its_answer() -
     assert only(machine.fetched("lane3", fetch(3, 0), 0.0), ProposeIsr) == []
     # What it said before, it said without knowing of this one: it may be dead since, its log lost.
     assert only(machine.altered(1, altered([1, 2]), 0.0), ProposeIsr) == []
-    heard = Persisted(epoch=7, incarnation=1, durable_end=0, partition_epoch=6)
+    heard = m.Persisted(epoch=7, incarnation=1, durable_end=0, partition_epoch=6)
     assert proposal(machine.persisted("lane3", heard, 0.0)).isr == [1, 2, 3]
 
 
@@ -330,7 +326,7 @@ def test_a_node_that_is_no_replica_any_more_is_forgotten_and_a_new_one_is_fed() 
     "slice",
     [part(leader=2, leader_epoch=8, applied=51), part(leader_epoch=8, applied=51), part(leader=-1, leader_epoch=8)],
 )
-def test_another_epoch_ends_this_leadership(slice: Slice) -> None:
+def test_another_epoch_ends_this_leadership(slice: m.Slice) -> None:
     machine = leader()
     follow(machine, 2, 3)
     append(machine, 1.0, mail("a"))
@@ -341,7 +337,7 @@ def test_another_epoch_ends_this_leadership(slice: Slice) -> None:
     assert effects[-1] == Resigned() and machine.deadline is None
     assert told(machine.fetched("x", fetch(2, 10), 1.0)).code == 6
     assert answers(append(machine, 1.0, mail("b"))) == {"b": -6}
-    assert machine.persisted("lane3", Persisted(epoch=7, incarnation=1, durable_end=10), 1.0) == []
+    assert machine.persisted("lane3", m.Persisted(epoch=7, incarnation=1, durable_end=10), 1.0) == []
     assert machine.tick(9.0) == []
 
 

@@ -12,21 +12,8 @@ from pathlib import Path
 
 import pytest
 
+from logeion.actors import messages as m
 from logeion.actors.lanes.lane import Lane, RefusedError, dial, introduce
-from logeion.actors.messages import (
-    Advanced,
-    Append,
-    Appended,
-    Configure,
-    DescribeLog,
-    FindOffset,
-    Hello,
-    LogDescribed,
-    LogTrimmed,
-    OffsetFound,
-    TrimLog,
-    Watch,
-)
 from logeion.actors.partition.actor import PartitionShell
 from logeion.actors.partition.leader import LeaderService
 from logeion.actors.runtime.system import System
@@ -50,7 +37,7 @@ async def serving(
 ) -> AsyncIterator[tuple[LeaderService, Lane, list[StorageError]]]:
     """A leader and a lane to it."""
     loop = asyncio.get_running_loop()
-    hello = Hello(
+    hello = m.Hello(
         actor="partition/t-0", kind="partition", node=1, pid=os.getpid(), topic_id=TOPIC, partition=0, epoch=epoch
     )
     introduce(hello)
@@ -78,27 +65,27 @@ def running(test: Callable[[Path], Awaitable[None]]) -> Callable[[Path], None]:
     return run
 
 
-def append(epoch: int = 1, acks: int = -1) -> Append:
-    return Append(epoch=epoch, acks=acks, timeout_ms=60_000)
+def append(epoch: int = 1, acks: int = -1) -> m.Append:
+    return m.Append(epoch=epoch, acks=acks, timeout_ms=60_000)
 
 
 @running
 async def test_batches_of_one_turn_are_appended_in_order_and_found_again(tmp_path: Path) -> None:
     async with serving(tmp_path) as (_leader, lane, _ended):
         asked = [lane.request(append(), [batch(b"%d" % n, b"x")], timeout_s=60) for n in range(5)]
-        assert [reply.base_offset for reply in await asyncio.gather(*asked) if isinstance(reply, Appended)] == [
+        assert [reply.base_offset for reply in await asyncio.gather(*asked) if isinstance(reply, m.Appended)] == [
             0,
             2,
             4,
             6,
             8,
         ]
-        state = await lane.request(Watch(epoch=1, offset=9), timeout_s=60)
-        assert isinstance(state, Advanced) and (state.high_watermark, state.end, state.log_start) == (10, 10, 0)
-        latest = await lane.request(FindOffset(epoch=1, timestamp=-1), timeout_s=60)
-        by_time = await lane.request(FindOffset(epoch=1, timestamp=1_001), timeout_s=60)
-        assert isinstance(latest, OffsetFound) and latest.offset == 10
-        assert isinstance(by_time, OffsetFound) and by_time.offset == 1
+        state = await lane.request(m.Watch(epoch=1, offset=9), timeout_s=60)
+        assert isinstance(state, m.Advanced) and (state.high_watermark, state.end, state.log_start) == (10, 10, 0)
+        latest = await lane.request(m.FindOffset(epoch=1, timestamp=-1), timeout_s=60)
+        by_time = await lane.request(m.FindOffset(epoch=1, timestamp=1_001), timeout_s=60)
+        assert isinstance(latest, m.OffsetFound) and latest.offset == 10
+        assert isinstance(by_time, m.OffsetFound) and by_time.offset == 1
 
 
 @running
@@ -111,7 +98,7 @@ async def test_a_damaged_batch_is_refused_and_its_neighbours_are_not(tmp_path: P
             lane.request(append(), [bytes(bad)], timeout_s=60),
             return_exceptions=True,
         )
-        assert isinstance(good, Appended) and good.base_offset == 0
+        assert isinstance(good, m.Appended) and good.base_offset == 0
         assert isinstance(refused, RefusedError) and refused.code == 2
 
 
@@ -142,7 +129,7 @@ async def test_a_full_disk_is_a_retriable_error_after_which_appends_resume(tmp_p
         leader.log.store.files = files
         leader.log.active.store.files = files
         reply = await lane.request(append(), [batch(b"after")], timeout_s=60)
-        assert isinstance(reply, Appended) and reply.base_offset == 1
+        assert isinstance(reply, m.Appended) and reply.base_offset == 1
         assert ended == []
 
 
@@ -169,25 +156,25 @@ async def test_deleted_records_move_the_start_and_gateways_alone_are_told(tmp_pa
     """Others expect nothing that they have not asked for: they would close the lane."""
     async with serving(tmp_path) as (_leader, lane, _ended):
         told: list[object] = []
-        introduce(Hello(actor="gateway/1", kind="gateway", node=1, pid=os.getpid()))
+        introduce(m.Hello(actor="gateway/1", kind="gateway", node=1, pid=os.getpid()))
         other = await dial(
             asyncio.get_running_loop(), tmp_path / "p.sock", on_message=lambda _l, _r, message, _f: told.append(message)
         )
         await lane.request(append(), [batch(b"0", b"1", b"2")], timeout_s=60)
-        trimmed = await lane.request(TrimLog(epoch=1, offset=2), timeout_s=60)
-        assert isinstance(trimmed, LogTrimmed) and trimmed.low_watermark == 2
+        trimmed = await lane.request(m.TrimLog(epoch=1, offset=2), timeout_s=60)
+        assert isinstance(trimmed, m.LogTrimmed) and trimmed.low_watermark == 2
         while not told:
             await asyncio.sleep(0.01)
-        assert isinstance(told[0], Advanced) and told[0].log_start == 2
-        described = await lane.request(DescribeLog(), timeout_s=60)
-        assert isinstance(described, LogDescribed) and (described.log_start, described.end) == (2, 3)
+        assert isinstance(told[0], m.Advanced) and told[0].log_start == 2
+        described = await lane.request(m.DescribeLog(), timeout_s=60)
+        assert isinstance(described, m.LogDescribed) and (described.log_start, described.end) == (2, 3)
         other.close()
 
 
 @running
 async def test_a_new_configuration_counts_from_the_next_append_on(tmp_path: Path) -> None:
     async with serving(tmp_path) as (_leader, lane, _ended):
-        await lane.request(Configure(configs={"max.message.bytes": "100"}), timeout_s=60)
+        await lane.request(m.Configure(configs={"max.message.bytes": "100"}), timeout_s=60)
         with pytest.raises(RefusedError) as refused:
             await lane.request(append(), [batch(b"x" * 200)], timeout_s=60)
         assert refused.value.code == 10
@@ -223,8 +210,8 @@ async def test_appends_are_answered_while_the_log_is_compacted(tmp_path: Path) -
         assert answered > 5
         assert leader.log.segments[0].size < first
         assert ended == []
-        found = await lane.request(FindOffset(epoch=1, timestamp=-1), timeout_s=60)
-        assert isinstance(found, OffsetFound) and found.offset == 60 + answered
+        found = await lane.request(m.FindOffset(epoch=1, timestamp=-1), timeout_s=60)
+        assert isinstance(found, m.OffsetFound) and found.offset == 60 + answered
 
 
 @running

@@ -19,12 +19,7 @@ from logeion.actors.partition.effects import (
 )
 from logeion.actors.partition.machine import Machine
 from logeion.log.epochs import EpochCache
-from logeion.wire.errors import (
-    InvalidProducerEpochError,
-    OffsetNotAvailableError,
-    OffsetOutOfRangeError,
-    OutOfOrderSequenceNumberError,
-)
+from logeion.wire import errors
 
 ALL, NONE, LEADER = -1, 0, 1
 
@@ -126,7 +121,7 @@ def test_a_refused_batch_leaves_its_neighbours_alone() -> None:
     machine = leader(durable=False)
     batches = [mail("a"), mail("gap"), mail("b")]
     machine.take(batches)
-    results = [Written(0, 9), OutOfOrderSequenceNumberError("sequence 7 after 3"), Written(10, 19)]
+    results = [Written(0, 9), errors.OutOfOrderSequenceNumberError("sequence 7 after 3"), Written(10, 19)]
     assert answers(machine.written(batches, results, 20, 0.0)) == {"a": 0, "gap": -45, "b": 10}
 
 
@@ -178,7 +173,7 @@ def test_a_duplicate_of_a_committed_batch_is_answered_at_once() -> None:
 def test_what_an_earlier_epoch_left_unsynced_is_synced_before_the_watermark_reaches_it() -> None:
     machine = leader(end=50, synced_end=30, high_watermark=30)
     assert machine.start(0.0) == [Sync()]
-    with pytest.raises(OffsetNotAvailableError):
+    with pytest.raises(errors.OffsetNotAvailableError):
         machine.latest()
     assert machine.synced(50, 0.0) == [Commit(50)]
     assert machine.latest() == 50
@@ -213,7 +208,7 @@ def test_deleting_records_stops_at_the_watermark() -> None:
     assert machine.trim_target(50) == 50
     assert machine.trim_target(10) == 20
     for offset in (101, -2):
-        with pytest.raises(OffsetOutOfRangeError):
+        with pytest.raises(errors.OffsetOutOfRangeError):
             machine.trim_target(offset)
 
 
@@ -232,9 +227,9 @@ def test_a_writers_new_incarnation_is_told_the_end_and_the_old_one_is_refused() 
     late = Mail("late", 7, ALL, 1.0, None, "group", 1)
     other = Mail("other", 7, ALL, 1.0, None, "never opened", 1)
     assert answers(append(machine, late, other, Mail("new", 7, ALL, 1.0, None, "group", 2))) == {
-        "late": -InvalidProducerEpochError.code,
-        "other": -InvalidProducerEpochError.code,
+        "late": -errors.InvalidProducerEpochError.code,
+        "other": -errors.InvalidProducerEpochError.code,
         "new": 10,
     }
-    assert answers(machine.open_writer("o3", 7, "group", 1)) == {"o3": -InvalidProducerEpochError.code}
+    assert answers(machine.open_writer("o3", 7, "group", 1)) == {"o3": -errors.InvalidProducerEpochError.code}
     assert answers(machine.open_writer("o4", 6, "group", 3)) == {"o4": -6}

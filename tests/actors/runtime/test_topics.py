@@ -8,17 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from logeion.actors import messages as m
 from logeion.actors.lanes.lane import Lane, LaneListener, introduce, socket_path
 from logeion.actors.lanes.stream import Frame
-from logeion.actors.messages import (
-    AnyMessage,
-    Committed,
-    DescribeQuorum,
-    Hello,
-    QuorumDescribed,
-    Refused,
-    Subscribe,
-)
 from logeion.actors.runtime import topics as module
 from logeion.actors.runtime.system import System
 from logeion.actors.runtime.topics import Topics
@@ -29,7 +21,7 @@ class Controller:
     """It has just started: ``end`` is what it knows, ``committed`` what a leader says once there is one."""
 
     def __init__(self, folder: Path) -> None:
-        introduce(Hello(actor="controller/1", kind="controller", node=1, pid=os.getpid()))
+        introduce(m.Hello(actor="controller/1", kind="controller", node=1, pid=os.getpid()))
         self.end = 0
         self.committed: int | None = None
         self.asked = 0
@@ -40,23 +32,23 @@ class Controller:
         lane.on_message = self._on_message
         self.lanes.append(lane)
 
-    def _on_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
-        if isinstance(message, Subscribe):
+    def _on_message(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
+        if isinstance(message, m.Subscribe):
             known = RECORDS[message.from_offset : self.end]
             lane.reply(
                 request,
-                Committed(offset=message.from_offset, next_offset=self.end, records=known, known_end=self.end),
+                m.Committed(offset=message.from_offset, next_offset=self.end, records=known, known_end=self.end),
             )
-        elif isinstance(message, DescribeQuorum):
+        elif isinstance(message, m.DescribeQuorum):
             self.asked += 1
             if self.committed is None:
-                lane.reply(request, Refused(code=41, reason="nobody leads the metadata quorum"))
+                lane.reply(request, m.Refused(code=41, reason="nobody leads the metadata quorum"))
             else:
-                lane.reply(request, QuorumDescribed(leader=2, term=1, committed=self.committed, voters=[]))
+                lane.reply(request, m.QuorumDescribed(leader=2, term=1, committed=self.committed, voters=[]))
 
     def learn(self, end: int) -> None:
         for lane in self.lanes:
-            lane.tell(Committed(offset=self.end, next_offset=end, records=RECORDS[self.end : end]))
+            lane.tell(m.Committed(offset=self.end, next_offset=end, records=RECORDS[self.end : end]))
         self.end = end
 
 
@@ -96,7 +88,7 @@ def test_a_snapshot_that_leads_back_makes_no_topic_disappear(tmp_path: Path) -> 
         topics.start()
         await topics.known.wait()
         [lane] = controller.lanes
-        lane.tell(Committed(offset=0, next_offset=0, records=[], snapshot=True))
+        lane.tell(m.Committed(offset=0, next_offset=0, records=[], snapshot=True))
         while len(controller.lanes) < 2:
             await asyncio.sleep(0.005)
         assert set(told) == {2}

@@ -10,22 +10,8 @@ from collections import deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from logeion.wire.apis import (
-    DeleteRecordsPartition,
-    DeleteRecordsRequest,
-    DeleteRecordsTopic,
-    MetadataRequest,
-    MetadataRequestTopic,
-    PartitionProduceData,
-    ProduceRequest,
-    Struct,
-    TopicProduceData,
-)
+from logeion.wire import apis, errors
 from logeion.wire.codec import decode_response, encode_request
-from logeion.wire.errors import (
-    NotLeaderOrFollowerError,
-    OutOfOrderSequenceNumberError,
-)
 from tests.sim.clients.clients import IN_FLIGHT, RETRY_S, Backlog, Client
 from tests.sim.world.engine import Violated
 from tests.sim.world.gateways import GatewayProcess
@@ -120,7 +106,9 @@ class GatewayClient(Client):
         gateway = port.other
         assert isinstance(gateway, GatewayProcess)
         knew = self.world.gateway_judge.knows(gateway, self.key)
-        body = MetadataRequest(topics=[MetadataRequestTopic(name=self.topic)], allow_auto_topic_creation=False)
+        body = apis.MetadataRequest(
+            topics=[apis.MetadataRequestTopic(name=self.topic)], allow_auto_topic_creation=False
+        )
         self.request(METADATA, self.metadata_version, body, lambda answer: self._told(port, answer, knew))
 
     def _told(self, port: Port, answer: Any, knew: int) -> None:
@@ -180,7 +168,7 @@ class GatewayClient(Client):
     # Requests
 
     def request(
-        self, key: int, version: int, body: Struct, on_answer: OnAnswer | None, timeout_s: float = REQUEST_S
+        self, key: int, version: int, body: apis.Struct, on_answer: OnAnswer | None, timeout_s: float = REQUEST_S
     ) -> None:
         """Ask; if no answer comes in time, the connection is given up."""
         port = self.port
@@ -221,9 +209,11 @@ class GatewayClient(Client):
         """DeleteRecords, by whomever this one talks to."""
         if self.port is None:
             return
-        partition = DeleteRecordsPartition(partition_index=self.key[1], offset=offset)
-        topic = DeleteRecordsTopic(name=self.topic, partitions=[partition])
-        self.request(DELETE_RECORDS, 2, DeleteRecordsRequest(topics=[topic], timeout_ms=500), lambda answer: None, 2.0)
+        partition = apis.DeleteRecordsPartition(partition_index=self.key[1], offset=offset)
+        topic = apis.DeleteRecordsTopic(name=self.topic, partitions=[partition])
+        self.request(
+            DELETE_RECORDS, 2, apis.DeleteRecordsRequest(topics=[topic], timeout_ms=500), lambda answer: None, 2.0
+        )
 
     @property
     def reaches(self) -> bool:
@@ -282,11 +272,11 @@ class GatewaySender(GatewayClient):
         assert port is not None
         heard = self.world.gateway_judge.heard
         heard.sending(batch, self.engine.time)
-        data = PartitionProduceData(index=self.key[1], records=batch)
-        topic = TopicProduceData(name=self.topic, partition_data=[data])
+        data = apis.PartitionProduceData(index=self.key[1], records=batch)
+        topic = apis.TopicProduceData(name=self.topic, partition_data=[data])
         if self.version >= IDS_SINCE:
             topic.topic_id = self.key[0]
-        body = ProduceRequest(acks=acks, timeout_ms=self.timeout_ms, topic_data=[topic])
+        body = apis.ProduceRequest(acks=acks, timeout_ms=self.timeout_ms, topic_data=[topic])
 
         def answered(answer: Any) -> None:
             result = answer.responses[0].partition_responses[0]
@@ -351,7 +341,7 @@ class GatewayProducer(GatewaySender, Backlog):
                 self.acked += 1
                 self._send()
                 return
-            if first and result.error_code == OutOfOrderSequenceNumberError.code:
+            if first and result.error_code == errors.OutOfOrderSequenceNumberError.code:
                 self._out_of_order(result)
             if self._refused is None:
                 self.world.gateway_judge.count(f"produce {result.error_code}")
@@ -367,7 +357,7 @@ class GatewayProducer(GatewaySender, Backlog):
         """All that was under way is answered."""
         assert self._refused is not None
         result, answer = self._refused
-        if result.error_code == NotLeaderOrFollowerError.code and result.current_leader is not None:
+        if result.error_code == errors.NotLeaderOrFollowerError.code and result.current_leader is not None:
             self.moved(port, result, answer)
         elif self.engine.random.random() < 0.6:
             self.later(self.engine.random.uniform(0.0, RETRY_S), self._go_on, port)
@@ -383,7 +373,7 @@ class GatewayProducer(GatewaySender, Backlog):
         """The first batch that is not acknowledged does not follow what some leader knows."""
         truth, (sequence, batch) = self.truth, self.waiting[0]
         newest = truth.newest if truth is not None else None
-        epoch = self.world.gateway_judge.refused_by(batch, OutOfOrderSequenceNumberError.code)
+        epoch = self.world.gateway_judge.refused_by(batch, errors.OutOfOrderSequenceNumberError.code)
         if truth is None or newest is None or newest.leader_epoch != epoch:
             return  # a leader whose time is over knows less than it should
         # What was committed and deleted before its ack was heard, a replica that began after it does not know.
@@ -430,7 +420,7 @@ class GatewayCareless(GatewaySender):
     def _result(self, port: Port, result: Any, answer: Any) -> None:
         if result.error_code == 0 or self.port is not port:
             return
-        if result.error_code == NotLeaderOrFollowerError.code:
+        if result.error_code == errors.NotLeaderOrFollowerError.code:
             self.moved(port, result, answer)
         else:
             self.again()

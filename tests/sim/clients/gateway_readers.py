@@ -4,15 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from logeion.wire.apis import (
-    FetchPartition,
-    FetchRequest,
-    FetchTopic,
-    ListOffsetsPartition,
-    ListOffsetsRequest,
-    ListOffsetsTopic,
-    PartitionData,
-)
+from logeion.wire import apis
 from logeion.wire.errors import NotLeaderOrFollowerError, OffsetOutOfRangeError
 from tests.sim.clients.gateway_clients import IDS_SINCE, GatewayClient
 from tests.sim.judges.logview import parse
@@ -71,21 +63,21 @@ class GatewayConsumer(GatewayClient):
             self._fetch(port)
 
     def _fetch(self, port: Port) -> None:
-        mine = FetchPartition(
+        mine = apis.FetchPartition(
             partition=self.key[1],
             current_leader_epoch=self.epoch if self.careful else -1,
             fetch_offset=self.position,
             partition_max_bytes=self.max_bytes,
         )
-        wanted = [mine, *(FetchPartition(partition=fetched, partition_max_bytes=1) for fetched in self._beside())]
+        wanted = [mine, *(apis.FetchPartition(partition=fetched, partition_max_bytes=1) for fetched in self._beside())]
         number, epoch = self.session
         if epoch > 0:
             wanted = [fetched for fetched in wanted if self._named.get(fetched.partition) != fetched]
         self._named |= {fetched.partition: fetched for fetched in wanted}
-        topic = FetchTopic(topic=self.topic, partitions=wanted)
+        topic = apis.FetchTopic(topic=self.topic, partitions=wanted)
         if self.version >= IDS_SINCE:
             topic.topic_id = self.key[0]
-        body = FetchRequest(
+        body = apis.FetchRequest(
             max_wait_ms=self.max_wait_ms,
             min_bytes=1,
             topics=[topic] if wanted else [],
@@ -109,8 +101,8 @@ class GatewayConsumer(GatewayClient):
 
     def _begin_session(self) -> None:
         self.session = (0, 0 if self.in_sessions else -1)
-        self._named: dict[int, FetchPartition] = {}
-        self._heard = PartitionData(partition_index=self.key[1], high_watermark=-1)
+        self._named: dict[int, apis.FetchPartition] = {}
+        self._heard = apis.PartitionData(partition_index=self.key[1], high_watermark=-1)
 
     def _fetched(self, port: Port, answer: Any, acked: int, asked: float) -> None:
         truth, judge = self.truth, self.world.gateway_judge
@@ -142,7 +134,7 @@ class GatewayConsumer(GatewayClient):
                 judge.visible(port, truth, self.position, result, acked)
                 if not result.records and 0 <= result.high_watermark <= self.position:
                     judge.heard.reached(self.key, self.name, asked, self.engine.time, result.high_watermark)
-            self._heard = PartitionData(partition_index=self.key[1], high_watermark=result.high_watermark)
+            self._heard = apis.PartitionData(partition_index=self.key[1], high_watermark=result.high_watermark)
             if result.records:
                 batches = parse(bytes(result.records))
                 self.position = self.world.judge.consumed(truth, self.position, batches)
@@ -160,8 +152,10 @@ class GatewayConsumer(GatewayClient):
         if truth is None:
             self.again()
             return
-        asked = ListOffsetsPartition(partition_index=self.key[1], timestamp=timestamp)
-        body = ListOffsetsRequest(topics=[ListOffsetsTopic(name=self.topic, partitions=[asked])], timeout_ms=1000)
+        asked = apis.ListOffsetsPartition(partition_index=self.key[1], timestamp=timestamp)
+        body = apis.ListOffsetsRequest(
+            topics=[apis.ListOffsetsTopic(name=self.topic, partitions=[asked])], timeout_ms=1000
+        )
         committed, now = truth.end, self.engine.time
         came = self._latest if timestamp == LATEST else self._earliest
         self.request(LIST_OFFSETS, 10, body, lambda answer: came(port, answer, committed, now), 3.0)

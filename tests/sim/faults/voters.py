@@ -11,12 +11,7 @@ from logeion.actors.controller.raft.roles import Leader
 from logeion.actors.controller.storage import DIRECTORY, doubt_vote
 from logeion.log.config import LogConfig
 from logeion.log.log import Log
-from logeion.wire.errors import (
-    DuplicateVoterError,
-    PolicyViolationError,
-    StorageError,
-    VoterNotFoundError,
-)
+from logeion.wire import errors
 from tests.sim.judges.quorum import DIRECTORY as VOTER
 from tests.sim.world.configs import DATA
 from tests.sim.world.disk import ProcessFiles
@@ -32,7 +27,7 @@ PATIENCE_S = 8.0
 TRIES = 6
 # How often people look, in the calm, for a node that finds no voter.
 CONFIGURE_S = 4.0
-_KNOWN = (DuplicateVoterError.code, VoterNotFoundError.code, PolicyViolationError.code)
+_KNOWN = (errors.DuplicateVoterError.code, errors.VoterNotFoundError.code, errors.PolicyViolationError.code)
 # A name that cannot be made durable is as bad as bytes that cannot.
 _SYNCS = ("sync", "sync", "sync", "sync_dir")
 _OTHERS = ("write", "read", "rename", "create")
@@ -152,7 +147,7 @@ class VoterFaults:
                 again()
                 return
             self.asking -= 1
-            if code in (DuplicateVoterError.code, VoterNotFoundError.code):
+            if code in (errors.DuplicateVoterError.code, errors.VoterNotFoundError.code):
                 world.quorum.known_already(wish.add, wish.remove)
             if then is not None:
                 then()
@@ -196,7 +191,7 @@ class VoterFaults:
         try:
             doubt_vote(directory, files)
             Log.open(directory, LogConfig(), files=files, now_ms=host.now_ms(), create=False, accept_cut=True).close()
-        except StorageError as error:
+        except errors.StorageError as error:
             self.world.note(f"host {host.number}: {error}")
             self.engine.after(0.2, self._mend, host)
         finally:

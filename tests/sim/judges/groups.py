@@ -11,15 +11,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from logeion.actors import messages as m
-from logeion.actors.coordinator.records import (
-    ClassicValue,
-    GroupKey,
-    GroupRecord,
-    MemberKey,
-    MemberValue,
-    OffsetKey,
-    OffsetValue,
-)
+from logeion.actors.coordinator import records
 from logeion.actors.coordinator.stored import Stored, assemble, key_of
 from logeion.actors.rules.consumer_protocol import read_assignment
 from logeion.actors.rules.offsets_topic import OFFSETS_TOPIC
@@ -115,23 +107,23 @@ class GroupJudge:
             at = batch.next
         self._read[truth.key] = at
 
-    def _whole(self, stored: Stored) -> GroupRecord:
+    def _whole(self, stored: Stored) -> records.GroupRecord:
         """The machine's record of which this is the newest part."""
         key = key_of(stored.key)
         parts = self._parts.setdefault(key, {})
         parts[stored.key] = stored
-        return next(iter(assemble(parts.values())), GroupRecord(key, None))
+        return next(iter(assemble(parts.values())), records.GroupRecord(key, None))
 
-    def _apply(self, record: GroupRecord) -> None:
+    def _apply(self, record: records.GroupRecord) -> None:
         group, value = self.group(record.key.group), record.value
         match record.key:
-            case GroupKey():
-                if isinstance(value, ClassicValue):
+            case records.GroupKey():
+                if isinstance(value, records.ClassicValue):
                     if value.generation < group.generation:
                         raise Violated(f"{record.key.group}: from generation {group.generation} to {value.generation}")
                     group.generation = value.generation
-            case MemberKey(member_id=member):
-                if isinstance(value, MemberValue):
+            case records.MemberKey(member_id=member):
+                if isinstance(value, records.MemberValue):
                     group.members[member] = value.member_epoch
                     before = group.held.get(member, {})
                     holds = {(topic.topic_id, n) for topic in value.owned + value.revoking for n in topic.partitions}
@@ -139,10 +131,10 @@ class GroupJudge:
                 else:
                     group.members.pop(member, None)
                     group.held.pop(member, None)
-            case OffsetKey() as key if isinstance(value, OffsetValue):
+            case records.OffsetKey() as key if isinstance(value, records.OffsetValue):
                 self._commit(group, key, value)
 
-    def _commit(self, group: Group, key: OffsetKey, value: OffsetValue) -> None:
+    def _commit(self, group: Group, key: records.OffsetKey, value: records.OffsetValue) -> None:
         place = (key.topic, key.partition)
         epoch, member, identity, number = value.metadata.split("|")
         generation, where = int(epoch), f"{key.group}: a commit of {key.topic}-{key.partition}"
