@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from typing import Any
 
 import httpx
 import pytest
 
+from tests.cli.commands import as_json, logeion
 from tests.cli.terminals import at_terminal
-from tests.cli.test_commands import logeion
 from tests.cli.test_usage import run
 from tests.harness.broker import Broker, running_broker
 
@@ -25,12 +24,6 @@ def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Broker]:
 @pytest.fixture
 def bootstrap(broker: Broker) -> str:
     return broker.bootstrap
-
-
-def as_json(bootstrap: str, *arguments: str) -> Any:
-    done = logeion(bootstrap, *arguments, "-o", "json")
-    assert done.returncode == 0, done.stderr
-    return json.loads(done.stdout)
 
 
 def test_a_whole_cluster_is_healthy(bootstrap: str) -> None:

@@ -15,7 +15,9 @@ from typing import Any
 import psutil
 import pytest
 
+from tests.cli.commands import logeion
 from tests.harness.broker import running_broker
+from tests.harness.command import run_logeion
 from tests.harness.polling import until
 
 
@@ -23,16 +25,6 @@ from tests.harness.polling import until
 def bootstrap(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     with running_broker(tmp_path_factory.mktemp("cli")) as broker:
         yield broker.bootstrap
-
-
-def logeion(bootstrap: str, *arguments: str, given: str = "") -> subprocess.CompletedProcess[str]:
-    return subprocess.run(
-        [sys.executable, "-m", "logeion", *arguments, "-b", bootstrap],
-        input=given,
-        capture_output=True,
-        text=True,
-        timeout=40,
-    )
 
 
 def test_lines_go_in_and_come_out_in_order(bootstrap: str) -> None:
@@ -155,9 +147,7 @@ def test_ctrl_c_ends_a_follower_with_130_and_no_traceback(bootstrap: str) -> Non
 
 @pytest.mark.parametrize("flags", [["--lines", "1000"], ["--lines", "20000"], ["--lines", "1000", "--kill", "node"]])
 def test_the_demo_kills_while_records_are_on_their_way_and_loses_nothing(flags: list[str]) -> None:
-    done = subprocess.run(
-        [sys.executable, "-m", "logeion", "demo", *flags], capture_output=True, text=True, timeout=200
-    )
+    done = run_logeion("demo", *flags, timeout=200)
     assert done.returncode == 0, done.stderr
     assert "kill -9" in done.stdout and "lost 0, doubled 0, out of order or changed 0" in done.stdout
     # No partition has another leader sooner.

@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 import json
-import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 import logeion as logeion_client
+from tests.cli.commands import as_json, logeion
 from tests.cli.terminals import at_terminal
 from tests.harness.broker import running_broker
 from tests.harness.members.driver import PATIENCE_S, MemberProcess
@@ -22,17 +20,6 @@ from tests.harness.polling import until
 def bootstrap(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     with running_broker(tmp_path_factory.mktemp("cli")) as broker:
         yield broker.bootstrap
-
-
-def logeion(bootstrap: str, *arguments: str, given: str = "") -> subprocess.CompletedProcess[str]:
-    command = [sys.executable, "-m", "logeion", *arguments, "-b", bootstrap]
-    return subprocess.run(command, input=given, capture_output=True, text=True, timeout=40)
-
-
-def shown(bootstrap: str, *arguments: str) -> Any:
-    done = logeion(bootstrap, *arguments, "-o", "json")
-    assert done.returncode == 0, done.stderr
-    return json.loads(done.stdout)
 
 
 def topic_with(bootstrap: str, name: str, records: int) -> None:
@@ -47,13 +34,13 @@ def test_a_group_is_listed_described_watched_reset_and_deleted(bootstrap: str, t
     try:
         until(lambda: len(member.records) == 10, PATIENCE_S, member.story())
         member.commit()
-        assert shown(bootstrap, "group", "ls") == [
+        assert as_json(bootstrap, "group", "ls") == [
             {"group": "billing", "kind": "classic", "state": "Stable", "protocol_type": "consumer"}
         ]
-        described = shown(bootstrap, "group", "describe", "billing")
+        described = as_json(bootstrap, "group", "describe", "billing")
         assert (described["state"], described["members"], described["lag"]) == ("Stable", 1, 0)
         assert described["partitions"][0]["committed"] == 10 and described["partitions"][0]["host"] == "/127.0.0.1"
-        (who,) = shown(bootstrap, "group", "members", "billing")
+        (who,) = as_json(bootstrap, "group", "members", "billing")
         assert who["partitions"] == [["orders", 0]] and who["member"] == described["partitions"][0]["member"]
         refused = logeion(bootstrap, "group", "reset", "billing", "--to-earliest", "--yes")
         assert refused.returncode == 1 and "has 1 members" in refused.stderr and "try: " in refused.stderr
@@ -62,20 +49,20 @@ def test_a_group_is_listed_described_watched_reset_and_deleted(bootstrap: str, t
     finally:
         member.end()
     logeion(bootstrap, "produce", "orders", given="more\n")
-    assert shown(bootstrap, "group", "lag", "billing")[0]["lag"] == 1
-    until(lambda: shown(bootstrap, "group", "describe", "billing")["state"] == "Empty", 10, "an empty group")
+    assert as_json(bootstrap, "group", "lag", "billing")[0]["lag"] == 1
+    until(lambda: as_json(bootstrap, "group", "describe", "billing")["state"] == "Empty", 10, "an empty group")
 
     def target(*how: str) -> int:
-        return int(shown(bootstrap, "group", "reset", "billing", *how)["partitions"][0]["new"])
+        return int(as_json(bootstrap, "group", "reset", "billing", *how)["partitions"][0]["new"])
 
     assert [target("--to-earliest"), target("--to-latest"), target("--to-offset", "7")] == [0, 11, 7]
     assert [target("--shift-by", "-3"), target("--shift-by", "99"), target("--to-time", "2000-01-01")] == [7, 11, 0]
-    assert shown(bootstrap, "group", "describe", "billing")["partitions"][0]["committed"] == 10, "only shown"
+    assert as_json(bootstrap, "group", "describe", "billing")["partitions"][0]["committed"] == 10, "only shown"
     assert logeion(bootstrap, "group", "reset", "billing", "--shift-by", "-3", "--yes").returncode == 0
-    assert shown(bootstrap, "group", "describe", "billing")["partitions"][0]["committed"] == 7
+    assert as_json(bootstrap, "group", "describe", "billing")["partitions"][0]["committed"] == 7
     gone = logeion(bootstrap, "group", "delete", "billing", "--yes")
     assert (gone.returncode, gone.stdout) == (0, "deleted billing\n")
-    assert shown(bootstrap, "group", "ls") == []
+    assert as_json(bootstrap, "group", "ls") == []
     assert logeion(bootstrap, "group", "delete", "billing", "--yes").returncode == 3
     assert logeion(bootstrap, "group", "describe", "billing").returncode == 3
     assert logeion(bootstrap, "group", "lag", "billing").returncode == 3
@@ -84,7 +71,7 @@ def test_a_group_is_listed_described_watched_reset_and_deleted(bootstrap: str, t
 def test_a_reset_can_give_a_group_its_first_positions(bootstrap: str) -> None:
     topic_with(bootstrap, "fresh", 5)
     assert logeion(bootstrap, "group", "reset", "new", "-t", "fresh", "--to-offset", "3", "--yes").returncode == 0
-    (row,) = shown(bootstrap, "group", "describe", "new")["partitions"]
+    (row,) = as_json(bootstrap, "group", "describe", "new")["partitions"]
     assert (row["committed"], row["end"], row["lag"]) == (3, 5, 2)
 
 
@@ -101,11 +88,11 @@ def test_the_lag_is_what_a_group_has_before_it(bootstrap: str) -> None:
         client.admin.delete_records("shortened", 0, 90)
         with client.consume("shortened", group="no-position", enable_auto_commit=False) as records:
             until(lambda: records.poll(0.1) is None and records.assignment, 30, "the assignment")
-            (row,) = shown(bootstrap, "group", "describe", "no-position")["partitions"]
+            (row,) = as_json(bootstrap, "group", "describe", "no-position")["partitions"]
             assert (row["committed"], row["start"], row["end"], row["lag"]) == (None, 90, 100, 10)
-            assert shown(bootstrap, "group", "lag", "no-position")[0]["lag"] == 10
+            assert as_json(bootstrap, "group", "lag", "no-position")[0]["lag"] == 10
     logeion(bootstrap, "group", "reset", "positioned", "-t", "shortened", "--to-latest", "--yes")
-    assert {row["group"]: row["lag"] for row in shown(bootstrap, "group", "lag")}["positioned"] == 0
+    assert {row["group"]: row["lag"] for row in as_json(bootstrap, "group", "lag")}["positioned"] == 0
 
 
 @pytest.mark.parametrize("command", [["describe"], ["members"], ["lag"], ["reset", "--to-latest"], ["delete", "--yes"]])

@@ -10,7 +10,7 @@ import pytest
 from logeion import Client, TopicPartition, TransactionFatalError, connect
 from logeion.client.admin.transaction_info import ProducerInfo, TransactionInfo, hanging
 from logeion.testing.plugin import TopicFactory
-from tests.cli.test_group import logeion, shown
+from tests.cli.commands import as_json, logeion
 from tests.client.transactions import committed
 from tests.harness.broker import running_broker
 
@@ -22,7 +22,7 @@ def test_an_open_transaction_is_listed_described_and_aborted(
     producer = logeion_client.producer(transactional_id=name)
     producer.begin_transaction()
     producer.send(name, b"open").result()
-    assert name in [row["transactional_id"] for row in shown(kafka_bootstrap, "transaction", "ls", "--open")]
+    assert name in [row["transactional_id"] for row in as_json(kafka_bootstrap, "transaction", "ls", "--open")]
     head, _, row = logeion(kafka_bootstrap, "transaction", "describe", name).stdout.splitlines()
     assert head.startswith(f"{name}: Ongoing, open for ") and row.split() == [name, "0"]
     assert "add --yes" in logeion(kafka_bootstrap, "transaction", "abort", name).stderr
@@ -50,12 +50,12 @@ def test_a_transaction_that_its_coordinator_has_lost_is_reported_and_aborted(tmp
         health = logeion(broker.bootstrap, "cluster", "health", *young)
         assert health.returncode == 10 and "orders-0 has a hanging transaction from offset 0" in health.stdout
         assert "no coordinator knows it" in logeion(broker.bootstrap, "transaction", "ls", "--hanging", *young).stdout
-        assert shown(broker.bootstrap, "transaction", "abort", "--hanging") == []
-        assert [row["topic"] for row in shown(broker.bootstrap, "transaction", "abort", "--hanging", "-y", *young)] == [
-            "orders"
-        ]
+        assert as_json(broker.bootstrap, "transaction", "abort", "--hanging") == []
+        assert [
+            row["topic"] for row in as_json(broker.bootstrap, "transaction", "abort", "--hanging", "-y", *young)
+        ] == ["orders"]
         assert committed(broker.bootstrap, "orders") == [b"blocked"]
-        assert shown(broker.bootstrap, "cluster", "health", *young)["hanging_transactions"] == []
+        assert as_json(broker.bootstrap, "cluster", "health", *young)["hanging_transactions"] == []
 
 
 @pytest.mark.parametrize(

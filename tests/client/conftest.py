@@ -1,13 +1,17 @@
-"""What Apache Kafka's protocol has and Tansu lacks: tests marked ``not_on_tansu(why)`` are skipped there.
+"""A broker for each file, and what Apache Kafka's protocol has and Tansu lacks.
 
-That each is Tansu's own, another client shows in test_tansu.py.
+Tests marked ``not_on_tansu(why)`` are skipped there. That each is Tansu's own, another client shows in test_tansu.py.
 """
 
 from __future__ import annotations
 
 import os
+from collections.abc import Iterator
 
 import pytest
+
+from tests.client.brokers import some_broker
+from tests.harness.broker import Broker
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -20,3 +24,14 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         for mark in item.iter_markers("not_on_tansu"):
             item.add_marker(pytest.mark.skip(reason=f"Tansu: {mark.args[0]}"))
+
+
+@pytest.fixture(scope="module")
+def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str, Broker | None]]:
+    with some_broker(tmp_path_factory) as found:
+        yield found
+
+
+@pytest.fixture(scope="module")
+def bootstrap(broker: tuple[str, Broker | None]) -> str:
+    return broker[0]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import uuid
-from collections.abc import Coroutine, Iterator
+from collections.abc import Coroutine
 from typing import Any
 
 import msgspec
@@ -13,19 +13,12 @@ import pytest
 import logeion
 from logeion import aio
 from logeion.client.aio.connecting import Client
-from tests.client.brokers import some_broker
 from tests.client.fakes import FakeCluster
 from tests.client.test_reading import A0
 
 
 class Order(msgspec.Struct):
     id: int
-
-
-@pytest.fixture(scope="module")
-def bootstrap(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    with some_broker(tmp_path_factory) as (address, _):
-        yield address
 
 
 @pytest.fixture

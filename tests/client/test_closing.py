@@ -10,7 +10,7 @@ import sys
 import threading
 import time
 import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from functools import partial
 from typing import Any
 
@@ -21,17 +21,10 @@ from logeion.client.aio import subscriber
 from logeion.client.errors import ClosedError
 from logeion.compat.kafka import ConsumerRebalanceListener, KafkaConsumer, TopicPartition
 from logeion.compat.kafka.errors import IllegalStateError
-from tests.client.brokers import some_broker
 
 COUNT = 10
 CLASSIC = {"heartbeat_interval_ms": 100, "session_timeout_ms": 6000}
 Reader = Callable[[Any, list[bytes]], None]
-
-
-@pytest.fixture(scope="module")
-def bootstrap(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    with some_broker(tmp_path_factory) as (address, _):
-        yield address
 
 
 @pytest.fixture

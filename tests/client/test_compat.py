@@ -11,14 +11,7 @@ from typing import Any
 
 import pytest
 
-from tests.client.brokers import some_broker
 from tests.harness.polling import until
-
-
-@pytest.fixture(scope="module")
-def bootstrap(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    with some_broker(tmp_path_factory) as (address, _):
-        yield address
 
 
 @pytest.fixture(params=["kafka", "logeion.compat.kafka"])

@@ -9,7 +9,7 @@ import subprocess
 import sys
 import time
 import uuid
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable
 from typing import Any
 
 import pytest
@@ -17,23 +17,9 @@ import pytest
 import logeion
 from logeion import aio
 from logeion.compat.kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer
-from tests.harness.broker import Broker
-
-from .brokers import some_broker
 
 # Below the shortest limit that a call could wait for: the ten seconds of a consumer's close.
 QUICK_S = 9.0
-
-
-@pytest.fixture(scope="module")
-def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str, Broker | None]]:
-    with some_broker(tmp_path_factory) as found:
-        yield found
-
-
-@pytest.fixture
-def bootstrap(broker: tuple[str, Broker | None]) -> str:
-    return broker[0]
 
 
 @pytest.fixture

@@ -205,11 +205,11 @@ sys.exit(any(name.startswith(("logeion.log", "logeion.actors", "thespian")) for 
 
 
 def test_a_sleeper_that_is_cancelled_when_its_time_is_up_leaves_no_error() -> None:
-    errors = []
+    reported = []
 
     async def work() -> None:
         loop = asyncio.get_running_loop()
-        loop.set_exception_handler(lambda _, context: errors.append(context))
+        loop.set_exception_handler(lambda _, context: reported.append(context))
         sleeper = asyncio.create_task(clock.sleep(0.01))
         await asyncio.sleep(0)
         loop.call_soon(sleeper.cancel)
@@ -219,4 +219,4 @@ def test_a_sleeper_that_is_cancelled_when_its_time_is_up_leaves_no_error() -> No
         await asyncio.wait([sleeper])
 
     asyncio.run(work())
-    assert errors == []
+    assert reported == []

@@ -6,7 +6,7 @@ import asyncio
 import threading
 import time
 import uuid
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable
 from typing import Any
 
 import msgspec
@@ -16,7 +16,6 @@ import logeion
 from logeion import Record, Topic, TopicPartition
 from logeion.client import Client
 from logeion.client.topics import DecodeError
-from tests.client.brokers import some_broker
 from tests.harness import async_polling
 from tests.harness.polling import until
 
@@ -27,12 +26,6 @@ class Order(msgspec.Struct):
 
 # Tansu lets a group that has no member wait for half of the first one's session before it is given anything.
 CLASSIC: dict[str, Any] = {"heartbeat_interval_ms": 100, "session_timeout_ms": 6000}
-
-
-@pytest.fixture(scope="module")
-def bootstrap(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    with some_broker(tmp_path_factory) as (address, _):
-        yield address
 
 
 @pytest.fixture

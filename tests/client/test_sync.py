@@ -19,24 +19,12 @@ from logeion import TopicPartition
 from logeion.actors.runtime import signals
 from logeion.client.errors import BufferFullError, ClosedError
 from logeion.errors import ConfigError, UnknownTopicOrPartitionError
-from tests.client.brokers import some_broker
 from tests.harness.broker import Broker
 
 
 class Order(msgspec.Struct):
     id: int
     amount: float
-
-
-@pytest.fixture(scope="module")
-def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str, Broker | None]]:
-    with some_broker(tmp_path_factory) as found:
-        yield found
-
-
-@pytest.fixture
-def bootstrap(broker: tuple[str, Broker | None]) -> str:
-    return broker[0]
 
 
 @pytest.fixture

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import subprocess
-import sys
 import threading
 import time
 import urllib.request
@@ -16,6 +15,7 @@ from confluent_kafka import Consumer, Message, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
 from tests.harness.cluster import PATIENT, Cluster, running_cluster
+from tests.harness.command import run_logeion
 from tests.harness.histories import create_topic
 from tests.harness.peers import java
 from tests.harness.polling import until
@@ -34,13 +34,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 
 def logeion(cluster: Cluster, *arguments: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(
-        [sys.executable, "-m", "logeion", *arguments, "-b", cluster.bootstrap],
-        capture_output=True,
-        text=True,
-        timeout=60,
-        stdin=subprocess.DEVNULL,
-    )
+    return run_logeion(*arguments, "-b", cluster.bootstrap)
 
 
 def as_json(cluster: Cluster, *arguments: str) -> Any:

@@ -6,7 +6,6 @@ import contextlib
 import json
 import re
 import subprocess
-import sys
 import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
@@ -16,6 +15,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from logeion.log.verify import verify
 from tests.harness.cluster import LONG_SESSION, Cluster, running_cluster
+from tests.harness.command import run_logeion
 from tests.harness.polling import until
 
 KEY = "orders-0"
@@ -129,8 +129,7 @@ def test_a_leader_whose_directory_is_deleted_is_copied_anew(tmp_path: Path) -> N
 
 
 def accept_loss(directory: Path, *flags: str) -> subprocess.CompletedProcess[str]:
-    command = [sys.executable, "-m", "logeion", "log", "accept-loss", str(directory), *flags]
-    return subprocess.run(command, capture_output=True, text=True, stdin=subprocess.DEVNULL, timeout=30, check=False)
+    return run_logeion("log", "accept-loss", str(directory), *flags, timeout=30)
 
 
 def test_accept_loss_gives_up_only_the_batch_that_no_replica_has(tmp_path: Path) -> None:

@@ -20,6 +20,7 @@ import pytest
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 
 from tests.harness.broker import Broker, running_broker
+from tests.harness.command import run_logeion
 from tests.harness.polling import until
 from tests.harness.tools import require_root, require_tool
 from tests.soak.fuzz_live import same_processes, settle_topic
@@ -357,8 +358,7 @@ def test_a_damaged_log_file_is_named_and_never_cut(stopped: tuple[Broker, list[b
     path.write_bytes(whole[:3000] + bytes(b ^ 0xFF for b in whole[3000:3050]) + whole[3050:])
     broker.start()
     until(lambda: fine(broker, WELL), 30, WELL)
-    command = [sys.executable, "-m", "logeion", "log", "verify", str(directory(broker))]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=20)
+    done = run_logeion("log", "verify", str(directory(broker)), timeout=20)
     assert done.returncode and str(path) in done.stdout + done.stderr
     assert path.stat().st_size == len(whole)
 

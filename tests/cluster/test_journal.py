@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import os
 import signal
-import subprocess
-import sys
 
 import pytest
 
@@ -13,7 +11,7 @@ import logeion
 from logeion.actors.tree.worker import MANY
 from logeion.log import checkpoints, names
 from tests.harness.broker import running_broker
-from tests.harness.command import ANSWER_S, gone
+from tests.harness.command import ANSWER_S, gone, run_logeion
 from tests.harness.polling import until
 
 PARTITIONS, ROUNDS = 4, 12
@@ -37,10 +35,6 @@ def links(broker):
     return sorted(broker.data.glob("t-*/*.journal"))
 
 
-def command(*arguments):
-    return subprocess.run([sys.executable, "-m", "logeion", *arguments], capture_output=True, text=True, timeout=60)
-
-
 @pytest.mark.parametrize("rebooted", [True, False])
 def test_records_that_only_the_journal_has_are_served_by_another_number_of_workers(tmp_path, monkeypatch, rebooted):
     monkeypatch.setenv("LOGEION_NODE__WORKERS", "2")
@@ -59,11 +53,11 @@ def test_records_that_only_the_journal_has_are_served_by_another_number_of_worke
             if rebooted:
                 point = checkpoints.RecoveryPoint(offset=0, boot_id="an earlier boot")
                 link.with_name(names.RECOVERY_POINT).write_bytes(checkpoints.encode_json(point))
-        verified = command("log", "verify", str(broker.data / "t-0"))
+        verified = run_logeion("log", "verify", str(broker.data / "t-0"))
         assert verified.returncode == 0 and "4 appends are only in the journal" in verified.stdout
         monkeypatch.setenv("LOGEION_NODE__WORKERS", "1")
         broker.start()
-        read = command("consume", "t", "-b", broker.bootstrap)
+        read = run_logeion("consume", "t", "-b", broker.bootstrap)
         assert sorted(read.stdout.split()) == sorted(f"value-{number}" for number in range(ROUNDS) for _ in range(4))
         until(lambda: not links(broker), ANSWER_S, "the old journals are gone")
 
@@ -83,10 +77,10 @@ def test_the_feature_level_switches_the_journal_of_running_logs(tmp_path):
         create(broker)
         produce(broker)
         features = ("cluster", "features", "-b", broker.bootstrap, "--set")
-        assert command(*features, "journal.version=0", "--downgrade").returncode == 0
+        assert run_logeion(*features, "journal.version=0", "--downgrade").returncode == 0
         until(lambda: not links(broker), ANSWER_S, "the journal is gone")
         produce(broker)
         assert links(broker) == []
-        assert command(*features, "journal.version=1").returncode == 0
+        assert run_logeion(*features, "journal.version=1").returncode == 0
         produce(broker)
         assert len(links(broker)) == PARTITIONS

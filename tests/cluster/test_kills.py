@@ -15,7 +15,7 @@ import psutil
 import pytest
 
 from tests.harness.broker import FIXED, Broker, running_broker
-from tests.harness.command import READY_S, STOP_S, gone
+from tests.harness.command import READY_S, STOP_S, gone, run_logeion
 from tests.harness.polling import until
 
 
@@ -135,8 +135,7 @@ def test_children_hold_nothing_of_their_parents(broker: Broker) -> None:
 
 
 def test_a_second_up_on_the_same_data_is_refused_with_the_reason(broker: Broker) -> None:
-    command = [sys.executable, "-m", "logeion", "up", "--port", "0", "--admin-port", "0", "--data", str(broker.data)]
-    second = subprocess.run(command, capture_output=True, text=True, timeout=READY_S, stdin=subprocess.DEVNULL)
+    second = run_logeion("up", "--port", "0", "--admin-port", "0", "--data", str(broker.data), timeout=READY_S)
     assert second.returncode == 1
     assert f"pid {broker.pid}" in second.stderr and "try:" in second.stderr
     assert broker.serves()
@@ -146,8 +145,9 @@ def test_fresh_erases_only_a_directory_of_ours(tmp_path: Path) -> None:
     precious = tmp_path / "data" / "thesis.txt"
     precious.parent.mkdir()
     precious.write_text("years")
-    command = [sys.executable, "-m", "logeion", "up", "--fresh", "--port", "0", "--admin-port", "0", "--data"]
-    done = subprocess.run([*command, str(precious.parent)], capture_output=True, text=True, timeout=READY_S)
+    done = run_logeion(
+        "up", "--fresh", "--port", "0", "--admin-port", "0", "--data", str(precious.parent), timeout=READY_S
+    )
     assert done.returncode == 1 and "try:" in done.stderr
     assert precious.read_text() == "years"
 
@@ -157,8 +157,9 @@ def test_a_taken_port_is_named_and_ends_the_command(tmp_path: Path) -> None:
         taken.bind(("127.0.0.1", 0))
         taken.listen()
         port = taken.getsockname()[1]
-        command = [sys.executable, "-m", "logeion", "up", "--port", str(port), "--admin-port", "0", "--data"]
-        done = subprocess.run([*command, str(tmp_path / "data")], capture_output=True, text=True, timeout=READY_S)
+        done = run_logeion(
+            "up", "--port", str(port), "--admin-port", "0", "--data", str(tmp_path / "data"), timeout=READY_S
+        )
     assert done.returncode == 1
     assert str(port) in done.stderr and "try:" in done.stderr
     assert "Traceback" not in done.stderr

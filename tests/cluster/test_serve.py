@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import socket
 import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
 from tests.harness.broker import running_broker
+from tests.harness.command import run_logeion
 
 SECRET = "a secret that is long enough\n"
 VOTERS = 'voters = ["1@10.77.0.1:9645", "2@10.77.0.2:9645", "3@10.77.0.3:9645"]'
@@ -21,8 +21,7 @@ def serve(folder: Path, text: str, secret: str | None = SECRET, mode: int = 0o60
         path.write_text(secret)
         path.chmod(mode)
     (folder / "node.toml").write_text(text.replace("SECRET", str(folder / "secret")))
-    command = [sys.executable, "-m", "logeion", "serve", "--config", str(folder / "node.toml")]
-    return subprocess.run([*command, "--data", str(folder / "data")], capture_output=True, text=True, timeout=20)
+    return run_logeion("serve", "--config", str(folder / "node.toml"), "--data", str(folder / "data"), timeout=20)
 
 
 @pytest.mark.parametrize(
@@ -95,5 +94,5 @@ def test_a_node_of_one_machine_may_be_opened_on_purpose(tmp_path: Path) -> None:
 
 
 def test_a_file_is_needed() -> None:
-    done = subprocess.run([sys.executable, "-m", "logeion", "serve"], capture_output=True, text=True, timeout=20)
+    done = run_logeion("serve", timeout=20)
     assert done.returncode == 2 and "--config" in done.stderr

@@ -18,7 +18,7 @@ from confluent_kafka import Producer
 
 from logeion.actors.tree.ports import Ports
 from tests.harness.broker import Broker, running_broker
-from tests.harness.command import READY_S, STOP_S, Command, gone
+from tests.harness.command import READY_S, STOP_S, Command, gone, run_logeion
 from tests.harness.polling import until
 from tests.harness.tools import require_root, require_tool
 from tests.soak.fuzz_live import settle_topic
@@ -197,8 +197,7 @@ def test_the_lines_that_are_named_for_a_lost_identity_are_the_right_ones(left: P
 
 def up(data: Path, *flags: str) -> subprocess.CompletedProcess[str]:
     """One that is to fail."""
-    command = [sys.executable, "-m", "logeion", "up", "--port", "0", "--admin-port", "0", "--data", str(data), *flags]
-    return subprocess.run(command, capture_output=True, text=True, timeout=30, stdin=subprocess.DEVNULL)
+    return run_logeion("up", "--port", "0", "--admin-port", "0", "--data", str(data), *flags, timeout=30)
 
 
 @pytest.mark.parametrize("flags", [(), ("-n", "2")], ids=["one", "two"])

@@ -4,20 +4,17 @@ from __future__ import annotations
 
 import json
 import subprocess
-import sys
 from pathlib import Path
 
 from tests.harness.cluster import Cluster, running_cluster
+from tests.harness.command import run_logeion
 from tests.harness.polling import until
 
 UNHEALTHY = 10
 
 
 def logeion(cluster: Cluster, *arguments: str) -> subprocess.CompletedProcess[str]:
-    first = cluster.listener(cluster.nodes[0])
-    return subprocess.run(
-        [sys.executable, "-m", "logeion", *arguments, "-b", first], capture_output=True, text=True, timeout=60
-    )
+    return run_logeion(*arguments, "-b", cluster.listener(cluster.nodes[0]))
 
 
 def healthy_nodes(cluster: Cluster) -> list[int]:

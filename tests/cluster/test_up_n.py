@@ -11,8 +11,6 @@ import select
 import signal
 import socket
 import stat
-import subprocess
-import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -21,7 +19,7 @@ from typing import Any
 import psutil
 import pytest
 
-from tests.harness.command import ANSWER_S, STOP_S, Command, gone
+from tests.harness.command import ANSWER_S, STOP_S, Command, gone, run_logeion
 from tests.harness.polling import until
 from tests.harness.raw_client import serves
 
@@ -260,8 +258,7 @@ def test_what_does_not_fit_is_refused_with_its_cause(several: Several, tmp_path:
     several.start()
 
     def refused(*arguments: str) -> str:
-        command = [sys.executable, "-m", "logeion", "up", "--port", "0", "--admin-port", "0", *arguments]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=30)
+        done = run_logeion("up", "--port", "0", "--admin-port", "0", *arguments, timeout=30)
         assert done.returncode == 1 and "\ntry: " in done.stderr, done
         return done.stderr
 

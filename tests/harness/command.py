@@ -5,6 +5,8 @@ from __future__ import annotations
 import contextlib
 import os
 import signal
+import subprocess
+import sys
 import time
 from pathlib import Path
 from typing import Any
@@ -19,6 +21,7 @@ from tests.harness.polling import until
 # These deadlines only end a test that hangs. They say nothing about speed.
 READY_S = STOP_S = 60.0
 ANSWER_S = 20.0
+LOGEION = (sys.executable, "-m", "logeion")
 
 
 class Command(Launcher):
@@ -120,3 +123,9 @@ def title_of(pid: int) -> str | None:
 def gone(before: dict[int, str], seconds: float = ANSWER_S) -> None:
     """Fails unless these processes end in time. A pid with another title belongs to a later process."""
     until(lambda: all(title_of(pid) != title for pid, title in before.items()), seconds, f"no process left: {before}")
+
+
+def run_logeion(*arguments: str, given: str = "", timeout: float = 60.0) -> subprocess.CompletedProcess[str]:
+    """Runs a command to its end, as a shell does. ``given`` is its standard input."""
+    stdin: dict[str, Any] = {"input": given} if given else {"stdin": subprocess.DEVNULL}
+    return subprocess.run([*LOGEION, *arguments], capture_output=True, text=True, timeout=timeout, **stdin)

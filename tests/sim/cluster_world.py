@@ -18,6 +18,7 @@ import gc
 import hashlib
 import logging
 import multiprocessing
+import os
 import random
 import re
 import subprocess
@@ -340,6 +341,13 @@ def run_seed(seed: int, *, settings: Settings | None = None) -> ClusterWorld:
     world = ClusterWorld(seed, settings)
     tell(world)
     return world
+
+
+def trace_of(seed: int, *, hash_seed: int) -> str:
+    """The history of this world, as another process with this PYTHONHASHSEED prints it."""
+    words = [sys.executable, "-m", "tests.sim.cluster_world", "--seeds", "1", "--start", str(seed), "--trace"]
+    environment = os.environ | {"PYTHONHASHSEED": str(hash_seed)}
+    return subprocess.run(words, env=environment, capture_output=True, text=True, check=True).stdout
 
 
 def worlds_with(

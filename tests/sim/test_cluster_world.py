@@ -3,13 +3,10 @@
 from __future__ import annotations
 
 import multiprocessing
-import os
-import subprocess
-import sys
 
 import pytest
 
-from tests.sim.cluster_world import MOVING, Report, chunks, run_chunk, run_seed, worlds_with
+from tests.sim.cluster_world import MOVING, Report, chunks, run_chunk, run_seed, trace_of, worlds_with
 
 # Sixteen of each class.
 SEEDS = 256
@@ -45,14 +42,7 @@ def test_one_seed_is_one_history() -> None:
 
 def test_another_process_tells_the_same_history() -> None:
     """The order of a set of strings differs from process to process; nothing may depend on it."""
-    words = [sys.executable, "-m", "tests.sim.cluster_world", "--seeds", "1", "--start", "12", "--trace"]
-    told = {
-        subprocess.run(
-            words, env={**os.environ, "PYTHONHASHSEED": number}, capture_output=True, text=True, check=True
-        ).stdout
-        for number in ("1", "2")
-    }
-    assert len(told) == 1
+    assert trace_of(12, hash_seed=1) == trace_of(12, hash_seed=2)
 
 
 def test_a_world_has_what_the_seeds_are_for() -> None:

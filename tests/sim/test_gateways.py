@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-import os
-import subprocess
-import sys
 from collections import Counter
 
-from tests.sim.cluster_world import GATEWAYS, GROUPS, ClusterWorld, worlds_with
+from tests.sim.cluster_world import GATEWAYS, GROUPS, ClusterWorld, trace_of, worlds_with
 from tests.sim.world.virtual_loop import AsyncProcess, Exited
 from tests.sim.world.world import Settings, World
 
@@ -36,14 +33,7 @@ def test_only_two_classes_of_seeds_have_gateways() -> None:
 
 
 def test_another_process_tells_the_same_history_of_gateways() -> None:
-    words = [sys.executable, "-m", "tests.sim.cluster_world", "--seeds", "1", "--start", str(FIRST), "--trace"]
-    told = {
-        subprocess.run(
-            words, env={**os.environ, "PYTHONHASHSEED": number}, capture_output=True, text=True, check=True
-        ).stdout
-        for number in ("1", "2")
-    }
-    assert len(told) == 1
+    assert trace_of(FIRST, hash_seed=1) == trace_of(FIRST, hash_seed=2)
 
 
 class Sleeper(AsyncProcess):

@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-import os
-import subprocess
-import sys
-
 import pytest
 
 from logeion.actors import messages as m
 from tests.sim.clients.groups import Site
 from tests.sim.clients.members import ClassicMember, ConsumerMember, MemberBase
-from tests.sim.cluster_world import GROUPS, ClusterWorld, worlds_with
+from tests.sim.cluster_world import GROUPS, ClusterWorld, trace_of, worlds_with
 from tests.sim.judges.groups import GroupJudge
 from tests.sim.stage import FAR, Stage
 from tests.sim.world.coordinators import CoordinatorProcess
@@ -19,14 +15,7 @@ from tests.sim.world.engine import Violated
 
 
 def test_another_process_tells_the_same_history_of_groups() -> None:
-    words = [sys.executable, "-m", "tests.sim.cluster_world", "--seeds", "1", "--start", "27", "--trace"]
-    told = {
-        subprocess.run(
-            words, env={**os.environ, "PYTHONHASHSEED": number}, capture_output=True, text=True, check=True
-        ).stdout
-        for number in ("1", "2")
-    }
-    assert len(told) == 1
+    assert trace_of(27, hash_seed=1) == trace_of(27, hash_seed=2)
 
 
 def have_both_kinds_of_member(worlds: list[ClusterWorld]) -> bool:

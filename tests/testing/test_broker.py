@@ -15,6 +15,7 @@ from kafka import KafkaConsumer
 import logeion.testing
 from logeion.host import living
 from logeion.testing import Broker, TopicFactory, running
+from tests.harness.command import run_logeion
 from tests.harness.polling import until
 
 LIMIT_S = 30.0
@@ -120,7 +121,6 @@ def test_a_killed_test_takes_broker_and_proxy_along(tmp_path: Path) -> None:
 
 
 def test_up_refuses_a_descriptor_that_it_was_not_given(tmp_path: Path) -> None:
-    command = [sys.executable, "-m", "logeion", "up", "--data", str(tmp_path / "data"), "--tied-to-fd", "900"]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=30)
+    done = run_logeion("up", "--data", str(tmp_path / "data"), "--tied-to-fd", "900", timeout=30)
     assert done.returncode == 1
     assert "descriptor 900 is not open" in done.stderr

@@ -12,6 +12,7 @@ from logeion.actors.controller.placement import place
 from logeion.actors.controller.topics import Defaults
 from logeion.actors.metadata.features import SUPPORTED
 from logeion.actors.metadata.image import BrokerRegistered, MetadataImage, MetadataRecord, PartitionChanged
+from tests.actors.controller.controller_world import refused
 
 
 class Cluster:
@@ -66,11 +67,6 @@ def registration(node: int, incarnation: str = "a", port: int = 9092) -> m.Regis
 @pytest.fixture
 def cluster() -> Cluster:
     return Cluster()
-
-
-def refused(reply: m.Message) -> int:
-    assert isinstance(reply, m.Refused) and reply.reason
-    return reply.code
 
 
 # Topics

@@ -111,12 +111,12 @@ class Driver:
         members = [self.answers[self.join(**changes)].member_id]
         for _ in names[1:]:
             new = self.join(**changes)
-            tokens = [new] + [self.join(m, **changes) for m in members]
+            tokens = [new] + [self.join(member, **changes) for member in members]
             members = [self.answers[t].member_id for t in tokens]
         group = self.machine.membership
         leader = group.leader  # type: ignore[union-attr]
-        shares = {m: m.encode() for m in members}
-        for member in [m for m in members if m != leader] + [leader]:
+        shares = {member: member.encode() for member in members}
+        for member in [name for name in members if name != leader] + [leader]:
             self.send(SyncGroup(group="g", generation=group.generation, member_id=member, assignments=shares))  # type: ignore[union-attr]
         assert self.ask(DescribeGroup(group="g")).state == "Stable"
         return members
@@ -197,7 +197,7 @@ def test_leaving_tells_the_others_at_once() -> None:
     group = Driver()
     first, second = group.stable("a", "b")
     left = group.ask(LeaveGroup(group="g", members=[LeavingMember(member_id=second), LeavingMember(member_id="x")]))
-    assert [m.code for m in left.members] == [0, errors.UnknownMemberIdError.code]
+    assert [member.code for member in left.members] == [0, errors.UnknownMemberIdError.code]
     code = group.ask(HeartbeatGroup(group="g", generation=group.generation, member_id=first)).code
     assert code == errors.RebalanceInProgressError.code
 
@@ -228,7 +228,7 @@ def test_a_static_member_is_removed_by_its_instance_alone() -> None:
     group = Driver()
     group.stable("a", instance_id="i")
     left = group.ask(LeaveGroup(group="g", members=[LeavingMember(member_id="", instance_id="i")]))
-    assert [m.code for m in left.members] == [0]
+    assert [member.code for member in left.members] == [0]
     assert group.ask(DescribeGroup(group="g")).state == "Empty"
 
 
@@ -560,18 +560,18 @@ def test_a_group_changes_its_protocol_when_it_is_empty_and_its_generations_go_on
 @pytest.mark.parametrize("assignor", [uniform, range_])
 def test_every_partition_has_one_owner_and_stays_where_it_may(assignor: Any) -> None:
     topics = {"x": 5, "y": 3}
-    everybody = {m: {"x", "y"} for m in "abc"}
+    everybody = {member: {"x", "y"} for member in "abc"}
     first = assignor(everybody, topics, {})
     owned = sorted(p for share in first.values() for p in share)
     assert owned == [("x", i) for i in range(5)] + [("y", i) for i in range(3)]
     again = assignor(everybody, topics, first)
     assert again == first
-    fewer = assignor({m: {"x", "y"} for m in "ab"}, topics, first)
+    fewer = assignor({member: {"x", "y"} for member in "ab"}, topics, first)
     assert sorted(p for share in fewer.values() for p in share) == owned
 
 
 def test_uniform_moves_no_more_than_evenness_needs() -> None:
-    first = uniform({m: {"x"} for m in "ab"}, {"x": 6}, {})
-    second = uniform({m: {"x"} for m in "abc"}, {"x": 6}, first)
-    assert {m: len(share) for m, share in second.items()} == {"a": 2, "b": 2, "c": 2}
-    assert all(second[m] <= first[m] for m in "ab")
+    first = uniform({member: {"x"} for member in "ab"}, {"x": 6}, {})
+    second = uniform({member: {"x"} for member in "abc"}, {"x": 6}, first)
+    assert {member: len(share) for member, share in second.items()} == {"a": 2, "b": 2, "c": 2}
+    assert all(second[member] <= first[member] for member in "ab")

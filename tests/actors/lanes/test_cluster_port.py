@@ -8,7 +8,7 @@ import gc
 import os
 import socket
 import struct
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
@@ -19,7 +19,7 @@ from logeion.actors.lanes import cluster_port, handshake
 from logeion.actors.lanes import lane as lanes
 from logeion.actors.lanes.cluster_port import HostPort, dial_host, load_secret
 from logeion.actors.lanes.handover import WELCOME_MAX, connect_inbox
-from logeion.actors.lanes.lane import Lane, LaneClosed, LaneError, LaneListener, LaneTimeout, introduce
+from logeion.actors.lanes.lane import Lane, LaneClosed, LaneError, LaneListener, LaneTimeout
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.messages import AnyMessage, Hello, Message, Ping, Pong, StateChanged
 from logeion.actors.settings.config import ClusterSection, Config
@@ -31,11 +31,8 @@ SECRET = b"correct horse battery staple"
 
 
 @pytest.fixture(autouse=True)
-def introduced() -> Iterator[None]:
-    before = lanes._myself
-    introduce(Hello(actor="test/7", kind="test", node=7, pid=os.getpid()))
-    yield
-    lanes._myself = before
+def introduced(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(lanes, "_myself", Hello(actor="test/7", kind="test", node=7, pid=os.getpid()))
 
 
 class Host:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import socket
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 import pytest
@@ -13,7 +13,7 @@ import pytest
 from logeion.actors.lanes import cluster_port
 from logeion.actors.lanes import lane as lanes
 from logeion.actors.lanes.cluster_port import HostPort, dial_host
-from logeion.actors.lanes.lane import Lane, LaneError, LaneListener, introduce
+from logeion.actors.lanes.lane import Lane, LaneError, LaneListener
 from logeion.actors.messages import Hello, Ping, Pong
 from tests.harness import waiting_clock
 
@@ -22,11 +22,8 @@ LEADER = "partition-abc-0"
 
 
 @pytest.fixture(autouse=True)
-def introduced() -> Iterator[None]:
-    before = lanes._myself
-    introduce(Hello(actor="test/7", kind="test", node=7, pid=os.getpid()))
-    yield
-    lanes._myself = before
+def introduced(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(lanes, "_myself", Hello(actor="test/7", kind="test", node=7, pid=os.getpid()))
 
 
 Body = Callable[[HostPort, Callable[[], Awaitable[Lane]]], Awaitable[None]]

@@ -25,7 +25,6 @@ from logeion.actors.lanes.lane import (
     LaneTimeout,
     RefusedError,
     dial,
-    introduce,
 )
 from logeion.actors.lanes.pool import LanePool
 from logeion.actors.lanes.stream import Frame
@@ -34,11 +33,8 @@ from tests.harness import async_polling
 
 
 @pytest.fixture(autouse=True)
-def introduced() -> Iterator[None]:
-    before = lanes._myself
-    introduce(Hello(actor="test/1", kind="test", node=1, pid=os.getpid()))
-    yield
-    lanes._myself = before
+def introduced(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(lanes, "_myself", Hello(actor="test/1", kind="test", node=1, pid=os.getpid()))
 
 
 class Server:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Iterator
 from pathlib import Path
 
 import msgspec
@@ -12,7 +11,7 @@ import pytest
 
 from logeion.actors import messages as m
 from logeion.actors.lanes import lane as lanes
-from logeion.actors.lanes.lane import Lane, LaneListener, dial, introduce, socket_path
+from logeion.actors.lanes.lane import Lane, LaneListener, dial, socket_path
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.node.monitor import offsets as module
 from logeion.actors.node.monitor.offset_samples import Offsets
@@ -25,15 +24,11 @@ from tests.harness import waiting_clock
 
 
 @pytest.fixture(autouse=True)
-def introduced(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+def introduced(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "POSITIONS_S", 0.3)
     monkeypatch.setattr(module, "LOGS_S", 0.3)
-    before = lanes._myself
-    introduce(
-        m.Hello(actor="partition/orders-1", kind="partition", node=1, pid=os.getpid(), topic_id=ORDERS, partition=1)
-    )
-    yield
-    lanes._myself = before
+    me = m.Hello(actor="partition/orders-1", kind="partition", node=1, pid=os.getpid(), topic_id=ORDERS, partition=1)
+    monkeypatch.setattr(lanes, "_myself", me)
 
 
 GROUPS = [m.GroupPositions(name, 0, {ORDERS: [(1, 5)]}) for name in ("a", "b")]

@@ -108,6 +108,15 @@ def persist(machine: Machine, node: int, end: int, now: float = 0.0, **changes: 
     return machine.fetched(f"lane{node}", fetch(node, end, **changes), now)
 
 
+def with_3_behind() -> Machine:
+    """A leader that took batch "a" at second 1. Follower 2 has the batch on disk, and follower 3 has not fetched it."""
+    machine = leader()
+    follow(machine, 2, 3)
+    append(machine, 1.0, mail("a"))
+    persist(machine, 2, 10, now=1.0)
+    return machine
+
+
 def wait(machine: Machine, until: float) -> list[Effect]:
     """Time passes: the machine is called whenever it asked for it."""
     effects: list[Effect] = []
@@ -121,6 +130,7 @@ def only(effects: Sequence[Effect], kind: Callable[..., E]) -> list[E]:
 
 
 def answers(effects: Sequence[Effect]) -> dict[object, int]:
+    """Ticket -> base offset, or minus the error code."""
     found: dict[object, int] = {effect.mail.ticket: -effect.message.code for effect in only(effects, Refuse)}
     for effect in only(effects, Answer):
         assert isinstance(effect.message, m.Appended | m.Refused)

@@ -31,6 +31,7 @@ from tests.actors.partition.leader_world import (
     proposal,
     told,
     wait,
+    with_3_behind,
 )
 
 # Fetches ------------------------------------------------------------------------------------------------------------
@@ -233,10 +234,7 @@ def test_a_lower_min_insync_replicas_frees_the_watermark() -> None:
 
 
 def test_a_parked_follower_hears_of_the_watermark_soon() -> None:
-    machine = leader()
-    follow(machine, 2, 3)
-    append(machine, 1.0, mail("a"))
-    persist(machine, 2, 10, now=1.0)
+    machine = with_3_behind()
     persist(machine, 3, 10, now=1.0)
     assert machine.high_watermark == 10
     assert machine.deadline == pytest.approx(1.05)
@@ -249,10 +247,7 @@ def test_a_parked_follower_hears_of_the_watermark_soon() -> None:
 
 
 def test_a_follower_whose_answer_brings_the_watermark_needs_no_other_word() -> None:
-    machine = leader()
-    follow(machine, 2, 3)
-    append(machine, 1.0, mail("a"))
-    persist(machine, 2, 10, now=1.0)
+    machine = with_3_behind()
     persist(machine, 3, 10, now=1.0)
     (first, _) = only(append(machine, 1.01, mail("b")), SendLog)
     assert first.message.high_watermark == 10
@@ -284,10 +279,7 @@ def test_an_earlier_start_of_a_follower_is_turned_away() -> None:
 
 
 def test_a_follower_that_lost_what_it_had_acknowledged_gets_nothing_until_it_has_left_the_isr() -> None:
-    machine = leader()
-    follow(machine, 2, 3)
-    append(machine, 1.0, mail("a"))
-    persist(machine, 2, 10, now=1.0)
+    machine = with_3_behind()
     persist(machine, 3, 10, now=1.0)
     machine.lane_closed("lane2", 1.1)
     effects = machine.fetched("again", fetch(2, 0, incarnation=2), 1.2)
@@ -303,10 +295,7 @@ def test_a_follower_that_lost_what_it_had_acknowledged_gets_nothing_until_it_has
 
 
 def test_a_follower_that_lost_something_does_not_hear_of_the_watermark_while_it_waits() -> None:
-    machine = leader()
-    follow(machine, 2, 3)
-    append(machine, 1.0, mail("a"))
-    persist(machine, 2, 10, now=1.0)
+    machine = with_3_behind()
     persist(machine, 3, 10, now=1.0)
     effects = machine.fetched("again", fetch(2, 5, incarnation=2, wait_ms=400), 1.2)
     machine.altered(proposal(effects) and 1, 0, 1.2)
@@ -315,18 +304,12 @@ def test_a_follower_that_lost_something_does_not_hear_of_the_watermark_while_it_
 
 
 def test_a_follower_in_another_directory_is_another_replica() -> None:
-    machine = leader()
-    follow(machine, 2, 3)
-    append(machine, 1.0, mail("a"))
-    persist(machine, 2, 10, now=1.0)
+    machine = with_3_behind()
     effects = machine.fetched("again", fetch(2, 10, incarnation=2, directory_id="other"), 1.2)
     assert proposal(effects).isr == [1, 3] and machine.progress.followers[2].end == -1
 
 
 def test_what_is_not_yet_synced_after_a_restart_is_not_lost() -> None:
-    machine = leader()
-    follow(machine, 2, 3)
-    append(machine, 1.0, mail("a"))
-    persist(machine, 2, 10, now=1.0)
+    machine = with_3_behind()
     effects = machine.fetched("again", fetch(2, 10, incarnation=2, durable_end=0), 1.2)
     assert only(effects, ProposeIsr) == [] and machine.progress.followers[2].end == 0

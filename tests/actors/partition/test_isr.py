@@ -27,6 +27,7 @@ from tests.actors.partition.leader_world import (
     proposal,
     told,
     wait,
+    with_3_behind,
 )
 
 
@@ -67,10 +68,7 @@ def test_a_replica_that_may_not_be_in_the_isr_neither_joins_nor_holds_the_waterm
 
 
 def test_one_that_was_taken_out_comes_back_only_after_it_has_heard_of_that() -> None:
-    machine = leader()
-    follow(machine, 2, 3)
-    append(machine, 1.0, mail("a"))
-    persist(machine, 2, 10, now=1.0)
+    machine = with_3_behind()
     # Its log is lost and its process dead, but its lane still open, and its last words are on their way.
     effects = machine.slice_changed(part([1, 2], partition_epoch=6, applied=51), 1.0)
     assert answers(effects) == {"a": 0}
@@ -90,10 +88,7 @@ def test_one_that_was_out_before_this_epoch_must_have_heard_of_it_too() -> None:
 
 
 def test_a_member_that_may_not_stay_is_proposed_out_at_once() -> None:
-    machine = leader()
-    follow(machine, 2, 3)
-    append(machine, 1.0, mail("a"))
-    persist(machine, 2, 10, now=1.0)
+    machine = with_3_behind()
     shutting_down = part(peers={2: peer(2), 3: peer(3, eligible=False)}, applied=51)
     assert proposal(machine.slice_changed(shutting_down, 1.0)).isr == [1, 2]
     assert answers(machine.altered(1, altered([1, 2]), 1.0)) == {"a": 0}

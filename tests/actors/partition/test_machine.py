@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from logeion.actors.messages import Appended, Refused, Slice, WriterOpened
+from logeion.actors.messages import Slice, WriterOpened
 from logeion.actors.partition.effects import (
     Answer,
     Commit,
@@ -20,6 +20,7 @@ from logeion.actors.partition.effects import (
 from logeion.actors.partition.machine import Machine
 from logeion.log.epochs import EpochCache
 from logeion.wire import errors
+from tests.actors.partition.leader_world import answers
 
 ALL, NONE, LEADER = -1, 0, 1
 
@@ -47,19 +48,6 @@ def append(machine: Machine, *items: Mail) -> list[Effect]:
             effects.remove(effect)
             effects += machine.written(effect.batches, results, end, 0.0)
     return effects
-
-
-def answers(effects: list[Effect]) -> dict[object, int]:
-    """Ticket -> base offset, or minus the error code."""
-    found: dict[object, int] = {}
-    for effect in effects:
-        if isinstance(effect, Refuse):
-            found[effect.mail.ticket] = -effect.message.code
-        elif isinstance(effect, Answer):
-            message = effect.message
-            assert isinstance(message, Appended | Refused)
-            found[effect.ticket] = message.base_offset if isinstance(message, Appended) else -message.code
-    return found
 
 
 def test_all_that_waits_is_one_write_and_one_sync_and_answered_together() -> None:

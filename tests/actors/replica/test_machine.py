@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Sequence
-from typing import Any, TypeVar
+from collections.abc import Sequence
+from typing import Any
 
 import pytest
 
@@ -29,8 +29,7 @@ from logeion.actors.replica.machine import (
     Truncate,
 )
 from logeion.log.epochs import EpochCache
-
-E = TypeVar("E")
+from tests.actors.partition.leader_world import only
 
 
 def part(epoch: int = 7, leader: int = 1, **changes: Any) -> Slice:
@@ -78,10 +77,6 @@ def fetching(machine: ReplicaMachine, now: float = 0.0) -> FetchLog:
 def answer(**changes: Any) -> LogFetched:
     fields: dict[str, Any] = {"epoch": 7, "log_start": 0, "high_watermark": 0, "end": 100}
     return LogFetched(**(fields | changes))
-
-
-def only(effects: Sequence[Effect], kind: Callable[..., E]) -> list[E]:
-    return [effect for effect in effects if type(effect) is kind]  # type: ignore[misc]
 
 
 def test_it_dials_the_leader_and_says_what_it_has() -> None:

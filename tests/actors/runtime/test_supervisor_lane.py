@@ -8,25 +8,21 @@ import resource
 import select
 import socket
 import time
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from logeion.actors.lanes import lane
-from logeion.actors.lanes.lane import introduce, pack
+from logeion.actors.lanes.lane import pack
 from logeion.actors.messages import ActorExited, ActorsListed, AnyMessage, Hello, ListActors, Ping, StopActor
 from logeion.actors.runtime import supervisor_lane
 from logeion.actors.runtime.supervisor_lane import NodeEnd, SupervisorEnd
 
 
 @pytest.fixture(autouse=True)
-def introduced() -> Iterator[None]:
-    before = lane._myself
-    introduce(Hello(actor="node/1", kind="node", node=1, pid=os.getpid()))
-    yield
-    lane._myself = before
+def introduced(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(lane, "_myself", Hello(actor="node/1", kind="node", node=1, pid=os.getpid()))
 
 
 def node_end(folder: Path) -> NodeEnd:

@@ -256,7 +256,7 @@ class ClassicMember(MemberBase):
                     self.owned = set()
                 self.member_id, self.epoch = answer.member_id, answer.generation
                 if answer.members:
-                    self.world.saw_generation(answer.generation, frozenset(m.member_id for m in answer.members))
+                    self.world.saw_generation(answer.generation, frozenset(each.member_id for each in answer.members))
                 self.sync(self.shares(answer.members), claimed)
 
         self.asking(request, joined, timeout=self.world.pace.joined_s)
