@@ -13,6 +13,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from kafka.partitioner.default import murmur2 as kafka_murmur2
 
+from logeion import errors
 from logeion.client import clock
 from logeion.client.errors import ConnectError, ConnectionLostError
 from logeion.client.net.addresses import Address, parse_bootstrap
@@ -22,13 +23,6 @@ from logeion.client.partitioner import by_murmur2, murmur2
 from logeion.client.positions import Position, TopicPartition
 from logeion.client.producer.record_bytes import Encoded, checked_headers
 from logeion.client.settings import ProducerSettings, checked, cluster_settings
-from logeion.errors import (
-    ConfigError,
-    LeaderNotAvailableError,
-    MessageTooLargeError,
-    NotLeaderOrFollowerError,
-    UnknownTopicOrPartitionError,
-)
 from logeion.wire import apis
 from logeion.wire.batch import check_produced
 from logeion.wire.records import Record, build_batch, read_records
@@ -64,7 +58,7 @@ REFUSED = {
 
 @pytest.mark.parametrize("text", REFUSED)
 def test_a_bootstrap_address_that_makes_no_sense_is_refused_with_the_right_form(text: str) -> None:
-    with pytest.raises(ConfigError, match=re.escape(REFUSED[text])) as refused:
+    with pytest.raises(errors.ConfigError, match=re.escape(REFUSED[text])) as refused:
         parse_bootstrap(text)
     assert len(str(refused.value)) < 500
 
@@ -92,20 +86,20 @@ def test_bootstrap_addresses_are_names_or_numbers_with_or_without_port() -> None
 def test_any_text_is_addresses_or_refused(text: str) -> None:
     try:
         found = parse_bootstrap(text)
-    except ConfigError:
+    except errors.ConfigError:
         return
     assert parse_bootstrap(",".join(map(str, found))) == found
 
 
 @pytest.mark.parametrize("given", [9092, None, [9092], b"a:1", ("a", 9092), [("a", 9092)]])
 def test_bootstrap_servers_of_another_type_are_refused(given: Any) -> None:
-    with pytest.raises(ConfigError, match=r"write 'host:port'"):
+    with pytest.raises(errors.ConfigError, match=r"write 'host:port'"):
         cluster_settings({"bootstrap_servers": given})
 
 
 @pytest.mark.parametrize("value", ["5", None, float("nan"), True, [5]])
 def test_a_setting_that_is_no_number_is_refused_by_its_name(value: Any) -> None:
-    with pytest.raises(ConfigError, match=r"^linger_ms=.*: must be a number"):
+    with pytest.raises(errors.ConfigError, match=r"^linger_ms=.*: must be a number"):
         checked(ProducerSettings, {"linger_ms": value})
 
 
@@ -173,15 +167,15 @@ def test_an_older_leader_epoch_never_replaces_a_newer_one() -> None:
     known.apply(heard(1, 4), everything=True)
     assert known.leader("t", 0) == 2
     known.apply(heard(-1, 6), everything=True)
-    with pytest.raises(LeaderNotAvailableError):
+    with pytest.raises(errors.LeaderNotAvailableError):
         known.leader("t", 0)
-    with pytest.raises(UnknownTopicOrPartitionError, match="partitions 0 to 0, but no partition 7"):
+    with pytest.raises(errors.UnknownTopicOrPartitionError, match="partitions 0 to 0, but no partition 7"):
         known.leader("t", 7)
 
 
 def test_the_retry_rule_tells_temporary_from_final_and_done_from_unknown() -> None:
-    assert advise(NotLeaderOrFollowerError("x"))[:3] == (True, True, False)
-    assert advise(MessageTooLargeError("x"))[:3] == (False, False, False)
+    assert advise(errors.NotLeaderOrFollowerError("x"))[:3] == (True, True, False)
+    assert advise(errors.MessageTooLargeError("x"))[:3] == (False, False, False)
     assert advise(ConnectionLostError("x"))[:3] == (True, True, True)
     assert advise(ConnectError("a", "bootstrap", "b", "c")).maybe_done is False
     assert [backoff_s(attempt) for attempt in (1, 2, 100)] == [0.02, 0.04, 1.0]

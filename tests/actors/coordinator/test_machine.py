@@ -8,29 +8,13 @@ from typing import Any
 
 import pytest
 
+from logeion.actors import messages as m
 from logeion.actors.coordinator.assignors import range_, uniform
 from logeion.actors.coordinator.classic import subscribed_topics
 from logeion.actors.coordinator.machine import GroupMachine
 from logeion.actors.coordinator.records import GroupRecord, decode, encode
 from logeion.actors.coordinator.step import Now, Settings, Step
 from logeion.actors.coordinator.stored import GroupStore, assemble
-from logeion.actors.messages import (
-    CommitOffsets,
-    ConsumerHeartbeat,
-    DeleteGroup,
-    DeleteOffsets,
-    DescribeGroup,
-    FetchOffsets,
-    GroupProtocol,
-    HeartbeatGroup,
-    JoinGroup,
-    LeaveGroup,
-    LeavingMember,
-    Message,
-    OffsetToCommit,
-    SyncGroup,
-    TopicPartitions,
-)
 from logeion.wire import errors
 
 TOPIC_ID = "0" * 31 + "1"
@@ -66,12 +50,12 @@ class Driver:
             assert token not in self.answers, "answered twice"
             self.answers[token] = reply
 
-    def send(self, request: Message) -> int:
+    def send(self, request: m.Message) -> int:
         token = next(self.tokens)
         self.take(self.machine.handle(token, request, self.now(), f"id-{token}"))  # type: ignore[arg-type]
         return token
 
-    def ask(self, request: Message) -> Any:
+    def ask(self, request: m.Message) -> Any:
         return self.answers[self.send(request)]
 
     def wait(self, seconds: float) -> None:
@@ -99,12 +83,12 @@ class Driver:
             "client_id": "c",
             "client_host": "/127.0.0.1",
             "protocol_type": "consumer",
-            "protocols": [GroupProtocol(name="range", metadata=subscription("t"))],
+            "protocols": [m.GroupProtocol(name="range", metadata=subscription("t"))],
             "session_timeout_ms": 10_000,
             "rebalance_timeout_ms": 20_000,
             "require_member_id": False,
         }
-        return self.send(JoinGroup(**(request | changes)))
+        return self.send(m.JoinGroup(**(request | changes)))
 
     def stable(self, *names: str, **changes: Any) -> list[str]:
         """A group of this many members, settled; their ids."""
@@ -117,8 +101,8 @@ class Driver:
         leader = group.leader  # type: ignore[union-attr]
         shares = {member: member.encode() for member in members}
         for member in [name for name in members if name != leader] + [leader]:
-            self.send(SyncGroup(group="g", generation=group.generation, member_id=member, assignments=shares))  # type: ignore[union-attr]
-        assert self.ask(DescribeGroup(group="g")).state == "Stable"
+            self.send(m.SyncGroup(group="g", generation=group.generation, member_id=member, assignments=shares))  # type: ignore[union-attr]
+        assert self.ask(m.DescribeGroup(group="g")).state == "Stable"
         return members
 
     @property
@@ -131,7 +115,7 @@ def test_a_lone_member_leads_its_generation_and_gets_what_it_assigned() -> None:
     joined = group.answers[group.join()]
     assert (joined.code, joined.generation, joined.leader) == (0, 1, joined.member_id)
     synced = group.ask(
-        SyncGroup(group="g", generation=1, member_id=joined.member_id, assignments={joined.member_id: b"mine"})
+        m.SyncGroup(group="g", generation=1, member_id=joined.member_id, assignments={joined.member_id: b"mine"})
     )
     assert (synced.code, synced.assignment) == (0, b"mine")
 
@@ -155,7 +139,7 @@ def test_a_second_member_makes_the_first_join_again() -> None:
     (first,) = group.stable("a")
     second = group.join()
     assert second not in group.answers
-    beat = group.ask(HeartbeatGroup(group="g", generation=1, member_id=first))
+    beat = group.ask(m.HeartbeatGroup(group="g", generation=1, member_id=first))
     assert beat.code == errors.RebalanceInProgressError.code
     again = group.join(first)
     assert group.answers[again].generation == group.answers[second].generation == 2
@@ -175,9 +159,9 @@ def test_a_silent_member_lapses_and_the_others_rebalance() -> None:
     first, second = group.stable("a", "b")
     for _ in range(3):
         group.wait(4)
-        code = group.ask(HeartbeatGroup(group="g", generation=group.generation, member_id=first)).code
+        code = group.ask(m.HeartbeatGroup(group="g", generation=group.generation, member_id=first)).code
     assert code == errors.RebalanceInProgressError.code
-    gone = group.ask(HeartbeatGroup(group="g", generation=group.generation, member_id=second)).code
+    gone = group.ask(m.HeartbeatGroup(group="g", generation=group.generation, member_id=second)).code
     assert gone == errors.UnknownMemberIdError.code
 
 
@@ -187,18 +171,22 @@ def test_a_leader_that_never_syncs_loses_its_place() -> None:
     second = group.join()
     group.join(first)
     follower = group.answers[second].member_id
-    parked = group.send(SyncGroup(group="g", generation=2, member_id=follower))
+    parked = group.send(m.SyncGroup(group="g", generation=2, member_id=follower))
     group.wait(20.5)
     assert group.answers[parked].code == errors.RebalanceInProgressError.code
-    assert group.ask(HeartbeatGroup(group="g", generation=2, member_id=first)).code == errors.UnknownMemberIdError.code
+    assert (
+        group.ask(m.HeartbeatGroup(group="g", generation=2, member_id=first)).code == errors.UnknownMemberIdError.code
+    )
 
 
 def test_leaving_tells_the_others_at_once() -> None:
     group = Driver()
     first, second = group.stable("a", "b")
-    left = group.ask(LeaveGroup(group="g", members=[LeavingMember(member_id=second), LeavingMember(member_id="x")]))
+    left = group.ask(
+        m.LeaveGroup(group="g", members=[m.LeavingMember(member_id=second), m.LeavingMember(member_id="x")])
+    )
     assert [member.code for member in left.members] == [0, errors.UnknownMemberIdError.code]
-    code = group.ask(HeartbeatGroup(group="g", generation=group.generation, member_id=first)).code
+    code = group.ask(m.HeartbeatGroup(group="g", generation=group.generation, member_id=first)).code
     assert code == errors.RebalanceInProgressError.code
 
 
@@ -208,9 +196,9 @@ def test_a_static_member_comes_back_without_a_rebalance_and_fences_its_old_self(
     back = group.answers[group.join(instance_id="i", can_skip_assignment=True)]
     assert (back.code, back.generation, back.skip_assignment) == (0, 1, True)
     assert back.member_id != old
-    fenced = group.ask(HeartbeatGroup(group="g", generation=1, member_id=old, instance_id="i")).code
+    fenced = group.ask(m.HeartbeatGroup(group="g", generation=1, member_id=old, instance_id="i")).code
     assert fenced == errors.FencedInstanceIdError.code
-    synced = group.ask(SyncGroup(group="g", generation=1, member_id=back.member_id, instance_id="i"))
+    synced = group.ask(m.SyncGroup(group="g", generation=1, member_id=back.member_id, instance_id="i"))
     assert synced.assignment == old.encode()
 
 
@@ -220,27 +208,27 @@ def test_a_static_member_that_comes_back_moves_others_only_if_it_wants_other_top
 ) -> None:
     group = Driver()
     group.stable("a", instance_id="i")
-    protocols = [GroupProtocol(name="range", metadata=now)]
+    protocols = [m.GroupProtocol(name="range", metadata=now)]
     assert group.answers[group.join(instance_id="i", protocols=protocols)].generation == generation
 
 
 def test_a_static_member_is_removed_by_its_instance_alone() -> None:
     group = Driver()
     group.stable("a", instance_id="i")
-    left = group.ask(LeaveGroup(group="g", members=[LeavingMember(member_id="", instance_id="i")]))
+    left = group.ask(m.LeaveGroup(group="g", members=[m.LeavingMember(member_id="", instance_id="i")]))
     assert [member.code for member in left.members] == [0]
-    assert group.ask(DescribeGroup(group="g")).state == "Empty"
+    assert group.ask(m.DescribeGroup(group="g")).state == "Empty"
 
 
 def test_the_protocol_all_support_and_most_prefer_wins() -> None:
     group = Driver()
-    a = [GroupProtocol(name="sticky", metadata=b""), GroupProtocol(name="range", metadata=b"")]
-    b = [GroupProtocol(name="range", metadata=b"")]
+    a = [m.GroupProtocol(name="sticky", metadata=b""), m.GroupProtocol(name="range", metadata=b"")]
+    b = [m.GroupProtocol(name="range", metadata=b"")]
     first = group.answers[group.join(protocols=a)].member_id
     second = group.join(protocols=b)
     group.join(first, protocols=a)
     assert group.answers[second].protocol == "range"
-    refused = group.join(protocols=[GroupProtocol(name="roundrobin", metadata=b"")])
+    refused = group.join(protocols=[m.GroupProtocol(name="roundrobin", metadata=b"")])
     assert group.answers[refused].code == errors.InconsistentGroupProtocolError.code
 
 
@@ -278,27 +266,27 @@ def test_the_first_rebalance_gathers_members_for_the_initial_delay() -> None:
 def test_commits_need_the_generation_they_claim() -> None:
     group = Driver()
     (member,) = group.stable("a")
-    offsets = [OffsetToCommit(topic="t", partition=0, offset=7)]
+    offsets = [m.OffsetToCommit(topic="t", partition=0, offset=7)]
 
     def commit(generation: int, member_id: str) -> int:
-        request = CommitOffsets(group="g", generation=generation, member_id=member_id, offsets=offsets)
+        request = m.CommitOffsets(group="g", generation=generation, member_id=member_id, offsets=offsets)
         return int(group.ask(request).code)
 
     assert commit(1, member) == 0
     assert commit(0, member) == errors.IllegalGenerationError.code
     assert commit(1, "nobody") == errors.UnknownMemberIdError.code
     assert commit(-1, "") == errors.UnknownMemberIdError.code
-    assert group.ask(FetchOffsets(group="g")).offsets[0].offset == 7
+    assert group.ask(m.FetchOffsets(group="g")).offsets[0].offset == 7
 
 
 def test_a_simple_consumer_commits_to_a_group_without_members() -> None:
     group = Driver()
-    offsets = [OffsetToCommit(topic="t", partition=0, offset=7, metadata="x" * 5000)]
-    answer = group.ask(CommitOffsets(group="g", generation=-1, member_id="", offsets=offsets))
+    offsets = [m.OffsetToCommit(topic="t", partition=0, offset=7, metadata="x" * 5000)]
+    answer = group.ask(m.CommitOffsets(group="g", generation=-1, member_id="", offsets=offsets))
     assert answer.codes == [errors.OffsetMetadataTooLargeError.code] and not group.log
-    offsets = [OffsetToCommit(topic="t", partition=0, offset=7, leader_epoch=3, metadata="here")]
-    assert group.ask(CommitOffsets(group="g", generation=-1, member_id="", offsets=offsets)).codes == [0]
-    (found,) = group.reborn().ask(FetchOffsets(group="g", partitions=[("t", 0)])).offsets
+    offsets = [m.OffsetToCommit(topic="t", partition=0, offset=7, leader_epoch=3, metadata="here")]
+    assert group.ask(m.CommitOffsets(group="g", generation=-1, member_id="", offsets=offsets)).codes == [0]
+    (found,) = group.reborn().ask(m.FetchOffsets(group="g", partitions=[("t", 0)])).offsets
     assert (found.offset, found.leader_epoch, found.metadata) == (7, 3, "here")
 
 
@@ -307,8 +295,8 @@ def test_a_killed_coordinator_comes_back_with_its_members_and_generation() -> No
     first, second = group.stable("a", "b")
     back = group.reborn()
     for member in (first, second):
-        assert back.ask(HeartbeatGroup(group="g", generation=group.generation, member_id=member)).code == 0
-    synced = back.ask(SyncGroup(group="g", generation=group.generation, member_id=second))
+        assert back.ask(m.HeartbeatGroup(group="g", generation=group.generation, member_id=member)).code == 0
+    synced = back.ask(m.SyncGroup(group="g", generation=group.generation, member_id=second))
     assert synced.assignment == second.encode()
 
 
@@ -317,42 +305,42 @@ def test_a_coordinator_killed_before_the_assignment_takes_it_after() -> None:
     joined = group.answers[group.join()]
     back = group.reborn()
     synced = back.ask(
-        SyncGroup(group="g", generation=1, member_id=joined.member_id, assignments={joined.member_id: b"x"})
+        m.SyncGroup(group="g", generation=1, member_id=joined.member_id, assignments={joined.member_id: b"x"})
     )
     assert (synced.code, synced.assignment) == (0, b"x")
 
 
 def test_only_an_empty_group_is_deleted_and_its_offsets_with_it() -> None:
     group = Driver()
-    assert group.ask(DeleteGroup(group="g")).code == errors.GroupIdNotFoundError.code
+    assert group.ask(m.DeleteGroup(group="g")).code == errors.GroupIdNotFoundError.code
     (member,) = group.stable("a")
-    assert group.ask(DeleteGroup(group="g")).code == errors.NonEmptyGroupError.code
-    group.ask(LeaveGroup(group="g", members=[LeavingMember(member_id=member)]))
-    assert group.ask(DeleteGroup(group="g")).code == 0
+    assert group.ask(m.DeleteGroup(group="g")).code == errors.NonEmptyGroupError.code
+    group.ask(m.LeaveGroup(group="g", members=[m.LeavingMember(member_id=member)]))
+    assert group.ask(m.DeleteGroup(group="g")).code == 0
     assert not group.reborn().machine.exists
 
 
 def test_offsets_of_a_subscribed_topic_are_not_deleted() -> None:
     group = Driver()
     (member,) = group.stable("a")
-    offsets = [OffsetToCommit(topic=t, partition=0, offset=1) for t in ("t", "old")]
-    group.ask(CommitOffsets(group="g", generation=1, member_id=member, offsets=offsets))
-    deleted = group.ask(DeleteOffsets(group="g", partitions=[("t", 0), ("old", 0)]))
+    offsets = [m.OffsetToCommit(topic=t, partition=0, offset=1) for t in ("t", "old")]
+    group.ask(m.CommitOffsets(group="g", generation=1, member_id=member, offsets=offsets))
+    deleted = group.ask(m.DeleteOffsets(group="g", partitions=[("t", 0), ("old", 0)]))
     assert deleted.codes == [errors.GroupSubscribedToTopicError.code, 0]
-    assert [o.topic for o in group.ask(FetchOffsets(group="g")).offsets] == ["t"]
+    assert [o.topic for o in group.ask(m.FetchOffsets(group="g")).offsets] == ["t"]
 
 
 def test_offsets_expire_only_after_the_group_was_empty_for_the_retention() -> None:
     group = Driver(offsets_retention_ms=3_600_000)
     (member,) = group.stable("a", session_timeout_ms=1_800_000)
     group.machine.loaded(group.now())
-    offsets = [OffsetToCommit(topic="t", partition=0, offset=1)]
-    group.ask(CommitOffsets(group="g", generation=1, member_id=member, offsets=offsets))
+    offsets = [m.OffsetToCommit(topic="t", partition=0, offset=1)]
+    group.ask(m.CommitOffsets(group="g", generation=1, member_id=member, offsets=offsets))
     for _ in range(5):
         group.wait(1500)
-        group.ask(HeartbeatGroup(group="g", generation=1, member_id=member))
+        group.ask(m.HeartbeatGroup(group="g", generation=1, member_id=member))
     assert group.machine.offsets.committed
-    group.ask(LeaveGroup(group="g", members=[LeavingMember(member_id=member)]))
+    group.ask(m.LeaveGroup(group="g", members=[m.LeavingMember(member_id=member)]))
     group.wait(3000)
     assert group.machine.offsets.committed
     group.wait(2000)
@@ -362,10 +350,10 @@ def test_offsets_expire_only_after_the_group_was_empty_for_the_retention() -> No
 def test_offsets_of_a_deleted_topic_go_with_it() -> None:
     group = Driver()
     offsets = [
-        OffsetToCommit(topic="t", partition=0, offset=1, topic_id=TOPIC_ID),
-        OffsetToCommit(topic="t", partition=1, offset=2, topic_id="f" * 32),
+        m.OffsetToCommit(topic="t", partition=0, offset=1, topic_id=TOPIC_ID),
+        m.OffsetToCommit(topic="t", partition=1, offset=2, topic_id="f" * 32),
     ]
-    group.ask(CommitOffsets(group="g", generation=-1, member_id="", offsets=offsets))
+    group.ask(m.CommitOffsets(group="g", generation=-1, member_id="", offsets=offsets))
     group.take(group.machine.topics_gone([TOPIC_ID]))
     assert list(group.machine.offsets.committed) == [("t", 1)], "the new topic of that name keeps its position"
     group.take(group.reborn().machine.topics_gone(["f" * 32]))
@@ -376,7 +364,7 @@ def test_a_malformed_subscription_is_seen_and_hurts_nobody(bad: bytes) -> None:
     with pytest.raises(ValueError):
         subscribed_topics(bad)
     group = Driver()
-    joined = group.answers[group.join(protocols=[GroupProtocol(name="range", metadata=bad)])]
+    joined = group.answers[group.join(protocols=[m.GroupProtocol(name="range", metadata=bad)])]
     assert joined.code == 0
     assert group.machine.membership.subscribed() is None  # type: ignore[union-attr]
 
@@ -384,7 +372,7 @@ def test_a_malformed_subscription_is_seen_and_hurts_nobody(bad: bytes) -> None:
 # KIP-848 ------------------------------------------------------------------------------------------------------------
 
 
-def beat(member: str, epoch: int, owned: list[int] | None = None, **changes: Any) -> ConsumerHeartbeat:
+def beat(member: str, epoch: int, owned: list[int] | None = None, **changes: Any) -> m.ConsumerHeartbeat:
     fields: dict[str, Any] = {
         "group": "g",
         "member_id": member,
@@ -395,8 +383,8 @@ def beat(member: str, epoch: int, owned: list[int] | None = None, **changes: Any
     if epoch == 0:
         fields |= {"rebalance_timeout_ms": 10_000, "subscribed_topics": ["t"], "owned": []}
     if owned is not None:
-        fields["owned"] = [TopicPartitions(topic_id=TOPIC_ID, partitions=owned)]
-    return ConsumerHeartbeat(**(fields | changes))
+        fields["owned"] = [m.TopicPartitions(topic_id=TOPIC_ID, partitions=owned)]
+    return m.ConsumerHeartbeat(**(fields | changes))
 
 
 def given(answer: Any) -> list[int] | None:
@@ -415,7 +403,7 @@ def test_a_partition_changes_hands_only_after_its_owner_gave_it_up() -> None:
     assert given(group.ask(beat("b", 2))) is None
     assert group.ask(beat("a", 1, kept)).member_epoch == 2
     assert sorted((given(group.ask(beat("b", 2))) or []) + kept) == [0, 1, 2, 3]
-    assert group.ask(DescribeGroup(group="g")).state == "Stable"
+    assert group.ask(m.DescribeGroup(group="g")).state == "Stable"
 
 
 @pytest.mark.parametrize("restarted", [False, True])
@@ -469,7 +457,7 @@ def test_old_and_future_member_epochs_are_fenced_but_a_lost_answer_is_repeated()
         (beat("a", -2), errors.InvalidRequestError),
     ],
 )
-def test_a_bad_heartbeat_is_refused(request_: ConsumerHeartbeat, error: type[errors.KafkaError]) -> None:
+def test_a_bad_heartbeat_is_refused(request_: m.ConsumerHeartbeat, error: type[errors.KafkaError]) -> None:
     assert Driver().ask(request_).code == error.code
 
 
@@ -503,9 +491,9 @@ def test_a_member_may_join_before_there_is_a_topic_for_it() -> None:
     assert given(group.ask(beat("a", 2, []))) == [0, 1, 2, 3]
 
 
-def commit(member: str, epoch: int, *partitions: int) -> CommitOffsets:
-    offsets = [OffsetToCommit(topic="t", partition=p, offset=3, topic_id=TOPIC_ID) for p in partitions]
-    return CommitOffsets(group="g", generation=epoch, member_id=member, offsets=offsets)
+def commit(member: str, epoch: int, *partitions: int) -> m.CommitOffsets:
+    offsets = [m.OffsetToCommit(topic="t", partition=p, offset=3, topic_id=TOPIC_ID) for p in partitions]
+    return m.CommitOffsets(group="g", generation=epoch, member_id=member, offsets=offsets)
 
 
 def test_a_commit_of_an_older_member_epoch_counts_while_the_partitions_are_still_the_members() -> None:
@@ -539,7 +527,7 @@ def test_a_killed_coordinator_of_the_new_protocol_comes_back_whole() -> None:
     group.ask(beat("b", 0))
     group.ask(beat("a", 1))
     back = group.reborn()
-    before, after = (g.ask(DescribeGroup(group="g")) for g in (group, back))
+    before, after = (g.ask(m.DescribeGroup(group="g")) for g in (group, back))
     assert before == after
 
 
@@ -547,14 +535,14 @@ def test_a_group_changes_its_protocol_when_it_is_empty_and_its_generations_go_on
     group = Driver()
     (member,) = group.stable("a")
     assert group.ask(beat("b", 0)).code == errors.GroupIdNotFoundError.code
-    group.ask(LeaveGroup(group="g", members=[LeavingMember(member_id=member)]))
+    group.ask(m.LeaveGroup(group="g", members=[m.LeavingMember(member_id=member)]))
     before = group.generation
     assert group.ask(beat("b", 0)).member_epoch == before + 1
     refused = group.answers[group.join()].code
     assert refused == errors.InconsistentGroupProtocolError.code
     group.ask(beat("b", -1))
     assert group.answers[group.join()].generation > before + 1
-    assert group.reborn().ask(DescribeGroup(group="g")).state in ("CompletingRebalance", "PreparingRebalance")
+    assert group.reborn().ask(m.DescribeGroup(group="g")).state in ("CompletingRebalance", "PreparingRebalance")
 
 
 @pytest.mark.parametrize("assignor", [uniform, range_])

@@ -17,16 +17,7 @@ from logeion.actors.gateway.groups.routing import Groups
 from logeion.actors.gateway.transactions.producer_ids import ProducerIds
 from logeion.actors.gateway.transactions.routing import Transactions
 from logeion.actors.lanes.lane import RefusedError
-from logeion.actors.metadata.image import (
-    BrokerChanged,
-    BrokerRegistered,
-    ClusterCreated,
-    ConfigChanged,
-    MetadataImage,
-    MetadataRecord,
-    PartitionChanged,
-    TopicCreated,
-)
+from logeion.actors.metadata import image as md
 from logeion.actors.settings.config import Config, NodeSection
 from logeion.wire.apis import Struct
 from tests.actors.wire_oracle import answered, received
@@ -34,9 +25,9 @@ from tests.actors.wire_oracle import answered, received
 ORDERS, INTERNAL = "a" * 32, "b" * 32
 
 
-def partition(topic_id: str, index: int, leader: int = 1, epoch: int = 3) -> PartitionChanged:
+def partition(topic_id: str, index: int, leader: int = 1, epoch: int = 3) -> md.PartitionChanged:
     """One partition of two replicas."""
-    return PartitionChanged(
+    return md.PartitionChanged(
         topic_id=topic_id,
         partition=index,
         replicas=[1, 2],
@@ -47,9 +38,9 @@ def partition(topic_id: str, index: int, leader: int = 1, epoch: int = 3) -> Par
     )
 
 
-RECORDS: list[MetadataRecord] = [
-    ClusterCreated(cluster_id="the-cluster"),
-    BrokerRegistered(
+RECORDS: list[md.MetadataRecord] = [
+    md.ClusterCreated(cluster_id="the-cluster"),
+    md.BrokerRegistered(
         node=1,
         incarnation="i",
         directory_id="d",
@@ -59,16 +50,16 @@ RECORDS: list[MetadataRecord] = [
         rack="r1",
         admin="127.0.0.1:9644",
     ),
-    BrokerRegistered(node=2, incarnation="i", directory_id="d", host="other", port=9093, broker_epoch=2),
-    BrokerChanged(node=1, broker_epoch=1, fenced=False),
-    BrokerChanged(node=2, broker_epoch=2, fenced=False),
-    TopicCreated(topic_id=ORDERS, name="orders"),
+    md.BrokerRegistered(node=2, incarnation="i", directory_id="d", host="other", port=9093, broker_epoch=2),
+    md.BrokerChanged(node=1, broker_epoch=1, fenced=False),
+    md.BrokerChanged(node=2, broker_epoch=2, fenced=False),
+    md.TopicCreated(topic_id=ORDERS, name="orders"),
     partition(ORDERS, 0),
     partition(ORDERS, 1, leader=2),
     partition(ORDERS, 2, leader=-1),
-    TopicCreated(topic_id=INTERNAL, name="__consumer_offsets", internal=True),
+    md.TopicCreated(topic_id=INTERNAL, name="__consumer_offsets", internal=True),
     partition(INTERNAL, 0),
-    ConfigChanged(resource="topic", name="orders", key="retention.ms", value="1000"),
+    md.ConfigChanged(resource="topic", name="orders", key="retention.ms", value="1000"),
 ]
 
 
@@ -102,7 +93,7 @@ class World:
         self.applied = 77
         self.config = config or Config(node=NodeSection(rack="r1"))
         self.data_dir = data_dir
-        self.image = MetadataImage(self.config.topic_defaults(), 1)
+        self.image = md.MetadataImage(self.config.topic_defaults(), 1)
         self.image.apply_all(RECORDS)
         self.system = SimpleNamespace(now_ms=lambda: time.time_ns() // 1_000_000)
         self.producer_ids = ProducerIds(self)  # type: ignore[arg-type]

@@ -13,18 +13,12 @@ from logeion.actors import messages as m
 from logeion.actors.coordinator.machine import GroupMachine
 from logeion.actors.coordinator.step import Now, Settings
 from logeion.actors.gateway.core.requests import Deadline
+from logeion.actors.gateway.groups import membership
 from logeion.actors.gateway.groups.admin import (
     consumer_group_describe,
     delete_groups,
     describe_groups,
     list_groups,
-)
-from logeion.actors.gateway.groups.membership import (
-    consumer_group_heartbeat,
-    heartbeat,
-    join_group,
-    leave_group,
-    sync_group,
 )
 from logeion.actors.gateway.groups.offsets import offset_commit, offset_delete, offset_fetch
 from logeion.wire import apis, errors
@@ -89,7 +83,7 @@ class GroupWorld(World):
             "protocol_type": "consumer",
             "protocols": [apis.JoinGroupRequestProtocol(name="range", metadata=SUBSCRIPTION)],
         }
-        return self.call(join_group, 11, version, apis.JoinGroupRequest(**(fields | changes)))
+        return self.call(membership.join_group, 11, version, apis.JoinGroupRequest(**(fields | changes)))
 
     def member(self) -> str:
         """The id of the one member of a settled group."""
@@ -101,7 +95,7 @@ class GroupWorld(World):
             member_id=member_id,
             assignments=[apis.SyncGroupRequestAssignment(member_id=member_id, assignment=b"all")],
         )
-        assert self.call(sync_group, 14, 5, request).assignment == b"all"
+        assert self.call(membership.sync_group, 14, 5, request).assignment == b"all"
         return member_id
 
     def commit(self, version: int, partition: int = 0, offset: int = 7, **changes: Any) -> list[int]:
@@ -142,14 +136,14 @@ def test_a_group_without_a_name_and_metadata_that_cannot_be_stored_are_refused_b
     member = world.member()
     assignments = [apis.SyncGroupRequestAssignment(member_id=member, assignment=bytes(3 << 20))]
     request = apis.SyncGroupRequest(group_id="g", generation_id=1, member_id=member, assignments=assignments)
-    assert world.call(sync_group, 14, 5, request).error_code == errors.UnknownServerError.code
+    assert world.call(membership.sync_group, 14, 5, request).error_code == errors.UnknownServerError.code
 
 
 @pytest.mark.parametrize("version", range(5))
 def test_a_heartbeat_to_a_group_that_still_loads_is_well(version: int) -> None:
     world = GroupWorld()
     world.groups.refusal = errors.CoordinatorLoadInProgressError("it starts")
-    assert world.call(heartbeat, 12, version, apis.HeartbeatRequest(group_id="g")).error_code == 0
+    assert world.call(membership.heartbeat, 12, version, apis.HeartbeatRequest(group_id="g")).error_code == 0
     assert world.join().error_code == errors.CoordinatorLoadInProgressError.code
 
 
@@ -158,9 +152,9 @@ def test_a_refusal_of_the_coordinator_is_the_clients_code_in_every_answer() -> N
     world.groups.refusal = errors.NotCoordinatorError("it died")
     code = errors.NotCoordinatorError.code
     assert world.join().error_code == code
-    assert world.call(sync_group, 14, 5, apis.SyncGroupRequest(group_id="g")).error_code == code
-    assert world.call(heartbeat, 12, 4, apis.HeartbeatRequest(group_id="g")).error_code == code
-    assert world.call(leave_group, 13, 5, apis.LeaveGroupRequest(group_id="g")).error_code == code
+    assert world.call(membership.sync_group, 14, 5, apis.SyncGroupRequest(group_id="g")).error_code == code
+    assert world.call(membership.heartbeat, 12, 4, apis.HeartbeatRequest(group_id="g")).error_code == code
+    assert world.call(membership.leave_group, 13, 5, apis.LeaveGroupRequest(group_id="g")).error_code == code
     assert world.commit(9) == [code]
     for version in (1, 2, 7):
         answer = world.call(
@@ -177,7 +171,7 @@ def test_a_refusal_of_the_coordinator_is_the_clients_code_in_every_answer() -> N
         assert row.committed_offset == -1
     request = apis.OffsetFetchRequest(groups=[apis.OffsetFetchRequestGroup(group_id="g", topics=None)])
     assert world.call(offset_fetch, 9, 8, request).groups[0].error_code == code
-    assert world.call(consumer_group_heartbeat, 68, 1, beat()).error_code == code
+    assert world.call(membership.consumer_group_heartbeat, 68, 1, beat()).error_code == code
     assert world.call(delete_groups, 42, 2, apis.DeleteGroupsRequest(groups_names=["g"])).results[0].error_code == code
     assert world.call(describe_groups, 15, 6, apis.DescribeGroupsRequest(groups=["g"])).groups[0].error_code == code
 
@@ -189,7 +183,7 @@ def test_heartbeats_know_member_and_generation(version: int) -> None:
 
     def beaten(member_id: str, generation: int) -> int:
         request = apis.HeartbeatRequest(group_id="g", generation_id=generation, member_id=member_id)
-        return int(world.call(heartbeat, 12, version, request).error_code)
+        return int(world.call(membership.heartbeat, 12, version, request).error_code)
 
     assert [beaten(member, 1), beaten(member, 0), beaten("nobody", 1)] == [0, 22, 25]
 
@@ -203,12 +197,12 @@ def test_leaving_is_one_member_in_old_versions_and_several_in_new_ones(version: 
         member_id=member,
         members=[apis.MemberIdentity(member_id=member), apis.MemberIdentity(member_id="nobody")],
     )
-    answer = world.call(leave_group, 13, version, request)
+    answer = world.call(membership.leave_group, 13, version, request)
     assert answer.error_code == 0
     if version >= 3:
         assert [(member.member_id, member.error_code) for member in answer.members] == [(member, 0), ("nobody", 25)]
     else:
-        assert world.call(leave_group, 13, version, request).error_code == 25
+        assert world.call(membership.leave_group, 13, version, request).error_code == 25
 
 
 def test_members_with_very_long_ids_leave_in_several_messages() -> None:
@@ -218,7 +212,7 @@ def test_members_with_very_long_ids_leave_in_several_messages() -> None:
         group_id="g", members=[apis.MemberIdentity(member_id=group_id) for group_id in ids]
     )
     with patch.object(GroupMachine, "handle", autospec=True, side_effect=GroupMachine.handle) as handle:
-        answer = world.call(leave_group, 13, 5, request)
+        answer = world.call(membership.leave_group, 13, 5, request)
     assert [(member.member_id, member.error_code) for member in answer.members] == [
         *zip(ids, [25] * 100 + [0], strict=True)
     ]
@@ -357,14 +351,14 @@ def beat(**changes: Any) -> apis.ConsumerGroupHeartbeatRequest:
 @pytest.mark.parametrize("version", (0, 1))
 def test_a_member_of_the_new_protocol_is_assigned_by_topic_id_and_described(version: int) -> None:
     world = GroupWorld()
-    answer = world.call(consumer_group_heartbeat, 68, version, beat())
+    answer = world.call(membership.consumer_group_heartbeat, 68, version, beat())
     assert (answer.error_code, answer.member_id, answer.member_epoch) == (0, "me", 1)
     assert [(partition.topic_id, partition.partitions) for partition in answer.assignment.topic_partitions] == [
         (ORDERS, [0, 1, 2])
     ]
-    refused = world.call(consumer_group_heartbeat, 68, version, beat(server_assignor="unheard of"))
+    refused = world.call(membership.consumer_group_heartbeat, 68, version, beat(server_assignor="unheard of"))
     assert refused.error_code == errors.UnsupportedAssignorError.code and "uniform" in refused.error_message
-    nameless = world.call(consumer_group_heartbeat, 68, version, beat(member_id=""))
+    nameless = world.call(membership.consumer_group_heartbeat, 68, version, beat(member_id=""))
     assert nameless.error_code == (errors.InvalidRequestError.code if version else 0)
     request = apis.ConsumerGroupDescribeRequest(group_ids=["c", "nope"], include_authorized_operations=True)
     described, nope = world.call(consumer_group_describe, 69, version, request).groups

@@ -8,11 +8,7 @@ import msgspec
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.gateway.admin.leaders import (
-    alter_partition_reassignments,
-    elect_leaders,
-    list_partition_reassignments,
-)
+from logeion.actors.gateway.admin import leaders
 from logeion.actors.lanes.lane import LaneClosed, RefusedError
 from logeion.wire import apis
 from tests.actors.gateway.gateway_world import ORDERS, World, partition
@@ -61,7 +57,7 @@ def test_leaders_are_elected_partition_by_partition(version: int) -> None:
     world.controller = deciding(asked, 0, 83)
     unclean = version >= 1
     request = msgspec.structs.replace(ELECT, election_type=1 if unclean else 0)
-    ours = ask(world, elect_leaders, 43, version, request)
+    ours = ask(world, leaders.elect_leaders, 43, version, request)
     assert elected(ours) == [("orders", 0, 0, None), ("orders", 1, 83, "why")]
     assert ours.error_code == 0
     [message] = asked
@@ -73,7 +69,7 @@ def test_leaders_are_elected_partition_by_partition(version: int) -> None:
 def test_asked_for_all_partitions_it_tells_of_those_that_needed_it() -> None:
     world, asked = World(), []
     world.controller = deciding(asked, 84, 0)
-    ours = ask(world, elect_leaders, 43, 2, apis.ElectLeadersRequest(topic_partitions=None))
+    ours = ask(world, leaders.elect_leaders, 43, 2, apis.ElectLeadersRequest(topic_partitions=None))
     assert elected(ours) == [("orders", 1, 0, None)]
     assert asked == [m.ElectLeaders(partitions=None)]
 
@@ -81,13 +77,13 @@ def test_asked_for_all_partitions_it_tells_of_those_that_needed_it() -> None:
 def test_an_election_whose_first_answer_was_lost_counts_as_done() -> None:
     world, asked = World(), []
     dying_first(world, deciding(asked, 84, 80))
-    ours = ask(world, elect_leaders, 43, 2, ELECT)
+    ours = ask(world, leaders.elect_leaders, 43, 2, ELECT)
     assert elected(ours) == [("orders", 0, 0, None), ("orders", 1, 80, "why")]
 
 
 @pytest.mark.parametrize("version", range(1, 3))
 def test_an_unknown_type_of_election_is_refused(version: int) -> None:
-    ours = ask(World(), elect_leaders, 43, version, msgspec.structs.replace(ELECT, election_type=7))
+    ours = ask(World(), leaders.elect_leaders, 43, version, msgspec.structs.replace(ELECT, election_type=7))
     assert ours.error_code == 42 and [row[2] for row in elected(ours)] == [42, 42]
 
 
@@ -112,7 +108,7 @@ def rows(ours: Any) -> list[tuple[str, int, int]]:
 def test_replicas_are_reassigned_and_reassignments_cancelled(version: int) -> None:
     world, asked = World(), []
     world.controller = deciding(asked, 0, 85)
-    ours = ask(world, alter_partition_reassignments, 45, version, moving([2, 1], None))
+    ours = ask(world, leaders.alter_partition_reassignments, 45, version, moving([2, 1], None))
     assert rows(ours) == [("orders", 0, 0), ("orders", 1, 85)]
     assert (ours.error_code, ours.error_message) == (0, None)
     wanted = [
@@ -127,7 +123,7 @@ def test_a_reassignment_may_be_forbidden_to_change_the_number_of_replicas() -> N
     world, asked = World(), []
     world.controller = deciding(asked, 38)
     request = msgspec.structs.replace(moving([1]), allow_replication_factor_change=False)
-    ours = ask(world, alter_partition_reassignments, 45, 1, request)
+    ours = ask(world, leaders.alter_partition_reassignments, 45, 1, request)
     assert rows(ours) == [("orders", 0, 38)] and not ours.allow_replication_factor_change
     assert isinstance(asked[0], m.ReassignPartitions) and not asked[0].allow_factor_change
 
@@ -135,12 +131,12 @@ def test_a_reassignment_may_be_forbidden_to_change_the_number_of_replicas() -> N
 def test_a_cancellation_whose_first_answer_was_lost_counts_as_done() -> None:
     world, asked = World(), []
     dying_first(world, deciding(asked, 85))
-    assert rows(ask(world, alter_partition_reassignments, 45, 0, moving(None))) == [("orders", 0, 0)]
+    assert rows(ask(world, leaders.alter_partition_reassignments, 45, 0, moving(None))) == [("orders", 0, 0)]
 
 
 def test_a_partition_that_is_listed_twice_is_refused() -> None:
     request = apis.AlterPartitionReassignmentsRequest(topics=moving([1]).topics * 2)
-    ours = ask(World(), alter_partition_reassignments, 45, 0, request)
+    ours = ask(World(), leaders.alter_partition_reassignments, 45, 0, request)
     assert ours.error_code == 42 and ours.responses == []
 
 
@@ -151,7 +147,7 @@ def test_what_the_controller_refuses_as_a_whole_is_told_as_a_whole() -> None:
         raise RefusedError(44, "not now")
 
     world.controller = refuse
-    ours = ask(world, alter_partition_reassignments, 45, 0, moving([1]))
+    ours = ask(world, leaders.alter_partition_reassignments, 45, 0, moving([1]))
     assert (ours.error_code, ours.error_message) == (44, "not now")
 
 
@@ -167,7 +163,7 @@ def test_what_moves_is_listed_and_what_rests_is_not() -> None:
         ]
     )
     for request in (everything, named):
-        ours = ask(world, list_partition_reassignments, 46, 0, request)
+        ours = ask(world, leaders.list_partition_reassignments, 46, 0, request)
         [topic] = ours.topics
         [row] = topic.partitions
         assert (topic.name, row.partition_index, row.replicas, row.adding_replicas, row.removing_replicas) == (
@@ -180,4 +176,4 @@ def test_what_moves_is_listed_and_what_rests_is_not() -> None:
     at_rest = apis.ListPartitionReassignmentsRequest(
         topics=[apis.ListPartitionReassignmentsTopics(name="orders", partition_indexes=[0])]
     )
-    assert ask(world, list_partition_reassignments, 46, 0, at_rest).topics == []
+    assert ask(world, leaders.list_partition_reassignments, 46, 0, at_rest).topics == []

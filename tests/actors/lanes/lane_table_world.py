@@ -11,11 +11,6 @@ from typing import Any
 
 from logeion.actors.lanes import frames
 from logeion.actors.lanes import lane as lanes
-from logeion.actors.lanes.lane import (
-    Lane,
-    introduce,
-    socket_path,
-)
 from logeion.actors.lanes.lane_table import LaneTable
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.messages import AnyMessage, Done, Hello, Ping, Pong, StateChanged
@@ -34,18 +29,18 @@ class Actor:
 
     def __init__(self, name: str, lane_table: LaneTable, run_dir: Path, **how: Any) -> None:
         self.name = name
-        self.path = socket_path(run_dir, name)
-        self.lanes: list[Lane] = []
-        self.unanswered: list[tuple[Lane, int]] = []
+        self.path = lanes.socket_path(run_dir, name)
+        self.lanes: list[lanes.Lane] = []
+        self.unanswered: list[tuple[lanes.Lane, int]] = []
         self.closed: list[str] = []
         self.listener = lane_table.listen(self.path, self._on_lane, hello=hello(name), **how)
 
-    def _on_lane(self, lane: Lane) -> None:
+    def _on_lane(self, lane: lanes.Lane) -> None:
         self.lanes.append(lane)
         lane.on_message = self._on_message
         lane.on_closed = lambda _, reason: self.closed.append(reason)
 
-    def _on_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
+    def _on_message(self, lane: lanes.Lane, request: int, message: AnyMessage, frame: Frame) -> None:
         if isinstance(message, Ping):
             lane.reply(request, Pong())
         elif isinstance(message, Done):
@@ -63,14 +58,14 @@ class World:
     def __init__(self, run_dir: Path) -> None:
         loop = asyncio.get_running_loop()
         self.run_dir = run_dir
-        self.near = LaneTable(loop, socket_path(run_dir, "near"))
-        self.far = LaneTable(loop, socket_path(run_dir, "far"))
+        self.near = LaneTable(loop, lanes.socket_path(run_dir, "near"))
+        self.far = LaneTable(loop, lanes.socket_path(run_dir, "far"))
 
     def actor(self, name: str, **how: Any) -> Actor:
         return Actor(name, self.far, self.run_dir, **how)
 
-    async def dial(self, name: str, **how: Any) -> Lane:
-        return await self.near.dial(socket_path(self.run_dir, name), hello=hello("near/1"), **how)
+    async def dial(self, name: str, **how: Any) -> lanes.Lane:
+        return await self.near.dial(lanes.socket_path(self.run_dir, name), hello=hello("near/1"), **how)
 
     @property
     def connections(self) -> int:
@@ -97,7 +92,7 @@ def run(folder: Path, body: Body, limit_s: float = 20) -> None:
         await until(lambda: len(os.listdir("/proc/self/fd")) <= before)
 
     before = lanes._myself
-    introduce(hello("plain/1"))
+    lanes.introduce(hello("plain/1"))
     try:
         waiting_clock.run(bounded(), limit_s + 20)
     finally:

@@ -16,16 +16,6 @@ import pytest
 from logeion.actors.lanes import calls, multiplexer
 from logeion.actors.lanes import lane as lanes
 from logeion.actors.lanes.blocking_lane import BlockingLane
-from logeion.actors.lanes.lane import (
-    Lane,
-    LaneBusy,
-    LaneClosed,
-    LaneError,
-    LaneListener,
-    LaneTimeout,
-    RefusedError,
-    dial,
-)
 from logeion.actors.lanes.pool import LanePool
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.messages import AnyMessage, Done, Hello, Message, Ping, Pong, Refused, StateChanged
@@ -41,18 +31,18 @@ class Server:
     """Answers Ping with Pong, refuses Done, echoes the payload of StateChanged, and never answers ``silent``."""
 
     def __init__(self, path: Path) -> None:
-        self.lanes: list[Lane] = []
+        self.lanes: list[lanes.Lane] = []
         self.heard: list[Message] = []
-        self.unanswered: list[tuple[Lane, int]] = []
+        self.unanswered: list[tuple[lanes.Lane, int]] = []
         self.closed: list[str] = []
-        self.listener = LaneListener(asyncio.get_running_loop(), path, self._on_lane)
+        self.listener = lanes.LaneListener(asyncio.get_running_loop(), path, self._on_lane)
 
-    def _on_lane(self, lane: Lane) -> None:
+    def _on_lane(self, lane: lanes.Lane) -> None:
         lane.on_message = self._on_message
         lane.on_closed = lambda _, reason: self.closed.append(reason)
         self.lanes.append(lane)
 
-    def _on_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
+    def _on_message(self, lane: lanes.Lane, request: int, message: AnyMessage, frame: Frame) -> None:
         self.heard.append(message)
         if isinstance(message, Ping):
             lane.reply(request, Pong())
@@ -89,15 +79,15 @@ async def turns() -> None:
         await asyncio.sleep(0)
 
 
-async def connected(path: Path) -> Lane:
-    return await dial(asyncio.get_running_loop(), path)
+async def connected(path: Path) -> lanes.Lane:
+    return await lanes.dial(asyncio.get_running_loop(), path)
 
 
 def test_questions_are_answered_or_refused_and_both_ends_know_each_other(tmp_path: Path) -> None:
     async def body(server: Server, path: Path) -> None:
         lane = await connected(path)
         assert await lane.request(Ping(), timeout_s=5) == Pong()
-        with pytest.raises(RefusedError) as refused:
+        with pytest.raises(lanes.RefusedError) as refused:
             await lane.request(Done(), timeout_s=5)
         assert (refused.value.code, refused.value.reason, refused.value.leader_epoch) == (42, "not this", 7)
         payload = [b"abc", memoryview(bytes(3_000_000))]
@@ -132,9 +122,9 @@ def test_a_lane_that_closes_fails_all_its_requests_at_once(tmp_path: Path, who: 
         else:
             server.lanes[0].close()
         await until(lambda: len(replies) == count)
-        assert all(isinstance(reply, LaneClosed) for reply in replies)
+        assert all(isinstance(reply, lanes.LaneClosed) for reply in replies)
         assert sorted(sent) == list(range(count)), "every payload is released"
-        with pytest.raises(LaneClosed):
+        with pytest.raises(lanes.LaneClosed):
             await lane.request(Ping(), timeout_s=5)
         await until(lambda: server.closed)
 
@@ -144,7 +134,7 @@ def test_a_lane_that_closes_fails_all_its_requests_at_once(tmp_path: Path, who: 
 def test_a_request_has_a_deadline_and_a_late_answer_is_dropped(tmp_path: Path) -> None:
     async def body(server: Server, path: Path) -> None:
         lane = await connected(path)
-        with pytest.raises(LaneTimeout):
+        with pytest.raises(lanes.LaneTimeout):
             await lane.request(StateChanged(state="silent"), timeout_s=0.02)
         ((far, request),) = server.unanswered
         far.reply(request, Pong())
@@ -158,7 +148,7 @@ def test_an_answer_is_never_given_from_within_the_call(tmp_path: Path) -> None:
     async def body(server: Server, path: Path) -> None:
         lane = await connected(path)
         server.lanes[0].close()
-        replies: list[AnyMessage | LaneError] = []
+        replies: list[AnyMessage | lanes.LaneError] = []
         for number in range(100):
             lane.call(Ping(), (b"x" * 10_000,), on_reply=replies.append, timeout_s=5)
             assert len(replies) <= number
@@ -207,7 +197,7 @@ def test_more_than_may_wait_is_refused_without_being_sent(tmp_path: Path, monkey
         for _ in range(5):
             lane.call(StateChanged(state="silent"), on_reply=replies.append, timeout_s=5)
         await until(lambda: len(replies) == 2)
-        assert all(isinstance(reply, LaneBusy) for reply in replies)
+        assert all(isinstance(reply, lanes.LaneBusy) for reply in replies)
         lane.close()
 
     run(tmp_path, body)
@@ -331,22 +321,22 @@ def test_the_last_answer_of_an_actor_arrives_although_the_news_of_its_end_is_fas
             far.close()
             lane.tell(Ping())
         await until(lambda: lane.closed)
-        assert [type(reply) for reply in replies] == [Done, LaneClosed]
+        assert [type(reply) for reply in replies] == [Done, lanes.LaneClosed]
 
     run(tmp_path, body)
 
 
 def test_too_large_a_request_or_answer_is_refused_and_the_connection_stays(tmp_path: Path) -> None:
     async def body(server: Server, path: Path) -> None:
-        lane, large = await dial(asyncio.get_running_loop(), path), StateChanged(state="x" * (17 << 20))
-        with pytest.raises(RefusedError, match="are allowed"):
+        lane, large = await lanes.dial(asyncio.get_running_loop(), path), StateChanged(state="x" * (17 << 20))
+        with pytest.raises(lanes.RefusedError, match="are allowed"):
             await lane.request(large, timeout_s=30)
         asking = asyncio.ensure_future(lane.request(StateChanged(state="silent"), timeout_s=30))
         while not server.unanswered:
             await lane.request(Ping(), timeout_s=30)
         [(far, request)] = server.unanswered
         far.reply(request, large)
-        with pytest.raises(RefusedError, match="are allowed"):
+        with pytest.raises(lanes.RefusedError, match="are allowed"):
             await asking
         assert await lane.request(Ping(), timeout_s=30) == Pong()
         lane.close()

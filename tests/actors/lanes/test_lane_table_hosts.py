@@ -8,16 +8,10 @@ from pathlib import Path
 
 import pytest
 
+from logeion.actors.lanes import lane as lanes
 from logeion.actors.lanes.bind import bind
 from logeion.actors.lanes.cluster_port import HostPort, connect_host, dial_host, has_ended
 from logeion.actors.lanes.handover import Inbox
-from logeion.actors.lanes.lane import (
-    Lane,
-    LaneClosed,
-    LaneError,
-    LaneListener,
-    socket_path,
-)
 from logeion.actors.messages import Hello, Ping, Pong
 from tests.actors.lanes.lane_table_world import SECRET, World, hello, run, said, until
 
@@ -37,7 +31,7 @@ def test_connections_of_other_hosts_reach_the_actor_that_node_names(tmp_path: Pa
         assert not await has_ended(world.near.loop, host, number, "controller", secret=SECRET)
         # The actor has ended, but its links were left: no lane, and no proof that a process has ended.
         (tmp_path / "gone.in").symlink_to("far.in")
-        with pytest.raises(LaneError):
+        with pytest.raises(lanes.LaneError):
             await dial_host(world.near.loop, host, number, "gone", secret=SECRET)
         assert not await has_ended(world.near.loop, host, number, "gone", secret=SECRET)
         (tmp_path / "gone.in").unlink()
@@ -60,10 +54,10 @@ def test_two_processes_of_different_hosts_have_one_connection(tmp_path: Path) ->
         port = HostPort(loop, bind(["127.0.0.1"], 0), tmp_path, SECRET)
         host, number = port.addresses[0]
         actors = [world.actor(f"partition-a-{index}") for index in range(20)]
-        old: list[Lane] = []
-        listener = LaneListener(loop, socket_path(tmp_path, "old"), old.append)
+        old: list[lanes.Lane] = []
+        listener = lanes.LaneListener(loop, lanes.socket_path(tmp_path, "old"), old.append)
 
-        async def far(name: str) -> Lane:
+        async def far(name: str) -> lanes.Lane:
             sock = await connect_host(loop, host, number, name, secret=SECRET)
             return await world.near.over(sock, hello=hello("replica"))
 
@@ -77,7 +71,7 @@ def test_two_processes_of_different_hosts_have_one_connection(tmp_path: Path) ->
         assert [len(actor.lanes) for actor in actors] == [2] * 20
         alone = await far("old"), await far("old")
         assert world.connections == 3
-        with pytest.raises(LaneError):
+        with pytest.raises(lanes.LaneError):
             await far("nobody")
         alone[0].close()
         await until(lambda: world.connections == 2)
@@ -101,7 +95,7 @@ def test_who_speaks_before_he_is_greeted_loses_the_connection(tmp_path: Path) ->
 
         inbox = Inbox(world.near.loop, tmp_path / "rude.in", take)
         sock = await connect_host(world.near.loop, host, number, "rude", secret=SECRET)
-        with pytest.raises(LaneClosed):
+        with pytest.raises(lanes.LaneClosed):
             await world.near.over(sock)
         assert world.connections == 0
         taken[0].close()

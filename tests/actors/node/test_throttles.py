@@ -2,22 +2,15 @@ from __future__ import annotations
 
 import pytest
 
-from logeion.actors.metadata.image import (
-    BrokerChanged,
-    BrokerRegistered,
-    ConfigChanged,
-    MetadataImage,
-    PartitionChanged,
-    TopicDeleted,
-)
+from logeion.actors.metadata import image as md
 from logeion.actors.node.machine.throttles import NOBODY, Shares, shares, throttle_of
 from tests.actors.gateway.gateway_world import ORDERS, RECORDS
 
 Setting = tuple[str, str, str, str]
 
 
-def state(partition: int, replicas: list[int], isr: list[int], leader: int) -> PartitionChanged:
-    return PartitionChanged(
+def state(partition: int, replicas: list[int], isr: list[int], leader: int) -> md.PartitionChanged:
+    return md.PartitionChanged(
         topic_id=ORDERS,
         partition=partition,
         replicas=replicas,
@@ -28,20 +21,24 @@ def state(partition: int, replicas: list[int], isr: list[int], leader: int) -> P
     )
 
 
-def image_of(*configs: Setting, partitions: tuple[PartitionChanged, ...] = ()) -> MetadataImage:
-    image = MetadataImage()
+def image_of(*configs: Setting, partitions: tuple[md.PartitionChanged, ...] = ()) -> md.MetadataImage:
+    image = md.MetadataImage()
     image.apply_all(RECORDS)
     for node in (1, 2, 3):
-        image.apply(BrokerRegistered(node=node, incarnation="a", directory_id="d", host="h", port=1, broker_epoch=node))
-        image.apply(BrokerChanged(node=node, broker_epoch=node, fenced=False))
+        image.apply(
+            md.BrokerRegistered(node=node, incarnation="a", directory_id="d", host="h", port=1, broker_epoch=node)
+        )
+        image.apply(md.BrokerChanged(node=node, broker_epoch=node, fenced=False))
     # What the world has besides is where it should be.
     image.apply_all(state(partition, [1], [1], 1) for partition in range(3))
     image.apply_all(partitions)
-    image.apply_all(ConfigChanged(resource=kind, name=name, key=key, value=value) for kind, name, key, value in configs)
+    image.apply_all(
+        md.ConfigChanged(resource=kind, name=name, key=key, value=value) for kind, name, key, value in configs
+    )
     return image
 
 
-def throttle(node: int, *configs: Setting, partitions: tuple[PartitionChanged, ...] = ()) -> int:
+def throttle(node: int, *configs: Setting, partitions: tuple[md.PartitionChanged, ...] = ()) -> int:
     """What the replica of partition 0 may fetch; all of them but the leader's are behind."""
     partitions = partitions or (state(0, [1, 2], [1], 1),)
     image = image_of(*configs, partitions=partitions)
@@ -104,7 +101,7 @@ def test_who_cannot_fetch_takes_nothing_of_it() -> None:
     moving = (state(0, [1, 2, 3], [1], 1), state(1, [1, 2, 3], [], -1))
     image = image_of(topic("leader", "*"), topic("follower", "*"), partitions=moving)
     assert shares(image) == Shares({2: 1, 3: 1}, {1: 2})
-    image.apply(BrokerChanged(node=3, broker_epoch=3, fenced=True))
+    image.apply(md.BrokerChanged(node=3, broker_epoch=3, fenced=True))
     assert shares(image) == Shares({2: 1}, {1: 1})
 
 
@@ -112,9 +109,9 @@ def test_without_a_throttled_topic_nothing_is_counted() -> None:
     image = image_of(topic("follower", "*"), partitions=(state(0, [1, 2], [1], 1),))
     assert image.throttled == {"orders"}
     image.apply(
-        ConfigChanged(resource="topic", name="orders", key="follower.replication.throttled.replicas", value=None)
+        md.ConfigChanged(resource="topic", name="orders", key="follower.replication.throttled.replicas", value=None)
     )
     assert image.throttled == set() and shares(image) == NOBODY
     gone = image_of(topic("follower", "*"))
-    gone.apply(TopicDeleted(topic_id=ORDERS))
+    gone.apply(md.TopicDeleted(topic_id=ORDERS))
     assert gone.throttled == set() and shares(gone) == NOBODY

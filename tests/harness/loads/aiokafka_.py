@@ -10,16 +10,8 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
-from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, ConsumerRebalanceListener, TopicPartition
+from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, ConsumerRebalanceListener, TopicPartition, errors
 from aiokafka.coordinator.assignors.range import RangePartitionAssignor
-from aiokafka.errors import (
-    InvalidRequiredAcksError,
-    InvalidTimestampError,
-    KafkaError,
-    MessageSizeTooLargeError,
-    RecordListTooLargeError,
-    UnsupportedForMessageFormatError,
-)
 
 from tests.harness.loads.common import FUTURE_MS, History, Told, Value, options, read_value, say
 
@@ -28,11 +20,11 @@ HISTORY = History(Path(OPTIONS.history), OPTIONS.first)
 TOLD = Told()
 # What of an error is sure: nothing was appended, by any attempt. All others leave it open.
 REFUSED = (
-    InvalidRequiredAcksError,
-    InvalidTimestampError,
-    MessageSizeTooLargeError,
-    RecordListTooLargeError,
-    UnsupportedForMessageFormatError,
+    errors.InvalidRequiredAcksError,
+    errors.InvalidTimestampError,
+    errors.MessageSizeTooLargeError,
+    errors.RecordListTooLargeError,
+    errors.UnsupportedForMessageFormatError,
 )
 
 
@@ -75,7 +67,7 @@ class Sender:
     async def _started(self, producer: AIOKafkaProducer) -> bool:
         try:
             await producer.start()
-        except KafkaError as error:
+        except errors.KafkaError as error:
             HISTORY.counts[f"start error {type(error).__name__}"] += 1
             await producer.stop()
             await asyncio.sleep(0.1)
@@ -103,7 +95,7 @@ class Sender:
 
         try:
             sent = await producer.send(OPTIONS.topic, record, partition=partition, timestamp_ms=at_ms)
-        except KafkaError as error:
+        except errors.KafkaError as error:
             failed(error)
         else:
             sent.add_done_callback(answered)
@@ -138,7 +130,7 @@ async def running(consumer: AIOKafkaConsumer) -> AsyncIterator[AIOKafkaConsumer]
         try:
             await consumer.start()
             break
-        except KafkaError as error:
+        except errors.KafkaError as error:
             HISTORY.counts[f"start error {type(error).__name__}"] += 1
             await asyncio.sleep(0.1)
     try:
@@ -219,7 +211,7 @@ class Member(Reader, ConsumerRebalanceListener):  # type: ignore[misc]
         while not (TOLD.drain.is_set() and GROUP.arrived()):
             try:
                 await self._live()
-            except KafkaError as error:
+            except errors.KafkaError as error:
                 HISTORY.counts[f"member ended {type(error).__name__} {error}"[:100]] += 1
                 self._disown(self._owned)
             self.proc = HISTORY.process()
@@ -277,7 +269,7 @@ class Member(Reader, ConsumerRebalanceListener):  # type: ignore[misc]
         value = {key(number): at for number, at in wanted.items()}
         try:
             await self._consumer.commit({TopicPartition(OPTIONS.topic, number): at for number, at in wanted.items()})
-        except KafkaError as error:
+        except errors.KafkaError as error:
             self.write("commit", "info", began, value, why=repr(error), gen=before)
         else:
             # What the client sent between two generations may have been of either.

@@ -11,33 +11,8 @@ from typing import Protocol
 
 import msgspec
 
-from logeion.actors.messages import (
-    CommitOffsets,
-    ConsumerHeartbeat,
-    ConsumerHeartbeatAnswered,
-    FetchOffsets,
-    GroupAnswered,
-    GroupJoined,
-    GroupProtocol,
-    GroupSynced,
-    HeartbeatGroup,
-    JoinedMember,
-    JoinGroup,
-    LeaveGroup,
-    LeavingMember,
-    Message,
-    OffsetsCommitted,
-    OffsetToCommit,
-    SyncGroup,
-    TopicPartitions,
-)
-from logeion.actors.rules.consumer_protocol import (
-    Subscription,
-    read_assignment,
-    read_subscription,
-    write_assignment,
-    write_subscription,
-)
+from logeion.actors import messages as m
+from logeion.actors.rules import consumer_protocol
 from logeion.wire import errors
 
 NOT_COORDINATOR = errors.NotCoordinatorError.code
@@ -79,7 +54,7 @@ class Surroundings(Protocol):
         """A line of the story."""
 
     def ask(
-        self, sender: str, request: Message, on_answer: Callable[[Message | None], None], timeout: float = 4.0
+        self, sender: str, request: m.Message, on_answer: Callable[[m.Message | None], None], timeout: float = 4.0
     ) -> None:
         """Send to whoever coordinates; ``None`` is no answer."""
 
@@ -141,7 +116,7 @@ class MemberBase:
 
         return run
 
-    def asking(self, request: Message, on_answer: Callable[[Message | None], None], timeout: float = 0.0) -> None:
+    def asking(self, request: m.Message, on_answer: Callable[[m.Message | None], None], timeout: float = 0.0) -> None:
         self.world.ask(
             self.name,
             request,
@@ -163,7 +138,7 @@ class MemberBase:
 
         numbers = {self.taken[partition] for partition in fresh}
 
-        def fetched(answer: Message | None) -> None:
+        def fetched(answer: m.Message | None) -> None:
             found = getattr(answer, "offsets", None)
             if not found:
                 if any(self.taken[p] in numbers for p in self.owned & fresh):
@@ -174,7 +149,7 @@ class MemberBase:
                     self.positions[entry.partition] = max(entry.offset, 0)
             then()
 
-        question = FetchOffsets(group=self.world.group, partitions=[(self.world.topic, p) for p in sorted(fresh)])
+        question = m.FetchOffsets(group=self.world.group, partitions=[(self.world.topic, p) for p in sorted(fresh)])
         self.asking(question, fetched)
 
     def commit(self) -> None:
@@ -187,19 +162,19 @@ class MemberBase:
         if not wanted or not world.may_commit():
             return
         epoch, member_id, label = self.epoch, self.member_id, world.label(self)
-        request = CommitOffsets(
+        request = m.CommitOffsets(
             group=self.world.group,
             generation=epoch,
             member_id=member_id,
             instance_id=self.instance_id,
             offsets=[
-                OffsetToCommit(topic=world.topic, partition=p, offset=o, metadata=label, topic_id=world.topic_id)
+                m.OffsetToCommit(topic=world.topic, partition=p, offset=o, metadata=label, topic_id=world.topic_id)
                 for p, o in sorted(wanted.items())
             ],
         )
 
-        def done(answer: Message | None) -> None:
-            if isinstance(answer, OffsetsCommitted) and answer.code == 0:
+        def done(answer: m.Message | None) -> None:
+            if isinstance(answer, m.OffsetsCommitted) and answer.code == 0:
                 world.committed(self.instance_id or member_id, epoch, wanted)
 
         world.ask(self.name, request, done, world.pace.answer_s)
@@ -219,11 +194,13 @@ class ClassicMember(MemberBase):
         this = self.round
         claimed = set(self.owned)
         held = [(self.world.topic, partition) for partition in sorted(self.owned)]
-        protocol = GroupProtocol(
+        protocol = m.GroupProtocol(
             name="cooperative-sticky" if self.world.cooperative else "range",
-            metadata=write_subscription(Subscription(3, [self.world.topic], held, self.epoch)),
+            metadata=consumer_protocol.write_subscription(
+                consumer_protocol.Subscription(3, [self.world.topic], held, self.epoch)
+            ),
         )
-        request = JoinGroup(
+        request = m.JoinGroup(
             group=self.world.group,
             member_id=self.member_id,
             instance_id=self.instance_id,
@@ -236,10 +213,10 @@ class ClassicMember(MemberBase):
             require_member_id=self.instance_id is None,
         )
 
-        def joined(answer: Message | None) -> None:
+        def joined(answer: m.Message | None) -> None:
             if this != self.round:
                 return
-            if not isinstance(answer, GroupJoined):
+            if not isinstance(answer, m.GroupJoined):
                 self.world.after(0.1, self.guarded(self.join))
             elif answer.code == errors.MemberIdRequiredError.code:
                 self.member_id = answer.member_id
@@ -261,12 +238,12 @@ class ClassicMember(MemberBase):
 
         self.asking(request, joined, timeout=self.world.pace.joined_s)
 
-    def shares(self, members: list[JoinedMember]) -> dict[str, bytes]:
+    def shares(self, members: list[m.JoinedMember]) -> dict[str, bytes]:
         """What a leader gives to each: the partitions in turn, but none that another one still has to give up."""
         names = sorted(member.member_id for member in members)
         held: dict[int, tuple[int, str]] = {}
         for member in members:
-            subscription = read_subscription(member.metadata)
+            subscription = consumer_protocol.read_subscription(member.metadata)
             for _, partition in subscription.owned:
                 held[partition] = max(held.get(partition, (-1, "")), (subscription.generation, member.member_id))
         given: dict[str, list[tuple[str, int]]] = {name: [] for name in names}
@@ -274,7 +251,7 @@ class ClassicMember(MemberBase):
             owner = names[partition % len(names)]
             if held.get(partition, (-1, owner))[1] == owner:
                 given[owner].append((self.world.topic, partition))
-        return {name: write_assignment(3, partitions) for name, partitions in given.items()}
+        return {name: consumer_protocol.write_assignment(3, partitions) for name, partitions in given.items()}
 
     def reset(self) -> None:
         self.member_id, self.epoch, self.owned = "", -1, set()
@@ -282,7 +259,7 @@ class ClassicMember(MemberBase):
     def sync(self, shares: dict[str, bytes], claimed: set[int]) -> None:
         """``claimed`` is what it said that it holds: the leader waits until it has given up the rest."""
         this = self.round
-        request = SyncGroup(
+        request = m.SyncGroup(
             group=self.world.group,
             generation=self.epoch,
             member_id=self.member_id,
@@ -290,11 +267,11 @@ class ClassicMember(MemberBase):
             assignments=shares,
         )
 
-        def synced(answer: Message | None) -> None:
+        def synced(answer: m.Message | None) -> None:
             if this != self.round:
                 return
-            if isinstance(answer, GroupSynced) and answer.code == 0:
-                wanted = {partition for _, partition in read_assignment(answer.assignment).partitions}
+            if isinstance(answer, m.GroupSynced) and answer.code == 0:
+                wanted = {partition for _, partition in consumer_protocol.read_assignment(answer.assignment).partitions}
                 self.world.check_exclusive(self, wanted - self.owned)
                 lost = claimed - wanted
                 self.take(wanted, lambda: None)
@@ -302,12 +279,12 @@ class ClassicMember(MemberBase):
                     self.join()
                 else:
                     self.world.after(self.world.pace.beat_s, self.guarded(lambda: self.beat(this)))
-            elif isinstance(answer, GroupSynced) and answer.code == errors.UnknownMemberIdError.code:
+            elif isinstance(answer, m.GroupSynced) and answer.code == errors.UnknownMemberIdError.code:
                 self.reset()
                 self.join()
-            elif isinstance(answer, GroupSynced) and answer.code == errors.FencedInstanceIdError.code:
+            elif isinstance(answer, m.GroupSynced) and answer.code == errors.FencedInstanceIdError.code:
                 self.crash()
-            elif isinstance(answer, GroupSynced):
+            elif isinstance(answer, m.GroupSynced):
                 self.join()
             else:
                 self.world.after(0.1, self.guarded(self.join))
@@ -318,14 +295,14 @@ class ClassicMember(MemberBase):
         if this != self.round:
             return
         self.commit()
-        request = HeartbeatGroup(
+        request = m.HeartbeatGroup(
             group=self.world.group, generation=self.epoch, member_id=self.member_id, instance_id=self.instance_id
         )
 
-        def beaten(answer: Message | None) -> None:
+        def beaten(answer: m.Message | None) -> None:
             if this != self.round:
                 return
-            code = answer.code if isinstance(answer, GroupAnswered) else NOT_COORDINATOR
+            code = answer.code if isinstance(answer, m.GroupAnswered) else NOT_COORDINATOR
             if code in (0, NOT_COORDINATOR):
                 self.world.after(self.world.pace.beat_s, self.guarded(lambda: self.beat(this)))
             elif code == errors.FencedInstanceIdError.code:
@@ -343,8 +320,9 @@ class ClassicMember(MemberBase):
         self.crash()
         self.world.ask(
             self.name,
-            LeaveGroup(
-                group=self.world.group, members=[LeavingMember(member_id=self.member_id, instance_id=self.instance_id)]
+            m.LeaveGroup(
+                group=self.world.group,
+                members=[m.LeavingMember(member_id=self.member_id, instance_id=self.instance_id)],
             ),
             lambda answer: None,
         )
@@ -363,7 +341,7 @@ class ConsumerMember(MemberBase):
         if self.epoch > 0:
             self.commit()
         joining = self.epoch == 0
-        request = ConsumerHeartbeat(
+        request = m.ConsumerHeartbeat(
             group=self.world.group,
             member_id=self.member_id,
             member_epoch=self.epoch,
@@ -372,15 +350,15 @@ class ConsumerMember(MemberBase):
             instance_id=self.instance_id,
             rebalance_timeout_ms=self.world.pace.rebalance_ms if joining else -1,
             subscribed_topics=[self.world.topic] if joining else None,
-            owned=[TopicPartitions(topic_id=self.world.topic_id, partitions=sorted(self.owned))]
+            owned=[m.TopicPartitions(topic_id=self.world.topic_id, partitions=sorted(self.owned))]
             if self.owned or not joining
             else [],
         )
 
-        def beaten(answer: Message | None) -> None:
+        def beaten(answer: m.Message | None) -> None:
             if this != self.round:
                 return
-            if not isinstance(answer, ConsumerHeartbeatAnswered) or answer.code in (
+            if not isinstance(answer, m.ConsumerHeartbeatAnswered) or answer.code in (
                 NOT_COORDINATOR,
                 errors.UnreleasedInstanceIdError.code,
             ):
@@ -405,7 +383,7 @@ class ConsumerMember(MemberBase):
         self.asking(request, beaten)
 
     def leave(self) -> None:
-        request = ConsumerHeartbeat(
+        request = m.ConsumerHeartbeat(
             group=self.world.group,
             member_id=self.member_id,
             member_epoch=-1 if self.instance_id is None else -2,

@@ -14,13 +14,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from logeion.actors.messages import Appended
-from logeion.actors.metadata.image import (
-    BrokerChanged,
-    BrokerRegistered,
-    MetadataImage,
-    MetadataRecord,
-    PartitionChanged,
-)
+from logeion.actors.metadata import image as md
 from tests.sim.judges.cluster import Judge, Key, Truth
 from tests.sim.judges.logview import Batch, LogView
 from tests.sim.world.engine import Stuck, Violated
@@ -86,7 +80,7 @@ class UncleanJudge(Judge):
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
-        self.image = MetadataImage(world.settings.topic_defaults)
+        self.image = md.MetadataImage(world.settings.topic_defaults)
         self.lines: dict[Key, Lines] = {}
         self.awaited: dict[Key, Awaited] = {}
         # The line that a host's log is of, by the epoch that began it.
@@ -100,7 +94,7 @@ class UncleanJudge(Judge):
         self.wished: set[str] = set()
         self.vouched: dict[str, list[int]] = {}
         # Members that were passed over although they are said to live, and the record that did it.
-        self._passed: dict[int, PartitionChanged] = {}
+        self._passed: dict[int, md.PartitionChanged] = {}
         self._compared: dict[LogView, Truth] = {}
         self.unclean = self.wishes_granted = self.last_known = 0
         self.lost_batches = self.lost_acks = self.late_acks = self.resets = 0
@@ -149,26 +143,26 @@ class UncleanJudge(Judge):
 
     # Elections
 
-    def proposed(self, records: list[MetadataRecord], isr: list[int]) -> None:
+    def proposed(self, records: list[md.MetadataRecord], isr: list[int]) -> None:
         self.vouched |= {str(record): isr for record in records}
 
-    def asked(self, records: list[MetadataRecord]) -> None:
+    def asked(self, records: list[md.MetadataRecord]) -> None:
         """This is what the controller makes of an admin's wish for unclean elections."""
         self.wished |= set(map(str, records))
 
-    def published(self, host: int, offset: int, records: list[MetadataRecord], next_offset: int) -> None:
+    def published(self, host: int, offset: int, records: list[md.MetadataRecord], next_offset: int) -> None:
         super().published(host, offset, records, next_offset)
         for node, record in self._passed.items():
             raise Violated(f"an unclean election although member {node} lives and has lost nothing: {record}")
         for truth in self.truths.values():
             self._must_be_led(truth)
 
-    def _apply(self, record: MetadataRecord) -> None:
+    def _apply(self, record: md.MetadataRecord) -> None:
         super()._apply(record)
         # A decision takes a node out of its ISRs before it says what that node is from now on.
-        gone = isinstance(record, BrokerChanged) and (record.fenced or record.shutting_down)
-        if gone or isinstance(record, BrokerRegistered):
-            assert isinstance(record, BrokerChanged | BrokerRegistered)
+        gone = isinstance(record, md.BrokerChanged) and (record.fenced or record.shutting_down)
+        if gone or isinstance(record, md.BrokerRegistered):
+            assert isinstance(record, md.BrokerChanged | md.BrokerRegistered)
             self._passed.pop(record.node, None)
 
     def allowed(self, truth: Truth) -> bool:
@@ -186,7 +180,7 @@ class UncleanJudge(Judge):
         if set(can) - set(newest.adding):
             raise Stuck(f"nobody leads {truth.directory} although {can} could, uncleanly: {newest}")
 
-    def _partition_changed(self, before: PartitionChanged | None, record: PartitionChanged) -> None:
+    def _partition_changed(self, before: md.PartitionChanged | None, record: md.PartitionChanged) -> None:
         # A reassignment ends with the one that is in sync at last: that may lead at once.
         vouched = self.vouched.get(str(record), [])
         # An admin may also elect a restarted member, whose log was not compared.
@@ -198,7 +192,7 @@ class UncleanJudge(Judge):
             raise Violated(f"member {record.leader} was elected, and is to recover: {before}, {record}")
         super()._partition_changed(before, record)
 
-    def _elected_uncleanly(self, before: PartitionChanged, record: PartitionChanged) -> None:
+    def _elected_uncleanly(self, before: md.PartitionChanged, record: md.PartitionChanged) -> None:
         key = (record.topic_id, record.partition)
         truth = self.truths[key]
         self.unclean += 1
@@ -222,7 +216,7 @@ class UncleanJudge(Judge):
             f"elr {before.elr}"
         )
 
-    def _check_permission(self, truth: Truth, before: PartitionChanged, record: PartitionChanged) -> None:
+    def _check_permission(self, truth: Truth, before: md.PartitionChanged, record: md.PartitionChanged) -> None:
         if self.allowed(truth):
             return
         if str(record) in self.wished:

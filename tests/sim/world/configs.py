@@ -4,18 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from logeion.actors.settings.config import (
-    ClusterSection,
-    Config,
-    ControllerSection,
-    GatewaySection,
-    GroupsSection,
-    NodeSection,
-    ReplicaSection,
-    ScrubSection,
-    StorageSection,
-    TopicsSection,
-)
+from logeion.actors.settings import config
 from tests.sim.clients.members import Pace
 
 if TYPE_CHECKING:
@@ -23,7 +12,7 @@ if TYPE_CHECKING:
 
 DATA = "/data"
 PACE = Pace(beat_s=0.25, session_ms=1_500, rebalance_ms=1_200, answer_s=1.2, joined_s=3.0)
-GROUPS = GroupsSection(
+GROUPS = config.GroupsSection(
     min_session_timeout_ms=100,
     consumer_session_timeout_ms=PACE.session_ms,
     consumer_heartbeat_interval_ms=int(PACE.beat_s * 1000),
@@ -32,33 +21,33 @@ GROUPS = GroupsSection(
 )
 
 
-def config_of(on: Host) -> Config:
+def config_of(on: Host) -> config.Config:
     """Of this host's node."""
     world = on.world
     settings = world.settings
-    return Config(
-        node=NodeSection(
+    return config.Config(
+        node=config.NodeSection(
             id=on.number, data_dir=DATA, starts=4, workers=settings.workers, gateways=settings.gateways or 1
         ),
         groups=GROUPS,
-        cluster=ClusterSection(
+        cluster=config.ClusterSection(
             id="cluster",
             voters=[f"{number}@host-{number}:9093" for number in world.configured[on.number]],
             advertise=f"host-{on.number}:9093",
         ),
-        controller=ControllerSection(
+        controller=config.ControllerSection(
             heartbeat_ms=int(settings.heartbeat_s * 1000),
             session_ms=int(settings.session_s * 1000),
             election_ms=int(settings.election_s * 1000),
             rebalance_ms=int(settings.rebalance_s * 1000),
         ),
-        replica=ReplicaSection(
+        replica=config.ReplicaSection(
             lag_time_max_ms=int(settings.lag_time_max_s * 1000),
             fetch_wait_ms=settings.wait_ms,
             fetch_max_bytes=settings.fetch_bytes,
         ),
-        scrub=ScrubSection(interval_ms=settings.scrub_ms, bytes_per_s=1 << 28),
-        storage=StorageSection(metadata_snapshot_bytes=settings.snapshot_bytes),
-        topics=TopicsSection(configs=dict(settings.topic_defaults)),
-        gateway=GatewaySection(failover_wait_ms=settings.failover_wait_ms),
+        scrub=config.ScrubSection(interval_ms=settings.scrub_ms, bytes_per_s=1 << 28),
+        storage=config.StorageSection(metadata_snapshot_bytes=settings.snapshot_bytes),
+        topics=config.TopicsSection(configs=dict(settings.topic_defaults)),
+        gateway=config.GatewaySection(failover_wait_ms=settings.failover_wait_ms),
     )
