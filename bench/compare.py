@@ -9,21 +9,18 @@ So is the volume. A broker's CPU time is that of its whole process tree. For a s
 from __future__ import annotations
 
 import argparse
-import shutil
-import sys
 import tempfile
 import time
 from pathlib import Path
 
 from bench.harness import report
 from bench.harness.processes import cpu_seconds, pss_bytes
+from bench.harness.rounds import Figures, in_turn, print_medians, print_ratios
 from bench.harness.systems import SYSTEMS, System, other_checkout, warm_volume
 from bench.loads import load
 from bench.loads.load import RECORD_BYTES
 from tests.harness.peers import KAFKA_JVM, Peer
 from tests.harness.raw_client import RawClient, first_ack
-
-Figures = dict[str, float | None]
 
 
 def throughput(peer: Peer, folder: Path, records: int, warm_records: int, partitions: int) -> Figures:
@@ -96,31 +93,6 @@ FIGURES = (
 )
 
 
-def rows(systems: list[System], rounds: dict[str, list[Figures]]) -> list[list[object]]:
-    return [
-        [system.title, *(report.median([figures.get(name) for figures in rounds[system.key]]) for name in FIGURES)]
-        for system in systems
-    ]
-
-
-def ratios(systems: list[System], rounds: dict[str, list[Figures]]) -> list[list[object]]:
-    """Logeion's medians divided by those of each other system."""
-
-    def of(key: str, name: str) -> float | None:
-        return report.median([figures.get(name) for figures in rounds[key]])
-
-    found = []
-    for system in systems:
-        ours = system.rival_of
-        if ours in rounds:
-            row: list[object] = [f"{SYSTEMS[ours].title} / {system.title}"]
-            for name in FIGURES:
-                mine, theirs = of(ours, name), of(system.key, name)
-                row.append(mine / theirs if mine is not None and theirs else None)
-            found.append(row)
-    return found
-
-
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--systems", default=",".join(SYSTEMS), help=f"of {', '.join(SYSTEMS)}")
@@ -136,16 +108,9 @@ def main() -> None:
     options = parser.parse_args()
     systems = [SYSTEMS[key] for key in options.systems.split(",")]
     systems += other_checkout(Path(options.before)) if options.before else []
-    rounds: dict[str, list[Figures]] = {system.key: [] for system in systems}
+    rounds = in_turn(systems, measure, options, options.folder)
     versions: dict[str, str] = {}
     with tempfile.TemporaryDirectory(dir=options.folder, prefix="logeion-bench-") as scratch:
-        for number in range(options.rounds):
-            for system in systems:
-                folder = Path(scratch) / f"{system.key}-{number}"
-                folder.mkdir()
-                rounds[system.key].append(measure(system, folder, options))
-                shutil.rmtree(folder, ignore_errors=True)
-                print(f"round {number + 1} {system.key}: {rounds[system.key][-1]}", file=sys.stderr)
         for system in systems:
             with system.start(Path(scratch) / f"{system.key}-idle") as peer:
                 versions[system.title] = f"{peer.name} {peer.version}"
@@ -156,11 +121,8 @@ def main() -> None:
     parameters |= {"versions": versions, "kafka_jvm": KAFKA_JVM}
     report.append("compare", parameters, rounds)
     print(report.heading("Beside others"))
-    print(report.table(["medians", *FIGURES], rows(systems, rounds)))
-    compared = ratios(systems, rounds)
-    if compared:
-        print()
-        print(report.table(["ours / theirs", *FIGURES], compared))
+    print_medians("medians", systems, rounds, FIGURES)
+    print_ratios(systems, rounds, FIGURES)
     sizes = f"{options.rounds} rounds of {options.mb} MB, {options.partitions} partition(s), {options.acks} acks"
     print(f"\n{sizes}. {named}.")
 

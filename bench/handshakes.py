@@ -19,6 +19,7 @@ from pathlib import Path
 
 from bench.harness import report
 from bench.harness.processes import pss_bytes
+from bench.harness.rounds import medians
 from bench.loads.load import quantile
 from logeion.actors.settings.config import parse_address
 from logeion.host import raise_descriptor_limit
@@ -93,10 +94,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory(prefix="logeion-bench-") as folder:
         rounds = [one_round(Secrets(Path(folder)), options.count) for _ in range(options.rounds)]
     report.append("handshakes", vars(options), rounds)
-    rows = [
-        [phase, *(report.median([figures[phase][name] for figures in rounds]) for name in FIGURES)]
-        for phase in rounds[0]
-    ]
+    rows = [[phase, *medians([found[phase] for found in rounds], FIGURES)] for phase in rounds[0]]
     print(report.heading(f"{options.count} half-open handshakes"))
     print(report.table(["medians", *FIGURES], rows))
 

@@ -24,6 +24,7 @@ from pathlib import Path
 
 from bench.harness import report
 from bench.harness.processes import cpu_seconds, pss_bytes, tree
+from bench.harness.rounds import Figures, print_medians
 from bench.harness.systems import SYSTEMS, System, kill_tree
 from tests.harness.peers import KAFKA_JVM, Peer
 from tests.harness.raw_client import RawClient, connected_when_up
@@ -88,7 +89,7 @@ def delete(peer: Peer, folder: Path, partitions: int) -> float:
     return time.monotonic() - began
 
 
-def measure(system: System, folder: Path, options: argparse.Namespace) -> dict[str, float | None]:
+def measure(system: System, folder: Path, options: argparse.Namespace) -> Figures:
     """All figures of one node."""
     with system.start(folder) as peer:
         began = time.monotonic()
@@ -101,7 +102,7 @@ def measure(system: System, folder: Path, options: argparse.Namespace) -> dict[s
         root = peer.process.pid
         before = cpu_seconds(root)
         time.sleep(options.idle_seconds)
-        figures: dict[str, float | None] = {
+        figures: Figures = {
             "created s": created,
             "PSS MiB": pss_bytes(root) / 2**20,
             "processes": len(tree(root)),
@@ -126,7 +127,7 @@ def main() -> None:
     parser.add_argument("--idle-seconds", type=float, default=10.0)
     options = parser.parse_args()
     systems = [SYSTEMS[key] for key in options.systems.split(",")]
-    rounds: dict[str, list[dict[str, float | None]]] = {system.key: [] for system in systems}
+    rounds: dict[str, list[Figures]] = {system.key: [] for system in systems}
     with tempfile.TemporaryDirectory(prefix="logeion-bench-") as scratch:
         for number in range(options.rounds):
             for system in systems:
@@ -136,12 +137,8 @@ def main() -> None:
                 rounds[system.key].append(measure(system, folder, options))
                 print(f"round {number + 1} {system.key}: {rounds[system.key][-1]}", file=sys.stderr, flush=True)
     report.append("partitions", vars(options) | {"kafka_jvm": KAFKA_JVM}, rounds)
-    rows = [
-        [system.title, *(report.median([figures[name] for figures in rounds[system.key]]) for name in FIGURES)]
-        for system in systems
-    ]
     print(report.heading(f"{options.partitions} partitions on one node"))
-    print(report.table([f"medians of {options.rounds}", *FIGURES], rows))
+    print_medians(f"medians of {options.rounds}", systems, rounds, FIGURES)
 
 
 if __name__ == "__main__":

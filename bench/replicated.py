@@ -11,20 +11,17 @@ from __future__ import annotations
 import argparse
 import contextlib
 import random
-import shutil
 import socket
 import subprocess
-import sys
-import tempfile
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import AbstractContextManager
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
 from bench.harness import report
 from bench.harness.processes import cpu_seconds, pss_bytes
-from bench.harness.systems import SYNC_EACH, warm_volume
+from bench.harness.rounds import Figures, in_turn, print_medians, print_ratios
+from bench.harness.systems import SYNC_EACH, System, warm_volume
 from bench.loads import load
 from bench.loads.load import RECORD_BYTES
 from tests.harness.cluster import running_cluster
@@ -34,7 +31,6 @@ from tests.harness.secured import Secrets
 from tests.harness.secured_kafka import keystore
 from tests.harness.tools import ROOT
 
-Figures = dict[str, float | None]
 NODES = 3
 IN_SYNC = {"min.insync.replicas": "2"}
 KAFKA_TLS = {
@@ -136,16 +132,6 @@ def kafka_trio(
         yield Trio(bootstrap, [peer.process.pid for peer, _ in roots], ",".join(secured))
 
 
-@dataclass(frozen=True)
-class System:
-    """A cluster with one durability setting. ``rival_of`` is the Logeion cluster that it is compared with."""
-
-    key: str
-    title: str
-    start: Callable[[Path], AbstractContextManager[Trio]]
-    rival_of: str | None = None
-
-
 SYSTEMS = {
     system.key: system
     for system in (
@@ -194,31 +180,12 @@ def main() -> None:
     parser.add_argument("--folder", type=Path, default=None, help="where the nodes keep their data (default: TMPDIR)")
     options = parser.parse_args()
     systems = [SYSTEMS[key] for key in options.systems.split(",")]
-    rounds: dict[str, list[Figures]] = {system.key: [] for system in systems}
-    with tempfile.TemporaryDirectory(dir=options.folder, prefix="logeion-bench-") as scratch:
-        for number in range(options.rounds):
-            for system in systems:
-                folder = Path(scratch) / f"{system.key}-{number}"
-                folder.mkdir()
-                rounds[system.key].append(measure(system, folder, options))
-                shutil.rmtree(folder, ignore_errors=True)
-                print(f"round {number + 1} {system.key}: {rounds[system.key][-1]}", file=sys.stderr, flush=True)
+    rounds = in_turn(systems, measure, options, options.folder)
     parameters = {name: value for name, value in vars(options).items() if name != "folder"}
     report.append("replicated", parameters | {"kafka": kafka_version(), "kafka_jvm": KAFKA_JVM}, rounds)
-    medians = {
-        key: [report.median([figures.get(name) for figures in found]) for name in FIGURES]
-        for key, found in rounds.items()
-    }
     print(report.heading("Three nodes, RF 3, acks=all"))
-    print(report.table(["medians", *FIGURES], [[system.title, *medians[system.key]] for system in systems]))
-    compared = [
-        [f"{SYSTEMS[ours].title} / {system.title}", *map(report.ratio, medians[ours], medians[system.key])]
-        for system in systems
-        if (ours := system.rival_of) in rounds and ours is not None
-    ]
-    if compared:
-        print()
-        print(report.table(["ours / theirs", *FIGURES], compared))
+    print_medians("medians", systems, rounds, FIGURES)
+    print_ratios(systems, rounds, FIGURES)
     print(
         f"\n{options.rounds} rounds of {options.mb} MB, {options.partitions} partition(s), {options.acks} acks. "
         f"Apache Kafka {kafka_version()}."

@@ -12,14 +12,12 @@ from __future__ import annotations
 
 import argparse
 import os
-import shutil
-import sys
-import tempfile
 import time
 from pathlib import Path
 
 from bench.harness import report
 from bench.harness.processes import cpu_seconds, machine_seconds
+from bench.harness.rounds import Figures, in_turn, print_medians
 from bench.harness.systems import SYSTEMS, System
 from bench.loads import small_load
 from tests.harness.peers import KAFKA_JVM
@@ -29,7 +27,7 @@ PAIRS = {"os": ("logeion-os", "kafka"), "ack": ("logeion-ack", "kafka-sync")}
 FIGURES = ("p50 ms", "p99 ms", "CPU µs a request", "others' cores", "load average")
 
 
-def measure(system: System, folder: Path, options: argparse.Namespace) -> dict[str, float | None]:
+def measure(system: System, folder: Path, options: argparse.Namespace) -> Figures:
     """One round of one broker. The CPU time is that of all its processes."""
     load = (options.partitions, options.producers, options.rate)
     with system.start(folder) as peer:
@@ -65,22 +63,10 @@ def main() -> None:
     parser.add_argument("--warm-seconds", type=float, default=20.0, help="of the same load, unmeasured (default 20)")
     options = parser.parse_args()
     systems = [SYSTEMS[key] for key in (options.systems.split(",") if options.systems else PAIRS[options.flush])]
-    rounds: dict[str, list[dict[str, float | None]]] = {system.key: [] for system in systems}
-    with tempfile.TemporaryDirectory(prefix="logeion-bench-") as scratch:
-        for number in range(options.rounds):
-            for system in systems:
-                folder = Path(scratch) / f"{system.key}-{number}"
-                folder.mkdir()
-                rounds[system.key].append(measure(system, folder, options))
-                shutil.rmtree(folder, ignore_errors=True)
-                print(f"round {number + 1} {system.key}: {rounds[system.key][-1]}", file=sys.stderr, flush=True)
+    rounds = in_turn(systems, measure, options)
     report.append("small", vars(options) | {"kafka_jvm": KAFKA_JVM}, rounds)
-    rows = [
-        [system.title, *(report.median([figures[name] for figures in rounds[system.key]]) for name in FIGURES)]
-        for system in systems
-    ]
     print(report.heading("Small requests"))
-    print(report.table([f"medians of {options.rounds}", *FIGURES], rows))
+    print_medians(f"medians of {options.rounds}", systems, rounds, FIGURES)
 
 
 if __name__ == "__main__":

@@ -14,6 +14,7 @@ from pathlib import Path
 
 from bench.harness import report
 from bench.harness.processes import cpu_seconds
+from bench.harness.rounds import medians
 from bench.harness.systems import warm_volume
 from bench.loads import load
 from tests.harness.raw_client import RawClient
@@ -64,9 +65,7 @@ def main() -> None:
                 rounds[name].append(one_round(files.folder, *broker, f"load-{number}", options.mb))
                 print(f"round {number + 1} {name}: {rounds[name][-1]}", file=sys.stderr)
     report.append("tls", vars(options), rounds)
-    rows = [
-        [name, *(report.median([figures[figure] for figures in rounds[name]]) for figure in FIGURES)] for name in rounds
-    ]
+    rows = [[name, *medians(found, FIGURES)] for name, found in rounds.items()]
     print(report.heading("Over TLS"))
     print(report.table(["medians", *FIGURES], rows))
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import contextlib
 import signal
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from functools import partial
 from importlib.metadata import version
 from pathlib import Path
-from typing import Protocol
+from typing import Any
 
 from logeion.actors.runtime import signals
 from logeion.host import living
@@ -21,19 +21,14 @@ from tests.harness.ports import free_ports
 from tests.harness.tools import ROOT
 
 
-class Start(Protocol):
-    """Starts a system with the data in `folder`. The context is entered when `ready` returns."""
-
-    def __call__(self, folder: Path, *, ready: Ready = wait_ready) -> AbstractContextManager[Peer]: ...
-
-
 @dataclass(frozen=True)
 class System:
-    """A broker with one durability setting. ``rival_of`` is the Logeion broker that it is compared with."""
+    """A broker or a cluster with one durability setting. ``rival_of`` is the Logeion that it is compared with."""
 
     key: str
     title: str
-    start: Start
+    # Starts the system with its data in the given folder. Yields a ``Peer``, or a ``Trio`` in bench/replicated.py.
+    start: Callable[..., AbstractContextManager[Any]]
     rival_of: str | None = None
 
 

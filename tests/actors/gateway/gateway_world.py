@@ -168,3 +168,9 @@ class World:
         header, decoded = received(key, version, request)
         parts = [getattr(self, name) for name in list(inspect.signature(handler).parameters)[:-2]]
         return answered(header, await handler(*parts, SimpleNamespace(connection=Client(), header=header), decoded))
+
+
+def ask(world: World, handler: Any, key: int, version: int, request: Any) -> Any:
+    """The answer as our decoder reads it."""
+    ours, _ = asyncio.run(world.ask(handler, key, version, request))
+    return ours

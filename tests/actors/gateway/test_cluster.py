@@ -18,12 +18,7 @@ from logeion.actors.metadata.image import BrokerChanged, ConfigChanged
 from logeion.actors.settings.config import Config
 from logeion.wire import apis
 from logeion.wire.errors import RequestTimedOutError
-from tests.actors.gateway.gateway_world import INTERNAL, ORDERS, RECORDS, World, partition
-
-
-def ask(world: World, handler: Any, key: int, version: int, request: Any) -> Any:
-    ours, _ = asyncio.run(world.ask(handler, key, version, request))
-    return ours
+from tests.actors.gateway.gateway_world import INTERNAL, ORDERS, RECORDS, World, ask, partition
 
 
 @pytest.mark.parametrize("version", range(3))

@@ -1,6 +1,5 @@
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from typing import Any
 
@@ -11,14 +10,9 @@ from logeion.actors import messages as m
 from logeion.actors.gateway.admin import leaders
 from logeion.actors.lanes.lane import LaneClosed, RefusedError
 from logeion.wire import apis
-from tests.actors.gateway.gateway_world import ORDERS, World, partition
+from tests.actors.gateway.gateway_world import ORDERS, World, ask, partition
 
 ELECT = apis.ElectLeadersRequest(topic_partitions=[apis.TopicPartitionsToElect(topic="orders", partitions=[0, 1, 0])])
-
-
-def ask(world: World, handler: Any, key: int, version: int, request: Any) -> Any:
-    ours, _ = asyncio.run(world.ask(handler, key, version, request))
-    return ours
 
 
 def dying_first(world: World, then: Callable[[m.Message], m.Message]) -> None:

@@ -1,6 +1,5 @@
 from __future__ import annotations
 
-import asyncio
 import time
 from collections.abc import Callable
 from typing import Any
@@ -19,14 +18,9 @@ from logeion.actors.gateway.admin.quorum import (
 from logeion.actors.lanes.lane import RefusedError
 from logeion.actors.metadata.image import BrokerRegistered
 from logeion.wire import apis
-from tests.actors.gateway.gateway_world import World
+from tests.actors.gateway.gateway_world import World, ask
 
 DIRECTORY = "d" * 32
-
-
-def ask(world: World, handler: Any, key: int, version: int, request: Any) -> Any:
-    ours, _ = asyncio.run(world.ask(handler, key, version, request))
-    return ours
 
 
 def voters() -> World:

@@ -7,17 +7,14 @@ import contextlib
 import sys
 import time
 from collections.abc import AsyncIterator
-from pathlib import Path
 from typing import Any
 
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, ConsumerRebalanceListener, TopicPartition, errors
 from aiokafka.coordinator.assignors.range import RangePartitionAssignor
 
-from tests.harness.loads.common import FUTURE_MS, History, Told, Value, options, read_value, say
+from tests.harness.loads.common import FUTURE_MS, Value, read_value, say
+from tests.harness.loads.state import GROUP, HISTORY, OPTIONS, TOLD, key
 
-OPTIONS = options()
-HISTORY = History(Path(OPTIONS.history), OPTIONS.first)
-TOLD = Told()
 # What of an error is sure: nothing was appended, by any attempt. All others leave it open.
 REFUSED = (
     errors.InvalidRequiredAcksError,
@@ -26,10 +23,6 @@ REFUSED = (
     errors.RecordListTooLargeError,
     errors.UnsupportedForMessageFormatError,
 )
-
-
-def key(partition: int) -> str:
-    return f"{OPTIONS.topic}-{partition}"
 
 
 class Sender:
@@ -277,23 +270,6 @@ class Member(Reader, ConsumerRebalanceListener):  # type: ignore[misc]
             self.write("commit", "ok", began, value, gen=before if same else -1)
             GROUP.committed(wanted)
             self._uncommitted.difference_update(wanted)
-
-
-class Group:
-    """What the members of this process have committed together."""
-
-    def __init__(self) -> None:
-        self._positions: dict[int, int] = {}
-
-    def committed(self, positions: dict[int, int]) -> None:
-        for number, at in positions.items():
-            self._positions[number] = max(at, self._positions.get(number, 0))
-
-    def arrived(self) -> bool:
-        return all(self._positions.get(number, 0) >= end for number, end in TOLD.ends.items())
-
-
-GROUP = Group()
 
 
 async def main() -> int:

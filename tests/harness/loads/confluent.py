@@ -7,16 +7,13 @@ import sys
 import threading
 import time
 from collections import Counter
-from pathlib import Path
 from typing import Any
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
 
-from tests.harness.loads.common import FUTURE_MS, History, Told, Value, options, read_value, say
+from tests.harness.loads.common import FUTURE_MS, Value, read_value, say
+from tests.harness.loads.state import GROUP, HISTORY, OPTIONS, TOLD, key
 
-OPTIONS = options()
-HISTORY = History(Path(OPTIONS.history), OPTIONS.first)
-TOLD = Told()
 BATCH = 200
 # How long a reader waits for a record that is there, and then tries to get to the end of a partition that grows.
 SEE_S, ARRIVE_S = 5.0, 0.5
@@ -34,10 +31,6 @@ REFUSED = {
 }
 # Of what a consumer hands to a transaction: the member's generation behind a tag, its group and its id.
 MEMBERSHIP = struct.Struct("<7si")
-
-
-def key(partition: int) -> str:
-    return f"{OPTIONS.topic}-{partition}"
 
 
 class Sender(threading.Thread):
@@ -286,20 +279,6 @@ def generation(consumer: Consumer) -> int:
     return int(MEMBERSHIP.unpack_from(shown)[1])
 
 
-class Group:
-    """What the members of this process have committed together."""
-
-    def __init__(self) -> None:
-        self._positions: dict[int, int] = {}
-
-    def committed(self, positions: dict[int, int]) -> None:
-        for number, at in positions.items():
-            self._positions[number] = max(at, self._positions.get(number, 0))
-
-    def arrived(self) -> bool:
-        return all(self._positions.get(number, 0) >= end for number, end in TOLD.ends.items())
-
-
 class Asker(threading.Thread):
     """Asks for the ends of partitions in turn."""
 
@@ -359,7 +338,6 @@ class Arriver(threading.Thread):
         return -1
 
 
-GROUP = Group()
 # By partition: the newest record that was acknowledged here.
 ACKED: dict[int, int] = {}
 

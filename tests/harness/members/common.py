@@ -55,6 +55,16 @@ class Owned:
             say("owns", partitions=owned)
 
 
+def say_record(topic: str, partition: int, offset: int, value: bytes | None) -> None:
+    say("record", topic=topic, partition=partition, offset=offset, value=None if value is None else value.decode())
+
+
+def say_commit(offsets: dict[Any, int], generation: int, asked: float, cause: str) -> None:
+    """``offsets`` are by topic and partition. ``cause`` is empty unless the commit was refused."""
+    rows = sorted([topic, partition, offset] for (topic, partition), offset in offsets.items())
+    say("commit", offsets=rows, generation=generation, ok=not cause, cause=cause, t=asked, until=time.monotonic())
+
+
 class Ear:
     """What the test says, line by line; the end of input is ``close``."""
 

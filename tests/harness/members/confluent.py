@@ -7,7 +7,7 @@ from typing import Any
 
 from confluent_kafka import Consumer, KafkaException, TopicPartition
 
-from tests.harness.members.common import Ear, Options, Owned, options, say
+from tests.harness.members.common import Ear, Options, Owned, options, say, say_commit, say_record
 
 
 class Member:
@@ -64,8 +64,7 @@ class Member:
                     continue
                 self.taken[each.topic(), each.partition()] = each.offset() + 1
                 if not self.wanted.quiet:
-                    value = each.value().decode() if each.value() is not None else None
-                    say("record", topic=each.topic(), partition=each.partition(), offset=each.offset(), value=value)
+                    say_record(each.topic(), each.partition(), each.offset(), each.value())
             if self.taken and self.wanted.commits:
                 self.commit()
 
@@ -87,15 +86,7 @@ class Member:
         if cause:
             # Refused, say because it has not heard of a rebalance yet: the positions still stand.
             self.taken = {**offsets, **self.taken}
-        say(
-            "commit",
-            offsets=sorted([topic, number, offset] for (topic, number), offset in offsets.items()),
-            generation=-1,
-            ok=not cause,
-            cause=cause,
-            t=asked,
-            until=time.monotonic(),
-        )
+        say_commit(offsets, -1, asked, cause)
 
 
 if __name__ == "__main__":

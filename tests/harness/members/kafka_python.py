@@ -8,7 +8,7 @@ from typing import Any
 import kafka
 from kafka.coordinator.assignors.cooperative_sticky import CooperativeStickyAssignor
 
-from tests.harness.members.common import Ear, Options, Owned, options, say
+from tests.harness.members.common import Ear, Options, Owned, options, say, say_commit, say_record
 
 
 class Listener(kafka.ConsumerRebalanceListener):  # type: ignore[misc]
@@ -62,8 +62,7 @@ class Member:
                 for each in records:
                     self.taken[where] = each.offset + 1
                     if not self.wanted.quiet:
-                        value = each.value.decode() if each.value is not None else None
-                        say("record", topic=each.topic, partition=each.partition, offset=each.offset, value=value)
+                        say_record(each.topic, each.partition, each.offset, each.value)
             if self.taken and self.wanted.commits:
                 self.commit()
 
@@ -85,15 +84,7 @@ class Member:
         if cause:
             # Refused, say because it has not heard of a rebalance yet: the positions still stand.
             self.taken = {**offsets, **self.taken}
-        say(
-            "commit",
-            offsets=sorted([w.topic, w.partition, o] for w, o in offsets.items()),
-            generation=generation.generation_id if generation is not None else -1,
-            ok=not cause,
-            cause=cause,
-            t=asked,
-            until=time.monotonic(),
-        )
+        say_commit(offsets, generation.generation_id if generation is not None else -1, asked, cause)
 
 
 if __name__ == "__main__":
