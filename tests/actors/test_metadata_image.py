@@ -7,6 +7,7 @@ import msgspec
 from hypothesis import given, settings
 
 from logeion.actors.metadata import image as md
+from tests.harness.metadata_records import partition_record
 
 IDS = st.sampled_from(["1" * 32, "2" * 32, "3" * 32])
 NAMES = st.sampled_from(["a", "b", "c"])
@@ -110,11 +111,7 @@ def test_whatever_changes_a_topic_changes_its_version() -> None:
     seen = [image.topics["1" * 32].changed]
     image.apply(md.ConfigChanged(resource="topic", name="a", key="retention.ms", value="1"))
     seen.append(image.topics["1" * 32].changed)
-    image.apply(
-        md.PartitionChanged(
-            topic_id="1" * 32, partition=0, replicas=[1], isr=[1], leader=1, leader_epoch=0, partition_epoch=0
-        )
-    )
+    image.apply(partition_record("1" * 32, 0, [1]))
     seen.append(image.topics["1" * 32].changed)
     assert seen == sorted(set(seen))
     again = image.restored(image.records())
@@ -127,17 +124,7 @@ def test_what_is_wrong_with_partitions_is_found() -> None:
 
     def put(number: int, isr: list[int], leader: int, elr: tuple[int, ...] = (), adding: tuple[int, ...] = ()) -> None:
         image.apply(
-            md.PartitionChanged(
-                topic_id="1" * 32,
-                partition=number,
-                replicas=[1, 2, 3],
-                isr=isr,
-                leader=leader,
-                leader_epoch=0,
-                partition_epoch=0,
-                elr=list(elr),
-                adding=list(adding),
-            )
+            partition_record("1" * 32, number, [1, 2, 3], isr=isr, leader=leader, elr=list(elr), adding=list(adding))
         )
 
     put(0, [1, 2, 3], 1)
@@ -189,18 +176,7 @@ def test_partitions_on_the_same_nodes_share_their_lists() -> None:
     topics: list[md.MetadataRecord] = [
         md.TopicCreated(topic_id=str(number) * 32, name=f"t{number}") for number in (1, 2)
     ]
-    states = [
-        md.PartitionChanged(
-            topic_id=str(number) * 32,
-            partition=0,
-            replicas=[1, 2],
-            isr=[2, 1][number - 2 :],
-            leader=1,
-            leader_epoch=0,
-            partition_epoch=0,
-        )
-        for number in (1, 2)
-    ]
+    states = [partition_record(str(number) * 32, 0, [1, 2], isr=[2, 1][number - 2 :]) for number in (1, 2)]
     image.apply_all([*topics, *msgspec.msgpack.decode(msgspec.msgpack.encode(states), type=list[md.MetadataRecord])])
     first, second = image.partitions()
     assert [first, second] == states

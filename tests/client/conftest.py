@@ -6,10 +6,12 @@ Tests marked ``not_on_tansu(why)`` are skipped there. That each is Tansu's own, 
 from __future__ import annotations
 
 import os
+import uuid
 from collections.abc import Iterator
 
 import pytest
 
+import logeion
 from tests.client.brokers import some_broker
 from tests.harness.broker import Broker
 
@@ -35,3 +37,12 @@ def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str, Brok
 @pytest.fixture(scope="module")
 def bootstrap(broker: tuple[str, Broker | None]) -> str:
     return broker[0]
+
+
+@pytest.fixture
+def topic(bootstrap: str) -> str:
+    """A new topic with two partitions."""
+    name = f"topic-{uuid.uuid4().hex[:12]}"
+    with logeion.connect(bootstrap) as client:
+        client.admin.create_topic(name, partitions=2)
+    return name

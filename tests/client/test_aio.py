@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import uuid
 from collections.abc import Coroutine
 from typing import Any
 
@@ -19,14 +18,6 @@ from tests.client.test_reading import A0
 
 class Order(msgspec.Struct):
     id: int
-
-
-@pytest.fixture
-def topic(bootstrap: str) -> str:
-    name = f"aio-{uuid.uuid4().hex[:12]}"
-    with logeion.connect(bootstrap) as client:
-        client.admin.create_topic(name, partitions=2)
-    return name
 
 
 def run(work: Coroutine[Any, Any, None]) -> None:

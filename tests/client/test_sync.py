@@ -8,8 +8,6 @@ import signal
 import subprocess
 import sys
 import threading
-import uuid
-from collections.abc import Iterator
 
 import msgspec
 import pytest
@@ -25,14 +23,6 @@ from tests.harness.broker import Broker
 class Order(msgspec.Struct):
     id: int
     amount: float
-
-
-@pytest.fixture
-def topic(bootstrap: str) -> Iterator[str]:
-    name = f"s-{uuid.uuid4().hex[:12]}"
-    with logeion.connect(bootstrap) as client:
-        client.admin.create_topic(name, partitions=2)
-    yield name
 
 
 def count(client: logeion.Client, topic: str, least: int) -> int:

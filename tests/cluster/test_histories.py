@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from logeion.actors.controller.entries import pack_records
-from logeion.actors.metadata.image import PartitionChanged, TopicCreated
+from logeion.actors.metadata.image import TopicCreated
 from logeion.wire.records import Record, build_batch
 from tests.checker.history import Op
 from tests.checker.judge import judge_ops
@@ -19,6 +19,7 @@ from tests.harness.actors import Processes, lives
 from tests.harness.chaos import Chaos
 from tests.harness.histories import Load, Run, batches
 from tests.harness.loads.common import History, Value, begun, read_value
+from tests.harness.metadata_records import partition_record
 
 
 def replica(folder: Path, parts: list[bytes]) -> Path:
@@ -72,15 +73,7 @@ class Nodes:
         """The metadata log: who led in which epoch."""
         records: list[Any] = [TopicCreated(topic_id="1" * 32, name="t")]
         for epoch, leader in led:
-            change = PartitionChanged(
-                topic_id="1" * 32,
-                partition=0,
-                replicas=[1, 2],
-                isr=[1, 2],
-                leader=leader,
-                leader_epoch=epoch,
-                partition_epoch=epoch,
-            )
+            change = partition_record("1" * 32, 0, [1, 2], leader=leader, leader_epoch=epoch, partition_epoch=epoch)
             records.append(change)
         for each in self.folders:
             path = each / epochs.METADATA / f"{0:020d}.log"

@@ -13,11 +13,12 @@ from msgspec.structs import replace
 from logeion import TopicPartition, connect
 from logeion.actors.controller.recovery import Copy, SurvivorReport, first_voter, rewrite
 from logeion.actors.controller.storage import DIRECTORY
-from logeion.actors.metadata.image import MetadataImage, PartitionChanged, TopicCreated
+from logeion.actors.metadata.image import MetadataImage, TopicCreated
 from logeion.cli.main import cli
 from logeion.errors import ConfigError
 from tests.client.transactions import committed
 from tests.deploy.commands import run, values
+from tests.harness.metadata_records import partition_record
 from tests.harness.polling import until
 from tests.harness.served import Served
 
@@ -246,11 +247,7 @@ def meet_a_new_cluster(site: Site) -> None:
 def image() -> MetadataImage:
     found = MetadataImage()
     found.apply(TopicCreated(topic_id="id", name="t"))
-    found.apply(
-        PartitionChanged(
-            topic_id="id", partition=0, replicas=[1, 2, 3], isr=[1, 2], leader=1, leader_epoch=3, partition_epoch=3
-        )
-    )
+    found.apply(partition_record("id", 0, [1, 2, 3], isr=[1, 2], leader_epoch=3, partition_epoch=3))
     return found
 
 

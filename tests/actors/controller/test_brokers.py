@@ -17,6 +17,7 @@ from logeion.actors.metadata.image import (
 )
 from logeion.actors.metadata.image import TopicCreated as Created
 from tests.actors.controller.controller_world import World, refused, statuses
+from tests.harness.metadata_records import broker_record, partition_record
 from tests.harness.operations import operations
 
 # Registration
@@ -230,15 +231,7 @@ def test_fencing_a_node_of_two_thousand_partitions_looks_at_each_of_them_once() 
     world = World()
     for number in range(20):
         partitions = [
-            PartitionChanged(
-                topic_id=f"{number:032x}",
-                partition=partition,
-                replicas=[1, 2, 3],
-                isr=[1, 2, 3],
-                leader=1 + partition % 3,
-                leader_epoch=0,
-                partition_epoch=0,
-            )
+            partition_record(f"{number:032x}", partition, [1, 2, 3], leader=1 + partition % 3)
             for partition in range(100)
         ]
         world.image.apply_all([Created(topic_id=f"{number:032x}", name=f"t{number}"), *partitions])
@@ -415,11 +408,9 @@ def test_a_single_node_s_log_of_before_goes_on() -> None:
     """No BrokerChanged is in it: its registration counts as fenced, until the first start after the upgrade."""
     old: list[MetadataRecord] = [
         ClusterCreated(cluster_id="c"),
-        BrokerRegistered(node=1, incarnation="a", directory_id="d", host="h", port=1, broker_epoch=1),
+        broker_record(1, incarnation="a"),
         Created(topic_id="1" * 32, name="t"),
-        PartitionChanged(
-            topic_id="1" * 32, partition=0, replicas=[1], isr=[1], leader=1, leader_epoch=4, partition_epoch=4
-        ),
+        partition_record("1" * 32, 0, [1], leader_epoch=4, partition_epoch=4),
     ]
     machine = ControllerMachine(Defaults(), lambda: "f" * 32, MetadataImage())
     for offset, record in enumerate(old):

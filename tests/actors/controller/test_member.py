@@ -29,6 +29,7 @@ from logeion.actors.messages.quorum import (
 from logeion.actors.metadata.features import SUPPORTED
 from logeion.actors.metadata.image import BrokerRegistered, MetadataImage, MetadataRecord, ProducerIdsReserved
 from logeion.wire.errors import DuplicateVoterError, RequestTimedOutError, VoterNotFoundError
+from tests.harness.metadata_records import broker_record
 
 VOTERS = (1, 2, 3)
 
@@ -123,15 +124,8 @@ def registration_with_port(node: int) -> m.RegisterNode:
 
 
 def registered(node: int, host: str) -> BrokerRegistered:
-    return BrokerRegistered(
-        node=node,
-        broker_epoch=1,
-        directory_id=f"{node:032x}",
-        incarnation="i",
-        host=host,
-        port=1,
-        cluster_host=host,
-        cluster_port=9645,
+    return broker_record(
+        node, broker_epoch=1, directory_id=f"{node:032x}", host=host, cluster_host=host, cluster_port=9645
     )
 
 

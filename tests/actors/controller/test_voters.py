@@ -5,24 +5,14 @@ from __future__ import annotations
 from pathlib import Path
 
 from logeion.actors.controller import voters
-from logeion.actors.metadata.image import BrokerRegistered, ConfigChanged, MetadataImage
+from logeion.actors.metadata.image import ConfigChanged, MetadataImage
+from tests.harness.metadata_records import broker_record
 
 
 def image_of(*nodes: int) -> MetadataImage:
     image = MetadataImage()
     for node in nodes:
-        image.apply(
-            BrokerRegistered(
-                node=node,
-                incarnation="a",
-                directory_id="d",
-                host="h",
-                port=1,
-                broker_epoch=node,
-                cluster_host=f"fe80::{node}",
-                cluster_port=9645,
-            )
-        )
+        image.apply(broker_record(node, incarnation="a", cluster_host=f"fe80::{node}", cluster_port=9645))
     return image
 
 

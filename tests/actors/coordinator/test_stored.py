@@ -9,20 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from logeion.actors.coordinator import records
 from logeion.actors.coordinator.index import GroupIndex
-from logeion.actors.coordinator.records import (
-    ClassicValue,
-    ConsumerValue,
-    GroupKey,
-    GroupRecord,
-    Key,
-    MemberKey,
-    MemberValue,
-    OffsetKey,
-    OffsetValue,
-    SavedMember,
-    Value,
-)
 from logeion.actors.coordinator.step import Now, Settings
 from logeion.actors.coordinator.stored import UNREADABLE, GroupStore, Stored, assemble, is_msgpack
 from logeion.actors.messages import FetchOffsets, GroupProtocol, TopicPartitions
@@ -38,26 +26,30 @@ TOPIC_ID = "ab" * 16
 PROTOCOLS = [GroupProtocol(name="sticky", metadata=b"one"), GroupProtocol(name="range", metadata=b"other")]
 
 
-def position(offset: int, partition: int = 0, group: str = "g", metadata: str = "") -> GroupRecord:
-    value = OffsetValue(offset=offset, commit_time_ms=5, leader_epoch=2, metadata=metadata, topic_id=TOPIC_ID)
-    return GroupRecord(OffsetKey(group, "t", partition), value)
+def position(offset: int, partition: int = 0, group: str = "g", metadata: str = "") -> records.GroupRecord:
+    value = records.OffsetValue(offset=offset, commit_time_ms=5, leader_epoch=2, metadata=metadata, topic_id=TOPIC_ID)
+    return records.GroupRecord(records.OffsetKey(group, "t", partition), value)
 
 
-def classic(number: int, member_id: str = "a") -> GroupRecord:
+def classic(number: int, member_id: str = "a") -> records.GroupRecord:
     times = {"session_timeout_ms": 1, "rebalance_timeout_ms": 2}
-    member = SavedMember(member_id=member_id, client_id="c", client_host="h", protocols=PROTOCOLS, behind=3, **times)
-    value = ClassicValue(generation=number, protocol_type="any", time_ms=9, protocol="range", members=[member])
-    return GroupRecord(GroupKey("g"), value)
+    member = records.SavedMember(
+        member_id=member_id, client_id="c", client_host="h", protocols=PROTOCOLS, behind=3, **times
+    )
+    value = records.ClassicValue(generation=number, protocol_type="any", time_ms=9, protocol="range", members=[member])
+    return records.GroupRecord(records.GroupKey("g"), value)
 
 
-def consumer(number: int, members: list[str]) -> GroupRecord:
+def consumer(number: int, members: list[str]) -> records.GroupRecord:
     targets = {member: [TopicPartitions(topic_id=TOPIC_ID, partitions=[number % 2])] for member in members}
-    value = ConsumerValue(group_epoch=number, assignment_epoch=number, time_ms=9, assignor="range", targets=targets)
-    return GroupRecord(GroupKey("g"), value)
+    value = records.ConsumerValue(
+        group_epoch=number, assignment_epoch=number, time_ms=9, assignor="range", targets=targets
+    )
+    return records.GroupRecord(records.GroupKey("g"), value)
 
 
-def member(number: int, member_id: str) -> GroupRecord:
-    value = MemberValue(
+def member(number: int, member_id: str) -> records.GroupRecord:
+    value = records.MemberValue(
         member_epoch=number,
         previous_epoch=1,
         client_id="c",
@@ -69,13 +61,13 @@ def member(number: int, member_id: str) -> GroupRecord:
         session_timeout_ms=7,
         left=number % 2 == 0,
     )
-    return GroupRecord(MemberKey("g", member_id), value)
+    return records.GroupRecord(records.MemberKey("g", member_id), value)
 
 
-def in_kafkas_format(*records: GroupRecord) -> list[Stored]:
+def in_kafkas_format(*group_records: records.GroupRecord) -> list[Stored]:
     store = GroupStore()
     store.migrate()
-    return [stored_record for record in records for stored_record in store.write(record)]
+    return [stored_record for record in group_records for stored_record in store.write(record)]
 
 
 class History:
@@ -87,8 +79,8 @@ class History:
         self.log = Log.open(folder, config, now_ms=0)
         self.log.become_leader(1)
         self.store, self.live = GroupStore(), GroupIndex(Settings())
-        self.counted: list[tuple[int, GroupRecord]] = []
-        self.open: dict[int, list[tuple[int, GroupRecord]]] = {}
+        self.counted: list[tuple[int, records.GroupRecord]] = []
+        self.open: dict[int, list[tuple[int, records.GroupRecord]]] = {}
         self.epochs = dict.fromkeys(range(3), 0)
         self.written = 0
 
@@ -99,19 +91,19 @@ class History:
         self.written += header.count
 
     def write(self, stored: list[Stored], producer: int | None = None) -> None:
-        records = [stored_record.record(at, self.now) for at, stored_record in enumerate(stored)]
+        batch = [stored_record.record(at, self.now) for at, stored_record in enumerate(stored)]
         if producer is not None:
             of = {"producer_epoch": self.epochs[producer], "base_sequence": len(self.open.get(producer, ()))}
-            self.append(build_batch(records, producer_id=producer, transactional=True, **of))
-        elif records:
-            self.append(build_batch(records))
+            self.append(build_batch(batch, producer_id=producer, transactional=True, **of))
+        elif batch:
+            self.append(build_batch(batch))
 
     def plain(self) -> None:
         chance, now = self.chance, self.now
         others = [classic(now), consumer(now, chance.sample("abc", 2)), member(now, chance.choice("abc"))]
         record = chance.choice(others + [position(now, number) for number in range(4)])
         if chance.random() < 0.3:
-            record = GroupRecord(record.key, None)
+            record = records.GroupRecord(record.key, None)
         self.write(self.store.write(record))
         self.counted.append((now, record))
 
@@ -142,7 +134,7 @@ class History:
         return sum(header.count for _, header in iter_headers(data))
 
     def check(self) -> None:
-        newest: dict[Key, Value | None] = {
+        newest: dict[records.Key, records.Value | None] = {
             stored_record.key: stored_record.value for _, stored_record in sorted(self.counted)
         }
         found = assemble(stored_record for stored_record, pending in self.live.read("g") if not pending)
@@ -194,7 +186,7 @@ def test_only_the_changed_parts_of_a_target_are_written_again() -> None:
 @pytest.mark.parametrize(
     "record", [position(1, group="g" * 40_000), position(1, metadata="m" * 40_000), classic(1, "a" * 40_000)]
 )
-def test_strings_that_are_too_long_for_kafkas_usual_records_are_kept(record: GroupRecord) -> None:
+def test_strings_that_are_too_long_for_kafkas_usual_records_are_kept(record: records.GroupRecord) -> None:
     stored = in_kafkas_format(record)
     assert assemble(stored) == [record]
     assert GroupStore(stored).migrate() == []

@@ -21,36 +21,20 @@ from logeion.actors.metadata import image as md
 from logeion.actors.settings.config import Config, NodeSection
 from logeion.wire.apis import Struct
 from tests.actors.wire_oracle import answered, received
+from tests.harness.metadata_records import broker_record, partition_record
 
 ORDERS, INTERNAL = "a" * 32, "b" * 32
 
 
 def partition(topic_id: str, index: int, leader: int = 1, epoch: int = 3) -> md.PartitionChanged:
     """One partition of two replicas."""
-    return md.PartitionChanged(
-        topic_id=topic_id,
-        partition=index,
-        replicas=[1, 2],
-        isr=[1],
-        leader=leader,
-        leader_epoch=epoch,
-        partition_epoch=1,
-    )
+    return partition_record(topic_id, index, [1, 2], isr=[1], leader=leader, leader_epoch=epoch, partition_epoch=1)
 
 
 RECORDS: list[md.MetadataRecord] = [
     md.ClusterCreated(cluster_id="the-cluster"),
-    md.BrokerRegistered(
-        node=1,
-        incarnation="i",
-        directory_id="d",
-        host="registered",
-        port=1,
-        broker_epoch=1,
-        rack="r1",
-        admin="127.0.0.1:9644",
-    ),
-    md.BrokerRegistered(node=2, incarnation="i", directory_id="d", host="other", port=9093, broker_epoch=2),
+    broker_record(1, host="registered", rack="r1", admin="127.0.0.1:9644"),
+    broker_record(2, host="other", port=9093),
     md.BrokerChanged(node=1, broker_epoch=1, fenced=False),
     md.BrokerChanged(node=2, broker_epoch=2, fenced=False),
     md.TopicCreated(topic_id=ORDERS, name="orders"),

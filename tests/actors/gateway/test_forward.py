@@ -22,7 +22,7 @@ from logeion.actors.gateway.state import GatewayState
 from logeion.actors.lanes.cluster_port import HostPort
 from logeion.actors.lanes.lane import Lane, LaneListener, introduce, socket_path
 from logeion.actors.messages import Advanced, AnyMessage, Append, Appended, Hello, PartitionRunning, Refused, Watch
-from logeion.actors.metadata.image import BrokerChanged, BrokerRegistered
+from logeion.actors.metadata.image import BrokerChanged
 from logeion.actors.settings.config import ClusterSection, Config, GatewaySection
 from logeion.wire import apis
 from logeion.wire.batch import read_header
@@ -31,6 +31,7 @@ from logeion.wire.records import Record, build_batch
 from tests.actors.gateway.gateway_world import ORDERS, RECORDS, partition
 from tests.harness import waiting_clock
 from tests.harness.async_polling import until
+from tests.harness.metadata_records import broker_record
 
 PRODUCE, PRODUCE_VERSION = 0, 10
 FETCH, FETCH_VERSION = 1, 16
@@ -156,16 +157,7 @@ class World:
         )
         self.gateway = GatewayState(node=1, config=config, data_dir=self.here, loop=self.loop)
         host, port = self.port.addresses[0]
-        second = BrokerRegistered(
-            node=2,
-            incarnation="i",
-            directory_id="d",
-            host="other",
-            port=9093,
-            broker_epoch=2,
-            cluster_host=host,
-            cluster_port=port,
-        )
+        second = broker_record(2, host="other", port=9093, cluster_host=host, cluster_port=port)
         self.gateway.apply(0, len(RECORDS), RECORDS, False)
         self.say(second, BrokerChanged(node=2, broker_epoch=2, fenced=False))
         self.dialler = Dialler(self.gateway, self.here)

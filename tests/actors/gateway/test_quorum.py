@@ -16,9 +16,9 @@ from logeion.actors.gateway.admin.quorum import (
     update_features,
 )
 from logeion.actors.lanes.lane import RefusedError
-from logeion.actors.metadata.image import BrokerRegistered
 from logeion.wire import apis
 from tests.actors.gateway.gateway_world import World, ask
+from tests.harness.metadata_records import broker_record
 
 DIRECTORY = "d" * 32
 
@@ -27,16 +27,7 @@ def voters() -> World:
     world = World()
     for node in (1, 2):
         world.image.apply(
-            BrokerRegistered(
-                node=node,
-                incarnation="i",
-                directory_id=DIRECTORY,
-                host="h",
-                port=9092,
-                broker_epoch=node,
-                cluster_host="10.0.0.1",
-                cluster_port=9645,
-            )
+            broker_record(node, directory_id=DIRECTORY, port=9092, cluster_host="10.0.0.1", cluster_port=9645)
         )
     return world
 

@@ -10,16 +10,15 @@ from msgspec.structs import replace
 
 from logeion.actors import messages as m
 from logeion.actors.messages.exit_codes import EXIT_LOST
-from logeion.actors.metadata.image import ConfigChanged, MetadataImage, PartitionChanged, TopicCreated
+from logeion.actors.metadata.image import ConfigChanged, MetadataImage, TopicCreated
 from logeion.actors.node.monitor import event_log
 from logeion.actors.node.monitor.chronicle import KEPT, Chronicle
 from logeion.actors.node.monitor.measured import Totals, event_metrics, log_metrics
 from logeion.console.metrics import render
 from logeion.console.shapes import Event
+from tests.harness.metadata_records import partition_record
 
-STATE = PartitionChanged(
-    topic_id="t", partition=0, replicas=[1, 2], isr=[1, 2], leader=1, leader_epoch=0, partition_epoch=0
-)
+STATE = partition_record("t", 0, [1, 2])
 
 
 def image() -> MetadataImage:

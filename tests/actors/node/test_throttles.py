@@ -5,29 +5,20 @@ import pytest
 from logeion.actors.metadata import image as md
 from logeion.actors.node.machine.throttles import NOBODY, Shares, shares, throttle_of
 from tests.actors.gateway.gateway_world import ORDERS, RECORDS
+from tests.harness.metadata_records import broker_record, partition_record
 
 Setting = tuple[str, str, str, str]
 
 
 def state(partition: int, replicas: list[int], isr: list[int], leader: int) -> md.PartitionChanged:
-    return md.PartitionChanged(
-        topic_id=ORDERS,
-        partition=partition,
-        replicas=replicas,
-        isr=isr,
-        leader=leader,
-        leader_epoch=3,
-        partition_epoch=1,
-    )
+    return partition_record(ORDERS, partition, replicas, isr=isr, leader=leader, leader_epoch=3, partition_epoch=1)
 
 
 def image_of(*configs: Setting, partitions: tuple[md.PartitionChanged, ...] = ()) -> md.MetadataImage:
     image = md.MetadataImage()
     image.apply_all(RECORDS)
     for node in (1, 2, 3):
-        image.apply(
-            md.BrokerRegistered(node=node, incarnation="a", directory_id="d", host="h", port=1, broker_epoch=node)
-        )
+        image.apply(broker_record(node, incarnation="a"))
         image.apply(md.BrokerChanged(node=node, broker_epoch=node, fenced=False))
     # What the world has besides is where it should be.
     image.apply_all(state(partition, [1], [1], 1) for partition in range(3))

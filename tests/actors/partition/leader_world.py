@@ -85,7 +85,7 @@ def mail(ticket: str, acks: int = ALL, deadline: float = 60.0) -> Mail:
 
 
 def append(machine: Machine, now: float, *items: Mail) -> list[Effect]:
-    """Batches of ten records each."""
+    """Take these batches of ten records each, and write what the machine wants written."""
     effects: list[Effect] = []
     for effect in machine.take(items):
         if isinstance(effect, Write):

@@ -12,7 +12,14 @@ from bisect import bisect_left
 from typing import TYPE_CHECKING
 
 from logeion.actors.messages import Appended, PartitionAltered
-from logeion.actors.metadata import image as md
+from logeion.actors.metadata.image import (
+    BrokerRegistered,
+    MetadataImage,
+    MetadataRecord,
+    PartitionChanged,
+    TopicDeleted,
+)
+from logeion.actors.metadata.image import Key as Key
 from logeion.actors.rules.offsets_topic import OFFSETS_TOPIC
 from tests.sim.judges.logview import Batch, LogView
 from tests.sim.world.configs import DATA
@@ -25,7 +32,7 @@ if TYPE_CHECKING:
 class Truth:
     """One partition's."""
 
-    def __init__(self, key: md.Key, directory: str) -> None:
+    def __init__(self, key: Key, directory: str) -> None:
         self.key = key
         self.directory = directory
         self.batches: dict[int, Batch] = {}
@@ -35,8 +42,8 @@ class Truth:
         self.start = 0
         self.trimmed = 0
         # By leader epoch: what was last committed of the partition in it, and who appended in it.
-        self.states: dict[int, md.PartitionChanged] = {}
-        self.newest: md.PartitionChanged | None = None
+        self.states: dict[int, PartitionChanged] = {}
+        self.newest: PartitionChanged | None = None
         self.isrs: dict[int, list[int]] = {}
         self.appenders: dict[int, str] = {}
         # All below is known to a producer that speaks to gateways.
@@ -66,30 +73,30 @@ class Judge:
 
     def __init__(self, world: World) -> None:
         self.world = world
-        self.image = md.MetadataImage()
-        self.history: dict[int, md.MetadataRecord] = {}
+        self.image = MetadataImage()
+        self.history: dict[int, MetadataRecord] = {}
         self.committed = 0
-        self.truths: dict[md.Key, Truth] = {}
+        self.truths: dict[Key, Truth] = {}
         self.deleted: list[Truth] = []
-        self.replicas: dict[tuple[int, md.Key], Replica] = {}
+        self.replicas: dict[tuple[int, Key], Replica] = {}
         self.read: dict[bytes, Batch] = {}
         # (host, partition) that may lack what it should hold, and whether the cluster can know that by now.
-        self.lost: dict[tuple[int, md.Key], bool] = {}
+        self.lost: dict[tuple[int, Key], bool] = {}
         # Those among them whose log failed while its node went on: no registration tells of that.
-        self.log_failed: set[tuple[int, md.Key]] = set()
+        self.log_failed: set[tuple[int, Key]] = set()
         # (host, partition) that has lost storage and has not been in the ISR since; not before this time, anyway.
-        self.budget: dict[tuple[int, md.Key], float] = {}
+        self.budget: dict[tuple[int, Key], float] = {}
         self.sent: dict[tuple[int, int, int], bytes] = {}
         self.acks = 0
         self.elections = 0
 
-    def truth_of(self, key: md.Key, epoch: int | None) -> Truth | None:
+    def truth_of(self, key: Key, epoch: int | None) -> Truth | None:
         """What is true for a process of this leader epoch: the same for all, unless there are unclean elections."""
         return self.truths.get(key)
 
     # Metadata
 
-    def published(self, host: int, offset: int, records: list[md.MetadataRecord], next_offset: int) -> None:
+    def published(self, host: int, offset: int, records: list[MetadataRecord], next_offset: int) -> None:
         """A controller hands out committed records."""
         for at, record in enumerate(records, offset):
             known = self.history.get(at)
@@ -112,9 +119,9 @@ class Judge:
         if committed > self.committed:
             raise Violated(f"controller {host} answers that {committed} is committed, but that is {self.committed}")
 
-    def _apply(self, record: md.MetadataRecord) -> None:
+    def _apply(self, record: MetadataRecord) -> None:
         before = None
-        if isinstance(record, md.BrokerRegistered):
+        if isinstance(record, BrokerRegistered):
             known = self.image.brokers.get(record.node)
             if known is not None and record.broker_epoch < known.broker_epoch:
                 raise Violated(f"I3: broker {record.node} from epoch {known.broker_epoch} to {record.broker_epoch}")
@@ -122,16 +129,16 @@ class Judge:
             if record.directory_id == host.directory_id and record.boot_id == f"boot-{host.disk.boot}":
                 for where in [item for item in self.lost if item[0] == record.node and item not in self.log_failed]:
                     self.lost_is_known(*where)
-        elif isinstance(record, md.PartitionChanged):
+        elif isinstance(record, PartitionChanged):
             before = self.image.partition(record.topic_id, record.partition)
-        elif isinstance(record, md.TopicDeleted):
+        elif isinstance(record, TopicDeleted):
             for key in [key for key in self.truths if key[0] == record.topic_id]:
                 self.deleted.append(self.truths.pop(key))
         self.image.apply(record)
-        if isinstance(record, md.PartitionChanged):
+        if isinstance(record, PartitionChanged):
             self._partition_changed(before, record)
 
-    def _partition_changed(self, before: md.PartitionChanged | None, record: md.PartitionChanged) -> None:
+    def _partition_changed(self, before: PartitionChanged | None, record: PartitionChanged) -> None:
         key = (record.topic_id, record.partition)
         topic = self.image.topic_by_id(record.topic_id)
         if topic is None:
@@ -261,13 +268,13 @@ class Judge:
         if alive and view.torn:
             raise Violated(f"{truth.directory} on {host}, in use: {view.torn}")
 
-    def begins(self, host: int, key: md.Key, epoch: int, log_start: int, high_watermark: int) -> None:
+    def begins(self, host: int, key: Key, epoch: int, log_start: int, high_watermark: int) -> None:
         """A leader begins; its log is as it was found."""
 
-    def proposed(self, records: list[md.MetadataRecord], isr: list[int]) -> None:
+    def proposed(self, records: list[MetadataRecord], isr: list[int]) -> None:
         """This is what the controller makes of a leader's proposal."""
 
-    def asked(self, records: list[md.MetadataRecord]) -> None:
+    def asked(self, records: list[MetadataRecord]) -> None:
         """This is what the controller makes of an admin's wish for unclean elections."""
 
     def watermark(
@@ -350,7 +357,7 @@ class Judge:
         """The power went, and the watermark is not synced: the next process on this log may know less of it."""
         self.replica(host, truth).high_watermark = 0
 
-    def storage_lost(self, host: int, key: md.Key, *, log_failed: bool = False) -> None:
+    def storage_lost(self, host: int, key: Key, *, log_failed: bool = False) -> None:
         """What this host held of the partition is gone; ``log_failed``: because its log could not be synced, say."""
         self.lost[host, key] = False
         (self.log_failed.add if log_failed else self.log_failed.discard)((host, key))
@@ -359,7 +366,7 @@ class Judge:
         if replica is not None:
             replica.log_start = replica.high_watermark = 0
 
-    def lost_is_known(self, host: int, key: md.Key) -> None:
+    def lost_is_known(self, host: int, key: Key) -> None:
         """From now on the controller can know that: whoever is in the ISR again has got it all back."""
         if (host, key) in self.lost:
             self.lost[host, key] = True
@@ -368,13 +375,13 @@ class Judge:
             if newest is not None and host not in newest.isr and host not in newest.elr:
                 del self.lost[host, key]
 
-    def removed(self, host: int, key: md.Key) -> None:
+    def removed(self, host: int, key: Key) -> None:
         """The partition's directory is gone: the next one there begins from nothing."""
         replica = self.replicas.get((host, key))
         if replica is not None:
             replica.log_start = replica.high_watermark = 0
 
-    def restored(self, host: int, image: md.MetadataImage, next_offset: int) -> None:
+    def restored(self, host: int, image: MetadataImage, next_offset: int) -> None:
         """A controller begins with a snapshot."""
         if next_offset > self.committed:
             raise Violated(f"controller {host} has a snapshot up to {next_offset}, committed is {self.committed}")
@@ -403,7 +410,7 @@ class Judge:
                 f"of producer {batch.producer} sequence {batch.sequence} is committed"
             )
 
-    def may_have_lost(self, key: md.Key, producer: int) -> bool:
+    def may_have_lost(self, key: Key, producer: int) -> bool:
         """Whether anything that was acknowledged to this producer may be gone."""
         return False
 
