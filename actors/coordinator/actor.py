@@ -10,7 +10,7 @@ from typing import Any
 from logeion.log.steps import aside
 from logeion.wire.errors import RequestTimedOutError
 
-from ..lanes.lane import Lane, socket_path
+from ..lanes.lane import Lane, LaneListener, socket_path
 from ..lanes.stream import Frame
 from ..messages import AnyMessage, ConsumerHeartbeat, GroupChanged, GroupRead, ReadGroup, TopicsGone, UseKafkaFormat
 from ..messages.exit_codes import EXIT_IDLE
@@ -73,7 +73,9 @@ class CoordinatorShell(StateLogShell):
         if spec.group is None:
             self.index = IndexService(self, await self.dial_partition(), settings_of(self.config), self.topics)
             await self.index.start()
-            self.listener = self.system.listen(socket_path(spec.run_dir, index_name), self.index.on_lane)
+            self.listener: LaneListener | None = self.system.listen(
+                socket_path(spec.run_dir, index_name), self.index.on_lane
+            )
         else:
             end = await self.fence(spec.group)
             await self._load(spec.group, await self.dial(index_name, self._on_index_message), end)

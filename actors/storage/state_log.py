@@ -41,7 +41,7 @@ from logeion.wire.errors import (
 )
 from logeion.wire.records import Record, build_batch
 
-from ..lanes.lane import Lane, LaneError, OnReply, RefusedError, socket_path
+from ..lanes.lane import Lane, LaneError, LaneListener, OnReply, RefusedError, socket_path
 from ..lanes.stream import Frame
 from ..lanes.suspicion import Suspicion
 from ..messages import AnyMessage, Append, Appended, OpenWriter, Watch, WriterOpened
@@ -98,7 +98,7 @@ class StateLogShell(CompanionShell, ABC):
 
     def listen(self, name: str) -> None:
         """Take requests at the socket of this name."""
-        self.listener = self.system.listen(socket_path(self.spec.run_dir, name), self._on_lane)
+        self.listener: LaneListener | None = self.system.listen(socket_path(self.spec.run_dir, name), self._on_lane)
 
     @abstractmethod
     def on_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:

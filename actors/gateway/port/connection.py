@@ -40,6 +40,7 @@ from ...lanes.stream import Frame, FrameError
 from ...lanes.taps import taps
 from ...runtime.garbage import note_ended
 from ...settings.listeners import ANONYMOUS, Listener
+from ..core.cluster_view import ClusterView
 from ..core.pace import SMALL, begin_pace, finished, freed
 from ..core.rights import EVERYTHING, Rights
 from .client_trace import trace_client
@@ -166,7 +167,8 @@ class Connection:
         sasl: SaslSession | None = None,
     ) -> None:
         self.clients = clients
-        self.cluster = cluster = clients.cluster
+        cluster = clients.cluster
+        self.cluster: ClusterView = cluster
         limits = cluster.config.limits
         # The address the client connected to and the client's own, as (host, port).
         self.local: tuple[str, int] = sock.getsockname()[:2]

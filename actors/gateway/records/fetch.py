@@ -35,6 +35,7 @@ from ...lanes.kept_lane import raise_errors
 from ...messages import Advanced, ReadFailed, Traffic
 from ...metadata.image import Key, Topic
 from ..core.brokers import tell_leader
+from ..core.cluster_view import ClusterView
 from ..core.confirmation import PROMPT_S
 from ..core.pace import SMALL, begin_pace, finished, paced
 from ..core.requests import most_named
@@ -91,8 +92,8 @@ class FetchCall:
     )
 
     def __init__(self, partitions: Partitions, exchange: Exchange, request: FetchRequest, visit: Visit) -> None:
-        self.partitions = partitions
-        self.cluster = partitions.cluster
+        self.partitions: Partitions = partitions
+        self.cluster: ClusterView = partitions.cluster
         self.exchange: Exchange = exchange
         self.request: FetchRequest = request
         self.visit: Visit = visit

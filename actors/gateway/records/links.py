@@ -16,6 +16,7 @@ from logeion.wire import errors
 
 from ...lanes.lane import Lane, LaneClosed, LaneError, RefusedError
 from ...messages import Append, Appended, Done, Message, Watch
+from ..core.cluster_view import ClusterView
 from .forward import Forward
 from .held_batches import Held, HeldBatches
 from .sources import Source
@@ -44,7 +45,7 @@ class Link:
 
     def __init__(self, partitions: Partitions, topic_id: str, partition: int, view: LogView) -> None:
         self.partitions = partitions
-        self.cluster = partitions.cluster
+        self.cluster: ClusterView = partitions.cluster
         self.key: Key = (topic_id, partition)
         self.epoch: int = -1
         # The version of the image that last named this host as the leader, and the epoch that it named.

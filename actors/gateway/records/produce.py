@@ -29,6 +29,7 @@ from ...messages import Appended, Message
 from ...metadata.image import Topic
 from ...rules.refused_batches import Producer
 from ..core.brokers import tell_leader
+from ..core.cluster_view import ClusterView
 from ..core.lane_errors import PARTITION, as_kafka
 from ..core.pace import paced
 from ..core.requests import Deadline, error_text
@@ -110,8 +111,8 @@ class ProduceCall:
     )
 
     def __init__(self, partitions: Partitions, exchange: Exchange, request: ProduceRequest) -> None:
-        self.partitions = partitions
-        self.cluster = partitions.cluster
+        self.partitions: Partitions = partitions
+        self.cluster: ClusterView = partitions.cluster
         self.exchange: Exchange = exchange
         self.acks: int = request.acks
         self.timeout_ms: int = max(request.timeout_ms, 0)

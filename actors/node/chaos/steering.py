@@ -45,7 +45,8 @@ class NodeSteering:
 
     def __init__(self, shell: Shell, state: NodeState, inspector: Inspector, injector: Injector) -> None:
         self._shell, self._state, self._node = shell, state, state.node
-        self.inspector, self.injector = inspector, injector
+        self.inspector = inspector
+        self.injector = injector
         self._peers: dict[int, Lane] = {}
         self._answering: set[asyncio.Task[None]] = set()
 

@@ -9,6 +9,7 @@ from ..chaos.steering import NodeSteering
 from ..machine.figures import cluster_metrics, cluster_row, node_metrics
 from ..machine.machine import NodeMachine
 from ..monitor.offset_samples import offset_metrics
+from ..monitor.service import Monitor
 from ..repair.service import Repairs
 
 
@@ -16,9 +17,11 @@ class NodeView:
     """The console's ``View``, and the parts of Node that answer the other routes."""
 
     def __init__(self, config: Config, machine: NodeMachine, repairs: Repairs, steering: NodeSteering) -> None:
-        self.config, self.monitor, self.steering = config, repairs.monitor, steering
+        self.config = config
+        self.monitor: Monitor = repairs.monitor
+        self.steering = steering
         self._machine, self._state, self._repairs = machine, machine.state, repairs
-        self.node = machine.state.node
+        self.node: int = machine.state.node
 
     def actors(self) -> list[ActorRow]:
         return self.steering.inspector.rows()

@@ -36,7 +36,8 @@ class Repairs:
     """``step`` gives an event to the node's machine."""
 
     def __init__(self, shell: Shell, monitor: Monitor, step: Callable[[AnyEvent], None]) -> None:
-        self._shell, self.monitor, self._step = shell, monitor, step
+        self._shell, self._step = shell, step
+        self.monitor = monitor
         self.copies: Copies = Copies(shell.system, shell.spec.data_dir, monitor.node_state)
         self.scrubber: Scrubber = Scrubber(self.copies, shell.config.scrub, step)
         self._tasks: dict[asyncio.Task[Any], None] = {}
