@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from bench.harness import report
-from bench.harness.systems import SYSTEMS, System
+from bench.harness.systems import System
 
 Figures = dict[str, float | None]
 # By the key of the system.
@@ -39,11 +39,11 @@ def print_medians(corner: str, systems: Sequence[System], rounds: Rounds, names:
 
 def print_ratios(systems: Sequence[System], rounds: Rounds, names: Sequence[str]) -> None:
     """Logeion's medians divided by those of each other system."""
-    rows = []
+    rows, titles = [], {system.key: system.title for system in systems}
     for system in systems:
         if system.rival_of in rounds:
             ours, theirs = medians(rounds[system.rival_of], names), medians(rounds[system.key], names)
-            rows.append([f"{SYSTEMS[system.rival_of].title} / {system.title}", *map(report.ratio, ours, theirs)])
+            rows.append([f"{titles[system.rival_of]} / {system.title}", *map(report.ratio, ours, theirs)])
     if rows:
         print()
         print(report.table(["ours / theirs", *names], rows))

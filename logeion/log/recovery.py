@@ -95,6 +95,8 @@ class Recovery:
         trusted = point.offset if point is not None else segments.peekitem(0)[0]
         saved_end = self._synced_end()
         if (host_crash or sync_failed) and not clean:
+            if not host_crash:
+                self._drop_failed_roll(segments)
             check_from = trusted if host_crash else max(trusted, saved_end)
             next_offset = self._check_all(segments, check_from, rolled=point is not None)
         else:
@@ -300,14 +302,8 @@ class Recovery:
                     "a replica, or move it out of the log directory if it does not belong there",
                     path,
                 )
+        self._drop_failed_roll(segments)
         last: Segment = segments.peekitem(-1)[1]
-        if not last.size and len(segments) > 1:
-            # A failed roll left this empty segment behind, if the segment before it has grown past its base offset.
-            before: Segment = segments.peekitem(-2)[1]
-            tail = walk_tail(self._store, before, lambda header: None)
-            if tail is not None and tail.next_offset > last.base:
-                self._drop(segments, [last])
-                last = before
         walk = walk_tail(self._store, last, self._note_epoch)
         if walk is None:
             self._store.warn(
@@ -324,6 +320,14 @@ class Recovery:
         if walk.position < last.size:
             self._cut(last, walk)
         return walk.next_offset
+
+    def _drop_failed_roll(self, segments: SortedDict[int, Segment]) -> None:
+        """Drop an empty last segment if the segment before it has grown past its base offset: a roll had failed."""
+        last: Segment = segments.peekitem(-1)[1]
+        if not last.size and len(segments) > 1:
+            tail = walk_tail(self._store, segments.peekitem(-2)[1], lambda header: None)
+            if tail is not None and tail.next_offset > last.base:
+                self._drop(segments, [last])
 
     def _cut(self, segment: Segment, walk: Walk) -> None:
         """Cut the bytes after the last good batch off the segment, in place: no reader has seen them."""

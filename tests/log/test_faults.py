@@ -371,6 +371,21 @@ def test_damage_below_the_recovery_point_is_reported_after_a_host_crash_too(disk
     assert str(raised.value.path) == LOG_FILE
 
 
+def test_accepting_a_cut_keeps_the_records_past_the_empty_segment_of_a_failed_roll(disk: MemoryDisk) -> None:
+    log = open_log(disk, segment_bytes=10**7)
+    log.become_leader(1)
+    for _ in range(4):
+        append(log, b"x" * 40_000)
+        log.sync()
+    disk.replace_file(f"{DIRECTORY}/{1:020d}.log", b"", durable=True)
+    append(log, b"never acknowledged")
+    disk.fail("sync", ".log", errno.EIO)
+    with pytest.raises(StorageError):
+        log.sync()
+    disk.crash_process()
+    assert list(records_of(Log.open(DIRECTORY, log.config, files=disk, now_ms=0, accept_cut=True))) == [0, 1, 2, 3]
+
+
 def test_a_directory_in_use_is_refused(disk: MemoryDisk, log: Log) -> None:
     with pytest.raises(StorageError, match="in use by another process") as raised:
         open_log(disk)

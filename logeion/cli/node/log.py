@@ -106,8 +106,8 @@ def accept_cut(directory: Path, yes: bool, output: str) -> None:
     """Use the log in DIR again after a failed sync.
 
     Stop the broker first. New records whose sync failed are deleted; with flush=ack none of them was acknowledged.
-    Records from before the log's last start stay. The newest segments are checked and written again, and the log ends
-    before the first batch that the device has lost.
+    Records from before the log's last start stay. The newest segments are written again. Batches that no sync has
+    confirmed are checked first, and the log ends before the first bad one. `logeion log verify` checks all batches.
     A voter of the metadata quorum votes again only after it has copied its log from the others.
     """
     _must_exist(directory)
