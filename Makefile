@@ -8,6 +8,7 @@ PYTHON ?= $(shell for p in python3 python3.14 python3.13 python3.12 python3.11 p
 VENV := .venv
 BIN := $(VENV)/bin
 PY := $(BIN)/python
+PYTEST := $(PY) -m pytest -n 4 --dist worksteal -ra
 TESTS ?= tests
 SEED ?= 0
 SEEDS ?= 10000
@@ -33,8 +34,16 @@ $(VENV)/.installed: setup.cfg pyproject.toml
 install: $(VENV)/.installed ## make .venv with everything in it (does nothing when up to date)
 
 .PHONY: test
-test: install ## the whole test suite (TESTS=tests/wire for a part)
-	$(PY) -m pytest -n 4 --dist worksteal -ra $(TESTS)
+test: install ## the first tier of tests: every part, without root or further tools (TESTS=tests/wire for one part)
+	$(PYTEST) -m 'not second_tier' $(TESTS)
+
+.PHONY: test-all
+test-all: tools ## both tiers: adds foreign clients, whole matrices, test hosts and upgrades (needs root, and the tools of .ci/run)
+	$(PYTEST) $(TESTS)
+
+.PHONY: second-tier
+second-tier: tools ## only what `make test-all` adds to `make test`
+	$(PYTEST) -m second_tier $(TESTS)
 
 .PHONY: check
 check: install ## lint, format, types, layers, links, documents, wheel
@@ -117,7 +126,7 @@ exactly-once: install ## kill Kafka Streams, Connect and Flink inside transactio
 .PHONY: acl-peer
 acl-peer: tools ## record what a real Apache Kafka denies, and compare Logeion with it on 10,000 sets of rules too
 	$(PY) -m tests.access.table
-	LOGEION_EVERY_CASE=1 $(PY) -m pytest -s tests/access/test_table.py tests/access/test_decisions.py
+	$(PY) -m pytest -s tests/access/test_table.py tests/access/test_decisions.py
 
 .PHONY: securing
 securing: install ## secure a running cluster of three nodes under load

@@ -19,7 +19,7 @@ if os.environ.pop("PYTHONDONTWRITEBYTECODE", ""):
     sys.dont_write_bytecode = False
     sys.pycache_prefix = os.environ.setdefault("PYTHONPYCACHEPREFIX", str(ROOT / ".pytest_cache/bytecode"))
 
-# `LOGEION_PORTABLE=1 make test TESTS=tests/cluster`: all nodes of the tests run as on a Mac.
+# `LOGEION_PORTABLE=1 make test-all TESTS=tests/cluster`: all nodes of the tests run as on a Mac.
 if os.environ.get("LOGEION_PORTABLE") == "1":
     os.environ.update(AS_ON_A_MAC)
 
@@ -37,6 +37,7 @@ IMPORTED = pytest.StashKey[set[str]]()
 
 def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.import_plugin("tests.skips")
+    config.pluginmanager.import_plugin("tests.tiers")
     config.stash[IMPORTED] = set()
     # Collecting the tests and simulating worlds make many objects and little garbage.
     gc.set_threshold(50_000)

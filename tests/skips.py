@@ -17,6 +17,8 @@ ALLOWED = (
     ("tests/actors/lanes/test_cluster_port.py::", "this kernel has no IPv6"),
     ("tests/hosts/test_hosts.py::", "test hosts need namespaces, veth, routing rules, TUN, FUSE and loop devices"),
     ("tests/log/test_files.py::", "no ext4 here"),
+    # What a clone may lack.
+    ("tests/soak/test_upgrade.py::", "this clone has no commit"),
     # test_tansu.py runs the client's tests once more, against another broker. On Logeion none of them skips.
     ("tests/client/", "Tansu: "),
     ("tests/client/test_broker.py::", "kills processes of Logeion; KAFKA_BOOTSTRAP names another broker"),

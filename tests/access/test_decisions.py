@@ -12,9 +12,9 @@ import pytest
 from logeion.actors.metadata.security import Acl, AclChanged, SecurityImage
 from logeion.actors.rules.authorizer import AclFilter, Authorizer
 from tests.harness.peers import KAFKA_LIBS, java_program
-from tests.harness.tools import EVERY_CASE, require_file, require_tool
+from tests.harness.tools import require_file, require_tool
 
-SETS = 10_000 if EVERY_CASE else 1_000
+SETS = 10_000
 # Few values, so that rules overlap.
 NAMES = ("a", "ab", "abc", "abd", "b", "ba", "A", "*", "a*")
 USERS = ("User:ada", "User:bob", "Group:ada")

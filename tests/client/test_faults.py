@@ -24,7 +24,6 @@ from tests.client.traffic import PARTITIONS, READERS, WITHIN_S, traffic
 from tests.harness.broker import running_broker
 from tests.harness.polling import until
 from tests.harness.ports import free_ports
-from tests.harness.tools import pairs
 
 # One broker, and the proxy before it
 
@@ -123,7 +122,8 @@ def test_a_broker_that_comes_back_at_another_port_is_found_again(tmp_path: Path)
 FAULTS = ["kill node", "pause node", "kill leader", "pause leader", "restart node"]
 
 
-@pytest.mark.parametrize(("fault", "reader"), pairs(FAULTS, list(READERS)))
+@pytest.mark.parametrize("reader", READERS)
+@pytest.mark.parametrize("fault", FAULTS)
 def test_a_leader_that_is_lost_costs_a_pause_and_nothing_else(
     logeion_cluster: Cluster, logeion_topic: TopicFactory, fault: str, reader: str
 ) -> None:
@@ -147,7 +147,8 @@ def test_a_leader_that_is_lost_costs_a_pause_and_nothing_else(
         running.check(logeion_cluster.records)
 
 
-@pytest.mark.parametrize(("reader", "how"), pairs(READERS, ["kill", "pause"]))
+@pytest.mark.parametrize("how", ["kill", "pause"])
+@pytest.mark.parametrize("reader", READERS)
 def test_a_coordinator_that_is_lost_costs_a_pause_and_nothing_else(
     logeion_cluster: Cluster, logeion_topic: TopicFactory, how: str, reader: str
 ) -> None:

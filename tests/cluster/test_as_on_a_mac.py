@@ -1,6 +1,6 @@
 """Nodes with the portable twins of what only Linux has: kills lose nothing there either, and leave nothing.
 
-`LOGEION_PORTABLE=1 make test TESTS=tests/cluster` runs all tests of this folder that way.
+`LOGEION_PORTABLE=1 make test-all TESTS=tests/cluster` runs all tests of this folder that way.
 """
 
 from __future__ import annotations
@@ -12,7 +12,6 @@ import sys
 from pathlib import Path
 
 import psutil
-import pytest
 
 from logeion.testing import Kafka
 from tests.harness.chaos import under_faults
@@ -20,8 +19,6 @@ from tests.harness.cluster import running_cluster
 from tests.harness.command import READY_S
 from tests.harness.polling import until
 from tests.harness.tools import AS_ON_A_MAC
-
-pytestmark = pytest.mark.slow
 
 
 def test_nodes_find_no_more_than_a_mac_has() -> None:

@@ -21,8 +21,6 @@ from tests.harness.peers import java
 from tests.harness.polling import until
 from tests.interop.conftest import need_java
 
-pytestmark = pytest.mark.slow
-
 IN_SYNC = {"min.insync.replicas": "2"}
 UNHEALTHY = 10
 

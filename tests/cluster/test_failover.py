@@ -17,8 +17,6 @@ from tests.harness.polling import until
 from tests.harness.soak import soak
 from tests.soak import in_flight
 
-pytestmark = pytest.mark.slow
-
 # Processes of a node that are no actors of its Supervisor.
 UNLISTED = ("command", "admin", "logger", "spare")
 

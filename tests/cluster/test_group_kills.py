@@ -7,14 +7,11 @@ from pathlib import Path
 import pytest
 
 from tests.harness.group_kills import group_broker, run
-from tests.harness.tools import pairs
 
-# Each way to die by one protocol; by both with LOGEION_EVERY_CASE=1.
-DEATHS = pairs(["alone", "with members"], ["classic", "consumer"])
+PROTOCOLS = ["classic", "consumer"]
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("protocol", [protocol for how, protocol in DEATHS if how == "alone"])
+@pytest.mark.parametrize("protocol", PROTOCOLS)
 def test_ten_deaths_of_a_coordinator_under_load_cost_nobody_anything(protocol: str, tmp_path: Path) -> None:
     with group_broker(tmp_path) as broker:
         outcome = run(broker, tmp_path, kills=10, seed=1, protocol=protocol)
@@ -23,8 +20,7 @@ def test_ten_deaths_of_a_coordinator_under_load_cost_nobody_anything(protocol: s
     assert outcome.records > 100 and outcome.commits > 20
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("protocol", [protocol for how, protocol in DEATHS if how == "with members"])
+@pytest.mark.parametrize("protocol", PROTOCOLS)
 def test_members_come_leave_and_die_while_their_coordinator_does(protocol: str, tmp_path: Path) -> None:
     with group_broker(tmp_path) as broker:
         outcome = run(broker, tmp_path, kills=5, seed=2, protocol=protocol, churn=True)

@@ -16,8 +16,6 @@ from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.polling import until
 from tests.harness.wire_client import ask
 
-pytestmark = pytest.mark.slow
-
 CREATE_TOPICS, CREATE_TOPICS_VERSION = 19, 7
 # What a hang of Node or Supervisor may cost on an idle machine, and what the tests allow on one that is not.
 BACK_S, CONTROL_S, SLACK_S = 5.0, 3.0, 5.0

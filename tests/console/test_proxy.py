@@ -8,7 +8,6 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import httpx
-import pytest
 
 from logeion.console import probe, tokens
 from tests.harness.broker import running_broker
@@ -34,7 +33,6 @@ class Proxy(BaseHTTPRequestHandler):
         self.wfile.write(answer.content)
 
 
-@pytest.mark.slow
 def test_the_console_opens_under_each_kind_of_path(tmp_path: Path) -> None:
     (tmp_path / "node.toml").write_text('[http]\nprivate = true\nprefix = "/kept/"')
     with (

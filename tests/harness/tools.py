@@ -7,13 +7,11 @@ from __future__ import annotations
 
 import os
 import shutil
-from collections.abc import Iterable, Sequence
 from pathlib import Path
-from typing import NoReturn, TypeVar
+from typing import NoReturn
 
 import pytest
 
-A, B = TypeVar("A"), TypeVar("B")
 ROOT = Path(__file__).resolve().parents[2]
 TOOLS = ROOT / ".tools"
 # The environment in which nodes use nothing that only Linux has, and would not find it either.
@@ -21,15 +19,12 @@ AS_ON_A_MAC = {
     "LOGEION_PORTABLE": "1",
     "PYTHONPATH": os.pathsep.join(filter(None, (str(ROOT / "tests/mac"), os.environ.get("PYTHONPATH")))),
 }
-# Where every case would take minutes and one more finds little, a run takes a fixed share: this runs them all.
-EVERY_CASE = os.environ.get("LOGEION_EVERY_CASE") == "1"
+# Whether the test that runs now is one of `make test`. tests/tiers.py sets it.
+in_first_tier = False
 
 
-def pairs(rows: Iterable[A], columns: Sequence[B]) -> list[tuple[A, B]]:
-    """Each row with one of the columns, which take turns; or every pair."""
-    if EVERY_CASE:
-        return [(row, column) for row in rows for column in columns]
-    return [(row, columns[number % len(columns)]) for number, row in enumerate(rows)]
+def _only_in_second_tier(what: object) -> None:
+    assert not in_first_tier, f"`make test` must not need {what}: list this test in tests/tiers.py"
 
 
 def missing(reason: str) -> NoReturn:
@@ -39,6 +34,7 @@ def missing(reason: str) -> NoReturn:
 
 def require_tool(command: str, try_: str) -> str:
     """The path of a command, or a skip that says how to get it: `require_tool("kcat", "apt-get install kcat")`."""
+    _only_in_second_tier(command)
     found = shutil.which(command)
     if found is None:
         missing(f"{command} is not installed; try: {try_}")
@@ -47,11 +43,13 @@ def require_tool(command: str, try_: str) -> str:
 
 def require_file(path: Path, try_: str) -> Path:
     """A file that a make target fetches, or a skip that names the target."""
+    _only_in_second_tier(path)
     if not path.exists():
         missing(f"{path} is not there; try: {try_}")
     return path
 
 
 def require_root() -> None:
+    _only_in_second_tier("root")
     if os.geteuid() != 0:
-        missing("needs root; try: sudo make test")
+        missing("needs root; try: sudo make test-all")

@@ -9,7 +9,6 @@ import pytest
 from tests.hosts import deployment, sandbox
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("scenario", deployment.SCENARIOS)
 def test_three_hosts_with_networks_of_their_own(tmp_path: Path, scenario: str) -> None:
     if obstacle := sandbox.obstacle(only_network=True):

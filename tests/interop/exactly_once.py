@@ -1,7 +1,7 @@
 """Kafka Streams, Kafka Connect and Flink with exactly-once delivery: each is killed inside a transaction.
 
-These tests take minutes, so `make test` leaves them out. `make exactly-once` runs them against Apache Kafka and then
-against Logeion.
+These tests take minutes, so `make test-all` leaves them out. `make exactly-once` runs them against Apache Kafka and
+then against Logeion.
 """
 
 from __future__ import annotations

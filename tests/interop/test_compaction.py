@@ -5,7 +5,6 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 
-import pytest
 from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
 
 from tests.interop.clients import Record
@@ -41,7 +40,6 @@ def values_without(bootstrap: str, topic: str, value: bytes) -> list[bytes | Non
     return left
 
 
-@pytest.mark.slow
 def test_a_replaced_value_does_not_stay_in_the_active_segment(bootstrap: str, make_topic: MakeTopic) -> None:
     topic = make_topic(cleanup_policy="compact", max_compaction_lag_ms=str(LAG_MS), min_cleanable_dirty_ratio="1.0")
     producer = Producer({"bootstrap.servers": bootstrap})
@@ -61,7 +59,6 @@ def test_a_replaced_value_does_not_stay_in_the_active_segment(bootstrap: str, ma
     assert b"replaced" in left and b"later" in left
 
 
-@pytest.mark.slow
 def test_retention_goes_on_over_a_segment_that_compaction_has_emptied(bootstrap: str, make_topic: MakeTopic) -> None:
     topic = make_topic(cleanup_policy="compact,delete", segment_bytes=str(1 << 20), min_cleanable_dirty_ratio="0.01")
     client, old_ms = Confluent(bootstrap), int(time.time() * 1000) - 2 * HOUR_MS

@@ -12,12 +12,12 @@ import pytest
 from tests.harness.members.driver import PATIENCE_S, MemberProcess, until_owned, until_told
 from tests.harness.peers import NODE_MODULES, TOOLS, java_program
 from tests.harness.polling import until
-from tests.harness.tools import EVERY_CASE, ROOT, require_file
+from tests.harness.tools import ROOT, require_file
 from tests.interop.clients import Record
 from tests.interop.conftest import need_java, need_kcat, need_node
 
 PARTITIONS = 4
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(6 * PATIENCE_S)]
+pytestmark = pytest.mark.timeout(6 * PATIENCE_S)
 MakeTopic = Callable[..., str]
 Start = Callable[..., MemberProcess]
 
@@ -282,21 +282,8 @@ def test_a_quoted_pattern_that_matches_no_topic_yet_waits_for_the_first(
         maker.delete_topic(topic)
 
 
-# Each client moves away from its old protocol, and each new one is moved to; to both with LOGEION_EVERY_CASE=1.
-MOVES = {
-    "kafka-python": "confluent 848",
-    "aiokafka": "java 848",
-    "confluent": "confluent 848",
-    "kafkajs": "confluent 848",
-    "java": "java 848",
-    "java cooperative": "confluent 848",
-}
-
-
-@pytest.mark.parametrize(
-    ("old", "new"),
-    [(old, new) for old, usual in MOVES.items() for new in ("java 848", "confluent 848") if EVERY_CASE or new == usual],
-)
+@pytest.mark.parametrize("new", ["java 848", "confluent 848"])
+@pytest.mark.parametrize("old", ["kafka-python", "aiokafka", "confluent", "kafkajs", "java", "java cooperative"])
 def test_a_live_group_moves_to_the_other_protocol_and_back(
     old: str, new: str, start: Start, make_topic: MakeTopic, produce: Callable[..., None]
 ) -> None:

@@ -14,12 +14,8 @@ from logeion.log import journal
 from logeion.log.log import Log
 from tests.actors.storage.sync_world import Served, SyncWorld
 from tests.harness.disk import Crash
-from tests.harness.tools import EVERY_CASE
 from tests.log.disk import HOST_CRASHES, MemoryDisk
 from tests.log.world import NOW, append, batches_of, compact, open_log, records_of
-
-# Of the points of a recovery one in so many is tried, from each crash another one.
-STRIDE = 1 if EVERY_CASE else 3
 
 
 @dataclass
@@ -245,13 +241,14 @@ def test_every_crash_point_of_a_short_run_recovers_to_all_that_was_reported_dura
 
 
 @pytest.mark.parametrize("run", RUNS)
+@pytest.mark.timeout(900)
 def test_a_crash_during_recovery_is_recovered_from_too(run: str) -> None:
     steps = _stopped_at(None, run)[0].steps
     seen: set[Hashable] = set()
-    for turn, step in enumerate(range(0, steps, STRIDE)):
+    for step in range(steps):
         stopped, told = _stopped_at(step, run)
         for content, names in [("torn", "kept"), ("lost", "lost"), ("process", "process")]:
-            inner = turn % STRIDE
+            inner = 0
             while True:
                 disk = stopped.fork()
                 if content == "process":
@@ -274,4 +271,4 @@ def test_a_crash_during_recovery_is_recovered_from_too(run: str) -> None:
                 except Exception as error:
                     where = f"step {step}, {content}/{names}, then step {inner} of the recovery"
                     raise AssertionError(f"{where} after {disk.trace[-4:]}: {error!r}") from error
-                inner += STRIDE
+                inner += 1

@@ -16,7 +16,6 @@ MORE_OF_VOTERS = 32
 RARE = ("cut_accepted", "stranded_leader", "betrayed_leader")
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(600)
 def test_no_seed_breaks_an_invariant() -> None:
     total = Report(0, 0)

@@ -1,0 +1,19 @@
+"""A cluster of each release is upgraded node by node under load."""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from tests.harness.tools import ROOT
+from tests.soak.upgrade import upgrade
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("commit", ["243cca4", "a7d2373"], ids=["0.1.0", "0.2.0"])
+def test_an_upgrade_under_load_loses_nothing(tmp_path: Path, commit: str) -> None:
+    if subprocess.run(["git", "cat-file", "-e", commit], cwd=ROOT, capture_output=True).returncode:
+        pytest.skip(f"this clone has no commit {commit}; try: git fetch --unshallow")
+    assert upgrade(tmp_path, commit)

@@ -1,0 +1,116 @@
+"""The two tiers of tests. `make test` runs the first, and `make test-all` both.
+
+The first tier covers every part, within six minutes on 2 cores. It needs no root, and no tool that the README does not
+name. A test is in the second tier if its id matches a pattern below.
+"""
+
+from __future__ import annotations
+
+import fnmatch
+import re
+
+import pytest
+
+from tests.harness import tools
+
+# Patterns for the beginning of a test's id below tests/.
+NEED_TOOLS_OR_ROOT = """
+access/test_decisions.py
+actors/tree/test_claim.py::test_another_users_data
+actors/tree/test_claim.py::test_one_file_of_another_user
+actors/tree/test_claim.py::test_a_place_where_nothing_can_be_made
+actors/tree/test_claim.py::test_what_is_not_ours
+actors/tree/test_claim.py::test_files_that_are_only_read
+client/test_tansu.py
+cluster/test_disk_faults.py
+cluster/test_failover.py::test_five_requests*java
+cluster/test_full_disk.py
+cluster/test_group_records.py
+console/test_console.py
+console/test_proxy.py
+console/test_security_metrics.py::test_the_alerts_fire
+deploy/test_containers.py
+host/test_broken_ext4.py
+hosts/
+interop/
+soak/
+steering/test_shell_in_tmux.py
+"""
+TAKE_LONG = """
+access/test_guide.py
+access/test_random.py
+access/test_table.py::test_each_client_is_denied
+actors/controller/test_probe.py::test_a_leader_whose_host_says
+actors/controller/test_storage.py::test_every_crash
+authentication/test_hosts.py::test_a_running_cluster_changes
+cli/test_cluster.py
+cli/test_commands.py
+cli/test_group.py
+cli/test_publishing.py
+cli/test_transaction.py::test_a_transaction_that_its_coordinator
+client/test_backoff.py::test_a_program_that_lost
+client/test_examples.py
+client/test_faults.py::*costs_a_pause
+client/test_forks.py
+client/test_memory.py
+client/test_transaction_faults.py
+cluster/test_as_on_a_mac.py
+cluster/test_bad_input.py::test_a_connection_that_asks
+cluster/test_bad_input.py::test_a_decompression_bomb
+cluster/test_bad_input.py::test_damaged_frames
+cluster/test_cluster_clients.py
+cluster/test_failover.py::*survives_faults?nodes
+cluster/test_group_actors.py
+cluster/test_group_kills.py
+cluster/test_journal.py::test_records_that_only
+cluster/test_kills.py::test_a_
+cluster/test_large_
+cluster/test_lifecycle.py
+cluster/test_many_partitions.py
+cluster/test_moves.py::test_a_leader_stays
+cluster/test_operations.py
+cluster/test_serve.py
+cluster/test_spares.py
+cluster/test_strays.py
+cluster/test_surroundings.py
+cluster/test_unregister.py
+cluster/test_up_n.py
+deploy/test_backup.py::test_a_key_that_is_compacted
+deploy/test_backup.py::test_every_damage
+deploy/test_check.py::test_good_settings
+deploy/test_check_peers.py
+deploy/test_recover.py::*survivor
+deploy/test_recover.py::test_health_names
+deploy/test_recover.py::test_lost_voters
+log/test_crash_points.py::*-journal
+log/test_crash_points.py::test_a_crash_during_recovery
+sim/test_bad_copies.py::test_a_flip_outside
+sim/test_cluster_world.py::test_no_seed_breaks
+sim/test_damage.py::test_any_damage
+sim/test_group_world.py::test_no_seed_breaks
+sim/test_transaction_world.py::test_no_seed_breaks
+steering/test_faults_of_hosts.py
+testing/test_cluster.py::test_each_worker_of_xdist
+testing/test_guide.py
+testing/test_plugin.py::test_each_worker_of_xdist
+wire/test_oracles.py::test_k*_reads_and_repeats
+"""
+PATTERNS = [f"tests/{pattern}*" for pattern in (NEED_TOOLS_OR_ROOT + TAKE_LONG).split()]
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    unused = []
+    for pattern in PATTERNS:
+        matches = re.compile(fnmatch.translate(pattern)).match
+        found = [item for item in items if matches(item.nodeid)]
+        unused += [] if found else [pattern]
+        for item in found:
+            item.add_marker("second_tier")
+    if unused and config.args == ["tests"]:
+        raise pytest.UsageError(f"tests/tiers.py lists what matches no test: {', '.join(unused)}")
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    tools.in_first_tier = item.get_closest_marker("second_tier") is None
