@@ -10,6 +10,7 @@ import random
 import socket
 import subprocess
 import sys
+import termios
 import time
 import tty
 from pathlib import Path
@@ -19,6 +20,7 @@ import pytest
 from logeion.actors.runtime import journald, stdio
 from logeion.actors.runtime.stdio import Outlet, put
 from logeion.host import linux, portable
+from tests.harness.polling import until
 
 LINE = b"x" * 99 + b"\n"
 
@@ -35,6 +37,10 @@ def taken(reading: int) -> bytes:
         if not more:
             return data
         data += more
+
+
+def unread(reading: int) -> int:
+    return int.from_bytes(fcntl.ioctl(reading, termios.FIONREAD, bytes(4)), sys.byteorder)
 
 
 def pipe() -> tuple[int, int]:
@@ -64,8 +70,11 @@ def test_a_reader_that_takes_nothing_costs_lines_but_no_time_and_hears_of_them_l
     reading, writing = kind()  # type: ignore[operator]
     outlet = Outlet(writing)
     flags = fcntl.fcntl(writing, fcntl.F_GETFL)
-    for _ in range(20_000):  # a wait for each line would take half an hour
+    for number in range(20_000):  # a wait for each line would take half an hour
         assert outlet.write(LINE) == len(LINE)
+        if number == 50:
+            # A thread of the kernel hands a terminal's first 4 KB to its reader. If it ran late, room would come back.
+            until(lambda: unread(reading) >= 4095, 30, "the first lines at the reader")
     before = taken(reading)
     assert LINE * (len(before) // 100) == before[: len(before) // 100 * 100]
     lost = 20_000 - len(before) // 100
