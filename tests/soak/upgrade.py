@@ -25,6 +25,9 @@ from tests.harness.served import Served, served
 from tests.harness.soak import run_folder, soak
 
 FIRST_RELEASE = "243cca4"
+# The load avoids two bugs of that release's gateways. They may name an end below an acknowledged record (decision
+# 0018). From OffsetFetch 2 on they put NOT_COORDINATOR only where aiokafka does not look, so aiokafka starts again at 0.
+FIRST_RELEASE_LOAD = {"ends": 0.0, "offset_fetch_version": 1}
 TOPIC, PARTITIONS = "load", 6
 # How many records must be acknowledged after each step.
 PROGRESS = 300
@@ -63,8 +66,7 @@ def upgrade(folder: Path, commit: str) -> bool:
         create_replicated(cluster, TOPIC, PARTITIONS)
         run = Run(cluster, folder, TOPIC, PARTITIONS)
         upgrades = [partial(upgrade_node, cluster, run, node) for node in cluster.nodes]
-        # A gateway of 0.1.0 may name an end below an acknowledged record (decision 0018).
-        judgement = soak(run, upgrades, per_second=300.0, ends=0.0 if commit == FIRST_RELEASE else 4.0)
+        judgement = soak(run, upgrades, per_second=300.0, **(FIRST_RELEASE_LOAD if commit == FIRST_RELEASE else {}))
         (folder / "verdict.json").write_bytes(msgspec.json.encode(report(judgement, run.paths, 0.0)))
         pauses = [round(max(gaps.values(), default=0.0)) for gaps in judgement.fault_gaps]
         print(f"{run.acked()} records acknowledged, {run.batches} batches of {run.replicas} replicas compared")

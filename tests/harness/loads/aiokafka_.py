@@ -11,6 +11,7 @@ from typing import Any
 
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, ConsumerRebalanceListener, TopicPartition, errors
 from aiokafka.coordinator.assignors.range import RangePartitionAssignor
+from aiokafka.protocol.commit import OffsetFetchRequest
 
 from tests.harness.loads.common import FUTURE_MS, Value, read_value, say
 from tests.harness.loads.state import GROUP, HISTORY, OPTIONS, TOLD, key
@@ -273,6 +274,8 @@ class Member(Reader, ConsumerRebalanceListener):  # type: ignore[misc]
 
 
 async def main() -> int:
+    if newest := OPTIONS.offset_fetch_version:
+        OffsetFetchRequest._CLASSES = tuple(form for form in OffsetFetchRequest._CLASSES if newest >= form.API_VERSION)
     senders = [Sender(number) for number in range(OPTIONS.producers)]
     readers: list[Reader] = [Follower() for _ in range(OPTIONS.followers)]
     readers += [Member() for _ in range(OPTIONS.members - 1)]

@@ -56,6 +56,8 @@ class Options(NamedTuple):
     # Whether confluent-kafka's producer keeps a partition's bursts back until the last one is answered. With five
     # records in flight librdkafka would send no more either, but would spin and take a whole core.
     waits: bool = False
+    # The newest version of OffsetFetch that aiokafka may use; 0: its own choice.
+    offset_fetch_version: int = 0
     # More settings for the producers and readers of confluent-kafka, and for the producers of aiokafka.
     librdkafka: dict[str, Any] | None = None
     aiokafka: dict[str, Any] | None = None
