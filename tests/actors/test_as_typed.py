@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from logeion.actors.settings.config import keys, load
 from logeion.errors import ConfigError
 from logeion.spelling import table
-from tests.deploy.commands import run
+from tests.harness.in_process import run
 
 
 def variable(name):

@@ -10,7 +10,7 @@ from logeion import TopicPartition
 from logeion.client.positions import Position
 from logeion.wire.records import Record, build_batch
 from tests.client.transactions import committed, member
-from tests.deploy.commands import run
+from tests.harness.in_process import run
 from tests.harness.polling import until
 
 pytestmark = pytest.mark.not_on_tansu("transactions are not tried there")

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.deploy import commands
+from tests.harness import in_process
 from tests.harness.chaos import SLICES, under_faults
 from tests.harness.cluster import LONG_SESSION, PATIENT, Cluster, running_cluster
 from tests.harness.histories import Run, batches, create_replicated
@@ -94,10 +94,10 @@ def test_the_judge_sees_what_acks_1_loses(patient: Cluster, tmp_path: Path) -> N
 
         # An operator's pause lasts. Any other is taken for a hang, and the next Replica would catch up.
         for node in followers:
-            commands.run("actor", "pause", f"replica/loses-0@{node}", "--for", "5m", "--yes", "-b", cluster.bootstrap)
+            in_process.run("actor", "pause", f"replica/loses-0@{node}", "--for", "5m", "--yes", "-b", cluster.bootstrap)
         until(lambda: run.acked() > copied() + 100, 60, "acknowledged records that only the leader has")
         cluster.kill_node(leader.node)
-        commands.run("chaos", "heal", "-b", cluster.listener(followers[0]))
+        in_process.run("chaos", "heal", "-b", cluster.listener(followers[0]))
 
     judgement = soak(run, [kill_a_leader_that_is_ahead], per_second=300, acks="1", members=0)
     found = judgement.findings.strict

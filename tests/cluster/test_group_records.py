@@ -16,8 +16,8 @@ from logeion.actors.coordinator.stored import is_msgpack
 from logeion.wire import apis, errors
 from logeion.wire.records import Record, read_records
 from tests.actors.coordinator.test_machine import subscription
-from tests.deploy.commands import run
 from tests.harness.broker import Broker, running_broker
+from tests.harness.in_process import run
 from tests.harness.peers import java
 from tests.harness.polling import until
 from tests.harness.wire_client import WireClient

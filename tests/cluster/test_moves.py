@@ -6,9 +6,9 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from logeion.testing.inject import inject_actor_fault
-from tests.deploy.commands import run
 from tests.harness.cluster import PATIENT, running_cluster
 from tests.harness.histories import create_topic
+from tests.harness.in_process import run
 from tests.harness.polling import until
 from tests.harness.raw_client import RawClient, batch
 

@@ -32,7 +32,7 @@ from logeion.testing.plugin import TopicFactory
 from logeion.testing.secured import SecuredBroker, secured_broker
 from logeion.wire.batch import HEADER_SIZE, pack_batch, read_header
 from logeion.wire.records import Record, build_batch
-from tests.deploy.commands import records, run, values
+from tests.harness.in_process import records, run, values
 from tests.harness.polling import until
 
 

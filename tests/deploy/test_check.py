@@ -14,7 +14,7 @@ from logeion.certificates import LOOPBACK, Authority
 from logeion.cli.lifecycle.joining import Joining
 from logeion.console import probe
 from logeion.log.checkpoints import encode_topic_id
-from tests.deploy.commands import run
+from tests.harness.in_process import run
 from tests.harness.served import Served
 
 Check = Callable[..., str]

@@ -17,7 +17,7 @@ from logeion.actors.controller.history import History
 from logeion.actors.metadata.features import METADATA_VERSION, OFFERED
 from logeion.actors.storage import identity
 from logeion.actors.tree import command
-from tests.deploy.commands import run
+from tests.harness.in_process import run
 from tests.harness.ports import free_ports
 from tests.harness.served import Served, served
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from logeion.actors.settings.config import advertised, load
-from tests.deploy.commands import run
+from tests.harness.in_process import run
 
 
 @pytest.mark.parametrize("kind", ["systemd", "ansible", "compose"])

@@ -17,7 +17,7 @@ from logeion.actors.metadata.image import MetadataImage, TopicCreated
 from logeion.cli.main import cli
 from logeion.errors import ConfigError
 from tests.client.transactions import committed
-from tests.deploy.commands import run, values
+from tests.harness.in_process import run, values
 from tests.harness.metadata_records import partition_record
 from tests.harness.polling import until
 from tests.harness.served import Served

@@ -20,7 +20,7 @@ from typing import Any
 import psutil
 import pytest
 
-from tests.deploy.commands import run
+from tests.harness.in_process import run
 from tests.harness.polling import until
 from tests.harness.tools import ROOT, require_root, require_tool
 

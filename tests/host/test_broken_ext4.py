@@ -18,9 +18,9 @@ from logeion.actors.storage.syncer import LogSyncer
 from logeion.log.files import Files
 from logeion.log.names import CLEAN_SHUTDOWN
 from logeion.wire.errors import StorageError
-from tests.actors.storage.sync_world import System
 from tests.harness.tools import missing, require_root, require_tool
 from tests.hosts.sandbox import run
+from tests.log.sync_world import System
 from tests.log.world import append, open_log
 
 EXT4_IOC_SHUTDOWN, WITHOUT_FLUSH = 0x8004587D, 2

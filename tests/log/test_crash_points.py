@@ -12,9 +12,9 @@ import pytest
 from logeion.actors.storage import syncer
 from logeion.log import journal
 from logeion.log.log import Log
-from tests.actors.storage.sync_world import Served, SyncWorld
 from tests.harness.disk import Crash
 from tests.log.disk import HOST_CRASHES, MemoryDisk
+from tests.log.sync_world import Served, SyncWorld
 from tests.log.world import NOW, append, batches_of, compact, open_log, records_of
 
 

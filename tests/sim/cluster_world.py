@@ -37,7 +37,7 @@ from logeion.log import journal, journal_links
 from tests.sim.faults import unclean
 from tests.sim.faults.faults import Faults
 from tests.sim.faults.unclean import CLASS, UNCLEAN
-from tests.sim.judges.cluster import Key, Truth
+from tests.sim.world.cluster_judge import Key, Truth
 from tests.sim.world.engine import Violated
 from tests.sim.world.network import Port
 from tests.sim.world.replicas import PartitionProcess, ReplicaProcess

@@ -44,7 +44,7 @@ from logeion.actors.messages.quorum import (
     VoteAnswered,
 )
 from logeion.wire.errors import KafkaError
-from tests.sim.judges.raft import Judge, chained
+from tests.sim.raft_judge import Judge, chained
 from tests.sim.world.engine import Stuck, Violated
 
 SETTINGS = RaftSettings(append_bytes_max=48)  # a few entries, or a piece of a snapshot

@@ -14,7 +14,7 @@ from logeion.actors.controller.machine import ControllerMachine
 from tests.sim.clients.clients import Producer
 from tests.sim.cluster_world import ClusterWorld
 from tests.sim.faults.faults import Faults
-from tests.sim.judges.cluster import Key, Truth
+from tests.sim.world.cluster_judge import Key, Truth
 from tests.sim.world.hosts import Host
 from tests.sim.world.network import Port
 from tests.sim.world.process import Process

@@ -13,10 +13,10 @@ from logeion.actors.partition.progress import Progress
 from logeion.log import names
 from logeion.wire.batch import iter_headers
 from tests.sim.faults.bad_disk import restore, snapshot
-from tests.sim.judges.quorum import DIRECTORY
 from tests.sim.stage import Stage
 from tests.sim.test_damage import Rotting
 from tests.sim.world.engine import Violated
+from tests.sim.world.quorum_judge import DIRECTORY
 
 
 def cut_power(stage, nodes=(1, 2, 3)):

@@ -9,8 +9,8 @@ from logeion.actors.controller.cluster_id import ClusterIdCheck, Seen
 from logeion.actors.messages import Subscribe
 from logeion.actors.metadata.image import MetadataImage
 from tests.sim.faults.bad_disk import restore, snapshot
-from tests.sim.judges.quorum import DIRECTORY
 from tests.sim.test_damage import Rotting
+from tests.sim.world.quorum_judge import DIRECTORY
 
 
 def rolled_back(seed, *, same_term=False, **settings):

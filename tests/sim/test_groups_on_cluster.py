@@ -8,10 +8,10 @@ from logeion.actors import messages as m
 from tests.sim.clients.groups import Site
 from tests.sim.clients.members import ClassicMember, ConsumerMember, MemberBase
 from tests.sim.cluster_world import GROUPS, ClusterWorld, trace_of, worlds_with
-from tests.sim.judges.groups import GroupJudge
 from tests.sim.stage import FAR, Stage
 from tests.sim.world.coordinators import CoordinatorProcess
 from tests.sim.world.engine import Violated
+from tests.sim.world.group_judge import GroupJudge
 
 
 def test_another_process_tells_the_same_history_of_groups() -> None:

@@ -12,12 +12,12 @@ import pytest
 
 from tests.sim import planted
 from tests.sim.cluster_world import Crashed
-from tests.sim.judges.gateway_history import Heard
-from tests.sim.judges.gateways import GatewayJudge
 from tests.sim.planted import PLANTS, complaint
 from tests.sim.plants import cluster, groups, transactions, voters
 from tests.sim.stage import Stage
 from tests.sim.world.engine import Stuck, Violated
+from tests.sim.world.gateway_history import Heard
+from tests.sim.world.gateway_judge import GatewayJudge
 from tests.sim.world.world import World
 
 

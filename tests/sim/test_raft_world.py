@@ -62,7 +62,7 @@ def test_a_vote_without_a_look_at_the_log_is_caught(monkeypatch: pytest.MonkeyPa
         return True
 
     monkeypatch.setattr(election, "is_fresh", blind)
-    monkeypatch.setattr("tests.sim.judges.raft.Judge.voted", lambda *_: None)
+    monkeypatch.setattr("tests.sim.raft_judge.Judge.voted", lambda *_: None)
     assert "without what is committed" in caught()
 
 

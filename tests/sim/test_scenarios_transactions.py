@@ -8,11 +8,11 @@ from typing import Any
 
 from logeion.actors import messages as m
 from logeion.actors.rules.transactions_topic import TRANSACTIONS_TOPIC
-from tests.sim.clients.transaction_clients import PRODUCE, Caller, Producer, Reader, Refused, _produce_code
 from tests.sim.faults.transactions import StepFaults
-from tests.sim.judges.cluster import Truth
 from tests.sim.stage import FAR, Stage
+from tests.sim.transaction_clients import PRODUCE, Caller, Producer, Reader, Refused, _produce_code
 from tests.sim.transaction_world import TransactionWorld
+from tests.sim.world.cluster_judge import Truth
 from tests.sim.world.world import TOPIC
 
 

@@ -7,9 +7,9 @@ import pytest
 from logeion.actors import messages as m
 from logeion.actors.controller import brokers
 from tests.sim.faults.unclean import run_some
-from tests.sim.judges.permitted_loss import UncleanJudge
 from tests.sim.stage import Stage
 from tests.sim.world.engine import Stuck
+from tests.sim.world.unclean_judge import UncleanJudge
 
 ELECTED_S = 5.0
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from logeion.actors import messages as m
 from tests.sim.cluster_world import MOVING, ClusterWorld, drawn, run_seed, worlds_with
-from tests.sim.judges.quorum import DIRECTORY, newest_set
 from tests.sim.stage import Stage
+from tests.sim.world.quorum_judge import DIRECTORY, newest_set
 
 
 def test_a_seed_of_the_class_moves_voters_and_no_other_does() -> None:

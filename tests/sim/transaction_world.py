@@ -16,10 +16,10 @@ from logeion.actors import messages as m
 from logeion.actors.rules.offsets_topic import OFFSETS_TOPIC
 from logeion.actors.rules.transactions_topic import TRANSACTIONS_TOPIC
 from logeion.actors.transactions.actor import TransactionShell
-from tests.sim.clients.transaction_clients import Caller, Producer, Reader
 from tests.sim.cluster_world import CALM_S, ClusterWorld, Crashed, main
 from tests.sim.faults.transactions import StepFaults
-from tests.sim.judges.transactions import TransactionJudge
+from tests.sim.transaction_clients import Caller, Producer, Reader
+from tests.sim.transaction_judge import TransactionJudge
 from tests.sim.world.coordinators import CoordinatorProcess
 from tests.sim.world.replicas import PartitionProcess
 from tests.sim.world.shells import ShellProcess
@@ -27,7 +27,7 @@ from tests.sim.world.world import Settings
 
 if TYPE_CHECKING:
     from logeion.actors.runtime.shell import ActorSpec
-    from tests.sim.judges.cluster import Truth
+    from tests.sim.world.cluster_judge import Truth
     from tests.sim.world.hosts import Host
     from tests.sim.world.lanes import SimLane
     from tests.sim.world.process import Process

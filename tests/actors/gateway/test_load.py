@@ -8,7 +8,7 @@ from pathlib import Path
 from logeion.actors.gateway.port.load import Load
 from logeion.actors.lanes.buffers import Frame
 from tests.actors.gateway.gateway_world import ORDERS
-from tests.actors.lanes.test_poisoned_buffers import IN_FLIGHT, Node, contents, request
+from tests.actors.gateway.test_poisoned_buffers import IN_FLIGHT, Node, contents, request
 from tests.harness.async_polling import until
 
 

@@ -20,8 +20,8 @@ from logeion.log.log import Log
 from logeion.log.store import DamageError, Store
 from logeion.log.verify import verify
 from logeion.wire.errors import StorageError
-from tests.actors.storage.sync_world import Served, SyncWorld
 from tests.log.disk import MemoryDisk
+from tests.log.sync_world import Served, SyncWorld
 from tests.log.world import NOW, append, compact, records_of
 
 # The records that a log has when it has joined.

@@ -18,9 +18,9 @@ from logeion.actors.storage.syncer import LogSyncer
 from logeion.log.files import Files
 from logeion.log.log import Log
 from logeion.wire.errors import StorageError
-from tests.actors.storage.sync_world import Served, SyncWorld
 from tests.harness.disk import Crash
 from tests.log.disk import HOST_CRASHES, MemoryDisk
+from tests.log.sync_world import Served, SyncWorld
 from tests.log.world import append, open_log, records_of
 
 GIGABYTE = 1 << 30

@@ -17,8 +17,8 @@ from tests.sim.world.process import Process
 from tests.sim.world.replicas import LogProcess
 
 if TYPE_CHECKING:
-    from tests.sim.judges.cluster import Key, Truth
-    from tests.sim.judges.logview import Batch
+    from tests.sim.world.cluster_judge import Key, Truth
+    from tests.sim.world.logview import Batch
     from tests.sim.world.world import World
 
 IN_FLIGHT = 5

@@ -20,7 +20,7 @@ from tests.sim.world.network import Port
 
 if TYPE_CHECKING:
     from logeion.actors.metadata.image import PartitionChanged
-    from tests.sim.judges.cluster import Key, Truth
+    from tests.sim.world.cluster_judge import Key, Truth
     from tests.sim.world.world import World
 
 PRODUCE, METADATA, DELETE_RECORDS = 0, 3, 21

@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING, Any
 from logeion.wire import apis
 from logeion.wire.errors import NotLeaderOrFollowerError, OffsetOutOfRangeError
 from tests.sim.clients.gateway_clients import IDS_SINCE, GatewayClient
-from tests.sim.judges.logview import parse
+from tests.sim.world.logview import parse
 from tests.sim.world.network import Port
 
 if TYPE_CHECKING:
-    from tests.sim.judges.cluster import Key
+    from tests.sim.world.cluster_judge import Key
     from tests.sim.world.world import World
 
 FETCH, LIST_OFFSETS = 1, 2

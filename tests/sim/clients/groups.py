@@ -12,15 +12,15 @@ from logeion.actors.gateway.groups.routing import OFFSETS_CONFIGS
 from logeion.actors.rules.offsets_topic import OFFSETS_TOPIC
 from tests.sim.clients.clients import RETRY_S, Client
 from tests.sim.clients.members import NOT_COORDINATOR, ClassicMember, ConsumerMember, MemberBase
-from tests.sim.judges.groups import GroupJudge
 from tests.sim.world.configs import PACE
 from tests.sim.world.coordinators import CoordinatorProcess
 from tests.sim.world.engine import Violated
 from tests.sim.world.group_gateways import GroupGateway
+from tests.sim.world.group_judge import GroupJudge
 from tests.sim.world.network import Port
 
 if TYPE_CHECKING:
-    from tests.sim.judges.cluster import Truth
+    from tests.sim.world.cluster_judge import Truth
     from tests.sim.world.world import World
 
 MEMBERS_MAX = 4

@@ -6,10 +6,10 @@ from typing import TYPE_CHECKING
 
 from logeion.actors import messages as m
 from tests.sim.clients.clients import Consumer
-from tests.sim.judges.permitted_loss import UncleanJudge
+from tests.sim.world.unclean_judge import UncleanJudge
 
 if TYPE_CHECKING:
-    from tests.sim.judges.cluster import Key
+    from tests.sim.world.cluster_judge import Key
     from tests.sim.world.network import Port
     from tests.sim.world.world import World
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from tests.sim.judges.cluster import Key, Truth
+    from tests.sim.world.cluster_judge import Key, Truth
     from tests.sim.world.network import Port
     from tests.sim.world.replicas import PartitionProcess
     from tests.sim.world.world import World

@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING
 
 from logeion.actors.metadata.image import PartitionChanged
 from tests.harness.disk import Inode
-from tests.sim.judges.cluster import Judge, Key, Truth
-from tests.sim.judges.quorum import DIRECTORY
+from tests.sim.world.cluster_judge import Judge, Key, Truth
 from tests.sim.world.configs import DATA
 from tests.sim.world.disk import HostDisk
 from tests.sim.world.engine import Violated
+from tests.sim.world.quorum_judge import DIRECTORY
 
 if TYPE_CHECKING:
     from tests.sim.faults.faults import Faults

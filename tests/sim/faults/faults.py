@@ -19,7 +19,7 @@ from tests.sim.world.workers import WorkerProcess
 from tests.sim.world.world import TOPIC
 
 if TYPE_CHECKING:
-    from tests.sim.judges.cluster import Truth
+    from tests.sim.world.cluster_judge import Truth
     from tests.sim.world.gateways import GatewayProcess
     from tests.sim.world.hosts import Host
     from tests.sim.world.world import World

@@ -9,7 +9,7 @@ from logeion.actors import messages as m
 from tests.sim.world.world import TOPIC
 
 if TYPE_CHECKING:
-    from tests.sim.judges.cluster import Key
+    from tests.sim.world.cluster_judge import Key
     from tests.sim.world.world import World
 
 AGAIN_S = 0.4

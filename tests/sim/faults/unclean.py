@@ -21,7 +21,7 @@ from logeion.actors import messages as m
 
 if TYPE_CHECKING:
     from tests.sim.faults.faults import Faults
-    from tests.sim.judges.cluster import Truth
+    from tests.sim.world.cluster_judge import Truth
     from tests.sim.world.hosts import Host
     from tests.sim.world.world import World
 
@@ -250,8 +250,8 @@ class Tally:
 def run_some(numbers: tuple[int, int]) -> Tally:
     """The seeds of these numbers in the class, one after the other."""
     from tests.sim.cluster_world import ClusterWorld, Crashed, tell
-    from tests.sim.judges.permitted_loss import UncleanJudge
     from tests.sim.world.engine import Violated
+    from tests.sim.world.unclean_judge import UncleanJudge
 
     tally = Tally()
     for number in range(*numbers):

@@ -12,10 +12,10 @@ from logeion.actors.controller.storage import DIRECTORY, doubt_vote
 from logeion.log.config import LogConfig
 from logeion.log.log import Log
 from logeion.wire import errors
-from tests.sim.judges.quorum import DIRECTORY as VOTER
 from tests.sim.world.configs import DATA
 from tests.sim.world.disk import ProcessFiles
 from tests.sim.world.network import Port
+from tests.sim.world.quorum_judge import DIRECTORY as VOTER
 
 if TYPE_CHECKING:
     from tests.sim.world.controllers import ControllerProcess

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from logeion.actors.controller.events import Acts
     from logeion.actors.metadata.image import MetadataImage
     from logeion.actors.runtime.shell import Shell
-    from tests.sim.judges.cluster import Judge
+    from tests.sim.world.cluster_judge import Judge
     from tests.sim.world.hosts import Host
     from tests.sim.world.world import World
 

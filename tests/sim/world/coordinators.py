@@ -12,7 +12,7 @@ from tests.sim.world.system import SimSystem
 
 if TYPE_CHECKING:
     from logeion.actors.runtime.shell import Shell
-    from tests.sim.judges.groups import GroupJudge
+    from tests.sim.world.group_judge import GroupJudge
     from tests.sim.world.lanes import SimLane
     from tests.sim.world.network import Port
 

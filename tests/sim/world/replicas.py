@@ -20,7 +20,7 @@ from tests.sim.world.system import SimSystem
 
 if TYPE_CHECKING:
     from logeion.actors.runtime.shell import ActorSpec, Shell
-    from tests.sim.judges.cluster import Truth
+    from tests.sim.world.cluster_judge import Truth
     from tests.sim.world.hosts import Host
     from tests.sim.world.lanes import SimLane
     from tests.sim.world.world import World

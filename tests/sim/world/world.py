@@ -17,20 +17,20 @@ from tests.sim.clients.gateway_readers import GatewayConsumer
 from tests.sim.clients.groups import Groups
 from tests.sim.clients.wary import WaryConsumer
 from tests.sim.faults.bad_disk import BadDiskJudge
-from tests.sim.judges.cluster import Judge, Key, Truth
-from tests.sim.judges.gateways import GatewayJudge
-from tests.sim.judges.permitted_loss import UncleanJudge
-from tests.sim.judges.quorum import QuorumJudge
+from tests.sim.world.cluster_judge import Judge, Key, Truth
 from tests.sim.world.controllers import ControllerProcess
 from tests.sim.world.coordinators import CoordinatorProcess, OffsetsLeader
 from tests.sim.world.engine import Engine, Stuck
+from tests.sim.world.gateway_judge import GatewayJudge
 from tests.sim.world.gateways import GatewayProcess
 from tests.sim.world.group_gateways import GroupGateway
 from tests.sim.world.hosts import Host
 from tests.sim.world.network import Network, Port
 from tests.sim.world.nodes import NodeProcess
 from tests.sim.world.process import Process
+from tests.sim.world.quorum_judge import QuorumJudge
 from tests.sim.world.replicas import PartitionProcess, ReplicaProcess
+from tests.sim.world.unclean_judge import UncleanJudge
 from tests.sim.world.virtual_loop import AsyncProcess
 from tests.sim.world.workers import WorkerProcess
 

@@ -17,12 +17,12 @@ from typing import TYPE_CHECKING
 from logeion.actors.messages import WriteMarker
 from logeion.actors.rules.transactions_topic import TRANSACTIONS_TOPIC
 from logeion.wire.records import Record, read_records
-from tests.sim.judges.logview import Batch
 from tests.sim.world.configs import DATA
 from tests.sim.world.engine import Violated
+from tests.sim.world.logview import Batch
 
 if TYPE_CHECKING:
-    from tests.sim.judges.cluster import Truth
+    from tests.sim.world.cluster_judge import Truth
     from tests.sim.world.world import World
 
 # Kafka's formats: producer id, epoch and state in a record of __transaction_state; an entry of a .txnindex.

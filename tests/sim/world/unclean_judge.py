@@ -15,9 +15,9 @@ import msgspec
 
 from logeion.actors.messages import Appended
 from logeion.actors.metadata import image as md
-from tests.sim.judges.cluster import Judge, Key, Truth
-from tests.sim.judges.logview import Batch, LogView
+from tests.sim.world.cluster_judge import Judge, Key, Truth
 from tests.sim.world.engine import Stuck, Violated
+from tests.sim.world.logview import Batch, LogView
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -9,13 +9,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from logeion.actors import messages as m
-from tests.sim.judges.gateway_history import Heard
 from tests.sim.world.engine import Violated
+from tests.sim.world.gateway_history import Heard
 from tests.sim.world.gateways import GatewayProcess
 
 if TYPE_CHECKING:
     from logeion.actors.gateway.state import GatewayState
-    from tests.sim.judges.cluster import Key, Truth
+    from tests.sim.world.cluster_judge import Key, Truth
     from tests.sim.world.network import Port
     from tests.sim.world.replicas import LogProcess
     from tests.sim.world.world import World

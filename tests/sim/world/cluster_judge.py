@@ -21,9 +21,9 @@ from logeion.actors.metadata.image import (
 )
 from logeion.actors.metadata.image import Key as Key
 from logeion.actors.rules.offsets_topic import OFFSETS_TOPIC
-from tests.sim.judges.logview import Batch, LogView
 from tests.sim.world.configs import DATA
 from tests.sim.world.engine import Violated
+from tests.sim.world.logview import Batch, LogView
 
 if TYPE_CHECKING:
     from tests.sim.world.world import World

@@ -17,11 +17,11 @@ from logeion.actors.rules.consumer_protocol import read_assignment
 from logeion.actors.rules.offsets_topic import OFFSETS_TOPIC
 from logeion.wire.batch import read_header
 from logeion.wire.records import batch_records
-from tests.sim.judges.logview import Batch
 from tests.sim.world.engine import Violated
+from tests.sim.world.logview import Batch
 
 if TYPE_CHECKING:
-    from tests.sim.judges.cluster import Key, Truth
+    from tests.sim.world.cluster_judge import Key, Truth
     from tests.sim.world.world import World
 
 Place = tuple[str, int]

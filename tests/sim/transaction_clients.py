@@ -16,16 +16,16 @@ from logeion.wire import apis
 from logeion.wire.codec import decode_response, encode_request
 from logeion.wire.errors import for_code
 from logeion.wire.records import Record, build_batch
-from tests.sim.judges.logview import parse
-from tests.sim.judges.transactions import Transaction, decision_of
+from tests.sim.transaction_judge import Transaction, decision_of
 from tests.sim.world.engine import Violated
 from tests.sim.world.lanes import BYTES
+from tests.sim.world.logview import parse
 from tests.sim.world.virtual_loop import AsyncProcess
 from tests.sim.world.world import TOPIC
 
 if TYPE_CHECKING:
-    from tests.sim.judges.cluster import Truth
     from tests.sim.transaction_world import TransactionWorld
+    from tests.sim.world.cluster_judge import Truth
     from tests.sim.world.network import Port
 
 PRODUCE, FETCH, OFFSET_FETCH, INIT, ADD_PARTITIONS, ADD_OFFSETS, END, COMMIT_OFFSETS = 0, 1, 9, 22, 24, 25, 26, 28

@@ -16,9 +16,9 @@ import msgspec
 from logeion.actors.controller.raft.effects import AppendLog
 from logeion.actors.controller.raft.roles import Leader
 from logeion.actors.messages.quorum import AskVote, EntriesAppended, Entry, Snapshot, VoteAnswered
-from tests.sim.judges.logview import LogView
 from tests.sim.world.configs import DATA
 from tests.sim.world.engine import Violated
+from tests.sim.world.logview import LogView
 from tests.sim.world.nodes import NodeProcess
 
 if TYPE_CHECKING:
