@@ -7,7 +7,9 @@ import re
 import subprocess
 import sys
 from functools import cache
+from graphlib import TopologicalSorter
 from importlib.util import resolve_name
+from os.path import commonpath
 from pathlib import Path
 
 import pytest
@@ -178,6 +180,20 @@ def test_benchmarks_and_the_harness_import_only_what_lies_below_them(folder: str
         if name.startswith(("tests.", "bench.")) and not name.startswith(below)
     ]
     assert foreign == []
+
+
+@pytest.mark.parametrize("root", ["tests", "bench"])
+def test_folders_form_no_circle_of_imports(root: str) -> None:
+    """import-linter says the same of the source. Modules of one folder may import each other."""
+    order = TopologicalSorter[Path]()
+    for path in (path for path in sources() if path.is_relative_to(root)):
+        for name in (name for name in imports_of(path) if name.startswith(f"{root}.")):
+            here, there = path.with_suffix(""), Path(*name.split("."))
+            depth = len(Path(commonpath([here, there])).parts) + 1
+            importer, imported = Path(*here.parts[:depth]), Path(*there.parts[:depth])
+            if (ROOT / importer).is_dir() or (ROOT / imported).is_dir():
+                order.add(importer, imported)
+    order.prepare()
 
 
 # What a pure module cannot have: input and output, threads, chance and the time of day.

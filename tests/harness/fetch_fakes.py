@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
@@ -47,3 +48,7 @@ class Exchange:
 
 def state(end: int, epoch: int = 3) -> Advanced:
     return Advanced(epoch=epoch, epoch_start=0, log_start=0, high_watermark=end, end=end, segment=0, position=0)
+
+
+def open_below(folder: Path) -> int:
+    return sum(link.resolve().is_relative_to(folder) for link in Path("/proc/self/fd").iterdir())

@@ -34,6 +34,7 @@ import msgspec
 from logeion.actors.coordinator import index_service
 from logeion.actors.node.machine import local, removal
 from logeion.log import journal, journal_links
+from tests.sim.clients.population import PopulatedWorld
 from tests.sim.faults import unclean
 from tests.sim.faults.faults import Faults
 from tests.sim.faults.unclean import CLASS, UNCLEAN
@@ -41,7 +42,7 @@ from tests.sim.world.cluster_judge import Key, Truth
 from tests.sim.world.engine import Violated
 from tests.sim.world.network import Port
 from tests.sim.world.replicas import PartitionProcess, ReplicaProcess
-from tests.sim.world.world import Settings, World
+from tests.sim.world.world import Settings
 
 RESULTS = Path(__file__).resolve().parents[2] / "bench" / "results" / "sim.jsonl"
 # A seed that has not come to rest by then, after all was healed, never will.
@@ -171,7 +172,7 @@ def drawn(seed: int) -> Settings:
     return settings
 
 
-class ClusterWorld(World):
+class ClusterWorld(PopulatedWorld):
     """One seed's life: boot, faults, calm."""
 
     kind = "cluster"

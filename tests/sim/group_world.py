@@ -24,7 +24,8 @@ from logeion.actors.coordinator.machine import GroupMachine
 from logeion.actors.coordinator.records import GroupRecord, Key, OffsetKey, OffsetValue, decode, encode
 from logeion.actors.coordinator.step import Now, Settings
 from logeion.actors.messages import GroupAnswered, Message
-from tests.sim.clients.members import NOT_COORDINATOR, ClassicMember, ConsumerMember, MemberBase, Pace
+from tests.sim.clients.members import NOT_COORDINATOR, ClassicMember, ConsumerMember, MemberBase
+from tests.sim.world.configs import Pace
 from tests.sim.world.engine import Stuck, Violated
 
 TOPIC, TOPIC_ID, PARTITIONS = "t", "0" * 31 + "1", 6

@@ -6,8 +6,8 @@ import pytest
 
 from logeion.actors import messages as m
 from logeion.actors.controller import brokers
-from tests.sim.faults.unclean import run_some
 from tests.sim.stage import Stage
+from tests.sim.unclean_seeds import run_some
 from tests.sim.world.engine import Stuck
 from tests.sim.world.unclean_judge import UncleanJudge
 

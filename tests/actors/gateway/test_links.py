@@ -12,7 +12,7 @@ from logeion.actors.settings.config import Config
 from logeion.actors.storage.leader_state import StateFile
 from logeion.log.files import Files
 from tests.actors.gateway.gateway_world import ORDERS, RECORDS, partition
-from tests.actors.gateway.test_fetch import state
+from tests.harness.fetch_fakes import open_below, state
 
 
 def linked(tmp_path: Path) -> tuple[GatewayState, list[Link]]:
@@ -31,10 +31,6 @@ def tell(link: Link, end: int) -> None:
     file = StateFile(Files(), link.source.view.directory)
     file.write(state(end))
     file.close()
-
-
-def open_below(folder: Path) -> int:
-    return sum(link.resolve().is_relative_to(folder) for link in Path("/proc/self/fd").iterdir())
 
 
 def test_few_state_files_are_open_and_a_closed_one_is_read_anew(tmp_path: Path) -> None:

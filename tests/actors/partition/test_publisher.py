@@ -18,8 +18,7 @@ from logeion.actors.storage.bell import Hearer, slot_of
 from logeion.actors.storage.leader_state import decode
 from logeion.log.files import Files
 from logeion.log.names import LEADER_STATE
-from tests.actors.gateway.test_fetch import state
-from tests.actors.gateway.test_links import open_below
+from tests.harness.fetch_fakes import open_below, state
 
 TOPIC = "a" * 32
 

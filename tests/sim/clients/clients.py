@@ -17,9 +17,9 @@ from tests.sim.world.process import Process
 from tests.sim.world.replicas import LogProcess
 
 if TYPE_CHECKING:
+    from tests.sim.clients.population import PopulatedWorld
     from tests.sim.world.cluster_judge import Key, Truth
     from tests.sim.world.logview import Batch
-    from tests.sim.world.world import World
 
 IN_FLIGHT = 5
 REQUEST_S = 1.0
@@ -29,7 +29,7 @@ RETRY_S = 0.08
 class Client(Process):
     """Follows one partition's leader: a lane to it, renewed whenever something is wrong with it."""
 
-    def __init__(self, world: World, name: str, number: int, key: Key) -> None:
+    def __init__(self, world: PopulatedWorld, name: str, number: int, key: Key) -> None:
         super().__init__(world, name, host=100 + number)
         self.key = key
         self.lane: Port | None = None
@@ -146,7 +146,7 @@ class Backlog(Client):
 class Producer(Backlog):
     """Idempotent, acks=all: what is not acknowledged is sent again, in order, until it is."""
 
-    def __init__(self, world: World, number: int, key: Key, pace: float, until: float) -> None:
+    def __init__(self, world: PopulatedWorld, number: int, key: Key, pace: float, until: float) -> None:
         super().__init__(world, f"producer-{number}", number, key)
         self.producer_id = number
         self.pace = pace
@@ -220,7 +220,7 @@ class Producer(Backlog):
 class CarelessProducer(Client):
     """acks=1, no producer id, never twice: what a failover loses of it is lost. It makes logs differ."""
 
-    def __init__(self, world: World, number: int, key: Key, pace: float, until: float) -> None:
+    def __init__(self, world: PopulatedWorld, number: int, key: Key, pace: float, until: float) -> None:
         super().__init__(world, f"careless-{number}", number, key)
         self.pace = pace
         self.until = until
@@ -250,7 +250,7 @@ class CarelessProducer(Client):
 class Consumer(Client):
     """Reads on from where it is, below the watermark that the leader tells; what it is given must be true."""
 
-    def __init__(self, world: World, number: int, key: Key) -> None:
+    def __init__(self, world: PopulatedWorld, number: int, key: Key) -> None:
         super().__init__(world, f"consumer-{number}", number, key)
         self.position = 0
         # What it has read last, and of which epoch that was.

@@ -20,8 +20,8 @@ from tests.sim.world.network import Port
 
 if TYPE_CHECKING:
     from logeion.actors.metadata.image import PartitionChanged
+    from tests.sim.clients.population import PopulatedWorld
     from tests.sim.world.cluster_judge import Key, Truth
-    from tests.sim.world.world import World
 
 PRODUCE, METADATA, DELETE_RECORDS = 0, 3, 21
 # The first versions of Produce and Fetch that name topics by id.
@@ -34,7 +34,7 @@ OnAnswer = Callable[[Any], None]
 class GatewayClient(Client):
     """One connection at a time: to any gateway to ask who leads, then to one of the leader's host."""
 
-    def __init__(self, world: World, name: str, number: int, key: Key) -> None:
+    def __init__(self, world: PopulatedWorld, name: str, number: int, key: Key) -> None:
         super().__init__(world, name, number, key)
         chance = self.engine.random
         # Whether it believes nobody who knows less than it has heard.
@@ -223,7 +223,7 @@ class GatewayClient(Client):
 class Inspector(GatewayClient):
     """Asks one gateway in the end, when all is at rest, who leads: it must be who does."""
 
-    def __init__(self, world: World, number: int, key: Key, gateway: GatewayProcess) -> None:
+    def __init__(self, world: PopulatedWorld, number: int, key: Key, gateway: GatewayProcess) -> None:
         super().__init__(world, f"inspector-{number}", number, key)
         self._gateway = gateway
         self.answered = False
@@ -260,7 +260,7 @@ class Inspector(GatewayClient):
 class GatewaySender(GatewayClient):
     """What producers have in common."""
 
-    def __init__(self, world: World, name: str, number: int, key: Key) -> None:
+    def __init__(self, world: PopulatedWorld, name: str, number: int, key: Key) -> None:
         super().__init__(world, name, number, key)
         chance = self.engine.random
         self.version = chance.choice((9, 12, 13))
@@ -294,7 +294,7 @@ class GatewaySender(GatewayClient):
 class GatewayProducer(GatewaySender, Backlog):
     """Idempotent, acks=all: what is not acknowledged is sent again, in order, until it is."""
 
-    def __init__(self, world: World, number: int, key: Key, pace: float, until: float) -> None:
+    def __init__(self, world: PopulatedWorld, number: int, key: Key, pace: float, until: float) -> None:
         super().__init__(world, f"producer-{number}", number, key)
         self.producer_id = number
         self.pace = pace
@@ -390,7 +390,7 @@ class GatewayProducer(GatewaySender, Backlog):
 class GatewayCareless(GatewaySender):
     """acks=1 or 0, no producer id, never twice."""
 
-    def __init__(self, world: World, number: int, key: Key, pace: float, until: float) -> None:
+    def __init__(self, world: PopulatedWorld, number: int, key: Key, pace: float, until: float) -> None:
         super().__init__(world, f"careless-{number}", number, key)
         self.pace = pace
         self.until = until

@@ -16,12 +16,11 @@ from tests.sim.world.configs import PACE
 from tests.sim.world.coordinators import CoordinatorProcess
 from tests.sim.world.engine import Violated
 from tests.sim.world.group_gateways import GroupGateway
-from tests.sim.world.group_judge import GroupJudge
 from tests.sim.world.network import Port
 
 if TYPE_CHECKING:
+    from tests.sim.clients.population import PopulatedWorld
     from tests.sim.world.cluster_judge import Truth
-    from tests.sim.world.world import World
 
 MEMBERS_MAX = 4
 # The partition of which only the first commit of all, of nobody's, says something: a group with a position is kept when
@@ -227,9 +226,9 @@ class Site:
 class Groups:
     """All of them, and the offsets topic."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: PopulatedWorld) -> None:
         self.world = world
-        self.judge = GroupJudge(world)
+        self.judge = world.group_judge
         self.ids: Iterator[int] = iter(range(1, 1 << 62))
         self.sites: list[Site] = []
         self.until = 0.0

@@ -9,23 +9,12 @@ import random
 from collections.abc import Callable, Iterator
 from typing import Protocol
 
-import msgspec
-
 from logeion.actors import messages as m
 from logeion.actors.rules import consumer_protocol
 from logeion.wire import errors
+from tests.sim.world.configs import Pace
 
 NOT_COORDINATOR = errors.NotCoordinatorError.code
-
-
-class Pace(msgspec.Struct, frozen=True):
-    """How often a member says something, and how long it waits."""
-
-    beat_s: float = 0.5
-    session_ms: int = 6_000
-    rebalance_ms: int = 5_000
-    answer_s: float = 4.0
-    joined_s: float = 8.0
 
 
 class Surroundings(Protocol):

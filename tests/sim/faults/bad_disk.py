@@ -5,12 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from logeion.actors.metadata.image import PartitionChanged
 from tests.harness.disk import Inode
-from tests.sim.world.cluster_judge import Judge, Key, Truth
 from tests.sim.world.configs import DATA
 from tests.sim.world.disk import HostDisk
-from tests.sim.world.engine import Violated
 from tests.sim.world.quorum_judge import DIRECTORY
 
 if TYPE_CHECKING:
@@ -36,43 +33,8 @@ def restore(disk: HostDisk, saved: Snapshot, keep: tuple[str, ...] = ()) -> None
             file.sync()
 
 
-class BadDiskJudge(Judge):
-    """A spoiled replica may hold anything, until it enters the ISR again. No leader may begin without the truth."""
-
-    def __init__(self, world: World) -> None:
-        super().__init__(world)
-        # The spoiled replicas, and the last start of their host before the damage.
-        self.spoiled: dict[tuple[int, Key], int] = {}
-
-    def spoil(self, host: int) -> None:
-        for key in self.truths:
-            self.spoiled[host, key] = self.world.hosts[host].tree
-            self.replicas.pop((host, key), None)
-
-    def is_member(self, host: int, truth: Truth) -> bool:
-        return (host, truth.key) not in self.spoiled and super().is_member(host, truth)
-
-    def _partition_changed(self, before: PartitionChanged | None, record: PartitionChanged) -> None:
-        super()._partition_changed(before, record)
-        key = (record.topic_id, record.partition)
-        for host in record.isr:
-            tree = int(self.image.brokers[host].incarnation.rpartition(":")[2])
-            if self.spoiled.get((host, key), tree) < tree and host != record.leader:
-                del self.spoiled[host, key]
-                self.holds_truth(host, self.truths[key])
-
-    def begins(self, host: int, key: Key, epoch: int, log_start: int, high_watermark: int) -> None:
-        if self.spoiled.pop((host, key), None) is not None:
-            self.holds_truth(host, self.truths[key])
-
-    def published(self, *arguments) -> None:
-        super().published(*arguments)
-        for loss in self.image.losses.values():
-            raise Violated(f"a loss is reported: {loss}")
-
-
 class BadDisk:
-    """The faults. All damage strikes the same host."""
+    """The faults. All damage hits the same host."""
 
     def __init__(self, world: World, faults: Faults) -> None:
         self.world, self.faults, self.chance = world, faults, world.engine.random

@@ -19,16 +19,16 @@ from tests.sim.world.workers import WorkerProcess
 from tests.sim.world.world import TOPIC
 
 if TYPE_CHECKING:
+    from tests.sim.clients.population import PopulatedWorld
     from tests.sim.world.cluster_judge import Truth
     from tests.sim.world.gateways import GatewayProcess
     from tests.sim.world.hosts import Host
-    from tests.sim.world.world import World
 
 
 class Faults:
     """``until``: from then on nothing new goes wrong, and all is healed. Each seed has its own kinds."""
 
-    def __init__(self, world: World, until: float, pace: float) -> None:
+    def __init__(self, world: PopulatedWorld, until: float, pace: float) -> None:
         self.world = world
         self.until = until
         self.pace = pace

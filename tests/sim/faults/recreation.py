@@ -9,8 +9,8 @@ from logeion.actors import messages as m
 from tests.sim.world.world import TOPIC
 
 if TYPE_CHECKING:
+    from tests.sim.clients.population import PopulatedWorld
     from tests.sim.world.cluster_judge import Key
-    from tests.sim.world.world import World
 
 AGAIN_S = 0.4
 
@@ -18,7 +18,7 @@ AGAIN_S = 0.4
 class Recreation:
     """Asks until it is done; ``ask`` reaches some host's controller, or nobody; ``made`` is told of the new one."""
 
-    def __init__(self, world: World, ask: Callable[[m.Message], None], made: Callable[[], None]) -> None:
+    def __init__(self, world: PopulatedWorld, ask: Callable[[m.Message], None], made: Callable[[], None]) -> None:
         self.world = world
         self.busy = False
         self._ask = ask

@@ -4,11 +4,23 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+import msgspec
+
 from logeion.actors.settings import config
-from tests.sim.clients.members import Pace
 
 if TYPE_CHECKING:
     from tests.sim.world.hosts import Host
+
+
+class Pace(msgspec.Struct, frozen=True):
+    """How often a member says something, and how long it waits."""
+
+    beat_s: float = 0.5
+    session_ms: int = 6_000
+    rebalance_ms: int = 5_000
+    answer_s: float = 4.0
+    joined_s: float = 8.0
+
 
 DATA = "/data"
 PACE = Pace(beat_s=0.25, session_ms=1_500, rebalance_ms=1_200, answer_s=1.2, joined_s=3.0)

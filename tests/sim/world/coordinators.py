@@ -12,7 +12,6 @@ from tests.sim.world.system import SimSystem
 
 if TYPE_CHECKING:
     from logeion.actors.runtime.shell import Shell
-    from tests.sim.world.group_judge import GroupJudge
     from tests.sim.world.lanes import SimLane
     from tests.sim.world.network import Port
 
@@ -51,17 +50,11 @@ class OffsetsLeader(PartitionProcess):
     def hears(self, lane: SimLane, request: int, message: Any, payload: bytes) -> None:
         super().hears(lane, request, message, payload)
         if isinstance(message, m.Append):
-            self._judge.appending(message.epoch, message.writer, message.incarnation, payload)
+            self.world.group_judge.appending(message.epoch, message.writer, message.incarnation, payload)
         elif isinstance(message, m.OpenWriter):
-            self._judge.opening((self.name, lane, request), message)
+            self.world.group_judge.opening((self.name, lane, request), message)
 
     def says(self, lane: SimLane, request: int, message: Any) -> None:
         if isinstance(message, m.WriterOpened):
-            self._judge.opened((self.name, lane, request), self.key, message.end)
+            self.world.group_judge.opened((self.name, lane, request), self.key, message.end)
         super().says(lane, request, message)
-
-    @property
-    def _judge(self) -> GroupJudge:
-        groups = self.world.groups
-        assert groups is not None
-        return groups.judge

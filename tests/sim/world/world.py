@@ -1,4 +1,4 @@
-"""A whole cluster in one thread: hosts, network, clients and judge, for one seed."""
+"""A whole cluster in one thread: hosts, network and judges, for one seed."""
 
 from __future__ import annotations
 
@@ -11,12 +11,7 @@ from logeion.actors.rules.offsets_topic import OFFSETS_TOPIC
 from logeion.actors.runtime.shell import ActorSpec
 from logeion.log.checkpoints import decode_topic_id
 from logeion.wire.errors import MalformedError
-from tests.sim.clients.clients import CarelessProducer, Client, Consumer, Producer, make_batch
-from tests.sim.clients.gateway_clients import GatewayCareless, GatewayProducer, Inspector
-from tests.sim.clients.gateway_readers import GatewayConsumer
-from tests.sim.clients.groups import Groups
-from tests.sim.clients.wary import WaryConsumer
-from tests.sim.faults.bad_disk import BadDiskJudge
+from tests.sim.world.bad_disk_judge import BadDiskJudge
 from tests.sim.world.cluster_judge import Judge, Key, Truth
 from tests.sim.world.controllers import ControllerProcess
 from tests.sim.world.coordinators import CoordinatorProcess, OffsetsLeader
@@ -24,6 +19,7 @@ from tests.sim.world.engine import Engine, Stuck
 from tests.sim.world.gateway_judge import GatewayJudge
 from tests.sim.world.gateways import GatewayProcess
 from tests.sim.world.group_gateways import GroupGateway
+from tests.sim.world.group_judge import GroupJudge
 from tests.sim.world.hosts import Host
 from tests.sim.world.network import Network, Port
 from tests.sim.world.nodes import NodeProcess
@@ -123,20 +119,17 @@ class World:
             UncleanJudge(self) if settings.unclean else BadDiskJudge(self) if settings.bad_disk else Judge(self)
         )
         self.gateway_judge = GatewayJudge(self)
-        self._inspectors: list[Inspector] = []
         self.voters = tuple(range(1, settings.voters + 1))
         self.hosts = {number: Host(self, number) for number in range(1, settings.nodes + 1)}
         # Where voters come and go: each host's ``cluster.voters``, and who judges that.
         self.configured = dict.fromkeys(self.hosts, self.voters)
         self.quorum = QuorumJudge(self)
         self.admin = Process(self, "admin", host=99)
-        self.clients: list[Client] = []
         self.crashes: list[str] = []
         self.ids = 0
         # From now on no storage may be lost.
         self.keeps_storage = False
-        self.values = 0
-        self.groups = Groups(self) if settings.groups else None
+        self.group_judge = GroupJudge(self)
 
     def boot(self) -> None:
         """Start all hosts, wait until they are in, make the topic, wait until it is led."""
@@ -146,10 +139,6 @@ class World:
         self.run_until(lambda: sum(map(image.eligible, self.hosts)) == len(self.hosts), 20.0, "not all nodes are in")
         self.create_topic(TOPIC)
         self.run_until(self.all_led, 20.0, "a new topic is not led")
-        if self.groups is not None:
-            known = len(self.judge.truths)
-            self._create(self.groups.topic(), internal=True)
-            self.run_until(lambda: len(self.judge.truths) > known and self.all_led(), 20.0, "no offsets topic is led")
 
     def create_topic(self, name: str) -> None:
         """Ask for it."""
@@ -335,14 +324,6 @@ class World:
             return None
         return self.hosts[state.leader], state.leader_epoch
 
-    def batch(self, producer_id: int, sequence: int, count: int) -> bytes:
-        """A batch of values that nobody else sends."""
-        values = []
-        for _ in range(count):
-            self.values += 1
-            values.append(b"%d" % self.values * self.engine.random.randint(1, 6))
-        return make_batch(producer_id, sequence, values, 1_700_000_000_000 + int(self.engine.time * 1000))
-
     def fresh_id(self) -> str:
         """One that nobody has."""
         self.ids += 1
@@ -375,31 +356,3 @@ class World:
     def drained(self, host: Host) -> None:
         """A host that was to be stopped leads nothing any more."""
         self.note(f"host {host.number} is drained")
-
-    # Clients
-
-    def add_producer(self, key: Key, *, pace: float, until: float) -> Producer:
-        make = GatewayProducer if self.settings.gateways else Producer
-        producer = make(self, len(self.clients) + 1, key, pace, until)
-        self.clients.append(producer)
-        return producer
-
-    def add_careless(self, key: Key, *, pace: float, until: float) -> CarelessProducer:
-        make = GatewayCareless if self.settings.gateways else CarelessProducer
-        careless = make(self, len(self.clients) + 1, key, pace, until)
-        self.clients.append(careless)
-        return careless
-
-    def inspect_gateways(self) -> bool:
-        """Ask each of them, of each partition, who leads; True once all have answered."""
-        if not self._inspectors:
-            asked = [(key, gateway) for key in self.judge.truths for gateway in self.gateways()]
-            first = len(self.clients) + 1
-            self._inspectors = [Inspector(self, number, *request) for number, request in enumerate(asked, first)]
-        return all(inspector.done for inspector in self._inspectors)
-
-    def add_consumer(self, key: Key) -> Consumer:
-        make = GatewayConsumer if self.settings.gateways else WaryConsumer if self.settings.unclean else Consumer
-        consumer = make(self, len(self.clients) + 1, key)
-        self.clients.append(consumer)
-        return consumer
