@@ -22,7 +22,7 @@ from .system import System
 
 SYNCS = ("fdatasync", "sync_dir", "sync_all", "check_written")
 WRITES = ("pwritev", "copy")
-# The operations that each fault strikes, and their error. Without an error they are slow.
+# The operations that each fault hits, and their error. Without an error they are slow.
 DISK: dict[str, tuple[tuple[str, ...], int]] = {
     "disk-slow": (SYNCS[:3], 0),
     "disk-full": ((*WRITES, "mkdir", "space"), errno.ENOSPC),

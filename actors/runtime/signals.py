@@ -1,4 +1,4 @@
-"""Faults of processes. ``logeion chaos``, the fixtures and the chaos tests all strike by these functions."""
+"""Faults of processes. ``logeion chaos``, the fixtures and the chaos tests inject them by these functions."""
 
 from __future__ import annotations
 

@@ -227,7 +227,7 @@ class ScrubSection(Section, frozen=True, kw_only=True):
 
 
 class ChaosSection(Section, frozen=True, kw_only=True):
-    """Whether ``logeion chaos`` may strike this node. ``logeion up`` allows that unless it is told otherwise."""
+    """Whether ``logeion chaos`` may inject faults here. ``logeion up`` allows that unless it is told otherwise."""
 
     enabled: bool = False
 

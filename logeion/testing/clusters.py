@@ -161,7 +161,7 @@ class Cluster(Running):
         """
         self._touched = True
         if isinstance(target, Actor):
-            if self._inject(target, "kill"):
+            if self._inject_into(target, "kill"):
                 return
             signals.send([target.pid], signal.SIGKILL)
             _until(lambda: not living([target.pid]), WITHIN_S, lambda: f"the end of {target}")
@@ -181,7 +181,7 @@ class Cluster(Running):
         """
         self._touched = True
         if isinstance(target, Actor):
-            if self._inject(target, "pause"):
+            if self._inject_into(target, "pause"):
                 self._held.append(target)
             else:
                 signals.send([target.pid], signal.SIGSTOP)
@@ -207,7 +207,7 @@ class Cluster(Running):
             Order(verb="partition", targets=[_name(each_target) for each_target in (target, *more)], seconds=LASTING_S)
         )
 
-    def inflict(self, fault: HostVerb | NetworkVerb, node: int, *more: int, **amounts: Any) -> None:
+    def inject(self, fault: HostVerb | NetworkVerb, node: int, *more: int, **amounts: Any) -> None:
         """Gives these nodes a fault of disk, clock, processor or network, until ``heal``.
 
         ``fault`` is a verb of ``logeion chaos``, such as "disk-full". ``amounts`` are ``delay_ms``, ``jump_ms``,
@@ -216,6 +216,9 @@ class Cluster(Running):
         self._steer(
             Order(verb=fault, targets=[str(number) for number in (node, *more)], **{"seconds": LASTING_S, **amounts})
         )
+
+    # The name in release 0.2.0.
+    inflict = inject
 
     def flip(self, target: Actor) -> None:
         """Flips a bit in the log of this leader or follower, which its node then mends from the other replicas.
@@ -335,7 +338,7 @@ class Cluster(Running):
             raise AssertionError(refusal)
         self._faults_last = order.verb in LASTING or (self._faults_last and order.verb != "heal")
 
-    def _inject(self, target: Actor, how: How) -> bool:
+    def _inject_into(self, target: Actor, how: How) -> bool:
         """Have its node do this to one actor. Returns False for an actor that is a process, and gets a signal."""
         if target.id.partition("/")[0] not in SHARED:
             return False
@@ -352,7 +355,7 @@ class Cluster(Running):
     def _continue(self, target: int | Actor | None) -> None:
         for actor in [hold for hold in self._held if target is None or target in (hold, hold.node)]:
             self._held.remove(actor)
-            self._inject(actor, "resume")
+            self._inject_into(actor, "resume")
         for pid, node in list(self._paused.items()):
             if target is None or (target.pid == pid if isinstance(target, Actor) else target == node):
                 del self._paused[pid]

@@ -1,4 +1,4 @@
-"""What is done to a cluster on purpose. Each fault says when it struck and which partitions it can have held up."""
+"""What is done to a cluster on purpose. Each fault says when it began and which partitions it can have held up."""
 
 from __future__ import annotations
 

@@ -28,7 +28,7 @@ JOURNAL_AT_MB = 56
 
 
 class Ext4(Files):
-    """A mounted image. Its fault strikes just before the next sync. ``together``: logs may share a sync."""
+    """A mounted image. Its fault comes just before the next sync. ``together``: logs may share a sync."""
 
     def __init__(self, image: Path, holder: int) -> None:
         self.image, self.holder = image, holder
@@ -127,8 +127,8 @@ def test_every_log_hears_of_the_failure(disk: Ext4, fault: str, together: bool) 
     try:
         for log in logs:
             log.become_leader(1)
-        for strikes in ("", fault):
-            disk.fault = strikes
+        for injected in ("", fault):
+            disk.fault = injected
             for log, syncer in zip(logs, syncers, strict=True):
                 append(log, b"record")
                 syncer.sync(1, 6)

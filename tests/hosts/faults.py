@@ -30,7 +30,7 @@ TAKEN_OVER_S = 15.0
 JUMP_S = (1.0, 12 * 3600.0)
 SLOW_S, SLOWER = 5.0, 5
 DAMAGED_AT_ONCE, MENDED_S = 48, 60.0
-# Two faults at once: one of SECOND strikes while one of FIRST lasts. No pair breaks two disks.
+# Two faults at once: one of SECOND begins while one of FIRST lasts. No pair breaks two disks.
 HOST_IS_LOST = ("power_one", "unplug", "disk_read_only", "disk_write_error", "disk_sync_error")
 FIRST = (*HOST_IS_LOST, "split_halves", "split_bridge", "split_one_way", "packet_loss", "disk_full", "disk_slow")
 SECOND = ("power_one", "unplug", "split_halves", "disk_full", "disk_slow", "no_files", "process_kill")
@@ -75,7 +75,7 @@ class HostFaults(Faults):
         self.run = run
         self.effects: Counter[str] = Counter()
         self.broken: Counter[str] = Counter()
-        # The two faults that strike at once, and whether the second has begun.
+        # The two faults that come at once, and whether the second has begun.
         self._pair: tuple[str, str] | None = None
         self._second = False
         self._order_of_first: list[int] = []

@@ -18,7 +18,7 @@ def test_seeds_of_this_class_lose_what_they_may_and_nothing_else() -> None:
     tally = run_some((0, 12))
     assert tally.failed == []
     assert {f"mode {mode}" for mode in ("on", "switched", "asked")} <= tally.counts.keys()
-    for what in ("unclean", "lost_acks", "resets", "acks", "fault leave_behind", "fault strike"):
+    for what in ("unclean", "lost_acks", "resets", "acks", "fault leave_behind", "fault fail_eligible"):
         assert tally.counts[what] > 2, what
 
 

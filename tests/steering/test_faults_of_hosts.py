@@ -1,4 +1,4 @@
-"""Each fault of a disk, a clock, a processor or a network strikes, and ends. Times are only ever lower bounds."""
+"""Each fault of a disk, a clock, a processor or a network begins, and ends. Times are only ever lower bounds."""
 
 import asyncio
 import math
@@ -56,14 +56,14 @@ def test_a_replica_on_a_failing_disk_leaves_the_isr_until_heal(cluster, run, top
 
 def test_a_leader_with_a_full_disk_hands_over_and_its_node_learns_the_new_leader(cluster, topic, send):
     node = cluster.leader(topic)
-    cluster.inflict("disk-full", node)
+    cluster.inject("disk-full", node)
     send()
     eventually(lambda: (f"partition/{topic}-0", node) not in [(a["id"], a["node"]) for a in cluster.actors()], "leads")
     assert cluster.leader(topic) != node
 
 
 def test_a_slow_disk_delays_acknowledgements(cluster, topic, send):
-    cluster.inflict("disk-slow", 1, 2, 3, delay_ms=250)
+    cluster.inject("disk-slow", 1, 2, 3, delay_ms=250)
     began = time.monotonic()
     send()
     assert time.monotonic() - began >= 0.25
@@ -95,7 +95,7 @@ def test_a_node_without_open_files_answers_no_new_client_until_heal(cluster):
     def answers():
         return serves(cluster.address(2), 1.0)
 
-    cluster.inflict("no-files", 2)
+    cluster.inject("no-files", 2)
     assert not answers()
     cluster.heal()
     eventually(answers, "the node stays deaf")

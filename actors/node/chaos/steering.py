@@ -26,6 +26,7 @@ from ... import messages as m
 from ...kinds import kind_of
 from ...lanes.kept_lane import raise_errors
 from ...lanes.lane import Lane, LaneError, RefusedError
+from ...lanes.pool import LanePool
 from ...lanes.stream import Frame
 from ...runtime import node_faults
 from ...runtime.shell import Shell
@@ -47,7 +48,7 @@ class NodeSteering:
         self._shell, self._state, self._node = shell, state, state.node
         self.inspector = inspector
         self.injector = injector
-        self._peers: dict[int, Lane] = {}
+        self._peers = LanePool(shell.loop, self._dial)
         self._answering: set[asyncio.Task[None]] = set()
 
     def note(self, message: m.Message) -> None:
@@ -176,26 +177,25 @@ class NodeSteering:
         timeout_s = timeout_s or (FENCED_S if self._is_fenced(node) else ASK_S)
         try:
             async with asyncio.timeout(timeout_s):
-                return await (await self._lane_to(node)).request(message, timeout_s=timeout_s)
+                return await (await self._peers.lane(node)).request(message, timeout_s=timeout_s)
         except RefusedError as error:
             raise HttpError(503, error.reason) from error
         except (OSError, LaneError) as error:
-            cause = "connection refused" if isinstance(error, ConnectionRefusedError) else str(error) or "timed out"
+            cause = str(error) or "timed out"
+            if self._peers.get(node) is None:
+                self._peers.retire(node, cause)  # the next question does not wait for a dial that hangs
             if f"no {m.STEERING} here" in cause:
                 cause = "it runs an older release"
             raise HttpError(503, f"node {node} does not answer: {cause}", "see `logeion cluster health`") from error
 
-    async def _lane_to(self, node: int) -> Lane:
-        if node not in self._peers or self._peers[node].closed:
-            broker = self._state.image.brokers.get(node)
-            if broker is None or not self._shell.config.cluster.voters:
-                raise LaneError("it is not in the cluster")
-            lane = await self._shell.system.dial_host(broker.cluster_host, broker.cluster_port, m.STEERING)
-            if node in self._peers and not self._peers[node].closed:
-                lane.close("another question has dialled meanwhile")
-            else:
-                self._peers[node] = lane
-        return self._peers[node]
+    async def _dial(self, node: int) -> Lane:
+        broker = self._state.image.brokers.get(node)
+        if broker is None or not self._shell.config.cluster.voters:
+            raise LaneError("it is not in the cluster")
+        try:
+            return await self._shell.system.dial_host(broker.cluster_host, broker.cluster_port, m.STEERING)
+        except ConnectionRefusedError as error:
+            raise LaneError("connection refused") from error
 
     def on_lane(self, lane: Lane) -> None:
         """The Node of another host has dialled."""

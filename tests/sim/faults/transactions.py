@@ -52,7 +52,7 @@ class StepFaults(Faults):
         self._steps_to_failover = self.engine.random.randint(20, 160) if world.settings.replicas > 1 else inf
 
     def step(self, process: Process, port: Port, message: Any, *, says: bool) -> None:
-        """Perhaps strike. A message that the process says may leave before the blow."""
+        """Perhaps inject a fault. A message that the process sends may leave before the fault."""
         chance = self.engine.random
         if not isinstance(message, STEPS) or self.engine.time >= self.until:
             return

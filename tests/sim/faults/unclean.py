@@ -70,7 +70,7 @@ class Losses:
         faults = self.faults
         found: list[tuple[float, Callable[[], None]]] = [
             (6, self.leave_behind),
-            (2, self.strike),
+            (2, self.fail_eligible),
             (1, self.break_members),
             (1, self.wish),
             (1, faults.kill_leader),
@@ -173,7 +173,7 @@ class Losses:
         self.engine.after(chance.uniform(0.0, 0.4), away.start)
         self.engine.after(chance.uniform(0.0, 0.6), self._fail_all, key)
 
-    def strike(self) -> None:
+    def fail_eligible(self) -> None:
         """All who may lead go, be there others or not."""
         truth = self.faults.a_truth()
         if truth is not None:
