@@ -182,8 +182,6 @@ class NodeSteering:
             raise HttpError(503, error.reason) from error
         except (OSError, LaneError) as error:
             cause = str(error) or "timed out"
-            if self._peers.get(node) is None:
-                self._peers.retire(node, cause)  # the next question does not wait for a dial that hangs
             if f"no {m.STEERING} here" in cause:
                 cause = "it runs an older release"
             raise HttpError(503, f"node {node} does not answer: {cause}", "see `logeion cluster health`") from error
