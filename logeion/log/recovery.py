@@ -95,7 +95,7 @@ class Recovery:
         trusted = point.offset if point is not None else segments.peekitem(0)[0]
         saved_end = self._synced_end()
         if (host_crash or sync_failed) and not clean:
-            if not host_crash:
+            if not host_crash or last.base < trusted:
                 self._drop_failed_roll(segments)
             check_from = trusted if host_crash else max(trusted, saved_end)
             next_offset = self._check_all(segments, check_from, rolled=point is not None)

@@ -386,6 +386,19 @@ def test_accepting_a_cut_keeps_the_records_past_the_empty_segment_of_a_failed_ro
     assert list(records_of(Log.open(DIRECTORY, log.config, files=disk, now_ms=0, accept_cut=True))) == [0, 1, 2, 3]
 
 
+def test_a_host_crash_keeps_the_records_past_the_empty_segment_of_a_failed_roll(disk: MemoryDisk) -> None:
+    log = open_log(disk, segment_bytes=10**7)
+    log.become_leader(1)
+    for _ in range(4):
+        append(log, b"x")
+    log.sync()
+    log.durability.write_recovery_point(3)
+    disk.replace_file(f"{DIRECTORY}/{1:020d}.log", b"", durable=True)
+    disk.crash_host("lost", "kept")
+    log = open_log(disk)
+    assert log.end_offset == 4 and list(records_of(log)) == [0, 1, 2, 3]
+
+
 def test_a_directory_in_use_is_refused(disk: MemoryDisk, log: Log) -> None:
     with pytest.raises(StorageError, match="in use by another process") as raised:
         open_log(disk)
