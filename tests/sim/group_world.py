@@ -162,11 +162,15 @@ class World:
             self.after(self.random.uniform(0, 2), self.add_member)
         self.after(1.0, self.fault)
         self.after(0.05, self.tick)
-        end = self.faults_until + 60.0
-        while self.events and self.time < end:
+        self.wait(lambda: self.time >= self.faults_until + 60.0)
+        self.check_settled()
+
+    def wait(self, condition: Callable[[], object]) -> None:
+        while not condition():
+            if self.time > self.faults_until + 60.0:
+                raise Stuck("it did not come about")
             self.time, _, what = heapq.heappop(self.events)
             what()
-        self.check_settled()
 
     def tick(self) -> None:
         if self.host is not None:

@@ -17,8 +17,9 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.sim import cluster_world, raft_world
+from tests.sim import cluster_world, group_world, raft_world
 from tests.sim import test_bad_copies as copies
+from tests.sim import test_group_world as group
 from tests.sim import test_groups_on_cluster as members
 from tests.sim import test_scenarios_disks as disks
 from tests.sim import test_scenarios_gateways as gateways
@@ -138,6 +139,16 @@ SCENARIOS: dict[Callable[[], None], list[Plant]] = {
     ],
     raft.test_an_entry_of_an_earlier_term_is_committed_only_with_one_of_the_new_term: [
         Plant(cluster.commit_by_count, "by count alone", RAFT),
+        Plant(voters.commits_alone, "on the disks of .* alone", RAFT),
+    ],
+    raft.test_a_voter_that_lacks_a_committed_entry_is_not_elected_even_by_one_that_has_lost_its_disk: [
+        Plant(voters.blind_pre_vote, "though its own log ends at", RAFT),
+        Plant(voters.blind_vote, "without what is committed", RAFT),
+        Plant(voters.blank_vote_counts, "without what is committed", RAFT),
+    ],
+    raft.test_the_lease_of_a_leader_that_resigns_or_hangs_is_over_before_the_next_one_leads: [
+        Plant(voters.resigns_but_leads, "still has its lease", RAFT),
+        Plant(voters.lease_without_majority, "still has its lease", RAFT),
     ],
     raft.test_a_late_copy_of_an_append_takes_nothing_back: [
         Plant(cluster.truncate_committed, "its log ends at", RAFT),
@@ -181,6 +192,10 @@ SCENARIOS: dict[Callable[[], None], list[Plant]] = {
     ],
     gateways.test_a_gateway_takes_no_old_snapshot_from_a_controller_that_restarts_without_a_quorum: [
         Plant(cluster.older_snapshot, "gateway.* goes back", GATEWAYS),
+    ],
+    group.test_a_classic_member_commits_and_then_shares_its_partitions_with_one_of_the_consumer_protocol: [
+        Plant(groups.commit_not_logged, "is not in the log", group_world.run_seed),
+        Plant(groups.assignments_forgotten, "was given .* while", group_world.run_seed),
     ],
     members.test_a_dead_coordinators_late_append_is_refused: [
         Plant(cluster.late_append, "late append", GROUPS),

@@ -1,4 +1,4 @@
-"""The group's machine in the simulator, and proof that the simulator's judges can see."""
+"""The group's machine in the simulator."""
 
 from __future__ import annotations
 
@@ -6,13 +6,12 @@ from collections.abc import Callable
 
 import pytest
 
-from logeion.actors.coordinator import migration
 from logeion.actors.coordinator.machine import GroupMachine
-from logeion.actors.coordinator.offsets import Offsets
 from logeion.actors.messages import Message
-from logeion.actors.rules.consumer_protocol import Assignment, Subscription
 from logeion.wire import errors
+from tests.sim.clients.members import ClassicMember, ConsumerMember
 from tests.sim.group_world import PROTOCOLS, Violated, World, run_seed
+from tests.sim.stage import SEED
 
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
@@ -28,34 +27,20 @@ def test_one_seed_is_one_history(protocol: str) -> None:
     assert first.log.records == second.log.records
 
 
-def caught(protocol: str) -> str:
-    """The violation the planted bug causes within 300 seeds."""
-    for seed in range(300):
-        try:
-            run_seed(seed, protocol=protocol)
-        except Violated as violation:
-            return str(violation)
-    raise AssertionError("300 seeds ran clean over a planted bug")
-
-
-def test_forgetting_what_classic_members_hold_when_the_protocol_changes_is_caught(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr(migration, "read_assignment", lambda data: Assignment([]))
-    monkeypatch.setattr(migration, "read_subscription", lambda data: Subscription(0, ["t"]))
-    assert "was given" in caught("both")
+def test_a_classic_member_commits_and_then_shares_its_partitions_with_one_of_the_consumer_protocol() -> None:
+    world = World(SEED, protocol="both")
+    world.faults_until = 0.0
+    world.tick()
+    classic, consumer = world.members = [ClassicMember(world, 0, None), ConsumerMember(world, 1, None)]
+    classic.start()
+    world.wait(lambda: world.acks)
+    consumer.start()
+    world.wait(lambda: len(classic.owned) == len(consumer.owned) > 0)
+    world.check_settled()
 
 
 def test_a_group_changes_its_protocol_again_and_again() -> None:
     assert sum(run_seed(seed, protocol="both").changes for seed in range(20)) > 10
-
-
-def test_answering_before_the_commit_is_in_the_log_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    def forgetful(self: Offsets, offsets: object, now: object, pending: bool) -> tuple[list[object], list[int]]:
-        return [], [0 for _ in offsets]  # type: ignore[attr-defined]
-
-    monkeypatch.setattr(Offsets, "commit", forgetful)
-    assert "is not in the log" in caught("classic")
 
 
 def test_a_machine_that_replays_its_log_stands_where_it_stood() -> None:

@@ -1,17 +1,15 @@
-"""The metadata quorum's Raft in the simulator, and proof that the simulator's judges can see."""
+"""The metadata quorum's Raft in the simulator."""
 
 from __future__ import annotations
 
 import pytest
 
-from logeion.actors.controller.raft import election
-from logeion.actors.controller.raft import leader as raft_leader
-from logeion.actors.controller.raft.effects import AppendLog, Effects, SaveVote
+from logeion.actors.controller.raft.effects import AppendLog, SaveVote
 from logeion.actors.controller.raft.machine import Raft
 from logeion.actors.controller.raft.roles import Leader
-from logeion.actors.controller.raft.state import RaftSettings, Stored, Voter
-from logeion.actors.messages.quorum import AskVote, Elapsed, Entry, Proposal, Propose, Snapshot
-from tests.sim.raft_world import Violated, World, run_seed
+from logeion.actors.controller.raft.state import RaftSettings, Stored
+from logeion.actors.messages.quorum import Elapsed, Entry, Proposal, Propose, Snapshot
+from tests.sim.raft_world import World, run_seed
 
 
 def test_no_seed_breaks_an_invariant() -> None:
@@ -34,57 +32,6 @@ def test_one_voter_elects_itself_and_commits_in_the_step_that_proposes() -> None
     assert proposed.writes == [AppendLog([Entry(1, 1, 2, b"a"), Entry(3, 1, 1, b"b")])]
     assert proposed.committed == [Entry(1, 1, 2, b"a"), Entry(3, 1, 1, b"b")]
     assert not proposed.before and not proposed.after
-
-
-def caught(seeds: int = 2_000) -> str:
-    """The violation that the planted bug causes."""
-    for seed in range(seeds):
-        try:
-            run_seed(seed)
-        except Violated as violation:
-            return str(violation)
-    raise AssertionError(f"{seeds} seeds ran clean over a planted bug")
-
-
-def test_acting_on_an_uncommitted_record_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(raft_leader, "committable", lambda voter, leader: voter.log.end)
-    assert "alone" in caught()
-
-
-def test_a_pre_vote_without_a_look_at_the_log_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    honest = election.is_fresh
-    monkeypatch.setattr(election, "is_fresh", lambda voter, ask: ask.pre or honest(voter, ask))
-    assert "though its own log ends at" in caught()
-
-
-def test_a_vote_without_a_look_at_the_log_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    def blind(voter: Voter, message: AskVote) -> bool:
-        return True
-
-    monkeypatch.setattr(election, "is_fresh", blind)
-    monkeypatch.setattr("tests.sim.raft_judge.Judge.voted", lambda *_: None)
-    assert "without what is committed" in caught()
-
-
-def test_a_lease_without_a_majority_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(raft_leader, "lease_until", lambda voter, leader, now: now + voter.settings.lease_s)
-    assert "still has its lease" in caught()
-
-
-def test_a_leader_that_resigns_but_goes_on_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    honest = raft_leader.resign
-
-    def reluctant(voter: Voter, leader: Leader, now: float, out: Effects) -> None:
-        honest(voter, leader, now, out)
-        voter.role = leader
-
-    monkeypatch.setattr(raft_leader, "resign", reluctant)
-    assert "still has its lease" in caught()
-
-
-def test_the_vote_of_a_lost_disk_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Voter, "wins", lambda self, granted, blank: self.is_majority(granted))
-    assert "without what is committed" in caught()
 
 
 def test_a_world_has_what_the_seeds_are_for() -> None:

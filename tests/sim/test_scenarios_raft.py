@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from logeion.actors.messages.quorum import AppendEntries, AskVote, Compact, Proposal, Propose, Told
+from logeion.actors.messages.quorum import AppendEntries, AskVote, Compact, Proposal, Propose, Resign, Told
 from tests.sim.raft_world import Host, World
 from tests.sim.stage import SEED
 
@@ -14,6 +14,7 @@ class RaftStage(World):
         super().__init__(SEED, voters=3)
         self.faults_until = self.compacts = 0.0
         self.sent: list[tuple[int, Told]] = []
+        self.never_stands: Host | None = None
         self.hosts = {number: self.hosts[number] for number in self.voters}
         for host in self.hosts.values():
             host.start()
@@ -24,7 +25,11 @@ class RaftStage(World):
 
     def send(self, sender: int, to: int, message: Told) -> None:
         self.sent.append((to, message))
-        super().send(sender, to, message)
+        if not (isinstance(message, AskVote) and self.hosts[sender] is self.never_stands):
+            super().send(sender, to, message)
+
+    def cut_off(self, host: Host) -> None:
+        self.cut = {pair for number in self.voters for pair in ((host.number, number), (number, host.number))}
 
     def commit(self) -> None:
         """Propose something, and wait until all voters have applied it."""
@@ -80,3 +85,28 @@ def test_a_snapshot_keeps_the_entries_behind_it() -> None:
     stage.commit()
     stage.tell(follower, compact)
     assert (follower.raft.log.start, follower.raft.log.end) == (compact.end, stage.judge.end)
+
+
+def test_a_voter_that_lacks_a_committed_entry_is_not_elected_even_by_one_that_has_lost_its_disk() -> None:
+    stage = RaftStage()
+    behind, other = stage.followers
+    stage.cut_off(behind)
+    stage.tell(stage.leader, Propose([Proposal(1, b"missed")]))
+    stage.wait(lambda: stage.judge.history[-1].data == b"missed")
+    stage.cut_off(stage.leader)
+    stage.never_stands, began = other, stage.time
+    stage.wait(lambda: stage.time > began + 5)
+    stage.replace_disk(other.number, stage.leader)
+    stage.wait(lambda: stage.time > began + 12)
+    assert other.disk.blank and not stage.leaders()
+
+
+def test_the_lease_of_a_leader_that_resigns_or_hangs_is_over_before_the_next_one_leads() -> None:
+    stage = RaftStage()
+    stage.cut = {(follower.number, stage.leader.number) for follower in stage.followers}
+    stage.tell(stage.leader, Resign())
+    stage.wait(lambda: stage.judge.last_term > stage.leader.raft.term)
+    [stage.leader], stage.cut = stage.leaders(), set()
+    stage.commit()
+    stage.leader.busy = True
+    stage.wait(lambda: stage.judge.last_term > stage.leader.raft.term)

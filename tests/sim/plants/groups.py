@@ -1,4 +1,4 @@
-"""The patches of ``planted`` for groups on a whole cluster; two more are in ``plants``, for a group alone, too."""
+"""The patches of ``planted`` for groups; two more are in ``cluster``."""
 
 from __future__ import annotations
 
@@ -6,10 +6,13 @@ from typing import Any
 
 import pytest
 
+from logeion.actors.coordinator import migration
 from logeion.actors.coordinator.classic import ClassicGroup
 from logeion.actors.coordinator.consumer import ConsumerGroup
 from logeion.actors.coordinator.group_service import GroupService
+from logeion.actors.coordinator.offsets import Offsets
 from logeion.actors.coordinator.step import Step
+from logeion.actors.rules.consumer_protocol import Assignment, Subscription
 from logeion.actors.storage.tail import Tail
 
 
@@ -68,3 +71,14 @@ def answers_first(patch: pytest.MonkeyPatch) -> None:
         honest(self, step)
 
     patch.setattr(GroupService, "follow", follow)
+
+
+def commit_not_logged(patch: pytest.MonkeyPatch) -> None:
+    """A commit is acknowledged without a record."""
+    patch.setattr(Offsets, "commit", lambda self, offsets, now, pending: ([], [0 for _ in offsets]))
+
+
+def assignments_forgotten(patch: pytest.MonkeyPatch) -> None:
+    """A group that changes its protocol forgets what its classic members hold."""
+    patch.setattr(migration, "read_assignment", lambda data: Assignment([]))
+    patch.setattr(migration, "read_subscription", lambda data: Subscription(0, ["t"]))

@@ -1,4 +1,4 @@
-"""Bugs of a quorum whose voters come and go, for ``planted``: one function a bug, undone by its ``MonkeyPatch``."""
+"""Bugs of the quorum's voters, for ``planted``: one function a bug, undone by its ``MonkeyPatch``."""
 
 from __future__ import annotations
 
@@ -9,8 +9,9 @@ import pytest
 
 from logeion.actors.controller import member
 from logeion.actors.controller.member import Answer, Member
+from logeion.actors.controller.raft import election
 from logeion.actors.controller.raft import leader as raft_leader
-from logeion.actors.controller.raft.state import Stored
+from logeion.actors.controller.raft.state import Stored, Voter
 from logeion.actors.controller.storage import DIRECTORY, VoterStorage
 from logeion.actors.messages import ChangeVoters, Recorded
 from logeion.log.sync import SyncHandle
@@ -94,3 +95,41 @@ def remembers_nothing_lost(patch: pytest.MonkeyPatch) -> None:
         return msgspec.structs.replace(honest(self, me, voters), blank=False)
 
     patch.setattr(VoterStorage, "open", open_it)
+
+
+def commits_alone(patch: pytest.MonkeyPatch) -> None:
+    """A leader commits what only its own log has."""
+    patch.setattr(raft_leader, "committable", lambda voter, leader: voter.log.end)
+
+
+def blind_pre_vote(patch: pytest.MonkeyPatch) -> None:
+    """A pre-vote is granted without a look at the log."""
+    honest = election.is_fresh
+    patch.setattr(election, "is_fresh", lambda voter, ask: ask.pre or honest(voter, ask))
+
+
+def blind_vote(patch: pytest.MonkeyPatch) -> None:
+    """A vote is granted without a look at the log. The judge of votes is silent, so that of leaders must object."""
+    patch.setattr(election, "is_fresh", lambda voter, ask: True)
+    patch.setattr("tests.sim.raft_judge.Judge.voted", lambda *_: None)
+
+
+def blank_vote_counts(patch: pytest.MonkeyPatch) -> None:
+    """A candidate counts the vote of a lost disk like any other."""
+    patch.setattr(Voter, "wins", lambda self, granted, blank: self.is_majority(granted))
+
+
+def lease_without_majority(patch: pytest.MonkeyPatch) -> None:
+    """A leader renews its lease though nobody answers."""
+    patch.setattr(raft_leader, "lease_until", lambda voter, leader, now: now + voter.settings.lease_s)
+
+
+def resigns_but_leads(patch: pytest.MonkeyPatch) -> None:
+    """A leader that has resigned goes on."""
+    honest = raft_leader.resign
+
+    def resign(voter: Voter, leader: Any, now: float, out: Any) -> None:
+        honest(voter, leader, now, out)
+        voter.role = leader
+
+    patch.setattr(raft_leader, "resign", resign)
