@@ -31,7 +31,8 @@ console/test_proxy.py
 console/test_security_metrics.py::test_the_alerts_fire
 deploy/test_containers.py
 host/test_broken_ext4.py
-hosts/
+hosts/test_deployment.py
+hosts/test_hosts.py
 interop/
 soak/
 steering/test_shell_in_tmux.py

@@ -24,8 +24,9 @@ def test_no_seed_breaks_a_rule_of_transactions() -> None:
     assert {"actor_dies", "worker_dies", "host_dies", "host_is_replaced", "marker_is_late"} <= set(report.faults)
 
 
-def test_one_seed_is_one_history() -> None:
-    first, second = TransactionWorld(20), TransactionWorld(20)
+@pytest.mark.parametrize("seed", [0, 1, 2, 3, 20])
+def test_one_seed_keeps_the_rules_and_is_one_history(seed: int) -> None:
+    first, second = TransactionWorld(seed), TransactionWorld(seed)
     tell(first)
     tell(second)
     assert first.digest() == second.digest()
