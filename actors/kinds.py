@@ -80,6 +80,8 @@ _ROWS = (
     ),
 )
 KINDS: dict[str, Kind] = {kind.name: kind for kind in _ROWS}
+# The topics beside whose leaders the actors of some kind run.
+COMPANION_TOPICS = frozenset(kind.topic for kind in _ROWS if kind.topic)
 
 
 def placed(*placements: Placement) -> tuple[str, ...]:

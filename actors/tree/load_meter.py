@@ -9,8 +9,8 @@ from collections.abc import Callable, Mapping
 
 from logeion.log.steps import Steps
 
+from ..kinds import COMPANION_TOPICS
 from ..messages import WorkerBusy
-from ..rules.topic_names import INTERNAL_TOPICS
 from ..runtime.resident import Resident
 
 PERIOD_S = 2.0
@@ -54,8 +54,8 @@ class LoadMeter:
             worked, resident.loop.worked_s = resident.loop.worked_s, 0.0
             resident.loop.worked_before_s += worked
             total += worked
-            # The move of an internal topic's partition would start its coordinators again.
-            if worked and resident.spec.kind == "partition" and resident.spec.topic not in INTERNAL_TOPICS:
+            # The move of a leader would start the actors beside it again.
+            if worked and resident.spec.kind == "partition" and resident.spec.topic not in COMPANION_TOPICS:
                 (heapq.heappush if len(busiest) < BUSIEST else heapq.heappushpop)(
                     busiest, (worked, resident.spec.actor)
                 )
