@@ -372,8 +372,8 @@ class Member:
                 acts.answers.append(Answer(pending.ticket, pending.answer))
             self._answer_change(raft, acts)
             if self._reads and raft.lease_until(now) > now:
-                told = described(raft, self.image.brokers, self._machine.followed, now)
-                acts.answers += [Answer(read.ask.ticket, told) for read in self._reads]
+                quorum = described(raft, self.image.brokers, self._machine.followed, now)
+                acts.answers += [Answer(read.ask.ticket, quorum) for read in self._reads]
                 self._reads.clear()
             return
         if not self._relayed and not self._waiting:
@@ -470,8 +470,8 @@ class Member:
         if self._unknown_voters():
             # Before anything else is decided: when a voter is removed, the observers that follow it must know the other
             # voters.
-            told = machine.know_voters(raft.log.voters)
-            self._run(Propose([Proposal(len(told), self._around.pack(told))]), now, acts)
+            records = machine.know_voters(raft.log.voters)
+            self._run(Propose([Proposal(len(records), self._around.pack(records))]), now, acts)
             return
         proposals: list[Proposal] = []
         while self._waiting and len(proposals) < DECIDED_AT_ONCE - 1:

@@ -69,9 +69,9 @@ def owner(kind: kafka.Kind, key: kafka.AnyKey) -> Key:
 def split(record: GroupRecord) -> list[Part]:
     """The parts of a record. A tombstone has none."""
     match record.key, record.value:
-        case OffsetKey() as key, OffsetValue() as one:
-            value = kafka.OffsetCommit(one.offset, one.leader_epoch, one.metadata, one.commit_time_ms)
-            return [Part(kafka.OfPartition(key.group, key.topic, key.partition), value, bytes.fromhex(one.topic_id))]
+        case OffsetKey() as key, OffsetValue() as saved:
+            value = kafka.OffsetCommit(saved.offset, saved.leader_epoch, saved.metadata, saved.commit_time_ms)
+            return [Part(kafka.OfPartition(key.group, key.topic, key.partition), value, bytes.fromhex(saved.topic_id))]
         case GroupKey(group), ClassicValue() as classic:
             return [_split_classic(group, classic)]
         case GroupKey(group), ConsumerValue() as consumer:

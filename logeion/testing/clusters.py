@@ -372,9 +372,9 @@ class Cluster(Running):
 
     def _controller(self) -> int | None:
         """The node of the leading controller, according to most of the running nodes."""
-        told = Counter(seen.controller_id for seen in self._views().values() if seen is not None)
+        controllers = Counter(seen.controller_id for seen in self._views().values() if seen is not None)
         running = self._running()
-        return next((node for node, _ in told.most_common() if node in running), None)
+        return next((node for node, _ in controllers.most_common() if node in running), None)
 
     def _shown_actors(self) -> str:
         return ", ".join(str(row["id"]) for row in self.actors())

@@ -50,7 +50,7 @@ def run_elsewhere(body: str) -> subprocess.CompletedProcess[str]:
 def test_every_module_of_the_package_imports(package: str) -> None:
     done = run_elsewhere(
         f"package = importlib.import_module({package!r})\n"
-        "names = [one.name for one in pkgutil.walk_packages(package.__path__, package.__name__ + '.')]\n"
+        "names = [module.name for module in pkgutil.walk_packages(package.__path__, package.__name__ + '.')]\n"
         "assert len(names) > 5, names\n"
         "for name in names: importlib.import_module(name)\n"
     )

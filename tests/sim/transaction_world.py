@@ -150,7 +150,7 @@ class TransactionWorld(ClusterWorld):
         reader.begin(reader.browse())
         self.run_until(lambda: not self.is_producing or not self.is_faulty, 2 * FAULTY_S)
         faults.until = self.engine.time
-        # The late requests arrive, and the blows that are under way fall.
+        # The late requests arrive, and the faults that are under way take effect.
         self.run(max(self.engine.time + 0.1, faults.busy_until))
         faults.heal()
         self.last_judgement()

@@ -83,12 +83,12 @@ class HeldLane:
 
     def __init__(self, verb):
         self.got, self.loop = [], Loop()
-        self.hindrances = network_faults.NetworkFaults(self.loop)
-        self.hindrances.change([fault(verb, Target(1))])
+        self.faults = network_faults.NetworkFaults(self.loop)
+        self.faults.change([fault(verb, Target(1))])
 
     def arrive(self, data):
         scratch = bytearray(data)
-        assert self.hindrances.holds(self, 0, m.Ping(), Frame(memoryview(scratch), None))
+        assert self.faults.holds(self, 0, m.Ping(), Frame(memoryview(scratch), None))
         scratch[:] = bytes(len(data))
 
     def heard(self, number, message, frame, released):
@@ -104,7 +104,7 @@ def test_delayed_messages_keep_their_order_and_their_bytes():
         lane.loop.advance(0.25)
         lane.arrive(data)
     assert lane.got == [b"a"]
-    lane.hindrances.change([])
+    lane.faults.change([])
     assert lane.got == [b"a", b"b", b"c"] and not lane.loop.timers
 
 
@@ -116,7 +116,7 @@ def test_a_partition_loses_messages_only_with_their_lane(monkeypatch, seconds, h
     lane.arrive(b"b")
     lane.loop.advance(seconds)
     assert not lane.got
-    lane.hindrances.change([])
+    lane.faults.change([])
     assert (lane.closed, lane.got) == (lost, [] if lost else [b"a", b"b"])
 
 
@@ -134,7 +134,7 @@ def test_a_partition_loses_messages_only_with_their_lane(monkeypatch, seconds, h
         (fault("delay", Target(1, LEADER.actor)), hello("node/1", 1), 0),
     ],
 )
-def test_a_fault_hinders_only_the_lanes_of_its_targets(affected, peer, expected):
+def test_a_fault_affects_only_the_lanes_of_its_targets(affected, peer, expected):
     assert network_faults.delay_s([affected], LEADER, peer) == expected
 
 

@@ -41,7 +41,7 @@ class StepFaults(Faults):
         self._left = 3
         # The calm must not begin before a host that is cut off has been replaced.
         self.busy_until = 0.0
-        self._blows = {
+        self._step_faults = {
             self.actor_dies: 4.0,
             self.worker_dies: 1,
             self.host_dies: 0.7,
@@ -58,23 +58,23 @@ class StepFaults(Faults):
             return
         self._steps_to_failover -= 1
         if self._steps_to_failover <= 0 and not says and self.world.voters != (process.host,):
-            self._steps_to_failover, blow = inf, self.host_is_replaced
+            self._steps_to_failover, fault = inf, self.host_is_replaced
         elif says and isinstance(message, m.WriteMarker) and chance.random() < 0.15:
-            blow = self.marker_is_late
+            fault = self.marker_is_late
         elif isinstance(message, m.VerifyTransaction) and chance.random() < 0.3:
-            blow = self.answer_is_late
+            fault = self.answer_is_late
         elif isinstance(message, m.WriteMarker) and not says and not port.local and chance.random() < self._share:
-            blow = self.host_dies
+            fault = self.host_dies
         elif self._left and chance.random() < self._share:
             self._left -= 1
-            blow = chance.choices(list(self._blows), list(self._blows.values()))[0]
+            fault = chance.choices(list(self._step_faults), list(self._step_faults.values()))[0]
         else:
             return
         step = f"{process.hello.kind} {'says' if says else 'hears'} {type(message).__name__}"
-        for name in (step, blow.__name__):
+        for name in (step, fault.__name__):
             self.counts[name] = self.counts.get(name, 0) + 1
-        self.world.note(f"{process.name}: {step}, and {blow.__name__}")
-        blow(process, port)
+        self.world.note(f"{process.name}: {step}, and {fault.__name__}")
+        fault(process, port)
 
     def _soon(self, what: Any, *arguments: Any) -> None:
         self.engine.after(self.engine.random.choice((0.0, 0.002)) * self.engine.random.random(), what, *arguments)
