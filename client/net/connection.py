@@ -434,7 +434,7 @@ class Connection(asyncio.BufferedProtocol):
             return
         held, self._held, self._held_requests = self._held, [], 0
         if held and not self.closed and self._transport is not None:
-            self._transport.writelines(held)
+            self._transport.write(b"".join(held))
         if not self._paused:
             self._tell_writers()
 
@@ -472,7 +472,8 @@ class Connection(asyncio.BufferedProtocol):
             self._renew_at = None
             self._renewing = self._loop.create_task(self._renew())
         if ahead or not self._holding:
-            transport.writelines(cast("list[bytes]", frame))
+            # On early releases of Python 3.12 and 3.13, ``writelines`` never pauses the writer (CVE-2024-12254).
+            transport.write(b"".join(cast("list[bytes]", frame)))
         else:
             self._held += cast("list[bytes]", frame)
         return correlation_id
