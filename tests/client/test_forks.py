@@ -188,6 +188,8 @@ def test_workers_that_were_forked_connect_anew(bootstrap: str, topic: str) -> No
         assert producer.send(topic, b"parent").result(10).offset == 7
 
 
+# From 3.12 on, Python itself warns of each fork in a program with threads.
+FORK_WARNING = "-Wignore:This process:DeprecationWarning"
 PRELOADED = """
 import gc, os, sys, logeion
 client = logeion.connect(sys.argv[1])
@@ -205,7 +207,7 @@ assert left.result(10).offset == 1 and producer.send(sys.argv[2], b"2").result(1
 
 
 def test_a_child_that_forgets_the_client_and_exits_disturbs_nobody(bootstrap: str, topic: str) -> None:
-    command = [sys.executable, "-X", "dev", "-c", PRELOADED, bootstrap, topic]
+    command = [sys.executable, "-X", "dev", FORK_WARNING, "-c", PRELOADED, bootstrap, topic]
     done = subprocess.run(command, capture_output=True, text=True, timeout=40)
     assert (done.returncode, done.stderr) == (0, "")
 
@@ -250,6 +252,6 @@ with client.consume(sys.argv[2], auto_offset_reset="earliest") as records:
 
 
 def test_a_child_that_a_thread_forked_ends_when_the_thread_does(bootstrap: str, topic: str) -> None:
-    command = [sys.executable, "-c", BY_A_THREAD, bootstrap, topic]
+    command = [sys.executable, FORK_WARNING, "-c", BY_A_THREAD, bootstrap, topic]
     done = subprocess.run(command, capture_output=True, text=True, timeout=40)
     assert (done.returncode, done.stderr) == (0, "")

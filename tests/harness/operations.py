@@ -14,7 +14,8 @@ def operations(work: Callable[[], object]) -> int:
 
     def trace(frame: FrameType, event: str, argument: Any) -> Any:
         nonlocal count
-        frame.f_trace_opcodes, frame.f_trace_lines = True, False
+        # From Python 3.12 on, only a frame that has its ``f_trace`` can switch opcodes on.
+        frame.f_trace, frame.f_trace_opcodes, frame.f_trace_lines = trace, True, False
         count += event == "opcode"
         return trace
 

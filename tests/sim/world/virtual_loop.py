@@ -58,6 +58,8 @@ class Handle:
         self.cancel()
         if callback is not None:
             callback(*arguments)
+        # A failed task reports its error when it is freed. On Python 3.13 its traceback keeps this frame.
+        del callback, arguments
 
 
 class VirtualLoop(asyncio.AbstractEventLoop):
