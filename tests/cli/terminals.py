@@ -35,7 +35,7 @@ class Session:
             env={**os.environ, "TERM": "xterm", "COLUMNS": "120", **(env or {})},
             cwd=cwd,
             start_new_session=True,
-            preexec_fn=_hears_ctrl_c,
+            preexec_fn=hears_ctrl_c,
         )
         os.close(theirs)
         self._shown = b""
@@ -69,7 +69,8 @@ class Session:
         os.close(self._ours)
 
 
-def _hears_ctrl_c() -> None:
+def hears_ctrl_c() -> None:
+    """As from a terminal: a suite that a shell runs in the background is started with SIGINT ignored."""
     signal.signal(signal.SIGINT, signal.SIG_DFL)
 
 

@@ -16,6 +16,7 @@ import psutil
 import pytest
 
 from tests.cli.commands import logeion
+from tests.cli.terminals import hears_ctrl_c
 from tests.harness.broker import running_broker
 from tests.harness.command import run_logeion
 from tests.harness.polling import until
@@ -122,11 +123,6 @@ def test_a_reader_that_has_seen_enough_ends_it_quietly(bootstrap: str) -> None:
         ["bash", "-c", f"{command}; echo ${{PIPESTATUS[0]}}"], capture_output=True, text=True, timeout=40
     )
     assert (done.stdout, done.stderr) == ("x" * 10 + "0\n", "")
-
-
-def hears_ctrl_c() -> None:
-    """As from a terminal: a suite that a shell runs in the background is started with SIGINT ignored."""
-    signal.signal(signal.SIGINT, signal.SIG_DFL)
 
 
 def test_ctrl_c_ends_a_follower_with_130_and_no_traceback(bootstrap: str) -> None:

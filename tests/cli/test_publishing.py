@@ -18,8 +18,7 @@ import pytest
 from confluent_kafka import Producer
 
 from tests.cli.commands import logeion
-from tests.cli.terminals import at_terminal
-from tests.cli.test_commands import hears_ctrl_c
+from tests.cli.terminals import at_terminal, hears_ctrl_c
 from tests.harness.broker import running_broker
 from tests.harness.polling import until
 

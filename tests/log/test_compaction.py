@@ -11,7 +11,7 @@ from logeion.log.config import LogConfig
 from logeion.log.log import Log
 from logeion.wire.errors import StorageError
 from tests.log.disk import MemoryDisk
-from tests.log.world import NOW, append, batches_of, compact, find_offset, open_log, records_of
+from tests.log.world import NOW, append, batches_of, compact, find_offset, open_log, records_of, settle
 
 HOUR = 3_600_000
 
@@ -21,12 +21,6 @@ def _log(disk: MemoryDisk | None = None, **changes: object) -> Log:
     log = open_log(disk or MemoryDisk(), **options)  # type: ignore[arg-type]
     log.become_leader(0)
     return log
-
-
-def _settle(log: Log) -> None:
-    log.roll()
-    log.sync()
-    log.advance_high_watermark(log.end_offset)
 
 
 def _latest(log: Log) -> dict[int, bytes | None]:
@@ -39,7 +33,7 @@ def test_the_last_value_of_each_key_is_kept_at_its_offset(codec: int) -> None:
     log = _log(disk)
     for number in range(40):
         append(log, b"%d" % number * 30, key=b"key-%d" % (number % 4) * (1 + number % 4 * 3), codec=codec)
-    _settle(log)
+    settle(log)
     before, segments = log.size, len(log.segments)
     assert compact(log, NOW) == before - log.size > 0
     assert sorted(records_of(log)) == [36, 37, 38, 39]
@@ -57,7 +51,7 @@ def test_a_batch_with_some_records_kept_keeps_its_offsets_and_sequences() -> Non
     log = _log()
     append(log, b"a", b"b", b"c", key=b"x", producer=(7, 1, 0))
     append(log, b"d", key=b"y", producer=(7, 1, 3))
-    _settle(log)
+    settle(log)
     compact(log, NOW)
     first = batches_of(log)[0][0]
     assert (first.base_offset, first.last_offset, first.base_sequence, first.count) == (0, 2, 0, 1)
@@ -70,7 +64,7 @@ def test_a_producers_last_batch_stays_without_records_so_that_its_sequence_is_kn
     append(log, b"a", key=b"x", producer=(7, 1, 0))
     append(log, b"b", key=b"x", producer=(7, 1, 1))
     append(log, b"c", key=b"x")
-    _settle(log)
+    settle(log)
     compact(log, NOW)
     assert records_of(log) == {2: b"c"}
     assert [(header.base_offset, header.count) for header, _data in batches_of(log)] == [(1, 0), (2, 1)]
@@ -87,16 +81,16 @@ def test_tombstones_are_kept_until_their_horizon_has_passed() -> None:
     append(log, b"a", key=b"x")
     append(log, None, key=b"x")
     append(log, b"b", key=b"y")
-    _settle(log)
+    settle(log)
     compact(log, NOW)
     assert records_of(log) == {1: None, 2: b"b"}
     assert batches_of(log)[0][0].delete_horizon_ms == NOW + HOUR
     append(log, b"c", key=b"z")
-    _settle(log)
+    settle(log)
     compact(log, NOW + HOUR)
     assert records_of(log) == {1: None, 2: b"b", 3: b"c"}
     append(log, b"d", key=b"w")
-    _settle(log)
+    settle(log)
     compact(log, NOW + HOUR + 1)
     assert records_of(log) == {2: b"b", 3: b"c", 4: b"d"}
 
@@ -120,10 +114,10 @@ def test_a_log_is_compacted_only_when_it_is_dirty_enough_or_overdue() -> None:
     log = _log(min_cleanable_dirty_ratio=0.6)
     for number in range(10):
         append(log, b"%d" % number * 30, key=b"%d" % number)
-    _settle(log)
+    settle(log)
     compact(log, NOW)
     append(log, b"x" * 100, key=b"1")
-    _settle(log)
+    settle(log)
     assert compact(log, NOW) == 0
     assert 1 in records_of(log)
     log.configure(LogConfig(compact=True, segment_bytes=700, min_cleanable_dirty_ratio=0.6, max_compaction_lag_ms=HOUR))
@@ -136,7 +130,7 @@ def test_young_records_are_left_alone() -> None:
     log = _log(min_compaction_lag_ms=HOUR)
     append(log, b"a", key=b"x")
     append(log, b"b", key=b"x")
-    _settle(log)
+    settle(log)
     compact(log, NOW + HOUR - 1)
     assert len(records_of(log)) == 2
     compact(log, NOW + HOUR + 1)
@@ -147,13 +141,13 @@ def test_appends_and_rolls_between_the_steps_of_a_compaction_are_safe_and_a_trun
     log = _log()
     for number in range(12):
         append(log, b"%d" % number * 60, key=b"x")
-    _settle(log)
+    settle(log)
     for number, _ in enumerate(compaction(log, NOW)):
         append(log, b"new", key=b"n%d" % number)
     records = records_of(log)
     assert [offset for offset in records if offset < 12] == [11]
     assert sorted(records)[1:] == list(range(12, log.end_offset))
-    _settle(log)
+    settle(log)
     expected = records_of(log)
     steps = compaction(log, NOW)
     next(steps)
@@ -167,7 +161,7 @@ def test_a_swap_that_fails_half_way_ends_this_start_and_the_next_one_finishes_it
     log = _log(disk)
     for number in range(12):
         append(log, b"%d" % number * 60, key=b"x")
-    _settle(log)
+    settle(log)
     disk.fail("link", ".swap", errno.EIO)
     with pytest.raises(StorageError):
         compact(log, NOW)
@@ -186,9 +180,9 @@ def test_a_swap_that_fails_half_way_ends_this_start_and_the_next_one_finishes_it
 def test_compact_and_delete_together_remove_old_segments_too() -> None:
     log = _log(delete=True, retention_ms=HOUR, segment_bytes=200)
     append(log, b"a" * 100, key=b"x", timestamp=NOW - 2 * HOUR)
-    _settle(log)
+    settle(log)
     append(log, b"b", key=b"y")
-    _settle(log)
+    settle(log)
     compact(log, NOW)
     log.apply_retention(NOW)
     assert records_of(log) == {1: b"b"}

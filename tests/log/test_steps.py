@@ -19,8 +19,8 @@ from logeion.log.steps import Aside, finish
 from logeion.wire.batch import HEADER_SIZE, pack_batch, read_header
 from logeion.wire.records import Record, batch_records, build_batch
 from tests.log.disk import MemoryDisk
-from tests.log.test_compaction import _log, _settle
-from tests.log.world import NOW, append, batches_of, compact, find_offset, records_of
+from tests.log.test_compaction import _log
+from tests.log.world import NOW, append, batches_of, compact, find_offset, records_of, settle
 from tests.wire.test_spans import RECORDS
 
 
@@ -62,7 +62,7 @@ def test_rounds_that_end_inside_segments_and_are_interrupted_change_no_keys_valu
         values = [chance.choice([None, b"%d" % number]) for _ in range(chance.randint(1, 3))]
         records = [Record(n, NOW, b"%d" % chance.randrange(25), value) for n, value in enumerate(values)]
         put(log, build_batch(records, codec=chance.randrange(5)))
-    _settle(log)
+    settle(log)
     expected, checkpoints = table(log), set()
     for later in range(12):
         steps = compaction(log, NOW + later)
@@ -83,7 +83,7 @@ def test_the_last_batch_of_a_compaction_stays_without_its_records_until_another_
     append(log, b"b", key=None)
     log.configure(replace(log.config, compact=True))
     for expected in ([(0, 1), (1, 0)], [(0, 1), (2, 1)]):
-        _settle(log)
+        settle(log)
         compact(log, NOW)
         assert [(header.base_offset, header.count) for header, _ in batches_of(log)] == expected
         append(log, b"c", key=b"y")
@@ -95,7 +95,7 @@ def test_a_batch_whose_end_cannot_be_read_hides_no_older_record() -> None:
     sound = build_batch([Record(n, NOW, b"x", b"") for n in range(1_000)])
     put(log, pack_batch(read_header(sound), sound[HEADER_SIZE:-1]))
     log.configure(replace(log.config, compact=True))
-    _settle(log)
+    settle(log)
     assert compact(log, NOW) == 0
 
 
@@ -103,7 +103,7 @@ def test_a_batch_whose_end_cannot_be_read_hides_no_older_record() -> None:
 def test_large_keys_and_values_are_unpacked_hashed_and_packed_aside(codec: int) -> None:
     log, large = _log(segment_bytes=2**20), bytes(range(8)) * 2**18
     append(log, b"old", large, key=large, codec=codec)
-    _settle(log)
+    settle(log)
     assert sum(isinstance(need, Aside) for need in compaction(log, NOW)) >= 7
     assert records_of(log) == {1: large}
 
@@ -113,7 +113,7 @@ def test_large_keys_and_values_are_unpacked_hashed_and_packed_aside(codec: int) 
 def test_a_batch_without_its_newest_timestamp_is_found_by_time(codec: int, claimed: int) -> None:
     log = _log(compact=False)
     put(log, build_batch([Record(0, NOW - 9), Record(1, NOW), Record(2, NOW - 5)], codec=codec, max_timestamp=claimed))
-    _settle(log)
+    settle(log)
     assert find_offset(log, NOW - 7) == find_offset(log, -3) == (1, NOW, 0)
 
 
@@ -123,7 +123,7 @@ def test_a_search_goes_on_after_its_segments_were_replaced_or_deleted(timestamp:
     log = _log(segment_bytes=400)
     for number in range(31):
         append(log, b"v", timestamp=NOW + number)
-    _settle(log)
+    settle(log)
     steps = search(log, timestamp)
     for _ in range(taken):
         next(steps)
@@ -138,6 +138,6 @@ def test_one_outdated_record_among_many_is_found(outdated: int) -> None:
     for first in range(0, 768, 128):
         put(log, build_batch([Record(n, NOW, b"%d" % (first + n), b"") for n in range(128)]))
     append(log, b"new", key=b"%d" % outdated)
-    _settle(log)
+    settle(log)
     compact(log, NOW)
     assert set(range(769)) - records_of(log).keys() == {outdated}

@@ -12,7 +12,7 @@ from logeion.log.log import Log
 from logeion.wire.batch import read_header
 from logeion.wire.records import Record, build_batch
 from tests.log.disk import MemoryDisk
-from tests.log.world import DIRECTORY, NOW, append, batches_of, compact, find_offset, open_log, records_of
+from tests.log.world import DIRECTORY, NOW, append, batches_of, compact, find_offset, open_log, records_of, settle
 
 HOUR = 3_600_000
 DAY = 24 * HOUR
@@ -26,19 +26,13 @@ def _log(disk: MemoryDisk, **changes: object) -> Log:
     return log
 
 
-def _settle(log: Log) -> None:
-    log.roll()
-    log.sync()
-    log.advance_high_watermark(log.end_offset)
-
-
 def _emptied(disk: MemoryDisk) -> Log:
     """A log whose first segment has lost all of its records to compaction; its producer's last batch stays."""
     log = _log(disk, retention_ms=DAY)
     append(log, b"a" * 300, key=b"x", producer=(7, 0, 0))
-    _settle(log)
+    settle(log)
     append(log, b"b" * 300, key=b"x")
-    _settle(log)
+    settle(log)
     compact(log, NOW)
     headers = [header for header, _ in batches_of(log)]
     assert [header.count for header in headers] == [0, 1]
@@ -91,7 +85,7 @@ def test_compaction_does_not_make_a_segment_without_timestamps_younger() -> None
     for value in (b"a", b"b"):
         data = build_batch([Record(0, -1, b"x", value)])
         log.append(data, read_header(data), epoch=0, now_ms=NOW)
-    _settle(log)
+    settle(log)
     disk.now_ms = NOW + DAY
     compact(log, NOW + DAY)
     assert records_of(log) == {1: b"b"}

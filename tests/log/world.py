@@ -51,6 +51,12 @@ def append_all(log: Log, *batches: tuple[memoryview, BatchHeader]) -> list[Appen
     return log.append_many(batches, epoch=log.epoch, now_ms=NOW)
 
 
+def settle(log: Log) -> None:
+    log.roll()
+    log.sync()
+    log.advance_high_watermark(log.end_offset)
+
+
 def compact(log: Log, now_ms: int) -> int:
     """A whole compaction; returns the bytes saved."""
     before = log.size
