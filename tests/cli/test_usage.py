@@ -7,6 +7,7 @@ import shlex
 import subprocess
 import sys
 from pathlib import Path
+from unittest.mock import patch
 
 import click
 import pytest
@@ -15,7 +16,13 @@ from logeion.cli.kit.common import as_cli_error
 from logeion.cli.kit.examples import EXAMPLES, FIRST_STEPS
 from logeion.cli.main import COMMANDS, cli, main
 from logeion.client.errors import ConnectError, DeadlineError
-from logeion.errors import ClusterAuthorizationFailedError, MessageTooLargeError, UnknownTopicOrPartitionError
+from logeion.errors import (
+    ClusterAuthorizationFailedError,
+    MessageTooLargeError,
+    StorageError,
+    UnknownTopicOrPartitionError,
+)
+from logeion.log.names import DAMAGED
 
 
 def run(*arguments: str, capsys: pytest.CaptureFixture[str]) -> tuple[int, str, str]:
@@ -97,6 +104,13 @@ def test_addresses_may_stand_on_lines_as_in_a_ready_file(
 def test_an_argument_that_is_not_utf_8_is_named(arguments: list[str], capsys: pytest.CaptureFixture[str]) -> None:
     code, _, err = run(*arguments, capsys=capsys)
     assert code == 2 and err.startswith("error: 'caf\\udce9' is not UTF-8")
+
+
+def test_a_loss_that_cannot_be_accepted_now_says_what_to_do(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    (tmp_path / DAMAGED).touch()
+    with patch("logeion.log.mending.accept_loss", side_effect=StorageError("the log is in use")):
+        code, _, err = run("log", "accept-loss", str(tmp_path), "--yes", capsys=capsys)
+    assert code == 1 and "the log is in use" in err and "stop the broker first" in err
 
 
 def test_a_misspelled_command_is_guessed(capsys: pytest.CaptureFixture[str]) -> None:

@@ -174,6 +174,7 @@ class FakeCluster(Cluster):
                 tp = TopicPartition(topic.name, partition.partition_index)
                 offset = self.end(tp) if partition.timestamp == -1 else self.starts.get(tp, 0)
                 entries.append(apis.ListOffsetsPartitionResponse(partition_index=tp.partition, offset=offset))
+                entries[-1].error_code = codes.pop(0) if (codes := self.codes.get(LIST_OFFSETS)) else 0
             rows.append(apis.ListOffsetsTopicResponse(name=topic.name, partitions=entries))
         return apis.ListOffsetsResponse(topics=rows)
 

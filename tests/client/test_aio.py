@@ -44,6 +44,7 @@ def test_nothing_needs_to_be_entered_and_the_clients_end_commits(bootstrap: str,
                 break
             assert sum((await client.admin.group_offsets(topic)).values()) == 2
             assert topic in [group.group for group in await client.admin.groups()]
+            assert (await aio.Admin.of(client.cluster).topic(topic)).name == topic
             producer.send_nowait(orders, Order(3), "ada")
         async with aio.Admin(bootstrap_servers=bootstrap) as admin:
             assert (await admin.group(topic)).members == [], "the client's end was the consumer's"

@@ -7,6 +7,7 @@ import functools
 import socket
 import struct
 from collections.abc import Awaitable, Callable
+from unittest.mock import Mock
 
 import pytest
 
@@ -73,6 +74,8 @@ def test_versions_are_the_newest_that_both_speak() -> None:
         answer = await connection.request(METADATA, MetadataRequest(), timeout_s=2.0)
         assert isinstance(answer, MetadataResponse) and answer.cluster_id == "c"
         connection.close()
+        with pytest.raises(ConnectionLostError, match="is closed"):
+            connection.send_unanswered(METADATA, MetadataRequest())
 
     with_peer([version_answer, metadata_answer], work)
 
@@ -206,6 +209,13 @@ def test_who_sends_without_answers_is_told_when_the_socket_takes_more(end: bool)
         reads.set()
 
     with_peer([version_answer, stalled], work)
+
+
+def test_a_connection_is_drained_only_when_the_transport_below_tls_is_empty() -> None:
+    connection = Mock(closed=False, writable=True)
+    sizes = connection._socket.get_write_buffer_size = Mock(side_effect=[9, 0])
+    waiting_clock.run(Connection.drained(connection))
+    assert sizes.call_count == 2
 
 
 def test_only_versions_since_kip_219_leave_the_waiting_to_the_client() -> None:

@@ -11,8 +11,16 @@ from logeion.client.aio.subscriber import Subscriber
 from logeion.client.consumer import classic_member
 from logeion.client.consumer.consumer import Consumer
 from logeion.client.positions import Position, Start, TopicPartition
-from logeion.errors import OffsetOutOfRangeError
-from tests.client.fakes import FETCH, HEARTBEAT, OFFSET_COMMIT, OFFSET_FETCH, OFFSET_FOR_LEADER_EPOCH, FakeCluster
+from logeion.errors import NotLeaderOrFollowerError, OffsetOutOfRangeError
+from tests.client.fakes import (
+    FETCH,
+    HEARTBEAT,
+    LIST_OFFSETS,
+    OFFSET_COMMIT,
+    OFFSET_FETCH,
+    OFFSET_FOR_LEADER_EPOCH,
+    FakeCluster,
+)
 from tests.client.test_reading import A0, reader, run
 from tests.harness import waiting_clock
 from tests.harness.async_polling import until
@@ -186,6 +194,12 @@ def test_what_was_to_be_read_up_to_an_end_that_is_gone_is_finished() -> None:
             assert await consumer.getmany() == {}
 
     run(work())
+
+
+def test_an_offset_that_the_leader_refuses_is_asked_for_again() -> None:
+    cluster = cluster_of([b"0", b"1"])
+    cluster.codes[LIST_OFFSETS] = [NotLeaderOrFollowerError.code]
+    assert waiting_clock.run(Consumer(cluster).offsets("a", [0], -1)) == {0: 2} and cluster.count(LIST_OFFSETS) == 2
 
 
 def test_one_partition_without_a_leader_does_not_slow_down_the_others() -> None:

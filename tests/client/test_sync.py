@@ -157,6 +157,8 @@ def test_producers_consumers_and_admins_also_stand_alone(bootstrap: str, topic: 
         assert next(iter(consumer)).value == 1
     with logeion.Admin(bootstrap_servers=bootstrap) as admin:
         assert admin.topic(topic).name == topic
+    with logeion.connect(bootstrap) as client:
+        assert logeion.Admin.of(client._cluster, client._background).topic(topic).name == topic
 
 
 def test_a_consumer_that_nobody_closed_is_told_at_exit_and_holds_up_no_producer(bootstrap: str, topic: str) -> None:

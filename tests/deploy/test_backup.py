@@ -14,6 +14,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from click.testing import CliRunner
@@ -27,6 +28,7 @@ from logeion.cli.kit.common import CliError, run_client
 from logeion.cli.main import cli
 from logeion.client.admin.operations import Operations
 from logeion.client.errors import DeadlineError
+from logeion.errors import OffsetOutOfRangeError
 from logeion.testing import cluster
 from logeion.testing.plugin import TopicFactory
 from logeion.testing.secured import SecuredBroker, secured_broker
@@ -161,6 +163,13 @@ def test_a_back_up_warns_if_it_finds_no_moment_without_a_commit(case: Case, monk
     after_first(monkeypatch, cut, "_committing", commit)
     assert "commits never paused" in case.save()
     assert "commits never paused" in case.restore()
+
+
+@pytest.mark.anyio
+async def test_the_search_for_safe_ends_goes_on_after_a_commit_or_retention(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cut, "SEARCH_S", 3600)
+    monkeypatch.setattr(cut, "_attempt", AsyncMock(side_effect=[({}, False), OffsetOutOfRangeError(""), ({}, True)]))
+    assert await cut.find(AsyncMock()) == ({}, True)
 
 
 def test_a_key_that_is_compacted_during_the_back_up_is_kept(case: Case, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -150,6 +150,10 @@ def test_a_trace_shows_no_text_but_names(secret):
         assert shown.startswith(kind.__name__) and "hunter" not in shown
 
 
+def test_a_trace_shows_a_short_list_of_numbers():
+    assert traces._value("isr", [1, 2], 0) == "[1,2]"
+
+
 def test_a_trace_counts_what_it_leaves_out_and_ends_when_it_is_not_read(monkeypatch):
     loop, taps = Loop(), Taps()
     monkeypatch.setattr(traces, "time", SimpleNamespace(monotonic=loop.time, time_ns=lambda: 0))

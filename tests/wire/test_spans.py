@@ -6,7 +6,7 @@ import gzip
 import random
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from logeion.wire.batch import HEADER_SIZE, pack_batch, read_header
@@ -23,6 +23,7 @@ RECORDS = st.lists(
 ).map(lambda rows: [Record(offset, *row) for offset, row in enumerate(rows)])
 
 
+@example([Record(0, 1, b"k", b"\0\0", [])], 6, b"\2")  # the value is a byte shorter than its record needs
 @given(RECORDS, st.integers(0, 500), st.binary(max_size=2))
 def test_walk_and_parser_agree_on_whole_and_on_damaged_records(records: list[Record], at: int, noise: bytes) -> None:
     sound = build_batch(records)

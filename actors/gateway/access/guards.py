@@ -76,8 +76,7 @@ async def open_to_all(call: Call) -> Any:
 
 
 async def in_handler(call: Call) -> Any:
-    """The rule of an API whose handler checks the connection's ``rights`` itself. ``served`` knows it by identity."""
-    return await call.handle()
+    """The rule of an API whose handler checks the connection's ``rights`` itself. A mark that is never called."""
 
 
 async def _refused(refusal: Refusal, asked: Any, error: KafkaError) -> Any:

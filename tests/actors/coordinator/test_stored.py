@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 
 from logeion.actors.coordinator import records
 from logeion.actors.coordinator.index import GroupIndex
+from logeion.actors.coordinator.kafka_schemas import read_key
 from logeion.actors.coordinator.step import Now, Settings
 from logeion.actors.coordinator.stored import UNREADABLE, GroupStore, Stored, assemble, is_msgpack
 from logeion.actors.messages import FetchOffsets, GroupProtocol, TopicPartitions
@@ -18,6 +19,7 @@ from logeion.log.config import LogConfig
 from logeion.log.log import Log
 from logeion.log.steps import finish
 from logeion.wire.batch import iter_headers, read_header
+from logeion.wire.errors import MalformedError
 from logeion.wire.markers import build_marker
 from logeion.wire.records import build_batch
 from tests.log.world import compact
@@ -171,6 +173,8 @@ def test_a_committed_offset_has_kafkas_bytes() -> None:
     (stored,) = in_kafkas_format(position(7, 1, metadata="m"))
     assert stored.key == bytes.fromhex("0001 000167 000174 00000001")
     assert stored.value == bytes.fromhex("0003 0000000000000007 00000002 00016d 0000000000000005")
+    with pytest.raises(MalformedError, match="not UTF-8"):
+        read_key(stored.key.replace(b"g", b"\xff"))
 
 
 def test_only_the_changed_parts_of_a_target_are_written_again() -> None:

@@ -3,7 +3,11 @@
 import asyncio
 import socket
 import struct
+from unittest.mock import Mock
 
+import pytest
+
+from logeion.actors.gateway.port.authentication import Authentication
 from logeion.actors.gateway.port.connection import Connection
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.settings.config import Config
@@ -14,6 +18,18 @@ PRODUCE, API_VERSIONS = 0, 18
 def request(key, version, correlation, body=b""):
     frame = struct.pack(">hhih", key, version, correlation, 0) + body
     return len(frame).to_bytes(4) + frame
+
+
+@pytest.mark.anyio
+async def test_a_gateway_that_closes_hangs_up_on_a_client_that_has_not_authenticated_itself():
+    refused = asyncio.Queue()
+    clients = Mock(cluster=Mock(config=Config(), loop=asyncio.get_running_loop()))
+    authentication = Authentication(clients, pytest.fail, refused.put_nowait)
+    ours, theirs = socket.socketpair()
+    with theirs:
+        authentication.take(Mock(), ours, ("127.0.0.1", 1))
+        authentication.close()
+        assert not (await refused.get()).complaint and theirs.recv(1) == b""
 
 
 def test_requests_that_the_end_of_the_client_follows_at_once_are_started_and_answered(tmp_path):

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import asyncio
 from pathlib import Path
+from unittest.mock import Mock
 
 from logeion.actors.gateway.records.links import Link
+from logeion.actors.gateway.records.verification import Verification, _Question
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.metadata.image import TopicCreated, TopicDeleted
 from logeion.actors.settings.config import Config
 from logeion.actors.storage.leader_state import StateFile
 from logeion.log.files import Files
+from logeion.wire.errors import CoordinatorLoadInProgressError, NotEnoughReplicasError
 from tests.actors.gateway.gateway_world import ORDERS, RECORDS, partition
 from tests.harness.fetch_fakes import open_below, state
 
@@ -43,6 +46,15 @@ def test_few_state_files_are_open_and_a_closed_one_is_read_anew(tmp_path: Path) 
         gateway.close()
 
     asyncio.run(run())
+
+
+def test_a_producer_is_told_to_send_again_while_its_coordinator_loads() -> None:
+    partitions, lane, partition = Mock(), Mock(), ("orders", 0)
+    Verification(partitions, "t", 11).ask(Mock(marked_by=-1), _Question(lane, 7, partition))
+    send, producer = partitions.cluster.loop.call_soon.call_args.args
+    send(producer)
+    partitions.transactions.enlist_then.call_args.kwargs["done"]({partition: CoordinatorLoadInProgressError("loads")})
+    assert lane.reply.call_args.args[1].code == NotEnoughReplicasError.code
 
 
 def test_links_of_a_deleted_topic_end_in_turns_but_before_its_name_is_used_again(tmp_path: Path) -> None:

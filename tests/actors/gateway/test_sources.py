@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 from unittest import mock
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -183,6 +184,21 @@ def test_deleted_records_are_not_served_from_the_tail(tmp_path: Path) -> None:
 
 
 # Waiting
+
+
+def test_a_client_that_leaves_while_its_records_come_from_the_disk_is_not_answered(tmp_path: Path) -> None:
+    async def body(node: Node, reads: Gateway) -> None:
+        await reads.produce()
+        warm = reads.state.partitions.cold.warm = Mock(return_value=False)
+        client = reads.fetch({0: 0})
+        await until(lambda: warm.called)
+        client.leave()
+        [piece], send = warm.call_args.args
+        with patch.object(type(piece), "release", autospec=True, side_effect=type(piece).release) as release:
+            send()
+        assert release.call_count == 1 and not client.answers
+
+    on_node(tmp_path, body)
 
 
 @pytest.mark.parametrize("in_session", [False, True])

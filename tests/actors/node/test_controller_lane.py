@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -14,10 +15,19 @@ from logeion.actors.lanes.lane import Lane, LaneListener, introduce, socket_path
 from logeion.actors.metadata.image import MetadataImage
 from logeion.actors.node.controller_lane import ControllerLane
 from logeion.actors.node.machine.events import AnyEvent, Beat, Suspected
+from logeion.actors.node.voter_lanes import VoterLanes
 from logeion.actors.runtime.system import System
+from logeion.wire.errors import NotControllerError
 from tests.harness import waiting_clock
 
 REGISTRATION = m.RegisterNode(node=1, incarnation="a", directory_id="d", host="localhost", port=9092, admin="")
+
+
+@pytest.mark.anyio
+async def test_a_heartbeat_to_a_voter_without_an_address_fails() -> None:
+    replies = asyncio.Queue[object]()
+    VoterLanes(System(asyncio.get_running_loop()), dict).call(2, m.Ping(), replies.put_nowait)
+    assert "no lane to the controller of node 2" in str(await replies.get())
 
 
 @pytest.mark.parametrize("answers", [True, False])
@@ -54,13 +64,15 @@ def test_a_controller_that_leaves_heartbeats_unanswered_is_suspected(
             applied=lambda: 0,
             registration=lambda: REGISTRATION,
         )
+        partition = Mock()
+        following.relay(partition, 5, Mock())  # before there is a lane
         while not any(isinstance(event, m.NodeRegistered) for event in events):
             await asyncio.sleep(0.002)
         following.beat(Beat(attempt=1, message=m.Heartbeat(node=1, broker_epoch=1, applied=0), voter=None))
         deadline = loop.time() + 0.3
         while loop.time() < deadline and not any(isinstance(event, Suspected) for event in events):
             await asyncio.sleep(0.002)
-        assert len(beaten) == 1
+        assert len(beaten) == 1 and partition.reply.call_args.args[1].code == NotControllerError.code
         following.close()
         listener.close()
         return events

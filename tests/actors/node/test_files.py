@@ -5,15 +5,22 @@ from __future__ import annotations
 import errno
 import os
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
+from logeion.actors.messages import CopyRead
 from logeion.actors.node.disk import clean_shutdown, directories
+from logeion.actors.node.repair.copies import Copy
+from logeion.actors.node.repair.service import _lend
 from logeion.actors.storage import identity
 from logeion.errors import ConfigError, StorageError
 from logeion.log import names
 from logeion.log.checkpoints import encode_topic_id
+from logeion.log.config import LogConfig
 from logeion.log.files import Files
+from tests.log.disk import MemoryDisk
+from tests.log.world import append, open_log
 
 ONE, TWO = "1" * 32, "2" * 32
 
@@ -79,6 +86,12 @@ def test_records_of_an_unknown_topic_are_not_deleted_with_a_topic_of_that_name(t
     assert directories.kept(tmp_path) == {aside: directories.UNKNOWN_ID} and not directories.leftovers(tmp_path)
     (tmp_path / "orders-0").mkdir()
     assert [directories.put_aside(tmp_path, "orders", ONE, 0)] == directories.leftovers(tmp_path)
+
+
+def test_the_directory_of_an_earlier_topic_lends_nothing_for_a_repair() -> None:
+    log = open_log(MemoryDisk())
+    append(log, b"old")
+    assert _lend(Copy(("f" * 32, 0), "orders-0", log.store, LogConfig(), []), Mock(offset=0, end=1)) == CopyRead()
 
 
 def test_strays_are_found_by_their_topic_and_keep_their_bytes(tmp_path: Path) -> None:

@@ -9,7 +9,7 @@ import pytest
 
 from logeion.actors import messages as m
 from logeion.actors.metadata.image import ClusterCreated
-from logeion.actors.node.machine.events import Greeted, Parted, Reported, Start, Stop, Tell
+from logeion.actors.node.machine.events import AtWork, Greeted, Parted, Reported, Start, Stop, Tell
 from logeion.actors.node.machine.local import BACKOFF_MAX_S, FAILED_STARTS_MAX, OFFLINE_RETRY_S
 
 from .host_world import GATEWAY, Host
@@ -288,6 +288,18 @@ def test_a_deleted_topic_s_process_is_killed_then_its_directory_removed(host: Ho
     assert not host.node.state.locals
 
 
+def test_a_late_actor_of_a_deleted_topic_is_killed_and_its_directory_removed_again(host: Host) -> None:
+    topic_id = host.create("orders")
+    host.settle()
+    host.delete("orders")
+    host.settle()
+    host.processes["partition/orders-0"] = host.forked[0]
+    host.list_actors()
+    host.greet("partition/orders-0")
+    host.settle()
+    assert not host.processes and [directory.topic_id for directory in host.removed] == [topic_id] * 2
+
+
 def test_a_topic_created_again_waits_until_its_predecessor_s_directory_is_gone(host: Host) -> None:
     host.create("orders")
     host.settle()
@@ -520,6 +532,7 @@ def test_exits_reported_twice_or_late_change_nothing(host: Host) -> None:
     host.settle()
     host.told.clear()
     host.step(m.ActorExited(actor=old.actor, incarnation=old.incarnation))
+    assert not host.node.step(AtWork(actor=old.actor, incarnation=old.incarnation), host.now)
     assert not host.told
     assert host.node.readiness.ready
 

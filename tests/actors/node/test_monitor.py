@@ -4,16 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from contextlib import closing
+from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
 
 from logeion.actors import messages as m
+from logeion.actors.lanes.lane import LaneError
 from logeion.actors.messages.exit_codes import EXIT_LOST
 from logeion.actors.metadata.image import ConfigChanged, MetadataImage, TopicCreated
 from logeion.actors.node.monitor import event_log
 from logeion.actors.node.monitor.chronicle import KEPT, Chronicle
 from logeion.actors.node.monitor.measured import Totals, event_metrics, log_metrics
+from logeion.actors.node.monitor.peers import Peers
 from logeion.console.metrics import render
 from logeion.console.shapes import Event
 from tests.harness.metadata_records import partition_record
@@ -61,6 +66,13 @@ def test_a_storm_keeps_its_cause_and_no_event_has_a_settings_value() -> None:
         chronicle.exited(m.ActorExited(actor=f"replica/orders-{number}", incarnation=1, status=70), 0)
     first, *rest = chronicle.events(m.ListEvents(limit=10 * KEPT))
     assert first.kind == "config.changed" and "a secret" not in repr(first) and len(rest) == KEPT
+
+
+@pytest.mark.anyio
+async def test_a_node_whose_answer_is_late_is_named() -> None:
+    system = Mock(loop=asyncio.get_running_loop(), dial=lambda path: asyncio.Future())
+    with closing(Peers(system, 1, Path(), alone=True, image=Mock())) as peers, pytest.raises(LaneError, match="node 1"):
+        await peers.ask(1, "node", m.Ping(), m.Pong, 0.001)
 
 
 def test_a_gap_lasts_from_the_first_failure_until_the_actor_runs() -> None:

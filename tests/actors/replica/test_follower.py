@@ -6,6 +6,7 @@ import asyncio
 import errno
 import random
 from pathlib import Path
+from unittest.mock import DEFAULT, patch
 
 import pytest
 
@@ -13,7 +14,7 @@ from logeion.actors.lanes.lane import RefusedError, dial
 from logeion.actors.messages import DescribeLog, LogDescribed, Ping, Pong, TrimLog
 from logeion.actors.settings.config import ReplicaSection
 from logeion.log.files import Files
-from logeion.wire.errors import StorageError
+from logeion.wire.errors import CorruptMessageError, StorageError
 from tests.actors.replica.replica_world import World, batch, running
 from tests.harness.async_polling import until
 
@@ -241,6 +242,16 @@ async def test_a_follower_that_lost_its_disk_is_out_of_the_isr_before_it_is_fed(
     await world.agreed(2)
     await until(lambda: len(world.proposals) >= 2)
     assert [proposal.isr for proposal in world.proposals] == [[1], [1, 2]]
+
+
+@running
+async def test_batches_that_arrive_damaged_are_fetched_again(world: World) -> None:
+    await world.lead(1, isr=[1, 2])
+    log = world.follow(2).log
+    damage = [CorruptMessageError("a flipped bit"), DEFAULT]
+    with patch.object(log, "append_fetched", wraps=log.append_fetched, side_effect=damage) as appended:
+        assert await world.append(batch(b"a")) == [0]
+    assert appended.call_count == 2 and log.end_offset == 1
 
 
 @running

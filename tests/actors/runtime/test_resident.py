@@ -7,6 +7,7 @@ import errno
 import gc
 import logging
 import os
+import select
 import socket
 import threading
 from collections.abc import AsyncIterator
@@ -14,8 +15,10 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
+from thespian.actors import WatchMessage
 
 from logeion.actors.lanes.lane import dial, introduce, socket_path
 from logeion.actors.lanes.lane_table import LaneTable
@@ -25,7 +28,8 @@ from logeion.actors.messages.exit_codes import EXIT_CRASH, EXIT_STORAGE
 from logeion.actors.runtime import resident as resident_module
 from logeion.actors.runtime.own_files import OwnFiles
 from logeion.actors.runtime.resident import KILLED, Resident
-from logeion.actors.runtime.shell import ActorSpec, Shell
+from logeion.actors.runtime.shared_threads import SharedThreads
+from logeion.actors.runtime.shell import ActorProcess, ActorSpec, Shell
 from logeion.actors.runtime.system import System
 from logeion.actors.runtime.thespian_traps import formatter
 from logeion.actors.settings.config import Config
@@ -222,6 +226,22 @@ async def test_what_is_said_to_a_paused_actor_reaches_it_unchanged_and_in_order(
     resident.loop.enter(hear, Frame(memoryview(scratch), None))
     assert heard == [b"first", b"other"]
     resident.crash()
+
+
+def test_a_share_of_threads_that_shuts_down_cancels_the_calls_that_wait() -> None:
+    share = SharedThreads(Mock(), 1)
+    waiting = share.submit(print)
+    share.shutdown(wait=False, cancel_futures=True)
+    assert waiting.cancelled()
+
+
+def test_an_actors_process_empties_its_wake_pipe_and_goes_on_watching_it() -> None:
+    ours, waker = socket.socketpair()
+    with ours, waker:
+        process = Mock(_wake=ours.fileno())
+        waker.send(b"signal")
+        assert ActorProcess.receiveMessage(process, WatchMessage([]), Mock()) is process._watch
+        assert not select.select([ours], [], [], 0)[0]
 
 
 @pytest.mark.anyio

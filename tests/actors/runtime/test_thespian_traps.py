@@ -109,6 +109,14 @@ def test_a_child_whose_parent_is_gone_already_ends_at_once() -> None:
     assert process.exitcode == EXIT_ORPHAN
 
 
+def test_an_actors_process_never_returns_to_the_code_of_its_parent(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(thespian_traps, "_original_start_child", lambda: None)
+    process = multiprocessing.get_context("fork").Process(target=lambda: thespian_traps._start_child() or os._exit(1))
+    process.start()
+    process.join(10)
+    assert process.exitcode == 0
+
+
 def test_a_forked_process_keeps_only_what_it_should() -> None:
     read, write = os.pipe()
     kept, kept_out = os.pipe()

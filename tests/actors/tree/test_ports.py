@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import random
 import socket
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
+from logeion.actors.lanes.port_file import PortFile
 from logeion.actors.tree import ports as module
 from logeion.actors.tree.ports import Ports
 from logeion.wire.errors import ConfigError
@@ -56,6 +59,13 @@ def test_a_row_that_meets_anothers_port_gives_back_what_it_took(monkeypatch: pyt
     monkeypatch.setattr(random, "randrange", lambda *_: next(spots))
     assert second.row([ADDRESS], 0, 2, set(), "--port") == [taken + 1, taken + 2]
     assert third.one(ADDRESS, "--port") == taken - 1
+
+
+@pytest.mark.anyio
+async def test_a_further_gateway_waits_for_the_port_that_the_first_one_takes(tmp_path: Path) -> None:
+    file = PortFile(tmp_path / "kafka-port", shared=True)
+    asyncio.get_running_loop().call_soon(file.keep, 4711)
+    assert await file.settle(["127.0.0.1"], 0, first=False) == 4711
 
 
 @pytest.mark.parametrize("first_ephemeral", [1, 1_024, 2_000, 5_000, 32_768])

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import doctest
+from unittest.mock import Mock
 
 import logeion.actors.tree.restarts as restarts
 from logeion.actors.tree.restarts import Policy, Restarts
+from logeion.actors.tree.supervisor import Supervisor
 
 
 def test_the_doctest_holds() -> None:
@@ -20,6 +22,12 @@ def test_the_first_exits_are_answered_at_once_and_the_next_ever_later() -> None:
 def test_one_too_many_within_the_period_gives_up() -> None:
     child = Restarts(Policy(intensity=3, period_s=10.0))
     assert [child.exited(at) is None for at in (0.0, 3.0, 6.0, 9.0)] == [False, False, False, True]
+
+
+def test_the_supervisor_gives_up_with_the_cause() -> None:
+    supervisor = Mock(_fixed={"node/1": Restarts(Policy(intensity=0, period_s=10.0))})
+    Supervisor._restart(supervisor, "node/1")
+    supervisor._give_up.assert_called_once_with("node/1 ended 1 times within 10 s")
 
 
 def test_exits_older_than_the_period_are_forgotten() -> None:
