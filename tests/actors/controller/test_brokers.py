@@ -23,6 +23,11 @@ from tests.harness.operations import operations
 # Registration
 
 
+@pytest.fixture
+def world() -> World:
+    return World()
+
+
 def test_a_node_begins_fenced_until_it_has_seen_its_own_registration() -> None:
     world = World(0)
     world.register(1)
@@ -52,16 +57,14 @@ def test_another_registration_s_words_are_stale(broker_epoch: int) -> None:
     assert refused(world.ask(m.GrantEpochs(node=1, broker_epoch=broker_epoch, partitions=asked))) == 77
 
 
-def test_a_restarted_node_process_keeps_its_epoch_its_leaders_and_its_isr() -> None:
-    world = World()
+def test_a_restarted_node_process_keeps_its_epoch_its_leaders_and_its_isr(world: World) -> None:
     world.topic()
     epoch, state = world.epochs[1], world.state()
     world.register(1, incarnation=world.image.brokers[1].incarnation)
     assert world.epochs[1] == epoch and world.image.eligible(1) and world.state() is state
 
 
-def test_a_new_incarnation_is_taken_out_of_everything_before_it_is_registered() -> None:
-    world = World()
+def test_a_new_incarnation_is_taken_out_of_everything_before_it_is_registered(world: World) -> None:
     world.topic("t", [1, 2, 3], [2, 1, 3])
     before, at = world.epochs[1], len(world.log)
     world.register(1)
@@ -130,8 +133,7 @@ def test_a_boot_that_is_not_known_is_not_held_against_a_node() -> None:
     assert world.state().leader == 1 and not world.state().recovering
 
 
-def test_a_cluster_killed_as_a_whole_elects_whoever_is_left() -> None:
-    world = World()
+def test_a_cluster_killed_as_a_whole_elects_whoever_is_left(world: World) -> None:
     world.topic("t", [1, 2, 3], min_insync_replicas=2)
     for node in (2, 1, 3):
         world.register(node)
@@ -147,8 +149,7 @@ def test_a_cluster_killed_as_a_whole_elects_whoever_is_left() -> None:
 # Fencing
 
 
-def test_a_silent_node_is_fenced_after_its_session_in_one_go() -> None:
-    world = World()
+def test_a_silent_node_is_fenced_after_its_session_in_one_go(world: World) -> None:
     world.topic("t", [1, 2, 3], [1, 2, 3], [2, 3, 1])
     world.elapse(0.95, beating=[2, 3])
     assert world.image.eligible(1)
@@ -159,8 +160,7 @@ def test_a_silent_node_is_fenced_after_its_session_in_one_go() -> None:
     assert [world.state(number).leader for number in range(3)] == [2, 2, 2]
 
 
-def test_a_fenced_node_is_back_with_its_next_heartbeat() -> None:
-    world = World()
+def test_a_fenced_node_is_back_with_its_next_heartbeat(world: World) -> None:
     world.topic("t", [1])
     world.kill(1)
     assert world.state().leader == -1
@@ -227,8 +227,7 @@ def test_the_next_look_is_never_far_and_never_in_the_past() -> None:
     assert machine.deadline(7.5) == 8.0
 
 
-def test_fencing_a_node_of_two_thousand_partitions_looks_at_each_of_them_once() -> None:
-    world = World()
+def test_fencing_a_node_of_two_thousand_partitions_looks_at_each_of_them_once(world: World) -> None:
     for number in range(20):
         partitions = [
             partition_record(f"{number:032x}", partition, [1, 2, 3], leader=1 + partition % 3)
@@ -250,8 +249,7 @@ def test_fencing_a_node_of_two_thousand_partitions_looks_at_each_of_them_once() 
 # Controlled shutdown
 
 
-def test_a_node_that_stops_hands_over_and_may_stop() -> None:
-    world = World()
+def test_a_node_that_stops_hands_over_and_may_stop(world: World) -> None:
     world.topic("t", [1, 2, 3], [2, 1, 3])
     before = len(world.log)
     answer = world.beat(1, stopping=True)
@@ -261,8 +259,7 @@ def test_a_node_that_stops_hands_over_and_may_stop() -> None:
     assert world.beat(1, stopping=True).may_stop and len(world.log) == before + 3
 
 
-def test_the_last_in_sync_leads_on_while_it_stops() -> None:
-    world = World()
+def test_the_last_in_sync_leads_on_while_it_stops(world: World) -> None:
     world.topic("t", [1, 2, 3], min_insync_replicas=2)
     world.propose([1])
     assert world.beat(1, stopping=True).may_stop
@@ -296,15 +293,13 @@ def test_a_registration_ends_the_shutdown_of_its_predecessor() -> None:
     assert world.image.eligible(1)
 
 
-def test_a_fenced_node_may_stop_at_once() -> None:
-    world = World()
+def test_a_fenced_node_may_stop_at_once(world: World) -> None:
     world.kill(1)
     answer = world.beat(1, stopping=True)
     assert answer.fenced and answer.may_stop
 
 
-def test_who_shuts_down_gets_no_new_partitions() -> None:
-    world = World()
+def test_who_shuts_down_gets_no_new_partitions(world: World) -> None:
     world.beat(1, stopping=True)
     reply = world.ask(m.CreateTopics(topics=[m.TopicToCreate(name="new", partitions=4, replication_factor=2)]))
     assert isinstance(reply, m.TopicsChanged) and reply.results[0].code == 0
@@ -314,15 +309,13 @@ def test_who_shuts_down_gets_no_new_partitions() -> None:
 # Replicas that are down on a node that lives
 
 
-def test_a_replica_that_will_not_start_soon_is_replaced() -> None:
-    world = World()
+def test_a_replica_that_will_not_start_soon_is_replaced(world: World) -> None:
     world.topic("t", [1, 2, 3], min_insync_replicas=3)
     assert isinstance(world.down(1), m.Recorded)
     assert world.shown() == (2, [2, 3], [1])
 
 
-def test_a_replica_nobody_can_replace_stays_the_leader() -> None:
-    world = World()
+def test_a_replica_nobody_can_replace_stays_the_leader(world: World) -> None:
     world.topic("t", [1, 2, 3])
     world.propose([1])
     before = len(world.log)
@@ -330,8 +323,7 @@ def test_a_replica_nobody_can_replace_stays_the_leader() -> None:
     assert len(world.log) == before and world.shown() == (1, [1], [])
 
 
-def test_a_report_of_an_earlier_epoch_is_late() -> None:
-    world = World()
+def test_a_report_of_an_earlier_epoch_is_late(world: World) -> None:
     topic_id = world.topic()
     asked = [m.GrantRequest(topic_id=topic_id, partition=0, seen_epoch=0)]
     world.ask(m.GrantEpochs(node=1, broker_epoch=world.epochs[1], partitions=asked))
@@ -339,8 +331,7 @@ def test_a_report_of_an_earlier_epoch_is_late() -> None:
     assert world.shown() == (1, [1, 2, 3], [])
 
 
-def test_a_lost_log_leaves_isr_and_elr() -> None:
-    world = World()
+def test_a_lost_log_leaves_isr_and_elr(world: World) -> None:
     world.topic("t", [1, 2, 3], min_insync_replicas=3)
     world.down(1, lost=True, leader_epoch=-1)
     assert world.shown() == (2, [2, 3], [])
@@ -350,8 +341,7 @@ def test_a_lost_log_leaves_isr_and_elr() -> None:
     assert world.shown() == (2, [2], [])
 
 
-def test_the_last_log_lost_is_tried_again_when_its_node_starts_anew() -> None:
-    world = World()
+def test_the_last_log_lost_is_tried_again_when_its_node_starts_anew(world: World) -> None:
     world.topic("t", [1, 2, 3])
     world.propose([1])
     world.down(1, lost=True)
@@ -360,8 +350,7 @@ def test_the_last_log_lost_is_tried_again_when_its_node_starts_anew() -> None:
     assert world.shown() == (1, [1], []) and world.state().recovering
 
 
-def test_reports_of_what_is_not_there_change_nothing() -> None:
-    world = World()
+def test_reports_of_what_is_not_there_change_nothing(world: World) -> None:
     topic_id = world.topic("t", [1, 2])
     replicas = [
         m.DownReplica(topic_id="e" * 32, partition=0, leader_epoch=0, lost=True),
@@ -434,8 +423,7 @@ def test_a_single_node_s_log_of_before_goes_on() -> None:
 # Unregistered
 
 
-def test_a_node_that_is_gone_for_good_is_forgotten_but_stays_a_replica() -> None:
-    world = World()
+def test_a_node_that_is_gone_for_good_is_forgotten_but_stays_a_replica(world: World) -> None:
     world.topic()
     world.ask(m.UnregisterNode(node=1))
     state = world.state()
@@ -447,8 +435,7 @@ def test_a_node_that_is_gone_for_good_is_forgotten_but_stays_a_replica() -> None
     assert all(node != 1 for node, *_ in statuses(world.record(world.machine.tick(world.now))))
 
 
-def test_a_node_that_is_unregistered_while_it_runs_registers_again() -> None:
-    world = World()
+def test_a_node_that_is_unregistered_while_it_runs_registers_again(world: World) -> None:
     before = world.epochs[1]
     incarnation, directory = world.image.brokers[1].incarnation, world.image.brokers[1].directory_id
     world.ask(m.UnregisterNode(node=1))
@@ -459,8 +446,7 @@ def test_a_node_that_is_unregistered_while_it_runs_registers_again() -> None:
     assert world.image.eligible(1)
 
 
-def test_a_damaged_replica_leaves_isr_and_elr_unless_it_is_the_last_that_can_lead() -> None:
-    world = World()
+def test_a_damaged_replica_leaves_isr_and_elr_unless_it_is_the_last_that_can_lead(world: World) -> None:
     topic_id = world.topic("t", [1, 2, 3], min_insync_replicas=3)
     world.propose([1, 2])
     damaged = [m.DownReplica(topic_id=topic_id, partition=0, leader_epoch=0, damaged=True)]

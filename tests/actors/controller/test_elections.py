@@ -10,15 +10,18 @@ from tests.actors.controller.controller_world import World, refused
 # Who is elected
 
 
-def test_the_first_of_the_assignment_that_lives_and_is_in_sync_leads() -> None:
-    world = World()
+@pytest.fixture
+def world() -> World:
+    return World()
+
+
+def test_the_first_of_the_assignment_that_lives_and_is_in_sync_leads(world: World) -> None:
     world.topic("t", [2, 3, 1])
     world.kill(2)
     assert world.shown() == (3, [3, 1], [])
 
 
-def test_a_leader_that_may_lead_is_kept_though_another_comes_first() -> None:
-    world = World()
+def test_a_leader_that_may_lead_is_kept_though_another_comes_first(world: World) -> None:
     world.topic("t", [1, 2, 3])
     world.kill(1)
     epoch = world.state().leader_epoch
@@ -27,8 +30,7 @@ def test_a_leader_that_may_lead_is_kept_though_another_comes_first() -> None:
     assert (world.state().leader, world.state().leader_epoch) == (2, epoch)
 
 
-def test_who_left_the_isr_while_it_was_large_enough_does_not_lead() -> None:
-    world = World()
+def test_who_left_the_isr_while_it_was_large_enough_does_not_lead(world: World) -> None:
     world.topic("t", [1, 2, 3], min_insync_replicas=2)
     world.kill(3)
     assert world.shown() == (1, [1, 2], [])
@@ -42,8 +44,7 @@ def test_who_left_the_isr_while_it_was_large_enough_does_not_lead() -> None:
     assert world.shown() == (1, [1], [2])
 
 
-def test_an_election_from_the_elr_empties_it_if_one_is_enough() -> None:
-    world = World()
+def test_an_election_from_the_elr_empties_it_if_one_is_enough(world: World) -> None:
     world.topic("t", [1, 2], min_insync_replicas=1)
     world.propose([1])
     world.kill(1)
@@ -63,8 +64,7 @@ def test_a_single_replica_comes_back_by_itself() -> None:
     assert world.shown() == (1, [1], []) and world.state().leader_epoch == epoch + 2
 
 
-def test_an_isr_that_is_large_enough_again_ends_the_elr() -> None:
-    world = World()
+def test_an_isr_that_is_large_enough_again_ends_the_elr(world: World) -> None:
     world.topic("t", [1, 2, 3], min_insync_replicas=2)
     world.propose([1, 2])
     world.propose([1])
@@ -96,8 +96,7 @@ def powerless(world: World) -> None:
     assert world.shown() == (-1, [], []) and world.state().last_known == [1]
 
 
-def test_the_last_known_leader_is_elected_once_it_lives_and_recovers() -> None:
-    world = World()
+def test_the_last_known_leader_is_elected_once_it_lives_and_recovers(world: World) -> None:
     powerless(world)
     world.beat(2)
     assert world.state().leader == -1
@@ -108,17 +107,15 @@ def test_the_last_known_leader_is_elected_once_it_lives_and_recovers() -> None:
     assert not world.state().recovering
 
 
-def test_the_last_known_leader_is_not_elected_dead() -> None:
+def test_the_last_known_leader_is_not_elected_dead(world: World) -> None:
     """Kafka's source of 2024-10 says that it is not alive, and elects it all the same."""
-    world = World()
     powerless(world)
     world.kill(2)
     world.up(2)
     assert world.state().leader == -1
 
 
-def test_another_directory_makes_no_last_known_leader() -> None:
-    world = World()
+def test_another_directory_makes_no_last_known_leader(world: World) -> None:
     world.topic("t", [1, 2, 3])
     world.propose([1])
     world.kill(1)
@@ -130,8 +127,7 @@ def test_another_directory_makes_no_last_known_leader() -> None:
 # Unclean
 
 
-def test_nobody_is_elected_uncleanly_unless_the_topic_says_so() -> None:
-    world = World()
+def test_nobody_is_elected_uncleanly_unless_the_topic_says_so(world: World) -> None:
     world.topic("t", [1, 2, 3])
     world.propose([1])
     world.kill(1)
@@ -140,8 +136,7 @@ def test_nobody_is_elected_uncleanly_unless_the_topic_says_so() -> None:
     assert world.shown() == (2, [2], []) and world.state().recovering
 
 
-def test_an_unclean_election_is_the_last_resort() -> None:
-    world = World()
+def test_an_unclean_election_is_the_last_resort(world: World) -> None:
     world.topic("t", [1, 2, 3], min_insync_replicas=2, unclean_leader_election_enable=True)
     world.propose([1, 2])
     world.propose([1])
@@ -151,8 +146,7 @@ def test_an_unclean_election_is_the_last_resort() -> None:
     assert world.shown() == (3, [3], []) and world.state().recovering
 
 
-def test_recovery_outlasts_a_restart_of_the_leader() -> None:
-    world = World()
+def test_recovery_outlasts_a_restart_of_the_leader(world: World) -> None:
     world.topic("t", [1, 2], unclean_leader_election_enable=True)
     world.propose([1])
     world.kill(1)
@@ -166,8 +160,7 @@ def test_recovery_outlasts_a_restart_of_the_leader() -> None:
 
 
 @pytest.mark.parametrize(("least", "elr"), [("1", []), ("3", [2, 3])])
-def test_another_min_isr_ends_the_elr_if_the_isr_suffices_for_it(least: str, elr: list[int]) -> None:
-    world = World()
+def test_another_min_isr_ends_the_elr_if_the_isr_suffices_for_it(world: World, least: str, elr: list[int]) -> None:
     world.topic("t", [1, 2, 3], min_insync_replicas=2)
     world.propose([1])
     assert world.state().elr == [2, 3]
@@ -175,9 +168,8 @@ def test_another_min_isr_ends_the_elr_if_the_isr_suffices_for_it(least: str, elr
     assert world.shown() == (1, [1], elr)
 
 
-def test_another_min_isr_leaves_the_elr_to_those_that_wait_for_it() -> None:
+def test_another_min_isr_leaves_the_elr_to_those_that_wait_for_it(world: World) -> None:
     """Nobody leads, so nothing was acknowledged that they could miss."""
-    world = World()
     world.topic("t", [1, 2, 3], min_insync_replicas=2)
     world.propose([1])
     world.kill(1, 2, 3)
@@ -187,8 +179,7 @@ def test_another_min_isr_leaves_the_elr_to_those_that_wait_for_it() -> None:
     assert world.shown() == (3, [3], [])
 
 
-def test_another_key_leaves_the_elr_alone() -> None:
-    world = World()
+def test_another_key_leaves_the_elr_alone(world: World) -> None:
     world.topic("t", [1, 2, 3], min_insync_replicas=2)
     world.propose([1])
     world.configure("t", "retention.ms", "5")
@@ -233,8 +224,7 @@ def test_asked_for_all_only_those_that_need_it_are_answered_for() -> None:
     assert elect(world, everything=True, unclean=True) == []
 
 
-def test_an_unclean_election_on_request_needs_no_setting_but_a_partition_without_leader() -> None:
-    world = World()
+def test_an_unclean_election_on_request_needs_no_setting_but_a_partition_without_leader(world: World) -> None:
     world.topic("t", [1, 2, 3])
     world.propose([1])
     assert elect(world, ("t", 0), unclean=True) == [84]
@@ -245,8 +235,7 @@ def test_an_unclean_election_on_request_needs_no_setting_but_a_partition_without
     assert elect(world, ("t", 0), unclean=True) == [83]
 
 
-def test_an_unclean_election_passes_over_a_log_that_is_lost() -> None:
-    world = World()
+def test_an_unclean_election_passes_over_a_log_that_is_lost(world: World) -> None:
     world.topic("t", [1, 2, 3])
     world.propose([1])
     world.down(1, lost=True)
@@ -267,8 +256,7 @@ def test_an_unclean_election_takes_the_lost_log_if_it_is_the_only_one() -> None:
 # Leaders that start anew
 
 
-def test_a_start_of_a_leader_gets_an_epoch_of_its_own_and_nothing_else_changes() -> None:
-    world = World()
+def test_a_start_of_a_leader_gets_an_epoch_of_its_own_and_nothing_else_changes(world: World) -> None:
     topic_id = world.topic("t", [1, 2, 3], min_insync_replicas=3)
     world.propose([1, 2])
     before = world.state()

@@ -138,8 +138,12 @@ def refused(message: m.Message) -> int:
     return message.code
 
 
-def test_an_answer_waits_for_a_majority() -> None:
-    net = Net()
+@pytest.fixture
+def net() -> Net:
+    return Net()
+
+
+def test_an_answer_waits_for_a_majority(net: Net) -> None:
     leader = net.lead()
     others = [node for node in VOTERS if node != leader]
     net.cut = set(others)
@@ -153,8 +157,7 @@ def test_an_answer_waits_for_a_majority() -> None:
     assert net.members[leader].applied == before + 1
 
 
-def test_an_answer_without_records_waits_for_what_it_rests_on() -> None:
-    net = Net()
+def test_an_answer_without_records_waits_for_what_it_rests_on(net: Net) -> None:
     leader = net.lead()
     net.cut = {node for node in VOTERS if node != leader}
     register, again = net.ask(leader, registration(7), registration(7))
@@ -165,8 +168,7 @@ def test_an_answer_without_records_waits_for_what_it_rests_on() -> None:
     assert net.answers[register] == net.answers[again]
 
 
-def test_nothing_is_decided_before_the_terms_first_entry_is_committed() -> None:
-    net = Net()
+def test_nothing_is_decided_before_the_terms_first_entry_is_committed(net: Net) -> None:
     old = net.lead()
     net.cut = {old}
     net.lost = (EntriesAppended,)
@@ -184,8 +186,7 @@ def test_nothing_is_decided_before_the_terms_first_entry_is_committed() -> None:
     assert isinstance(net.answers[ticket], m.ProducerIdsAllocated)
 
 
-def test_a_leader_that_is_replaced_says_that_it_does_not_know() -> None:
-    net = Net()
+def test_a_leader_that_is_replaced_says_that_it_does_not_know(net: Net) -> None:
     old = net.lead()
     net.cut = {old}
     [ticket] = net.ask(old, ids())
@@ -201,8 +202,7 @@ def test_a_leader_that_is_replaced_says_that_it_does_not_know() -> None:
     assert net.published[old] == net.published[new]
 
 
-def test_what_is_asked_without_a_leader_is_refused_in_time_and_surely_not_done() -> None:
-    net = Net()
+def test_what_is_asked_without_a_leader_is_refused_in_time_and_surely_not_done(net: Net) -> None:
     leader = net.lead()
     net.cut = set(VOTERS)
     net.pass_time(2.0)
@@ -215,8 +215,7 @@ def test_what_is_asked_without_a_leader_is_refused_in_time_and_surely_not_done()
     assert refused(net.answers[ticket]) == 41
 
 
-def test_a_follower_relays_once() -> None:
-    net = Net()
+def test_a_follower_relays_once(net: Net) -> None:
     leader = net.lead()
     other, third = (node for node in VOTERS if node != leader)
     [ticket] = net.ask(other, ids())
@@ -232,8 +231,7 @@ def test_a_follower_relays_once() -> None:
     net.step(other, Relayed(ticket, m.Done()))
 
 
-def test_a_relayed_question_is_given_up_when_another_one_leads() -> None:
-    net = Net()
+def test_a_relayed_question_is_given_up_when_another_one_leads(net: Net) -> None:
     old = net.lead()
     other = next(node for node in VOTERS if node != old)
     [ticket] = net.ask(other, ids())
@@ -242,8 +240,7 @@ def test_a_relayed_question_is_given_up_when_another_one_leads() -> None:
     assert refused(net.answers[ticket]) == 7
 
 
-def test_what_is_too_large_for_an_entry_changes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    net = Net()
+def test_what_is_too_large_for_an_entry_changes_nothing(net: Net, monkeypatch: pytest.MonkeyPatch) -> None:
     leader = net.lead()
     monkeypatch.setattr(module, "ENTRY_BYTES_MAX", 400)
     [registered] = net.ask(leader, registration(1))
@@ -265,8 +262,7 @@ def test_what_is_too_large_for_an_entry_changes_nothing(monkeypatch: pytest.Monk
     assert not image.topics and 9 in image.brokers
 
 
-def test_what_the_quorum_writes_for_itself_shifts_the_broker_epochs() -> None:
-    net = Net()
+def test_what_the_quorum_writes_for_itself_shifts_the_broker_epochs(net: Net) -> None:
     leader = net.lead()
     net.members[4] = net.member(4)
     net.members[4].join(Stored(0, None, Snapshot(0, 0, ())), RaftSettings(), 4, net.now)
@@ -287,8 +283,7 @@ def test_what_the_quorum_writes_for_itself_shifts_the_broker_epochs() -> None:
     assert not member.decides and not member.votes
 
 
-def test_a_change_of_voters_that_comes_to_nothing_is_said() -> None:
-    net = Net()
+def test_a_change_of_voters_that_comes_to_nothing_is_said(net: Net) -> None:
     leader = net.lead()
     [change] = net.ask(leader, m.ChangeVoters(add=9))
     [second] = net.ask(leader, m.ChangeVoters(remove=1))
@@ -300,8 +295,7 @@ def test_a_change_of_voters_that_comes_to_nothing_is_said() -> None:
     assert refused(net.answers[both]) == refused(net.answers[none]) == 44
 
 
-def test_who_leads_is_told_only_under_a_lease() -> None:
-    net = Net()
+def test_who_leads_is_told_only_under_a_lease(net: Net) -> None:
     leader = net.lead()
     others = {node for node in VOTERS if node != leader}
     [described] = net.ask(leader, m.DescribeQuorum())
@@ -318,8 +312,7 @@ def test_who_leads_is_told_only_under_a_lease() -> None:
         assert refused(net.answers[late]) == 41
 
 
-def test_an_observer_learns_in_order_and_never_goes_back() -> None:
-    net = Net()
+def test_an_observer_learns_in_order_and_never_goes_back(net: Net) -> None:
     observer = net.members[9] = net.member(9)
     topic_ids = [m.Committed(offset=at, next_offset=at + 1, records=[record(at)], leader=2) for at in range(4)]
     net.step(9, Learned(topic_ids[0]))
@@ -334,8 +327,7 @@ def test_an_observer_learns_in_order_and_never_goes_back() -> None:
     assert ticket not in net.answers
 
 
-def test_of_an_observer_is_told_what_its_heartbeats_say() -> None:
-    net = Net()
+def test_of_an_observer_is_told_what_its_heartbeats_say(net: Net) -> None:
     leader = net.lead()
     tickets = net.ask(leader, registration(7), registration(8))
     net.settle()
@@ -352,8 +344,7 @@ def test_of_an_observer_is_told_what_its_heartbeats_say() -> None:
     assert silent == m.VoterState(voter=8, end=-1)
 
 
-def test_whoever_was_removed_while_it_was_away_learns_of_it_from_a_voter() -> None:
-    net = Net()
+def test_whoever_was_removed_while_it_was_away_learns_of_it_from_a_voter(net: Net) -> None:
     leader = net.lead()
     away = next(voter for voter in VOTERS if voter != leader)
     net.ask(leader, *(registration_with_port(voter) for voter in VOTERS))
@@ -383,8 +374,7 @@ def test_whoever_was_removed_while_it_was_away_learns_of_it_from_a_voter() -> No
     assert lonely.votes and not lonely.follows
 
 
-def test_whoever_stands_on_an_addition_that_came_to_nothing_learns_of_it() -> None:
-    net = Net()
+def test_whoever_stands_on_an_addition_that_came_to_nothing_learns_of_it(net: Net) -> None:
     leader = net.lead()
     four = net.members[4] = net.member(4)
     founding = Snapshot(0, 0, ())
@@ -399,8 +389,7 @@ def test_whoever_stands_on_an_addition_that_came_to_nothing_learns_of_it() -> No
     assert not four.votes and four.leader == leader and four.follows
 
 
-def test_a_voter_follows_nobody_while_it_is_led() -> None:
-    net = Net()
+def test_a_voter_follows_nobody_while_it_is_led(net: Net) -> None:
     leader = net.lead()
     net.pass_time(module.lonely_s(RaftSettings()) + 2.0)
     assert all(member.votes and not member.follows for member in net.members.values())
@@ -415,9 +404,8 @@ def test_a_voter_follows_nobody_while_it_is_led() -> None:
     assert not net.members[follower].follows
 
 
-def test_a_voter_finds_one_that_was_added_by_its_own_log() -> None:
+def test_a_voter_finds_one_that_was_added_by_its_own_log(net: Net) -> None:
     """Nothing is known to be committed after a start, and the two must find each other to elect anybody."""
-    net = Net()
     alone = net.member(1)
     seven = registered(7, "host-7")
     entries = [Entry(0, 1), Entry(1, 1, 1, pack_records([seven], 0)), Entry(2, 1, voters=(1, 7))]
@@ -436,8 +424,7 @@ def test_a_voter_finds_one_that_was_added_by_its_own_log() -> None:
     assert (alone.where(7), alone.where(8)) == (("host-7", 9645), ("host-8", 9645))
 
 
-def test_one_that_does_not_know_who_voted_first_makes_no_snapshot() -> None:
-    net = Net()
+def test_one_that_does_not_know_who_voted_first_makes_no_snapshot(net: Net) -> None:
     joined = net.member(4)
     joined._around = msgspec.structs.replace(joined._around, snapshot_bytes=1)
     joined.join(Stored(0, None, Snapshot(0, 0, ()), blank=True), RaftSettings(), 4, 0.0)
@@ -452,8 +439,7 @@ def test_one_that_does_not_know_who_voted_first_makes_no_snapshot() -> None:
     assert snapshot is not None and (snapshot.end, snapshot.voters) == (4, (1, 2, 3, 4))
 
 
-def test_nobody_is_told_that_a_change_was_made_already_while_it_can_be_undone() -> None:
-    net = Net()
+def test_nobody_is_told_that_a_change_was_made_already_while_it_can_be_undone(net: Net) -> None:
     leader = net.lead()
     gone = next(voter for voter in VOTERS if voter != leader)
     net.cut = set(VOTERS) - {leader}

@@ -77,6 +77,11 @@ SECRET = b"0123456789abcdef"
 Body = Callable[[World], Awaitable[None]]
 
 
+def run_by(runner: Callable[..., None]) -> Callable[[Callable[..., Awaitable[None]]], Callable[[Path], None]]:
+    """Make a test of a coroutine: ``runner`` gets a new folder and the coroutine."""
+    return lambda body: lambda tmp_path: runner(tmp_path, body)
+
+
 def run(folder: Path, body: Body, limit_s: float = 20) -> None:
     """Run the test between two processes; neither a file nor a descriptor is left."""
 

@@ -11,7 +11,7 @@ import pytest
 from logeion.actors.lanes.bundles import BETWEEN_HOSTS, WITHIN_HOST
 from logeion.actors.lanes.lane import Lane, LaneError, unpack
 from logeion.actors.messages import Append, Appended, Bundle, LogFetched, Message, encode
-from tests.actors.lanes.lane_table_world import World, run, until
+from tests.actors.lanes.lane_table_world import World, run, run_by, until
 
 ANSWER = LogFetched(epoch=1, log_start=0, high_watermark=0, end=1)
 
@@ -26,45 +26,41 @@ async def gathering(world: World, count: int) -> tuple[list[Lane], list[list[int
     return lanes, list(heard.values())
 
 
-def test_many_lanes_share_one_message(tmp_path: Path) -> None:
-    async def body(world: World) -> None:
-        lanes, heard = await gathering(world, 100)
-        assert lanes[0].multiplexer is not None
-        stream = lanes[0].multiplexer._stream
-        with mock.patch.object(stream, "write", wraps=stream.write) as write:
-            for lane in (lanes[0], *lanes):
-                lane.tell(ANSWER)
-            assert write.call_count == 0
-            await until(lambda: all(heard))
-            assert write.call_count == 1
-            _, sent, _ = unpack(memoryview(b"".join(write.call_args.args[0])))
-            assert len(sent.parts) == 101
-
-    run(tmp_path, body)
+@run_by(run)
+async def test_many_lanes_share_one_message(world: World) -> None:
+    lanes, heard = await gathering(world, 100)
+    assert lanes[0].multiplexer is not None
+    stream = lanes[0].multiplexer._stream
+    with mock.patch.object(stream, "write", wraps=stream.write) as write:
+        for lane in (lanes[0], *lanes):
+            lane.tell(ANSWER)
+        assert write.call_count == 0
+        await until(lambda: all(heard))
+        assert write.call_count == 1
+        _, sent, _ = unpack(memoryview(b"".join(write.call_args.args[0])))
+        assert len(sent.parts) == 101
 
 
-def test_the_appends_of_a_turn_take_one_write_and_their_answers_another(tmp_path: Path) -> None:
-    async def body(world: World) -> None:
-        actor = world.actor("leader")
-        lanes = [await world.dial("leader") for _ in range(20)]
-        for far in actor.lanes:
-            far.on_message = lambda lane, request, message, frame: lane.reply(
-                request, Appended(base_offset=int(bytes(frame.view)), log_start=0)
-            )
-        answers: dict[int, Message | LaneError] = {}
-        out, back = lanes[0].multiplexer._stream, actor.lanes[0].multiplexer._stream  # type: ignore[union-attr]
-        with (
-            mock.patch.object(out, "write", wraps=out.write) as asked,
-            mock.patch.object(back, "write", wraps=back.write) as answered,
-        ):
-            for number, lane in enumerate(lanes * 3):
-                append = Append(epoch=1, acks=1, timeout_ms=60_000)
-                lane.call(append, [b"%d" % number], on_reply=partial(answers.__setitem__, number), timeout_s=60)
-            await until(lambda: len(answers) == 60)
-        assert answers == {number: Appended(base_offset=number, log_start=0) for number in range(60)}
-        assert (asked.call_count, answered.call_count) == (1, 1)
-
-    run(tmp_path, body)
+@run_by(run)
+async def test_the_appends_of_a_turn_take_one_write_and_their_answers_another(world: World) -> None:
+    actor = world.actor("leader")
+    lanes = [await world.dial("leader") for _ in range(20)]
+    for far in actor.lanes:
+        far.on_message = lambda lane, request, message, frame: lane.reply(
+            request, Appended(base_offset=int(bytes(frame.view)), log_start=0)
+        )
+    answers: dict[int, Message | LaneError] = {}
+    out, back = lanes[0].multiplexer._stream, actor.lanes[0].multiplexer._stream  # type: ignore[union-attr]
+    with (
+        mock.patch.object(out, "write", wraps=out.write) as asked,
+        mock.patch.object(back, "write", wraps=back.write) as answered,
+    ):
+        for number, lane in enumerate(lanes * 3):
+            append = Append(epoch=1, acks=1, timeout_ms=60_000)
+            lane.call(append, [b"%d" % number], on_reply=partial(answers.__setitem__, number), timeout_s=60)
+        await until(lambda: len(answers) == 60)
+    assert answers == {number: Appended(base_offset=number, log_start=0) for number in range(60)}
+    assert (asked.call_count, answered.call_count) == (1, 1)
 
 
 def test_a_bundle_for_another_host_is_what_older_releases_know_as_a_shared_fetch(tmp_path: Path) -> None:
@@ -86,34 +82,30 @@ def test_a_bundle_for_another_host_is_what_older_releases_know_as_a_shared_fetch
     assert {kind.__name__ for kind in WITHIN_HOST - BETWEEN_HOSTS} == {"Append", "Appended", "Advanced"}
 
 
-def test_neither_a_large_frame_nor_the_end_of_a_lane_overtakes_gathered_frames(tmp_path: Path) -> None:
-    async def body(world: World) -> None:
-        for sizes in ([1, 2], [1, 30_000, 2, 1_000_000, 3]):
-            lanes, heard = await gathering(world, 4)
-            for size in sizes:
-                for lane in lanes:
-                    lane.tell(ANSWER, [bytes(size)])
+@run_by(run)
+async def test_neither_a_large_frame_nor_the_end_of_a_lane_overtakes_gathered_frames(world: World) -> None:
+    for sizes in ([1, 2], [1, 30_000, 2, 1_000_000, 3]):
+        lanes, heard = await gathering(world, 4)
+        for size in sizes:
             for lane in lanes:
-                lane.close()
-            await until(lambda heard=heard, sizes=sizes: heard == [sizes] * 4)
+                lane.tell(ANSWER, [bytes(size)])
+        for lane in lanes:
+            lane.close()
+        await until(lambda heard=heard, sizes=sizes: heard == [sizes] * 4)
 
-    run(tmp_path, body)
 
-
-def test_each_lane_gets_its_own_bytes_although_a_neighbour_has_closed(tmp_path: Path) -> None:
-    async def body(world: World) -> None:
-        actor = world.actor("leader")
-        lanes = [await world.dial("leader") for _ in range(300)]
-        heard = []
-        for far in actor.lanes:
-            far.on_message = lambda lane, request, message, frame: heard.append((lane, bytes(frame.view)))
-        expected = [(far, b"record %d" % index) for index, far in enumerate(actor.lanes)]
-        for index, lane in enumerate(lanes):
-            lane.tell(ANSWER, [b"record ", b"%d" % index] if index % 50 == 9 else [b"record %d" % index])
-        expected.pop(7)[0].close()
-        await until(lambda: heard == expected)
-
-    run(tmp_path, body)
+@run_by(run)
+async def test_each_lane_gets_its_own_bytes_although_a_neighbour_has_closed(world: World) -> None:
+    actor = world.actor("leader")
+    lanes = [await world.dial("leader") for _ in range(300)]
+    heard = []
+    for far in actor.lanes:
+        far.on_message = lambda lane, request, message, frame: heard.append((lane, bytes(frame.view)))
+    expected = [(far, b"record %d" % index) for index, far in enumerate(actor.lanes)]
+    for index, lane in enumerate(lanes):
+        lane.tell(ANSWER, [b"record ", b"%d" % index] if index % 50 == 9 else [b"record %d" % index])
+    expected.pop(7)[0].close()
+    await until(lambda: heard == expected)
 
 
 @pytest.mark.parametrize("sizes", [[3], [5], [5, -1]])

@@ -25,6 +25,7 @@ from logeion.actors.messages import AnyMessage, Hello, Message, Ping, Pong, Stat
 from logeion.actors.settings.config import ClusterSection, Config
 from logeion.wire.buffers import Buffer
 from logeion.wire.errors import ConfigError
+from tests.actors.lanes.lane_table_world import run_by
 from tests.harness import async_polling, waiting_clock
 
 SECRET = b"correct horse battery staple"
@@ -152,33 +153,27 @@ def test_who_knows_the_secret_has_a_lane_to_the_actor(tmp_path: Path, address: s
     run(tmp_path, body, address)
 
 
-def test_a_host_may_be_a_name(tmp_path: Path) -> None:
-    async def body(host: Host) -> None:
-        lane = await dial_host(host.loop, "localhost", host.address[1], "target", secret=SECRET)
-        assert await lane.request(Ping(), timeout_s=5) == Pong()
+@run_by(run)
+async def test_a_host_may_be_a_name(host: Host) -> None:
+    lane = await dial_host(host.loop, "localhost", host.address[1], "target", secret=SECRET)
+    assert await lane.request(Ping(), timeout_s=5) == Pong()
+    lane.close()
+
+
+@run_by(run)
+async def test_the_port_is_out_of_the_path_once_it_has_handed_over(host: Host) -> None:
+    lane = await host.dial()
+    host.port.close()
+    assert await lane.request(Ping(), timeout_s=5) == Pong()
+    lane.close()
+
+
+@run_by(run)
+async def test_many_dial_at_once(host: Host) -> None:
+    dialled = await asyncio.gather(*(host.dial() for _ in range(100)))
+    assert await asyncio.gather(*(lane.request(Ping(), timeout_s=5) for lane in dialled)) == [Pong()] * 100
+    for lane in dialled:
         lane.close()
-
-    run(tmp_path, body)
-
-
-def test_the_port_is_out_of_the_path_once_it_has_handed_over(tmp_path: Path) -> None:
-    async def body(host: Host) -> None:
-        lane = await host.dial()
-        host.port.close()
-        assert await lane.request(Ping(), timeout_s=5) == Pong()
-        lane.close()
-
-    run(tmp_path, body)
-
-
-def test_many_dial_at_once(tmp_path: Path) -> None:
-    async def body(host: Host) -> None:
-        dialled = await asyncio.gather(*(host.dial() for _ in range(100)))
-        assert await asyncio.gather(*(lane.request(Ping(), timeout_s=5) for lane in dialled)) == [Pong()] * 100
-        for lane in dialled:
-            lane.close()
-
-    run(tmp_path, body)
 
 
 def test_an_actor_that_is_not_there_is_said_so(tmp_path: Path) -> None:
@@ -212,19 +207,16 @@ def test_an_actor_that_takes_nothing_is_waited_for_within_bounds(
     run(tmp_path, body)
 
 
-def test_an_actor_that_takes_its_time_gets_all_of_them(tmp_path: Path) -> None:
+@run_by(run)
+async def test_an_actor_that_takes_its_time_gets_all_of_them(host: Host) -> None:
     """The kernel holds ten datagrams; the others wait at the port."""
-
-    async def body(host: Host) -> None:
-        host.loop.remove_reader(host.actor._acceptor._inbox._sock.fileno())
-        dialling = [asyncio.ensure_future(host.dial()) for _ in range(30)]
-        await until(lambda: len(host.port._passing) >= 15)
-        host.loop.add_reader(host.actor._acceptor._inbox._sock.fileno(), host.actor._acceptor._inbox._receive)
-        for lane in await asyncio.gather(*dialling):
-            assert await lane.request(Ping(), timeout_s=5) == Pong()
-            lane.close()
-
-    run(tmp_path, body)
+    host.loop.remove_reader(host.actor._acceptor._inbox._sock.fileno())
+    dialling = [asyncio.ensure_future(host.dial()) for _ in range(30)]
+    await until(lambda: len(host.port._passing) >= 15)
+    host.loop.add_reader(host.actor._acceptor._inbox._sock.fileno(), host.actor._acceptor._inbox._receive)
+    for lane in await asyncio.gather(*dialling):
+        assert await lane.request(Ping(), timeout_s=5) == Pong()
+        lane.close()
 
 
 # Strangers --------------------------------------------------------------------------------------------------------
@@ -241,33 +233,30 @@ def test_a_wrong_secret_is_refused_on_both_sides(tmp_path: Path, caplog: pytest.
     run(tmp_path, body)
 
 
-def test_a_port_that_does_not_prove_itself_is_not_talked_to(tmp_path: Path) -> None:
+@run_by(run)
+async def test_a_port_that_does_not_prove_itself_is_not_talked_to(host: Host) -> None:
     """Somebody answers at the address of a host, and does not know the secret."""
+    heard = b""
+    done = asyncio.Event()
 
-    async def body(host: Host) -> None:
-        heard = b""
-        done = asyncio.Event()
+    async def impostor(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        nonlocal heard
+        nonce = os.urandom(32)
+        writer.write(handshake.greeting(nonce))
+        claim = await reader.readexactly(handshake.CLAIM_HEAD + len("target"))
+        writer.write(handshake.answer(b"a secret of its own", nonce, claim[:32], b"target"))
+        heard = await reader.read()
+        writer.close()
+        done.set()
 
-        async def impostor(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            nonlocal heard
-            nonce = os.urandom(32)
-            writer.write(handshake.greeting(nonce))
-            claim = await reader.readexactly(handshake.CLAIM_HEAD + len("target"))
-            writer.write(handshake.answer(b"a secret of its own", nonce, claim[:32], b"target"))
-            heard = await reader.read()
-            writer.close()
-            done.set()
-
-        server = await asyncio.start_server(impostor, "127.0.0.1", 0)
-        port = server.sockets[0].getsockname()[1]
-        with pytest.raises(LaneError, match="does not prove"):
-            await dial_host(host.loop, "127.0.0.1", port, "target", secret=SECRET)
-        await done.wait()
-        assert heard == b"", "not even a Hello"
-        server.close()
-        await server.wait_closed()
-
-    run(tmp_path, body)
+    server = await asyncio.start_server(impostor, "127.0.0.1", 0)
+    port = server.sockets[0].getsockname()[1]
+    with pytest.raises(LaneError, match="does not prove"):
+        await dial_host(host.loop, "127.0.0.1", port, "target", secret=SECRET)
+    await done.wait()
+    assert heard == b"", "not even a Hello"
+    server.close()
+    await server.wait_closed()
 
 
 @pytest.mark.parametrize(
@@ -302,29 +291,26 @@ def test_a_port_that_says_nothing_is_given_up(tmp_path: Path, monkeypatch: pytes
     run(tmp_path, body)
 
 
-def test_a_recorded_handshake_opens_nothing(tmp_path: Path) -> None:
+@run_by(run)
+async def test_a_recorded_handshake_opens_nothing(host: Host) -> None:
     """Also not when it is played again as it was, byte for byte, nor with another target, nor reflected."""
+    sock, nonce = await greeted(host)
+    claim = handshake.claim(SECRET, nonce, os.urandom(32), "target")
+    await host.loop.sock_sendall(sock, claim)
+    first = await host.loop.sock_recv(sock, handshake.ANSWER_HEAD)
+    assert len(first) == handshake.ANSWER_HEAD
+    sock.close()
+    assert len(host.actor.lanes) <= 1
 
-    async def body(host: Host) -> None:
-        sock, nonce = await greeted(host)
-        claim = handshake.claim(SECRET, nonce, os.urandom(32), "target")
-        await host.loop.sock_sendall(sock, claim)
-        first = await host.loop.sock_recv(sock, handshake.ANSWER_HEAD)
-        assert len(first) == handshake.ANSWER_HEAD
+    retargeted = handshake.claim(SECRET, nonce, os.urandom(32), "target")[:-6] + b"source"
+    reflected = nonce + first[: handshake.MAC_SIZE] + b"\x06target"
+    for replay in (claim, retargeted, reflected):
+        sock, fresh = await greeted(host)
+        assert fresh != nonce
+        await host.loop.sock_sendall(sock, replay)
+        assert await read_to_end(sock) == b""
         sock.close()
-        assert len(host.actor.lanes) <= 1
-
-        retargeted = handshake.claim(SECRET, nonce, os.urandom(32), "target")[:-6] + b"source"
-        reflected = nonce + first[: handshake.MAC_SIZE] + b"\x06target"
-        for replay in (claim, retargeted, reflected):
-            sock, fresh = await greeted(host)
-            assert fresh != nonce
-            await host.loop.sock_sendall(sock, replay)
-            assert await read_to_end(sock) == b""
-            sock.close()
-        assert host.lanes == [] and await host.answers()
-
-    run(tmp_path, body)
+    assert host.lanes == [] and await host.answers()
 
 
 @pytest.mark.parametrize(

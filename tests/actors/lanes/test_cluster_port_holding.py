@@ -15,6 +15,7 @@ from logeion.actors.lanes import lane as lanes
 from logeion.actors.lanes.cluster_port import HostPort, dial_host
 from logeion.actors.lanes.lane import Lane, LaneError, LaneListener
 from logeion.actors.messages import Hello, Ping, Pong
+from tests.actors.lanes.lane_table_world import run_by
 from tests.harness import waiting_clock
 
 SECRET = b"correct horse battery staple"
@@ -101,13 +102,11 @@ def test_a_leader_that_does_not_come_is_given_up(tmp_path: Path, monkeypatch: py
     run(tmp_path, body)
 
 
-def test_who_waits_is_let_go_when_the_port_closes(tmp_path: Path) -> None:
-    async def body(port: HostPort, dial: Callable[[], Awaitable[Lane]]) -> None:
-        asked = asyncio.ensure_future(dial())
-        await waiting(port, 1)
-        port.close()
-        with pytest.raises(LaneError):
-            await asked
-        assert not port._waiting
-
-    run(tmp_path, body)
+@run_by(run)
+async def test_who_waits_is_let_go_when_the_port_closes(port: HostPort, dial: Callable[[], Awaitable[Lane]]) -> None:
+    asked = asyncio.ensure_future(dial())
+    await waiting(port, 1)
+    port.close()
+    with pytest.raises(LaneError):
+        await asked
+    assert not port._waiting

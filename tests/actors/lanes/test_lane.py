@@ -19,6 +19,7 @@ from logeion.actors.lanes.blocking_lane import BlockingLane
 from logeion.actors.lanes.pool import LanePool
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.messages import AnyMessage, Done, Hello, Message, Ping, Pong, Refused, StateChanged
+from tests.actors.lanes.lane_table_world import run_by
 from tests.harness import async_polling
 
 
@@ -83,22 +84,20 @@ async def connected(path: Path) -> lanes.Lane:
     return await lanes.dial(asyncio.get_running_loop(), path)
 
 
-def test_questions_are_answered_or_refused_and_both_ends_know_each_other(tmp_path: Path) -> None:
-    async def body(server: Server, path: Path) -> None:
-        lane = await connected(path)
-        assert await lane.request(Ping(), timeout_s=5) == Pong()
-        with pytest.raises(lanes.RefusedError) as refused:
-            await lane.request(Done(), timeout_s=5)
-        assert (refused.value.code, refused.value.reason, refused.value.leader_epoch) == (42, "not this", 7)
-        payload = [b"abc", memoryview(bytes(3_000_000))]
-        assert await lane.request(StateChanged(state="size"), payload, timeout_s=5) == StateChanged(state="3000003")
-        assert lane.peer is not None and lane.peer.actor == "test/1"
-        assert server.lanes[0].peer is not None and server.lanes[0].peer.pid == os.getpid()
-        lane.tell(Ping())
-        await until(lambda: len(server.heard) == 4)
-        lane.close()
-
-    run(tmp_path, body)
+@run_by(run)
+async def test_questions_are_answered_or_refused_and_both_ends_know_each_other(server: Server, path: Path) -> None:
+    lane = await connected(path)
+    assert await lane.request(Ping(), timeout_s=5) == Pong()
+    with pytest.raises(lanes.RefusedError) as refused:
+        await lane.request(Done(), timeout_s=5)
+    assert (refused.value.code, refused.value.reason, refused.value.leader_epoch) == (42, "not this", 7)
+    payload = [b"abc", memoryview(bytes(3_000_000))]
+    assert await lane.request(StateChanged(state="size"), payload, timeout_s=5) == StateChanged(state="3000003")
+    assert lane.peer is not None and lane.peer.actor == "test/1"
+    assert server.lanes[0].peer is not None and server.lanes[0].peer.pid == os.getpid()
+    lane.tell(Ping())
+    await until(lambda: len(server.heard) == 4)
+    lane.close()
 
 
 @pytest.mark.parametrize("who", ["here", "there"])
@@ -131,30 +130,26 @@ def test_a_lane_that_closes_fails_all_its_requests_at_once(tmp_path: Path, who: 
     run(tmp_path, body)
 
 
-def test_a_request_has_a_deadline_and_a_late_answer_is_dropped(tmp_path: Path) -> None:
-    async def body(server: Server, path: Path) -> None:
-        lane = await connected(path)
-        with pytest.raises(lanes.LaneTimeout):
-            await lane.request(StateChanged(state="silent"), timeout_s=0.02)
-        ((far, request),) = server.unanswered
-        far.reply(request, Pong())
-        assert await lane.request(Ping(), timeout_s=5) == Pong()
-        lane.close()
-
-    run(tmp_path, body)
+@run_by(run)
+async def test_a_request_has_a_deadline_and_a_late_answer_is_dropped(server: Server, path: Path) -> None:
+    lane = await connected(path)
+    with pytest.raises(lanes.LaneTimeout):
+        await lane.request(StateChanged(state="silent"), timeout_s=0.02)
+    ((far, request),) = server.unanswered
+    far.reply(request, Pong())
+    assert await lane.request(Ping(), timeout_s=5) == Pong()
+    lane.close()
 
 
-def test_an_answer_is_never_given_from_within_the_call(tmp_path: Path) -> None:
-    async def body(server: Server, path: Path) -> None:
-        lane = await connected(path)
-        server.lanes[0].close()
-        replies: list[AnyMessage | lanes.LaneError] = []
-        for number in range(100):
-            lane.call(Ping(), (b"x" * 10_000,), on_reply=replies.append, timeout_s=5)
-            assert len(replies) <= number
-        await until(lambda: len(replies) == 100)
-
-    run(tmp_path, body)
+@run_by(run)
+async def test_an_answer_is_never_given_from_within_the_call(server: Server, path: Path) -> None:
+    lane = await connected(path)
+    server.lanes[0].close()
+    replies: list[AnyMessage | lanes.LaneError] = []
+    for number in range(100):
+        lane.call(Ping(), (b"x" * 10_000,), on_reply=replies.append, timeout_s=5)
+        assert len(replies) <= number
+    await until(lambda: len(replies) == 100)
 
 
 def test_flight_is_bounded_by_requests_and_by_bytes_and_order_is_kept(
@@ -283,25 +278,23 @@ def test_a_path_longer_than_a_socket_address_works(tmp_path: Path) -> None:
     run(folder, body)
 
 
-def test_a_command_without_a_loop_can_ask(tmp_path: Path) -> None:
-    async def body(server: Server, path: Path) -> None:
-        answers: list[AnyMessage] = []
+@run_by(run)
+async def test_a_command_without_a_loop_can_ask(server: Server, path: Path) -> None:
+    answers: list[AnyMessage] = []
 
-        def ask() -> None:
-            def waits() -> Iterator[float]:
-                while True:
-                    yield 0.5
+    def ask() -> None:
+        def waits() -> Iterator[float]:
+            while True:
+                yield 0.5
 
-            with BlockingLane(path, "command") as lane:
-                answers.append(lane.ask(Ping(), waits()))
+        with BlockingLane(path, "command") as lane:
+            answers.append(lane.ask(Ping(), waits()))
 
-        thread = threading.Thread(target=ask)
-        thread.start()
-        await until(lambda: answers)
-        thread.join()
-        assert answers == [Pong()]
-
-    run(tmp_path, body)
+    thread = threading.Thread(target=ask)
+    thread.start()
+    await until(lambda: answers)
+    thread.join()
+    assert answers == [Pong()]
 
 
 @pytest.mark.parametrize("news", ["from Node", "by a write that fails"])
@@ -326,19 +319,17 @@ def test_the_last_answer_of_an_actor_arrives_although_the_news_of_its_end_is_fas
     run(tmp_path, body)
 
 
-def test_too_large_a_request_or_answer_is_refused_and_the_connection_stays(tmp_path: Path) -> None:
-    async def body(server: Server, path: Path) -> None:
-        lane, large = await lanes.dial(asyncio.get_running_loop(), path), StateChanged(state="x" * (17 << 20))
-        with pytest.raises(lanes.RefusedError, match="are allowed"):
-            await lane.request(large, timeout_s=30)
-        asking = asyncio.ensure_future(lane.request(StateChanged(state="silent"), timeout_s=30))
-        while not server.unanswered:
-            await lane.request(Ping(), timeout_s=30)
-        [(far, request)] = server.unanswered
-        far.reply(request, large)
-        with pytest.raises(lanes.RefusedError, match="are allowed"):
-            await asking
-        assert await lane.request(Ping(), timeout_s=30) == Pong()
-        lane.close()
-
-    run(tmp_path, body)
+@run_by(run)
+async def test_too_large_a_request_or_answer_is_refused_and_the_connection_stays(server: Server, path: Path) -> None:
+    lane, large = await lanes.dial(asyncio.get_running_loop(), path), StateChanged(state="x" * (17 << 20))
+    with pytest.raises(lanes.RefusedError, match="are allowed"):
+        await lane.request(large, timeout_s=30)
+    asking = asyncio.ensure_future(lane.request(StateChanged(state="silent"), timeout_s=30))
+    while not server.unanswered:
+        await lane.request(Ping(), timeout_s=30)
+    [(far, request)] = server.unanswered
+    far.reply(request, large)
+    with pytest.raises(lanes.RefusedError, match="are allowed"):
+        await asking
+    assert await lane.request(Ping(), timeout_s=30) == Pong()
+    lane.close()

@@ -24,80 +24,72 @@ from logeion.actors.lanes.lane import (
 from logeion.actors.lanes.lane_table import LaneTable
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.messages import AnyMessage, Ping, Pong, StateChanged
-from tests.actors.lanes.lane_table_world import Actor, World, hello, run, until
+from tests.actors.lanes.lane_table_world import Actor, World, hello, run, run_by, until
 
 
-def test_all_lanes_between_two_processes_are_on_one_connection(tmp_path: Path) -> None:
-    async def body(world: World) -> None:
-        actors = [world.actor(f"partition-{number}") for number in range(20)]
-        back = Actor("gateway", world.near, world.run_dir)
-        lanes = await asyncio.gather(*(world.dial(actor.name) for actor in actors))
-        for actor, lane in zip(actors, lanes, strict=True):
-            assert lane.peer is not None and lane.peer.actor == actor.name
-            assert actor.lanes[0].peer is not None and actor.lanes[0].peer.actor == "near/1"
-            assert await lane.request(Ping(), timeout_s=5) == Pong()
-        theirs = await world.far.dial(back.path, hello=hello("partition/0"))
-        assert await theirs.request(Ping(), timeout_s=5) == Pong()
-        assert (len(world.near._multiplexers), len(world.far._multiplexers)) == (1, 1)
-
-    run(tmp_path, body)
+@run_by(run)
+async def test_all_lanes_between_two_processes_are_on_one_connection(world: World) -> None:
+    actors = [world.actor(f"partition-{number}") for number in range(20)]
+    back = Actor("gateway", world.near, world.run_dir)
+    lanes = await asyncio.gather(*(world.dial(actor.name) for actor in actors))
+    for actor, lane in zip(actors, lanes, strict=True):
+        assert lane.peer is not None and lane.peer.actor == actor.name
+        assert actor.lanes[0].peer is not None and actor.lanes[0].peer.actor == "near/1"
+        assert await lane.request(Ping(), timeout_s=5) == Pong()
+    theirs = await world.far.dial(back.path, hello=hello("partition/0"))
+    assert await theirs.request(Ping(), timeout_s=5) == Pong()
+    assert (len(world.near._multiplexers), len(world.far._multiplexers)) == (1, 1)
 
 
-def test_a_lane_closed_by_its_dialler_ends_at_the_listener_only(tmp_path: Path) -> None:
-    async def body(world: World) -> None:
-        actor = world.actor("partition")
-        lane, other = await world.dial("partition"), await world.dial("partition")
-        lane.call(StateChanged(state="silent"), on_reply=lambda reply: None, timeout_s=5)
-        await until(lambda: actor.unanswered)
-        lane.close("enough")
-        await until(lambda: actor.closed == ["enough"])
-        # An answer that comes too late is dropped, at either end.
-        far, request = actor.unanswered[0]
-        far.reply(request, Pong())
-        assert await other.request(Ping(), timeout_s=5) == Pong()
-        assert len(actor.listener.lanes) == 1
-
-    run(tmp_path, body)
+@run_by(run)
+async def test_a_lane_closed_by_its_dialler_ends_at_the_listener_only(world: World) -> None:
+    actor = world.actor("partition")
+    lane, other = await world.dial("partition"), await world.dial("partition")
+    lane.call(StateChanged(state="silent"), on_reply=lambda reply: None, timeout_s=5)
+    await until(lambda: actor.unanswered)
+    lane.close("enough")
+    await until(lambda: actor.closed == ["enough"])
+    # An answer that comes too late is dropped, at either end.
+    far, request = actor.unanswered[0]
+    far.reply(request, Pong())
+    assert await other.request(Ping(), timeout_s=5) == Pong()
+    assert len(actor.listener.lanes) == 1
 
 
-def test_a_connection_that_dies_closes_all_its_lanes(tmp_path: Path) -> None:
-    async def body(world: World) -> None:
-        actors = [world.actor(f"partition-{number}") for number in range(50)]
-        closed: list[str] = []
-        replies: list[object] = []
-        for actor in actors:
-            lane = await world.dial(actor.name, on_closed=lambda _, reason: closed.append(reason))
-            lane.call(StateChanged(state="silent"), on_reply=replies.append, timeout_s=60)
-        await until(lambda: sum(len(actor.unanswered) for actor in actors) == 50)
-        next(iter(world.far._multiplexers)).close("killed")
-        await until(lambda: len(closed) == 50)
-        assert len(replies) == 50
-        assert all(isinstance(reply, LaneClosed) for reply in replies)
-        assert [actor.closed for actor in actors] == [["killed"]] * 50
-        assert await (await world.dial("partition-7")).request(Ping(), timeout_s=5) == Pong()
-
-    run(tmp_path, body)
+@run_by(run)
+async def test_a_connection_that_dies_closes_all_its_lanes(world: World) -> None:
+    actors = [world.actor(f"partition-{number}") for number in range(50)]
+    closed: list[str] = []
+    replies: list[object] = []
+    for actor in actors:
+        lane = await world.dial(actor.name, on_closed=lambda _, reason: closed.append(reason))
+        lane.call(StateChanged(state="silent"), on_reply=replies.append, timeout_s=60)
+    await until(lambda: sum(len(actor.unanswered) for actor in actors) == 50)
+    next(iter(world.far._multiplexers)).close("killed")
+    await until(lambda: len(closed) == 50)
+    assert len(replies) == 50
+    assert all(isinstance(reply, LaneClosed) for reply in replies)
+    assert [actor.closed for actor in actors] == [["killed"]] * 50
+    assert await (await world.dial("partition-7")).request(Ping(), timeout_s=5) == Pong()
 
 
-def test_nobody_of_that_name_is_not_up_yet_and_the_connection_stays(tmp_path: Path) -> None:
-    async def body(world: World) -> None:
-        with pytest.raises(FileNotFoundError):
-            await world.dial("partition")
-        stale = socket_path(world.run_dir, "stale")
-        stale.symlink_to("far.sock")
-        for _ in range(3):
-            with pytest.raises(ConnectionRefusedError, match="no actor listens here as stale"):
-                await world.dial("stale")
-        assert world.connections == 1
-        # A peer that shares nothing is told as well.
+@run_by(run)
+async def test_nobody_of_that_name_is_not_up_yet_and_the_connection_stays(world: World) -> None:
+    with pytest.raises(FileNotFoundError):
+        await world.dial("partition")
+    stale = socket_path(world.run_dir, "stale")
+    stale.symlink_to("far.sock")
+    for _ in range(3):
         with pytest.raises(ConnectionRefusedError, match="no actor listens here as stale"):
-            await dial(world.near.loop, stale)
-        actor = world.actor("stale")
-        assert await (await world.dial("stale")).request(Ping(), timeout_s=5) == Pong()
-        actor.listener.close()
-        assert not stale.exists()
-
-    run(tmp_path, body)
+            await world.dial("stale")
+    assert world.connections == 1
+    # A peer that shares nothing is told as well.
+    with pytest.raises(ConnectionRefusedError, match="no actor listens here as stale"):
+        await dial(world.near.loop, stale)
+    actor = world.actor("stale")
+    assert await (await world.dial("stale")).request(Ping(), timeout_s=5) == Pong()
+    actor.listener.close()
+    assert not stale.exists()
 
 
 def test_who_shares_no_connection_reaches_the_right_actor(tmp_path: Path) -> None:
@@ -262,22 +254,20 @@ def test_an_actor_that_ends_leaves_nothing_open(tmp_path: Path) -> None:
     run(tmp_path, body)
 
 
-def test_who_gives_up_dialling_leaves_no_lane(tmp_path: Path) -> None:
-    async def body(world: World) -> None:
-        actor = world.actor("partition")
-        first = await world.dial("partition")
-        for turns in range(12):
-            attempt = asyncio.ensure_future(world.dial("partition"))
-            for _ in range(turns):
-                await asyncio.sleep(0)
-            attempt.cancel()
-            with contextlib.suppress(asyncio.CancelledError):
-                (await attempt).close()
-        await until(lambda: len(actor.listener.lanes) == 1)
-        assert await first.request(Ping(), timeout_s=5) == Pong()
-        assert world.near._owned == {world.near.loop: {first}}
-
-    run(tmp_path, body)
+@run_by(run)
+async def test_who_gives_up_dialling_leaves_no_lane(world: World) -> None:
+    actor = world.actor("partition")
+    first = await world.dial("partition")
+    for turns in range(12):
+        attempt = asyncio.ensure_future(world.dial("partition"))
+        for _ in range(turns):
+            await asyncio.sleep(0)
+        attempt.cancel()
+        with contextlib.suppress(asyncio.CancelledError):
+            (await attempt).close()
+    await until(lambda: len(actor.listener.lanes) == 1)
+    assert await first.request(Ping(), timeout_s=5) == Pong()
+    assert world.near._owned == {world.near.loop: {first}}
 
 
 def test_a_listener_that_does_not_answer_is_given_up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

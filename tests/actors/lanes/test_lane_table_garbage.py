@@ -11,7 +11,7 @@ import pytest
 
 from logeion.actors.lanes import frames
 from logeion.actors.messages import LaneEnded, Ping, Pong, Refused
-from tests.actors.lanes.lane_table_world import RAW, World, run, said
+from tests.actors.lanes.lane_table_world import RAW, World, run, run_by, said
 
 
 @pytest.mark.parametrize(
@@ -63,19 +63,17 @@ def test_garbage_closes_that_connection_only(tmp_path: Path, data: bytes) -> Non
     run(tmp_path, body)
 
 
-def test_frames_for_a_lane_that_is_gone_are_dropped(tmp_path: Path) -> None:
-    async def body(world: World) -> None:
-        actor = world.actor("partition")
-        with socket.socket(socket.AF_UNIX) as raw:
-            raw.setblocking(False)
-            loop = asyncio.get_running_loop()
-            await loop.sock_connect(raw, str(actor.path))
-            late = said(1, Ping(), 5) + said(1, Pong(), 5 | 1 << 63) + said(1, LaneEnded(reason="again"))
-            await loop.sock_sendall(raw, said(0, RAW) + said(1, RAW) + said(1, LaneEnded(reason="over")) + late)
-            await loop.sock_sendall(raw, said(0, Ping(), 9))
-            heard = b""
-            while said(0, Pong(), 9 | 1 << 63) not in heard:
-                heard += await loop.sock_recv(raw, 65_536)
-        assert actor.closed[0] == "over"
-
-    run(tmp_path, body)
+@run_by(run)
+async def test_frames_for_a_lane_that_is_gone_are_dropped(world: World) -> None:
+    actor = world.actor("partition")
+    with socket.socket(socket.AF_UNIX) as raw:
+        raw.setblocking(False)
+        loop = asyncio.get_running_loop()
+        await loop.sock_connect(raw, str(actor.path))
+        late = said(1, Ping(), 5) + said(1, Pong(), 5 | 1 << 63) + said(1, LaneEnded(reason="again"))
+        await loop.sock_sendall(raw, said(0, RAW) + said(1, RAW) + said(1, LaneEnded(reason="over")) + late)
+        await loop.sock_sendall(raw, said(0, Ping(), 9))
+        heard = b""
+        while said(0, Pong(), 9 | 1 << 63) not in heard:
+            heard += await loop.sock_recv(raw, 65_536)
+    assert actor.closed[0] == "over"

@@ -18,35 +18,33 @@ from logeion.actors.lanes.lane import (
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.messages import AnyMessage, Done, Ping, Pong, StateChanged
 from logeion.wire.buffers import FileRange
-from tests.actors.lanes.lane_table_world import World, hello, run, until
+from tests.actors.lanes.lane_table_world import World, hello, run, run_by, until
 
 
-def test_what_was_said_before_a_lane_closed_comes_before_its_end(tmp_path: Path) -> None:
-    async def body(world: World) -> None:
-        actor = world.actor("partition")
-        lane, other = await world.dial("partition"), await world.dial("partition")
-        replies: list[object] = []
-        # The connection is full of another lane's bytes when the actor answers and closes.
-        for _ in range(20):
-            other.call(StateChanged(state="silent"), on_reply=replies.append, timeout_s=5)
-        await until(lambda: len(actor.unanswered) == 20)
-        for far, request in actor.unanswered:
-            far.reply(request, Pong(), [bytes(1_000_000)])
-        order: list[object] = []
-        lane.on_closed = lambda _, reason: order.append(reason)
-        lane.call(Done(), on_reply=order.append, timeout_s=5)
-        lane.call(StateChanged(state="silent"), on_reply=order.append, timeout_s=5)
-        await until(lambda: len(order) == 3)
-        assert order[0] == Done()
-        assert isinstance(order[1], LaneClosed)
-        assert order[2] == "that was the last word"
-        assert lane.closed and not other.closed
-        await until(lambda: len(replies) == 20)
-        with pytest.raises(LaneClosed):
-            await lane.request(Ping(), timeout_s=5)
-        assert await other.request(Ping(), timeout_s=5) == Pong()
-
-    run(tmp_path, body)
+@run_by(run)
+async def test_what_was_said_before_a_lane_closed_comes_before_its_end(world: World) -> None:
+    actor = world.actor("partition")
+    lane, other = await world.dial("partition"), await world.dial("partition")
+    replies: list[object] = []
+    # The connection is full of another lane's bytes when the actor answers and closes.
+    for _ in range(20):
+        other.call(StateChanged(state="silent"), on_reply=replies.append, timeout_s=5)
+    await until(lambda: len(actor.unanswered) == 20)
+    for far, request in actor.unanswered:
+        far.reply(request, Pong(), [bytes(1_000_000)])
+    order: list[object] = []
+    lane.on_closed = lambda _, reason: order.append(reason)
+    lane.call(Done(), on_reply=order.append, timeout_s=5)
+    lane.call(StateChanged(state="silent"), on_reply=order.append, timeout_s=5)
+    await until(lambda: len(order) == 3)
+    assert order[0] == Done()
+    assert isinstance(order[1], LaneClosed)
+    assert order[2] == "that was the last word"
+    assert lane.closed and not other.closed
+    await until(lambda: len(replies) == 20)
+    with pytest.raises(LaneClosed):
+        await lane.request(Ping(), timeout_s=5)
+    assert await other.request(Ping(), timeout_s=5) == Pong()
 
 
 def test_a_lane_at_its_limit_does_not_hold_up_another(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -63,22 +61,20 @@ def test_a_lane_at_its_limit_does_not_hold_up_another(tmp_path: Path, monkeypatc
     run(tmp_path, body)
 
 
-def test_a_small_request_passes_the_megabytes_of_other_lanes(tmp_path: Path) -> None:
-    async def body(world: World) -> None:
-        world.actor("partition")
-        busy = [await world.dial("partition") for _ in range(5)]
-        small = await world.dial("partition")
-        answered: list[int] = []
-        for lane in busy:
-            for _ in range(20):
-                lane.call(
-                    StateChanged(state="size"), [bytes(1_000_000)], timeout_s=10, on_reply=lambda _: answered.append(1)
-                )
-        assert await small.request(Ping(), timeout_s=10) == Pong()
-        assert len(answered) < 20
-        await until(lambda: len(answered) == 100)
-
-    run(tmp_path, body)
+@run_by(run)
+async def test_a_small_request_passes_the_megabytes_of_other_lanes(world: World) -> None:
+    world.actor("partition")
+    busy = [await world.dial("partition") for _ in range(5)]
+    small = await world.dial("partition")
+    answered: list[int] = []
+    for lane in busy:
+        for _ in range(20):
+            lane.call(
+                StateChanged(state="size"), [bytes(1_000_000)], timeout_s=10, on_reply=lambda _: answered.append(1)
+            )
+    assert await small.request(Ping(), timeout_s=10) == Pong()
+    assert len(answered) < 20
+    await until(lambda: len(answered) == 100)
 
 
 @pytest.mark.parametrize("seed", range(6))

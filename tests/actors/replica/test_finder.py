@@ -17,7 +17,7 @@ from logeion.actors.lanes.lane import Lane, LaneTimeout, socket_path
 from logeion.actors.messages import LEADERS, LeadersFound, Ping, Pong, WantedLeader
 from logeion.actors.replica import finder
 from logeion.actors.runtime.system import System
-from tests.actors.lanes.lane_table_world import SECRET, World, run, until
+from tests.actors.lanes.lane_table_world import SECRET, World, run, run_by, until
 
 
 class Hosts(System):
@@ -63,55 +63,47 @@ def two_hosts(world: World) -> Iterator[Hosts]:
         yield hosts
 
 
-def test_a_hundred_followers_ask_together_and_need_two_handshakes(tmp_path: Path) -> None:
-    async def body(world: World) -> None:
-        with two_hosts(world) as hosts:
-            hosts.lead(*range(100))
-            for partition, lane in enumerate(await asyncio.gather(*map(hosts.follow, range(100)))):
-                assert lane.peer is not None and lane.peer.actor == f"partition-t-{partition}"
-                assert await lane.request(Ping(), timeout_s=5) == Pong()
-            assert hosts.dialled == [LEADERS, "partition-t-0"] and set(hosts.questions) == {100}
-
-    run(tmp_path, body)
+@run_by(run)
+async def test_a_hundred_followers_ask_together_and_need_two_handshakes(world: World) -> None:
+    with two_hosts(world) as hosts:
+        hosts.lead(*range(100))
+        for partition, lane in enumerate(await asyncio.gather(*map(hosts.follow, range(100)))):
+            assert lane.peer is not None and lane.peer.actor == f"partition-t-{partition}"
+            assert await lane.request(Ping(), timeout_s=5) == Pong()
+        assert hosts.dialled == [LEADERS, "partition-t-0"] and set(hosts.questions) == {100}
 
 
-def test_a_late_leader_and_a_follower_that_gives_up_hold_up_no_other(tmp_path: Path) -> None:
-    async def body(world: World) -> None:
-        with two_hosts(world) as hosts:
-            hosts.lead(2)
-            given_up, late, ready = map(hosts.follow, range(3))
-            await until(lambda: hosts.questions)
-            given_up.cancel()
-            await ready
-            await until(lambda: hosts.questions[-1] == 1)
-            assert not late.done()
-            hosts.lead(1)
-            assert await (await late).request(Ping(), timeout_s=5) == Pong()
-
-    run(tmp_path, body)
+@run_by(run)
+async def test_a_late_leader_and_a_follower_that_gives_up_hold_up_no_other(world: World) -> None:
+    with two_hosts(world) as hosts:
+        hosts.lead(2)
+        given_up, late, ready = map(hosts.follow, range(3))
+        await until(lambda: hosts.questions)
+        given_up.cancel()
+        await ready
+        await until(lambda: hosts.questions[-1] == 1)
+        assert not late.done()
+        hosts.lead(1)
+        assert await (await late).request(Ping(), timeout_s=5) == Pong()
 
 
-def test_a_connection_that_has_ended_is_made_again(tmp_path: Path) -> None:
-    async def body(world: World) -> None:
-        with two_hosts(world) as hosts:
-            hosts.lead(0)
-            multiplexer = (await hosts.follow(0)).multiplexer
-            assert multiplexer is not None
-            multiplexer.close()
-            assert await (await hosts.follow(0)).request(Ping(), timeout_s=5) == Pong()
-
-    run(tmp_path, body)
+@run_by(run)
+async def test_a_connection_that_has_ended_is_made_again(world: World) -> None:
+    with two_hosts(world) as hosts:
+        hosts.lead(0)
+        multiplexer = (await hosts.follow(0)).multiplexer
+        assert multiplexer is not None
+        multiplexer.close()
+        assert await (await hosts.follow(0)).request(Ping(), timeout_s=5) == Pong()
 
 
-def test_the_leaders_of_the_first_release_are_dialled_by_their_names(tmp_path: Path) -> None:
-    async def body(world: World) -> None:
-        with two_hosts(world) as hosts:
-            hosts.node.close()
-            hosts.lead(0, 1)
-            await asyncio.gather(hosts.follow(0), hosts.follow(1))
-            assert hosts.dialled == [LEADERS, "partition-t-0", "partition-t-1"]
-
-    run(tmp_path, body)
+@run_by(run)
+async def test_the_leaders_of_the_first_release_are_dialled_by_their_names(world: World) -> None:
+    with two_hosts(world) as hosts:
+        hosts.node.close()
+        hosts.lead(0, 1)
+        await asyncio.gather(hosts.follow(0), hosts.follow(1))
+        assert hosts.dialled == [LEADERS, "partition-t-0", "partition-t-1"]
 
 
 def test_a_dead_host_is_dialled_for_all_followers_together_until_their_time_is_over(
