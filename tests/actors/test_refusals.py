@@ -2,19 +2,24 @@
 
 from __future__ import annotations
 
+import pytest
+
 from logeion.actors.rules.refused_batches import AGES, PRODUCERS_MAX, SEQUENCES, SEQUENCES_MAX, Producer, Refusals
 
 ADA: Producer = (("orders", 0), 7, 0)
 BOB: Producer = (("orders", 0), 8, 0)
 
 
-def test_who_was_refused_nothing_goes_on() -> None:
-    refusals = Refusals()
+@pytest.fixture
+def refusals() -> Refusals:
+    return Refusals()
+
+
+def test_who_was_refused_nothing_goes_on(refusals: Refusals) -> None:
     assert not any(refusals.behind(ADA, number) for number in range(5))
 
 
-def test_what_was_sent_behind_a_refused_batch_is_refused_until_that_comes_again() -> None:
-    refusals = Refusals()
+def test_what_was_sent_behind_a_refused_batch_is_refused_until_that_comes_again(refusals: Refusals) -> None:
     refusals.note(ADA, 10)
     for number in (11, 12):
         assert refusals.behind(ADA, number)
@@ -25,8 +30,7 @@ def test_what_was_sent_behind_a_refused_batch_is_refused_until_that_comes_again(
     assert [refusals.behind(ADA, number) for number in (10, 11, 12, 13)] == [False] * 4
 
 
-def test_a_client_that_was_elsewhere_meanwhile_is_refused_once_more() -> None:
-    refusals = Refusals()
+def test_a_client_that_was_elsewhere_meanwhile_is_refused_once_more(refusals: Refusals) -> None:
     refusals.note(ADA, 10)
     assert refusals.behind(ADA, 90)
     refusals.note(ADA, 90)
@@ -35,16 +39,14 @@ def test_a_client_that_was_elsewhere_meanwhile_is_refused_once_more() -> None:
     assert [refusals.behind(ADA, number) for number in (90, 91, 92)] == [False] * 3
 
 
-def test_a_batch_before_all_that_were_refused_goes_on_and_so_does_what_follows_it() -> None:
+def test_a_batch_before_all_that_were_refused_goes_on_and_so_does_what_follows_it(refusals: Refusals) -> None:
     """Its client has hung up and begins anew; batches of the old connection are refused after it came again."""
-    refusals = Refusals()
     for number in (10, 11, 12):
         refusals.note(ADA, number)
     assert [refusals.behind(ADA, number) for number in (9, 10, 11, 12, 13)] == [False] * 5
 
 
-def test_what_follows_a_batch_that_is_refused_now_is_no_sign_that_its_client_knows() -> None:
-    refusals = Refusals()
+def test_what_follows_a_batch_that_is_refused_now_is_no_sign_that_its_client_knows(refusals: Refusals) -> None:
     refusals.note(ADA, 10)
     refusals.note(ADA, 12)
     for number in (11, 12, 13):
@@ -53,17 +55,15 @@ def test_what_follows_a_batch_that_is_refused_now_is_no_sign_that_its_client_kno
     assert [refusals.behind(ADA, number) for number in (11, 12, 13)] == [False] * 3
 
 
-def test_a_batch_that_is_refused_again_blocks_again() -> None:
-    refusals = Refusals()
+def test_a_batch_that_is_refused_again_blocks_again(refusals: Refusals) -> None:
     refusals.note(ADA, 10)
     assert not refusals.behind(ADA, 10)
     refusals.note(ADA, 10)
     assert refusals.behind(ADA, 11)
 
 
-def test_of_batches_that_are_refused_twice_the_later_ones_wait_again() -> None:
+def test_of_batches_that_are_refused_twice_the_later_ones_wait_again(refusals: Refusals) -> None:
     """The first batch is refused once more, and the next one would be let in: the first could then never follow."""
-    refusals = Refusals()
     for number in (0, 1, 0):
         refusals.note(ADA, number)
     assert refusals.behind(ADA, 1)
@@ -71,8 +71,7 @@ def test_of_batches_that_are_refused_twice_the_later_ones_wait_again() -> None:
     assert [refusals.behind(ADA, number) for number in (0, 1, 2)] == [False] * 3
 
 
-def test_it_is_forgotten_after_a_while_and_a_new_refusal_begins_that_anew() -> None:
-    refusals = Refusals()
+def test_it_is_forgotten_after_a_while_and_a_new_refusal_begins_that_anew(refusals: Refusals) -> None:
     refusals.note(ADA, 10)
     for _ in range(AGES - 1):
         refusals.grow_older()
@@ -84,8 +83,7 @@ def test_it_is_forgotten_after_a_while_and_a_new_refusal_begins_that_anew() -> N
     assert not len(refusals) and not refusals.behind(ADA, 12)
 
 
-def test_neither_many_producers_nor_one_that_never_repeats_anything_fill_the_memory() -> None:
-    refusals = Refusals()
+def test_neither_many_producers_nor_one_that_never_repeats_anything_fill_the_memory(refusals: Refusals) -> None:
     for number in range(SEQUENCES_MAX):
         refusals.note(ADA, number)
     assert not refusals.behind(ADA, 10_000), "whoever it is, it does not send anything again"
@@ -94,8 +92,7 @@ def test_neither_many_producers_nor_one_that_never_repeats_anything_fill_the_mem
     assert len(refusals) == PRODUCERS_MAX
 
 
-def test_what_was_taken_already_is_behind_an_earlier_batch_only() -> None:
-    refusals = Refusals()
+def test_what_was_taken_already_is_behind_an_earlier_batch_only(refusals: Refusals) -> None:
     assert not refusals.before(ADA, 10)
     refusals.note(ADA, 10)
     assert refusals.before(ADA, 11) and not refusals.before(ADA, 10) and not refusals.before(ADA, 9)

@@ -44,6 +44,11 @@ from tests.log.world import (
 DAY = 86_400_000
 
 
+@pytest.fixture
+def disk() -> MemoryDisk:
+    return MemoryDisk()
+
+
 def test_what_was_appended_is_read_back_stamped_with_offset_and_epoch(tmp_path: Path) -> None:
     log = open_log(None, tmp_path / "orders-0")
     log.become_leader(4)
@@ -54,8 +59,7 @@ def test_what_was_appended_is_read_back_stamped_with_offset_and_epoch(tmp_path: 
     log.close()
 
 
-def test_a_mailbox_is_one_write_and_a_refused_batch_does_not_stop_the_others() -> None:
-    disk = MemoryDisk()
+def test_a_mailbox_is_one_write_and_a_refused_batch_does_not_stop_the_others(disk: MemoryDisk) -> None:
     log = open_log(disk, segment_bytes=1 << 20)
     log.become_leader(0)
     before = sum("write" in step and step.endswith(".log") for step in disk.trace)
@@ -107,8 +111,7 @@ def test_segments_roll_by_size_by_age_and_by_a_full_index() -> None:
 # Idempotent producers ------------------------------------------------------------------------------------------------
 
 
-def test_a_repeated_batch_of_the_last_five_is_answered_with_its_first_offset_and_not_appended() -> None:
-    disk = MemoryDisk()
+def test_a_repeated_batch_of_the_last_five_is_answered_with_its_first_offset_and_not_appended(disk: MemoryDisk) -> None:
     log = open_log(disk)
     log.become_leader(0)
     for number in range(6):
@@ -323,8 +326,7 @@ def test_the_watermark_knows_its_place_in_the_file_and_never_falls() -> None:
     assert log.watermark.position() == (4, log.active.size)
 
 
-def test_retention_by_age_and_size_takes_whole_segments_below_the_watermark() -> None:
-    disk = MemoryDisk()
+def test_retention_by_age_and_size_takes_whole_segments_below_the_watermark(disk: MemoryDisk) -> None:
     log = open_log(disk, segment_bytes=300, retention_ms=1_000)
     log.become_leader(0)
     for number in range(6):
@@ -353,8 +355,7 @@ def test_retention_by_age_and_size_takes_whole_segments_below_the_watermark() ->
     assert again.start_offset == min(records_of(again))
 
 
-def test_delete_records_moves_the_start_durably_and_removes_what_lies_below() -> None:
-    disk = MemoryDisk()
+def test_delete_records_moves_the_start_durably_and_removes_what_lies_below(disk: MemoryDisk) -> None:
     log = open_log(disk, segment_bytes=300)
     log.become_leader(0)
     for _ in range(6):
@@ -414,8 +415,7 @@ def test_truncating_into_a_batch_takes_the_whole_batch() -> None:
     assert records_of(log) == {0: b"a", 1: b"b"}
 
 
-def test_a_reset_log_is_empty_at_its_new_start_also_after_a_start() -> None:
-    disk = MemoryDisk()
+def test_a_reset_log_is_empty_at_its_new_start_also_after_a_start(disk: MemoryDisk) -> None:
     log = open_log(disk)
     log.become_leader(0)
     for _ in range(10):
@@ -452,8 +452,7 @@ def test_a_follower_appends_as_received_and_learns_epochs_and_producers() -> Non
     assert follower.producers.items()[0][1].batches == leader.producers.items()[0][1].batches
 
 
-def test_holes_of_a_compacted_leader_survive_a_power_cut_on_the_follower() -> None:
-    disk = MemoryDisk()
+def test_holes_of_a_compacted_leader_survive_a_power_cut_on_the_follower(disk: MemoryDisk) -> None:
     leader = open_log(MemoryDisk(), compact=True, min_cleanable_dirty_ratio=0.0, segment_bytes=2_000)
     leader.become_leader(0)
     for number in range(30):
@@ -576,9 +575,8 @@ class CountingDisk(MemoryDisk):
 
 
 @pytest.mark.parametrize("how", HOST_CRASHES)
-def test_a_power_cut_after_a_clean_stop_costs_no_index(how: tuple[str, str]) -> None:
+def test_a_power_cut_after_a_clean_stop_costs_no_index(disk: MemoryDisk, how: tuple[str, str]) -> None:
     """Without one each read would walk the segment from its beginning, until the segment is deleted."""
-    disk = MemoryDisk()
     log = open_log(disk, segment_bytes=100_000)
     log.become_leader(1)
     for _ in range(10):
