@@ -19,6 +19,8 @@ from .schema.log_dirs import *
 from .schema.offsets import *
 from .schema.quorum import *
 from .schema.security import *
+from .schema.share_groups import *
+from .schema.share_records import *
 from .schema.telemetry import *
 from .schema.topics import *
 from .schema.transactions import *
@@ -193,7 +195,38 @@ APIS: dict[int, Api] = {
             0,
             flexible_from=0,
         ),
+        Api(76, "ShareGroupHeartbeat", ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse, 1, 1, flexible_from=0),
+        Api(77, "ShareGroupDescribe", ShareGroupDescribeRequest, ShareGroupDescribeResponse, 1, 1, flexible_from=0),
+        Api(78, "ShareFetch", ShareFetchRequest, ShareFetchResponse, 1, 2, flexible_from=0),
+        Api(79, "ShareAcknowledge", ShareAcknowledgeRequest, ShareAcknowledgeResponse, 1, 2, flexible_from=0),
         Api(80, "AddRaftVoter", AddRaftVoterRequest, AddRaftVoterResponse, 0, 1, flexible_from=0),
         Api(81, "RemoveRaftVoter", RemoveRaftVoterRequest, RemoveRaftVoterResponse, 0, 0, flexible_from=0),
+        Api(
+            90,
+            "DescribeShareGroupOffsets",
+            DescribeShareGroupOffsetsRequest,
+            DescribeShareGroupOffsetsResponse,
+            0,
+            1,
+            flexible_from=0,
+        ),
+        Api(
+            91,
+            "AlterShareGroupOffsets",
+            AlterShareGroupOffsetsRequest,
+            AlterShareGroupOffsetsResponse,
+            0,
+            0,
+            flexible_from=0,
+        ),
+        Api(
+            92,
+            "DeleteShareGroupOffsets",
+            DeleteShareGroupOffsetsRequest,
+            DeleteShareGroupOffsetsResponse,
+            0,
+            0,
+            flexible_from=0,
+        ),
     )
 }

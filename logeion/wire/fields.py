@@ -57,6 +57,9 @@ class Tagged(msgspec.Struct, frozen=True):
     since: int = 0
 
 
+# Tags from this number on belong to Logeion's own fields. Kafka counts its tags from 0, and skips an unknown tag.
+OWN_TAG = 10_000
+
 Bool = Annotated[bool, Wire("bool")]
 Int8 = Annotated[int, Wire("int8")]
 Int16 = Annotated[int, Wire("int16")]

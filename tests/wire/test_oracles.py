@@ -26,7 +26,8 @@ from kio.static.constants import EntityType
 
 from logeion.wire.apis import APIS, ZERO_UUID, ApiVersionsResponse, Struct
 from logeion.wire.codec import RequestHeader, decode_request, decode_response, parse_header
-from logeion.wire.plan import fields_of
+from logeion.wire.fields import OWN_TAG
+from logeion.wire.plan import Field, fields_of
 
 from .samples import SLOTS, bare_message, frame, full_message, message_class, random_message, slot_id
 
@@ -68,11 +69,27 @@ def kafka_python_classes() -> dict[tuple[int, str], Any]:
     return found
 
 
+def is_own(field: Field) -> bool:
+    return field.tag is not None and field.tag >= OWN_TAG
+
+
+def drop_own_fields(value: Any, version: int) -> None:
+    """Sets Logeion's own fields to their defaults: the other libraries do not know these fields."""
+    if isinstance(value, list):
+        for item in value:
+            drop_own_fields(item, version)
+    elif isinstance(value, Struct):
+        for field in fields_of(type(value), version):
+            if is_own(field):
+                setattr(value, field.name, field.default)
+            drop_own_fields(getattr(value, field.name), version)
+
+
 def same(ours: Any, theirs: Any, version: int, path: str) -> None:
     """Asserts that two libraries' values mean the same, whatever types they chose."""
     if isinstance(ours, Struct):
         for field in fields_of(type(ours), version):
-            if not field.present:
+            if not field.present or is_own(field):
                 continue
             value = getattr(ours, field.name)
             if value is None and field.struct is not None and field.tag is not None:
@@ -133,6 +150,7 @@ def check_kafka_python(slot: tuple[int, int, str], message: Struct) -> None:
 
 def check_kio(slot: tuple[int, int, str], message: Struct) -> None:
     key, version, kind = slot
+    drop_own_fields(message, version)
     raw = frame(slot, message)
     assert ours_back(slot, raw) == message
     module = load_payload_module(key, version, EntityType[kind])  # type: ignore[arg-type]  # one of the two
