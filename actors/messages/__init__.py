@@ -19,6 +19,7 @@ from .offsets import *
 from .partition import *
 from .processes import *
 from .quorum import Told as Told
+from .registry import *
 from .repair import *
 from .replication import *
 from .requests import *

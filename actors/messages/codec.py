@@ -15,6 +15,7 @@ from .offsets import AnyOffsetMessage
 from .partition import AnyPartitionMessage
 from .processes import AnyProcessMessage
 from .quorum import Told
+from .registry import AnyRegistryMessage
 from .repair import AnyRepairMessage
 from .replication import AnyReplicationMessage
 from .requests import AnyControllerRequest
@@ -34,6 +35,7 @@ AnyMessage = (
     | AnyGroupMessage
     | AnyMonitorMessage
     | AnyRepairMessage
+    | AnyRegistryMessage
     | AnyOffsetMessage
     | AnyTransactionMessage
     | AnySteeringMessage

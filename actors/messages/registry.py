@@ -1,0 +1,106 @@
+"""Messages to the schema registry: from the other actors of its node, and from the registries of other nodes."""
+
+from __future__ import annotations
+
+import msgspec
+
+from .base import Message
+
+# The name under which a node's registry listens.
+REGISTRY = "registry"
+
+
+class FindSchema(Message, frozen=True, kw_only=True):
+    """An actor to its node's registry: the schema with this id, or with this GUID.
+
+    With ``fresh`` the answer has all changes that any node has answered. It is refused while that cannot be known.
+    """
+
+    id: int = 0
+    guid: str = ""
+    fresh: bool = False
+
+
+class SchemaSource(msgspec.Struct, frozen=True, kw_only=True):
+    """A schema's text. Each reference is the name that the text uses, and the place of an earlier source in the list.
+
+    ``name`` is that of the first reference to this source.
+    """
+
+    type: str
+    text: str
+    name: str = ""
+    references: list[tuple[str, int]] = []
+
+
+class SchemaFound(Message, frozen=True, kw_only=True):
+    """The registry to an actor: the schema is the last of ``sources``; ``id`` 0 says that there is no such schema.
+
+    ``subjects`` are those in which the schema is a version that is not deleted.
+    """
+
+    id: int = 0
+    guid: str = ""
+    subjects: list[str] = []
+    sources: list[SchemaSource] = []
+
+
+class AskRegistry(Message, frozen=True, kw_only=True):
+    """Node to its registry: answer a GET of this path and query, as for a client with all rights."""
+
+    path: str
+
+
+class RegistryAnswered(Message, frozen=True, kw_only=True):
+    """The registry to Node: the status and the body of the REST API's answer."""
+
+    status: int
+    body: bytes
+
+
+class ReadSchemas(Message, frozen=True, kw_only=True):
+    """A registry to the writer of this leader epoch: the committed records from ``offset`` on, once there are any."""
+
+    topic_id: str
+    epoch: int
+    offset: int
+
+
+class SchemasRead(Message, frozen=True, kw_only=True):
+    """The writer to a registry: the keys and values below ``next_offset``. The writer itself has read up to ``end``."""
+
+    records: list[tuple[bytes, bytes | None]]
+    next_offset: int
+    end: int
+
+
+class ChangeSchemas(Message, frozen=True, kw_only=True):
+    """A registry to the writer of this leader epoch: make this change (``registry/changes.py``, as msgpack).
+
+    Without a change, the writer only tells how far its log is committed. ``Refused`` says that nothing was done.
+    """
+
+    topic_id: str
+    epoch: int
+    change: bytes = b""
+
+
+class SchemasChanged(Message, frozen=True, kw_only=True):
+    """The writer to a registry: the result as JSON, or an error of the REST API. The log is committed up to ``end``."""
+
+    end: int
+    result: bytes = b"null"
+    error_code: int = 0
+    reason: str = ""
+
+
+AnyRegistryMessage = (
+    FindSchema
+    | SchemaFound
+    | AskRegistry
+    | RegistryAnswered
+    | ReadSchemas
+    | SchemasRead
+    | ChangeSchemas
+    | SchemasChanged
+)
