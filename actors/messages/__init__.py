@@ -18,6 +18,7 @@ from .monitor import *
 from .offsets import *
 from .partition import *
 from .processes import *
+from .queues import *
 from .quorum import Told as Told
 from .registry import *
 from .repair import *

@@ -14,6 +14,7 @@ from .monitor import AnyMonitorMessage
 from .offsets import AnyOffsetMessage
 from .partition import AnyPartitionMessage
 from .processes import AnyProcessMessage
+from .queues import AnyQueueMessage
 from .quorum import Told
 from .registry import AnyRegistryMessage
 from .repair import AnyRepairMessage
@@ -38,6 +39,7 @@ AnyMessage = (
     | AnyRegistryMessage
     | AnyOffsetMessage
     | AnyTransactionMessage
+    | AnyQueueMessage
     | AnySteeringMessage
     | Bundle
     | Told

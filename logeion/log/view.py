@@ -195,6 +195,23 @@ class LogView:
                 self._refresh()
         raise KafkaStorageError(f"the segments of {self.directory} were deleted or replaced while they were read")
 
+    def span(self, segment: int, identity: tuple[int, int], position: int, size: int, first: int) -> ByteRange | None:
+        """The batches that another view has found; None if their file was replaced or deleted since.
+
+        ``first`` is the offset at which they begin. Raises ``StorageError``.
+        """
+        path = f"{self.directory}/{stem(segment)}{LOG}"
+        try:
+            log = self._descriptors.get(path)
+        except FileNotFoundError:
+            return None
+        except OSError as error:
+            raise failed(error, "read", path) from error
+        if log.identity != identity:
+            return None
+        log.retain()
+        return ByteRange(log, position, size, first, segment)
+
     def aborted(self, piece: ByteRange, *, last_stable: int, last_abort: int, end_segment: int) -> list[Ended] | None:
         """The aborted transactions that reach into a slice below ``last_stable``, sorted by their first offsets.
 

@@ -1,0 +1,83 @@
+"""The settings of a share group that its Queues obey. Pure. ``settings/resources.py`` has their ranges."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+
+import msgspec
+
+# A topic takes dead letters only if its name begins so, and if it has this setting (KIP-1191).
+DEAD_LETTER_PREFIX, TAKES_DEAD_LETTERS = "dlq.", "errors.deadletterqueue.group.enable"
+
+EARLIEST, LATEST = "earliest", "latest"
+
+_BY_DURATION = re.compile(
+    r"by_duration:P(?=.)(?:(\d{1,6})D)?(?:T(?=.)(?:(\d{1,7})H)?(?:(\d{1,9})M)?(?:(\d{1,10}(?:\.\d{1,9})?)S)?)?",
+    re.IGNORECASE | re.ASCII,
+)
+
+
+def duration_ms(offset_reset: str) -> int | None:
+    """The duration in a value such as ``by_duration:PT1H`` (ISO 8601); None for any other text."""
+    found = _BY_DURATION.fullmatch(offset_reset)
+    if found is None:
+        return None
+    days, hours, minutes, seconds = (float(number or 0) for number in found.groups())
+    return round((((days * 24 + hours) * 60 + minutes) * 60 + seconds) * 1000)
+
+
+# The key of each field of ``QueueSettings``.
+KEYS = {
+    "offset_reset": "share.auto.offset.reset",
+    "isolation_level": "share.isolation.level",
+    "lock_ms": "share.record.lock.duration.ms",
+    "delivery_limit": "share.delivery.count.limit",
+    "locks_max": "share.partition.max.record.locks",
+    "may_renew": "share.renew.acknowledge.enable",
+    "dead_letter_topic": "errors.deadletterqueue.topic.name",
+    "copies_records": "errors.deadletterqueue.copy.record.enable",
+    "retry_delay_ms": "share.retry.delay.ms",
+    "retry_delay_max_ms": "share.retry.delay.max.ms",
+    "overtake": "share.overtake.enable",
+}
+
+
+class QueueSettings(msgspec.Struct, frozen=True, kw_only=True, rename=KEYS):
+    """The defaults are Kafka's. Kafka lacks the last three settings."""
+
+    offset_reset: str = LATEST
+    isolation_level: str = "read_uncommitted"
+    lock_ms: int = 30_000
+    delivery_limit: int = 5
+    locks_max: int = 2_000
+    may_renew: bool = True
+    dead_letter_topic: str = ""
+    copies_records: bool = False
+    retry_delay_ms: int = 0
+    retry_delay_max_ms: int = 900_000
+    overtake: bool = False
+
+    @classmethod
+    def of(cls, configs: Mapping[str, str]) -> QueueSettings:
+        """The settings of a group on which these keys were set. The Controller has checked the values."""
+        values: dict[str, str | int | bool] = {}
+        for field in msgspec.structs.fields(cls):
+            if (text := configs.get(field.encode_name)) is not None:
+                kind = type(field.default)
+                values[field.encode_name] = text.strip().lower() == "true" if kind is bool else kind(text.strip())
+        return msgspec.convert(values, cls)
+
+    @property
+    def read_committed(self) -> bool:
+        """Whether records of open and aborted transactions are left out."""
+        return self.isolation_level.lower() == "read_committed"
+
+    @property
+    def overtakes(self) -> bool:
+        """Whether ``locks_max`` counts locked records. Otherwise it is Kafka's span of offsets from the start on."""
+        return self.overtake or self.retry_delay_ms > 0
+
+    def delay_ms(self, deliveries: int) -> int:
+        """How long a record waits after so many failed deliveries. The delay doubles each time."""
+        return min(self.retry_delay_ms << deliveries - 1, max(self.retry_delay_max_ms, self.retry_delay_ms))
