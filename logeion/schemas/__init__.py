@@ -1,0 +1,32 @@
+"""Avro, JSON Schema and Protobuf: parse, print, compare, and read or write one payload.
+
+Server and client share this room. A format's libraries are imported when its first schema is parsed.
+
+>>> old = parse("AVRO", '{"type": "int"}')
+>>> old.text, old.decode(old.encode(7))
+('"int"', 7)
+>>> incompatibilities("BACKWARD", parse("AVRO", '"long"'), [(1, old)])
+[]
+"""
+
+from __future__ import annotations
+
+from .compatibility import LEVELS, incompatibilities, versions_to_compare
+from .errors import InvalidSchemaError, MissingExtraError, PayloadError, SchemaError, SchemaLimitError
+from .formats import FORMATS, parse
+from .schema import Incompatibility, Schema
+
+__all__ = [
+    "FORMATS",
+    "LEVELS",
+    "Incompatibility",
+    "InvalidSchemaError",
+    "MissingExtraError",
+    "PayloadError",
+    "Schema",
+    "SchemaError",
+    "SchemaLimitError",
+    "incompatibilities",
+    "parse",
+    "versions_to_compare",
+]

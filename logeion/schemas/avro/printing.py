@@ -1,0 +1,66 @@
+"""From Avro's types to JSON, with the keys in the order in which Java's library prints them. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+from .types import Field, Type
+
+
+class Printer:
+    """Prints one schema. A type in ``elsewhere`` is only named; ``normalize`` sorts properties and aliases."""
+
+    def __init__(self, elsewhere: Iterable[Type] = (), normalize: bool = False) -> None:
+        self._printed = {named.name for named in elsewhere}
+        self._normalize = normalize
+
+    def document(self, node: Type, namespace: str = "") -> Any:
+        if node.kind == "union":
+            return [self.document(branch, namespace) for branch in node.inner]
+        if node.name in self._printed:
+            return node.short_name if node.namespace == namespace else node.name
+        if node.name:
+            return self._definition(node, namespace)
+        printed = {"type": node.kind}
+        if node.inner:
+            printed["items" if node.kind == "array" else "values"] = self.document(node.inner[0], namespace)
+        return printed | self._others(node.properties) if node.inner or node.properties else node.kind
+
+    def _definition(self, node: Type, namespace: str) -> dict[str, Any]:
+        self._printed.add(node.name)
+        printed: dict[str, Any] = {"type": "error" if node.is_error else node.kind, "name": node.short_name}
+        if node.namespace != namespace:
+            printed["namespace"] = node.namespace
+        printed |= _pick(node.properties, "doc")
+        if node.kind == "record":
+            printed["fields"] = [self._field(name, field, node.namespace) for name, field in node.fields.items()]
+        elif node.kind == "enum":
+            printed |= {"symbols": list(node.symbols)} | _pick(node.properties, "default")
+        else:
+            printed["size"] = node.size
+        aliases = [_relative(alias, node.namespace) for alias in node.aliases]
+        return printed | self._others(node.properties) | self._aliases(aliases)
+
+    def _field(self, name: str, field: Field, namespace: str) -> dict[str, Any]:
+        printed = {"name": name, "type": self.document(field.type, namespace)}
+        printed |= _pick(field.properties, "doc", "default", "order") | self._aliases(field.aliases)
+        printed |= self._others(field.properties)
+        if printed.get("order") == "ascending":
+            del printed["order"]
+        return printed
+
+    def _others(self, properties: dict[str, Any]) -> dict[str, Any]:
+        return {key: properties[key] for key in sorted(properties)} if self._normalize else properties
+
+    def _aliases(self, aliases: list[str]) -> dict[str, Any]:
+        return {"aliases": sorted(aliases) if self._normalize else aliases} if aliases else {}
+
+
+def _pick(properties: dict[str, Any], *keys: str) -> dict[str, Any]:
+    return {key: properties[key] for key in keys if key in properties}
+
+
+def _relative(alias: str, namespace: str) -> str:
+    space, _, name = alias.rpartition(".")
+    return name if space == namespace else f"{space}.{name}"

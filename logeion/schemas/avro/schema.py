@@ -1,0 +1,82 @@
+"""An Avro schema. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Self
+
+from logeion.wire.varints import uvarint
+
+from ..errors import InvalidSchemaError, PayloadError, shortened
+from ..limits import dump_json, load_json
+from ..schema import Incompatibility, Roles, Schema, with_theirs
+from .parsing import parse_types
+from .printing import Printer
+from .reading import read
+from .resolution import Resolution
+from .types import Type
+from .writing import Writer
+
+
+class AvroSchema(Schema):
+    format = "AVRO"
+
+    def __init__(self, text: str, references: Mapping[str, Schema], stored: bool) -> None:
+        super().__init__(references)
+        self._referenced: dict[str, Type] = {}
+        for _, reference in with_theirs(references):
+            assert isinstance(reference, AvroSchema)
+            self._referenced |= reference._defined
+        self.root, defined = parse_types(load_json(text), self._referenced)
+        self._defined: dict[str, Type] = defined
+        if not stored:
+            self._check_defaults()
+        self.text = self._printed(normalize=False)
+
+    def normalized(self) -> str:
+        return self._printed(normalize=True)
+
+    def standalone(self) -> Any:
+        """The schema's JSON document with the types of its references written into it."""
+        return Printer().document(self.root)
+
+    def record_name(self, indexes: Sequence[int] = (0,)) -> str | None:
+        return self.root.name or None
+
+    def cannot_read(self, writer: Self, roles: Roles, lenient: bool) -> list[Incompatibility]:
+        return Resolution(roles).reasons(self.root, writer.root)
+
+    def decode(self, payload: bytes, indexes: Sequence[int] = (0,)) -> Any:
+        return read(self.root, self._with_length(payload), keep=True)
+
+    def check(self, payload: bytes, indexes: Sequence[int] = (0,)) -> None:
+        read(self.root, self._with_length(payload), keep=False)
+
+    def encode(self, value: Any, indexes: Sequence[int] = (0,)) -> bytes:
+        payload = Writer().write(self.root, value)
+        return _without_length(payload) if self.root.kind == "bytes" else payload
+
+    def _with_length(self, payload: bytes) -> bytes:
+        """Confluent's serializers write the schema ``"bytes"`` without the length that Avro puts first."""
+        return uvarint(len(payload) << 1) + payload if self.root.kind == "bytes" else payload
+
+    def _printed(self, normalize: bool) -> str:
+        elsewhere = [named for name, named in self._referenced.items() if name not in self._defined]
+        return dump_json(Printer(elsewhere, normalize).document(self.root))
+
+    def _check_defaults(self) -> None:
+        writer = Writer()
+        for record in self._defined.values():
+            for name, field in record.fields.items():
+                try:
+                    if "default" in field.properties:
+                        writer.write(field.type, field.properties["default"], plain=True)
+                except PayloadError as error:
+                    raise InvalidSchemaError(
+                        f"field {shortened(name)} of {shortened(record.name)}: the default does not fit the type "
+                        f'({error}); change the default, or for null make the type a union with "null"'
+                    ) from None
+
+
+def _without_length(payload: bytes) -> bytes:
+    return payload[next(at for at, byte in enumerate(payload) if byte < 128) + 1 :]

@@ -1,0 +1,131 @@
+"""Writes a value from JSON as an Avro payload. Pure.
+
+A union takes the bare value, which goes to the first branch that fits, or ``{"branch": value}``.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from logeion.wire.varints import uvarint
+
+from ..errors import PayloadError, shortened, shown
+from ..limits import PAYLOAD_DEPTH_MAX, Budget
+from .logical import from_text
+from .reading import FLOATS, is_ambiguous
+from .types import Type
+
+_BITS = {"int": 32, "long": 64}
+
+
+class Writer:
+    """Writes values. A default knows no logical types and no names of branches, so it is written as ``plain``."""
+
+    def __init__(self) -> None:
+        self._tried: dict[tuple[Type, int, bool], tuple[Any, bytes | PayloadError]] = {}
+        self._defaults = Budget("filling in the defaults", "give the nested records smaller defaults")
+
+    def write(self, node: Type, value: Any, plain: bool = False, depth: int = 0) -> bytes:
+        if plain:
+            self._defaults.spend()
+        if node.kind == "union":
+            return self._union(node, value, plain, depth)
+        if node.kind not in ("record", "array", "map"):
+            return _scalar(node, value if plain or not node.properties else from_text(node, value))
+        if depth >= PAYLOAD_DEPTH_MAX:
+            raise PayloadError(f"the value is nested more than {PAYLOAD_DEPTH_MAX} levels deep")
+        if not isinstance(value, list if node.kind == "array" else dict):
+            raise _misfit(node, value)
+        if node.kind == "record":
+            return self._record(node, value, plain, depth + 1)
+        parts = [_long(len(value))] if value else []
+        for key, item in enumerate(value) if node.kind == "array" else value.items():
+            if node.kind == "map":
+                parts.append(_scalar(Type("string"), key))
+            parts.append(self._part(key, node.inner[0], item, plain, depth + 1))
+        return b"".join(parts) + b"\0"
+
+    def _part(self, step: str | int, node: Type, value: Any, plain: bool, depth: int) -> bytes:
+        try:
+            return self.write(node, value, plain, depth)
+        except PayloadError as error:
+            raise error.within(step) from None
+
+    def _record(self, node: Type, value: dict[str, Any], plain: bool, depth: int) -> bytes:
+        for name in () if plain else value:
+            if name not in node.fields:
+                raise PayloadError(f"{shortened(node.name)} has no such field").within(str(name))
+        parts = []
+        for name, field in node.fields.items():
+            if name in value:
+                parts.append(self._part(name, field.type, value[name], plain, depth))
+            elif "default" in field.properties:
+                parts.append(self._part(name, field.type, field.properties["default"], True, depth))
+            else:
+                raise PayloadError("the field is missing and has no default").within(name)
+        return b"".join(parts)
+
+    def _union(self, node: Type, value: Any, plain: bool, depth: int) -> bytes:
+        tries = [(position, value) for position in range(len(node.inner))]
+        if not plain and isinstance(value, dict) and len(value) == 1:
+            named = [
+                (position, value[branch.label]) for position, branch in enumerate(node.inner) if branch.label in value
+            ]
+            # With one real branch the bare value comes first, because that is how such a union is printed.
+            tries = named + tries if is_ambiguous(node) else tries + named
+        errors = []
+        for position, inner in tries:
+            outcome = self._try(node.inner[position], inner, plain, depth)
+            if isinstance(outcome, bytes):
+                return _long(position) + outcome
+            if node.inner[position].kind != "null":
+                errors.append(outcome)
+        best = max(errors, key=lambda error: len(error.field), default=None)
+        if best is not None and (best.field or len(errors) == 1):
+            raise PayloadError(best.reason, best.field)
+        raise PayloadError(f"{shown(value)} fits none of {shortened(', '.join(b.label for b in node.inner), 200)}")
+
+    def _try(self, branch: Type, value: Any, plain: bool, depth: int) -> bytes | PayloadError:
+        """Remembers each outcome: otherwise nested unions of records would take exponential time."""
+        key = (branch, id(value), plain)
+        if key not in self._tried:
+            try:
+                self._tried[key] = value, self.write(branch, value, plain, depth)
+            except PayloadError as error:
+                self._tried[key] = value, error
+        return self._tried[key][1]
+
+
+def _scalar(node: Type, value: Any) -> bytes:
+    kind = node.kind
+    try:
+        if kind == "null" and value is None:
+            return b""
+        if kind == "boolean" and isinstance(value, bool):
+            return bytes([value])
+        if kind in _BITS and type(value) is int and max(value, ~value).bit_length() < _BITS[kind]:
+            return _long(value)
+        if kind in FLOATS and (type(value) in (int, float) or value in ("NaN", "Infinity", "-Infinity")):
+            return FLOATS[kind].pack(float(value))
+        if kind == "enum" and isinstance(value, str) and value in node.symbols:
+            return _long(node.symbols[value])
+        if kind in ("string", "bytes", "fixed") and isinstance(value, str | bytes):
+            raw = value.encode("utf-8" if kind == "string" else "latin-1") if isinstance(value, str) else value
+            if kind != "fixed":
+                return _long(len(raw)) + raw
+            if len(raw) == node.size:
+                return raw
+    except (OverflowError, UnicodeEncodeError):
+        pass
+    raise _misfit(node, value)
+
+
+def _misfit(node: Type, value: Any) -> PayloadError:
+    if node.kind == "enum":
+        return PayloadError(f"{shown(value)} is none of {shortened(', '.join(node.symbols), 200)}")
+    size = f" of {node.size} bytes" if node.kind == "fixed" else ""
+    return PayloadError(f"{shown(value)} is no {node.kind}{size}")
+
+
+def _long(number: int) -> bytes:
+    return uvarint((number << 1) ^ (number >> 63))

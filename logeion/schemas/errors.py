@@ -1,0 +1,56 @@
+"""What can be wrong with a schema or a payload."""
+
+from __future__ import annotations
+
+import json
+
+
+class SchemaError(ValueError):
+    """The base of all errors of this room."""
+
+
+class InvalidSchemaError(SchemaError):
+    """The text is no schema of its format."""
+
+
+class SchemaLimitError(SchemaError):
+    """The schema, or the work on it, is past a limit of ``limits.py``."""
+
+
+class MissingExtraError(SchemaError):
+    """The libraries of a format are not installed."""
+
+    def __init__(self, what: str, extra: str) -> None:
+        super().__init__(what, extra)
+        self.what, self.extra = what, extra
+
+    def __str__(self) -> str:
+        return f"{self.what} needs the extra '{self.extra}': pip install 'logeion[{self.extra}]'"
+
+
+class PayloadError(SchemaError):
+    """Bytes or a value do not fit a schema. ``field`` is a path such as ``lines[2].price``, and empty for the whole."""
+
+    def __init__(self, reason: str, field: str = "") -> None:
+        super().__init__(reason, field)
+        self.reason, self.field = reason, field
+
+    def within(self, step: str | int) -> PayloadError:
+        """Puts a field's name, or an item's index, in front of the path."""
+        rest = self.field if self.field[:1] in ("", "[") else f".{self.field}"
+        self.field = f"[{step}]{rest}" if isinstance(step, int) else f"{shortened(step)}{rest}"
+        return self
+
+    def __str__(self) -> str:
+        return f"field {shortened(self.field, 300)}: {self.reason}" if self.field else self.reason
+
+
+def shortened(text: str, length: int = 80) -> str:
+    """The start of a user's text, safe to print on one line."""
+    start = "".join(letter if letter.isprintable() else ascii(letter)[1:-1] for letter in text[:length])
+    return start if len(text) <= length else f"{start}…"
+
+
+def shown(value: object) -> str:
+    """The start of a user's value, as JSON."""
+    return shortened(json.dumps(value, ensure_ascii=False, default=repr))

@@ -1,0 +1,75 @@
+"""Confluent's wire format: how a record names its schema. Pure.
+
+    in the key or value    0 | id: 4 bytes, big-endian | index path | payload
+    in a header            1 | GUID: 16 bytes          | index path             (the key or value is the bare payload)
+
+Only Protobuf has the index path. It leads to a message of the file: zigzag varints, their count first. The path
+``[0]`` is the one byte 0.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+from uuid import UUID
+
+from logeion.wire.varints import uvarint
+
+from .errors import PayloadError
+from .limits import SCHEMA_DEPTH_MAX
+
+KEY_HEADER = "__key_schema_id"
+VALUE_HEADER = "__value_schema_id"
+
+
+class Framed(NamedTuple):
+    """A key or value, taken apart. Only the schema's format tells whether ``rest`` starts with an index path."""
+
+    schema_id: int | str  # an id, or a GUID with its hyphens
+    rest: bytes
+
+    def payload(self, format: str) -> tuple[bytes, tuple[int, ...]]:
+        """The payload and the index path, as ``Schema.decode`` and ``Schema.check`` take them."""
+        if format != "PROTOBUF":
+            return self.rest, (0,)
+        count, at = _read_index(self.rest, 0)
+        if count > SCHEMA_DEPTH_MAX:
+            raise PayloadError(f"the path to the Protobuf message has {count} steps; {SCHEMA_DEPTH_MAX} are allowed")
+        indexes = []
+        for _ in range(count):
+            index, at = _read_index(self.rest, at)
+            indexes.append(index)
+        return self.rest[at:], tuple(indexes) or (0,)
+
+
+def unframe(data: bytes, header: bytes | None = None) -> Framed:
+    """Takes a key or value apart. ``header`` is the value of the record's last KEY_HEADER or VALUE_HEADER, if any."""
+    framed, bare = (data, b"") if header is None else (header, data)
+    if framed[:1] == b"\0" and len(framed) >= 5:
+        return Framed(int.from_bytes(framed[1:5], signed=True), framed[5:] + bare)
+    if framed[:1] == b"\1" and len(framed) >= 17:
+        return Framed(str(UUID(bytes=framed[1:17])), framed[17:] + bare)
+    if header is None:
+        raise PayloadError("it names no schema: it must start with the byte 0 and the schema's id in 4 bytes")
+    raise PayloadError("its header names no schema: the header must hold the byte 1 and the schema's GUID in 16 bytes")
+
+
+def prefix(schema_id: int | str, indexes: Sequence[int] | None = None) -> bytes:
+    """What stands before the payload for an id, or in the header for a GUID. Only Protobuf gives ``indexes``."""
+    start = b"\0" + schema_id.to_bytes(4) if isinstance(schema_id, int) else b"\1" + UUID(schema_id).bytes
+    if indexes is None:
+        return start
+    if tuple(indexes) == (0,):
+        return start + b"\0"
+    return start + b"".join(uvarint(number << 1) for number in (len(indexes), *indexes))
+
+
+def _read_index(data: bytes, at: int) -> tuple[int, int]:
+    number = 0
+    for position, byte in enumerate(data[at : at + 5]):
+        number |= (byte & 127) << 7 * position
+        if byte < 128 and not number & 1:
+            return number >> 1, at + position + 1
+        if byte < 128:
+            break
+    raise PayloadError("the path to the Protobuf message, which follows the schema's id, is cut off or negative")

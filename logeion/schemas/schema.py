@@ -1,0 +1,95 @@
+"""What a schema of any format can do."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, ClassVar, Self
+
+from .errors import shortened
+
+
+@dataclass(frozen=True, slots=True)
+class Incompatibility:
+    """One reason why a reader's schema cannot read what a writer's schema wrote."""
+
+    field: str  # empty for the whole schema
+    rule: str
+    what: str
+    remedy: str
+    direction: str = ""  # who reads and who writes, in versions
+
+    def __str__(self) -> str:
+        where = f"field {shortened(self.field, 300)}" if self.field else "the schema"
+        return f"{self.direction}{where}: {self.what} ({self.rule}). {self.remedy}."
+
+
+@dataclass(frozen=True, slots=True)
+class Roles:
+    """Which of two schemas is the new one. A refusal speaks of old and new, and only the new one can be changed."""
+
+    new_reads: bool
+
+    @property
+    def reader(self) -> str:
+        return "the new schema" if self.new_reads else "the old schema"
+
+    @property
+    def writer(self) -> str:
+        return "the old schema" if self.new_reads else "the new schema"
+
+    def remedy(self, as_reader: str, as_writer: str) -> str:
+        return as_reader if self.new_reads else as_writer
+
+
+class Schema(ABC):
+    """A parsed schema. ``indexes`` is Protobuf's path to a message of the file; the other formats ignore it."""
+
+    format: ClassVar[str]
+    text: str  # as printed: two spellings of one schema have the same text
+
+    def __init__(self, references: Mapping[str, Schema]) -> None:
+        self.references = dict(references)
+
+    @abstractmethod
+    def normalized(self) -> str:
+        """The text without the differences of order that mean nothing."""
+
+    def serialized(self) -> str:
+        """What ``?format=serialized`` asks for: Protobuf's descriptor in base64, and the text of other formats."""
+        return self.text
+
+    @abstractmethod
+    def record_name(self, indexes: Sequence[int] = (0,)) -> str | None:
+        """The name that the subject strategies use: a full name, or a JSON Schema's title."""
+
+    @abstractmethod
+    def cannot_read(self, writer: Self, roles: Roles, lenient: bool) -> list[Incompatibility]:
+        """Why this schema cannot read all that ``writer`` allows."""
+
+    @abstractmethod
+    def decode(self, payload: bytes, indexes: Sequence[int] = (0,)) -> Any:
+        """The payload as a value that JSON can hold. Raises PayloadError."""
+
+    @abstractmethod
+    def encode(self, value: Any, indexes: Sequence[int] = (0,)) -> bytes:
+        """The payload for a value from JSON. Raises PayloadError."""
+
+    def check(self, payload: bytes, indexes: Sequence[int] = (0,)) -> None:
+        """Raises PayloadError unless the payload fits."""
+        self.decode(payload, indexes)
+
+
+def with_theirs(references: Mapping[str, Schema]) -> list[tuple[str, Schema]]:
+    """The references and the references of these: each once, and each after those that it needs."""
+    found: dict[tuple[str, str], Schema] = {}
+
+    def visit(named: Mapping[str, Schema]) -> None:
+        for name, reference in named.items():
+            if (name, reference.text) not in found:
+                visit(reference.references)
+                found[name, reference.text] = reference
+
+    visit(references)
+    return [(name, reference) for (name, _), reference in found.items()]
