@@ -7,6 +7,8 @@ LogeionError
    ├─ DeadlineError         no answer in time
    ├─ BufferFullError       a producer's buffer has no room
    ├─ ClosedError           used after close
+   ├─ RegistryError         the schema registry refuses a request
+   │  └─ RegistryUnavailableError  the schema registry gives no answer
    └─ TransactionError
       ├─ TransactionFailedError    abort, and repeat the work in a new transaction
       ├─ TransactionPendingError   retry the same call
@@ -55,6 +57,19 @@ class BufferFullError(ClientError):
 
 class ClosedError(ClientError):
     """The client, producer or consumer was already closed."""
+
+
+class RegistryError(ClientError):
+    """The schema registry refuses a request. ``status`` is HTTP's and ``code`` the registry's; 0 if there is none."""
+
+    def __init__(self, message: str, hint: str = "", status: int = 0, code: int = 0) -> None:
+        super().__init__(message, hint)
+        self.status = status
+        self.code = code
+
+
+class RegistryUnavailableError(RegistryError):
+    """The schema registry cannot be reached, or cannot answer now. The same call may succeed later."""
 
 
 class TransactionError(ClientError):

@@ -85,7 +85,7 @@ def security_of(settings: Mapping[str, Any]) -> Security:
                 raise ConfigError(f"{name} needs security_protocol: set it to SSL, SASL_SSL or SASL_PLAINTEXT")
         return PLAINTEXT
     return Security(
-        (settings.get("ssl_context") or _context(settings)) if protocol.endswith("SSL") else None,
+        (settings.get("ssl_context") or tls_context(settings)) if protocol.endswith("SSL") else None,
         _login(settings) if protocol.startswith("SASL") else None,
     )
 
@@ -105,7 +105,8 @@ def _login(settings: Mapping[str, Any]) -> Login:
     return Login(mechanism, settings["sasl_plain_username"], settings["sasl_plain_password"])
 
 
-def _context(settings: Mapping[str, Any]) -> ssl.SSLContext:
+def tls_context(settings: Mapping[str, Any]) -> ssl.SSLContext:
+    """The context that the ``ssl_*`` settings ask for. Reads the files that they name. Raises ConfigError."""
     context = new_context(dials=True)
     context.check_hostname = settings.get("ssl_check_hostname", True)
     if settings.get("ssl_verify") is False:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import difflib
 import functools
+import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from numbers import Real
 from types import NoneType, UnionType
@@ -17,10 +18,29 @@ from logeion.wire.errors import ConfigError
 
 from .kafka_names import translated
 from .partitioner import Partitioner
-from .security import SecuritySettings, security_of
+from .security import SecuritySettings, TokenProvider, security_of
 
 
-class ClientSettings(SecuritySettings, total=False):
+class RegistrySettings(TypedDict, total=False):
+    """Settings of the schema registry, for topics with the codec "avro", "json-schema" or "protobuf".
+
+    Without ``schema_registry_url`` the brokers are asked for their own registry. ``basic_auth_user_info`` is
+    ``user:password``, and ``basic_auth_credentials_source="SASL_INHERIT"`` takes the brokers' login instead. With
+    ``auto_register_schemas=False`` a producer uses only schemas that are registered already.
+    """
+
+    schema_registry_url: str | Sequence[str]
+    schema_registry_ssl_cafile: str | os.PathLike[str] | None
+    schema_registry_ssl_certfile: str | os.PathLike[str] | None
+    schema_registry_ssl_keyfile: str | os.PathLike[str] | None
+    schema_registry_ssl_password: str | None
+    basic_auth_user_info: str | None
+    basic_auth_credentials_source: str
+    bearer_auth_token: str | TokenProvider | None
+    auto_register_schemas: bool
+
+
+class ClientSettings(SecuritySettings, RegistrySettings, total=False):
     """Settings of a connection. ``default_api_timeout_ms`` limits a whole call, including its retries."""
 
     bootstrap_servers: str | Sequence[str]
@@ -90,7 +110,7 @@ class ConsumerSettings(FetchSettings, total=False):
     partition_assignment_strategy: Sequence[str]
 
 
-class StandaloneProducerSettings(ProducerSettings, SecuritySettings, total=False):
+class StandaloneProducerSettings(ProducerSettings, SecuritySettings, RegistrySettings, total=False):
     """Settings of a producer with its own connection."""
 
     bootstrap_servers: str | Sequence[str]
@@ -99,7 +119,7 @@ class StandaloneProducerSettings(ProducerSettings, SecuritySettings, total=False
     default_api_timeout_ms: int
 
 
-class StandaloneConsumerSettings(ConsumerSettings, SecuritySettings, total=False):
+class StandaloneConsumerSettings(ConsumerSettings, SecuritySettings, RegistrySettings, total=False):
     """Settings of a consumer with its own connection."""
 
     bootstrap_servers: str | Sequence[str]
@@ -147,7 +167,7 @@ def _known(name: str, written: str, known: Mapping[str, Any]) -> None:
         return
     if name in ABSENT:
         raise ConfigError(f"setting {written!r}: {ABSENT[name]}")
-    if name in SecuritySettings.__annotations__:
+    if name in SecuritySettings.__annotations__ or name in RegistrySettings.__annotations__:
         raise ConfigError(f"setting {written!r}: it belongs to the connection; give it to connect()")
     close = difflib.get_close_matches(name, known, n=1)
     raise ConfigError(
@@ -224,4 +244,4 @@ def cluster_settings(settings: Mapping[str, Any]) -> tuple[str, dict[str, Any]]:
     taken: dict[str, Any] = {new: settings[old] / 1000 for old, new in renamed.items() if old in settings}
     if "client_id" in settings:
         taken["client_id"] = settings["client_id"]
-    return bootstrap, taken | {"security": security_of(settings)}
+    return bootstrap, taken | {"security": security_of(settings), "settings": dict(settings)}

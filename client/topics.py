@@ -14,19 +14,22 @@ Order(id=2, amount=1.0)
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Generic, Literal, TypeVar, overload
+from typing import Any, Generic, Literal, TypeVar, get_args, overload
 
 import msgspec
 
 from logeion.wire.errors import ConfigError
 from logeion.wire.records import Record as RawRecord
 
+from .codecs import SchemaCodec, schema_codec
 from .errors import ClientError
 from .positions import TopicPartition
 
 K = TypeVar("K")
 V = TypeVar("V")
-Codec = Literal["json", "msgpack"]
+Codec = Literal["json", "msgpack", "avro", "json-schema", "protobuf"]
+# Decodes a key or value whose schema is in a registry. It gets the record's headers, which may name the schema.
+ReadPart = Callable[[bytes, list[tuple[str, bytes | None]]], Any]
 
 
 class Record(msgspec.Struct, Generic[K, V], frozen=True):
@@ -65,6 +68,9 @@ class Topic(Generic[K, V]):
     ``bytes`` are sent as they are, ``str`` as UTF-8. Other types are encoded by ``codec``: JSON or MessagePack, both by
     msgspec. Pydantic models (recognised by ``model_validate_json``) use their own JSON.
 
+    The codecs "avro", "json-schema" and "protobuf" derive a schema from the type. A producer registers that schema
+    under the subject ``<name>-key`` or ``<name>-value``, and writes the schema's id before each payload.
+
     A record without a key has the key None. A record without a value is a tombstone. Its value is None if the type
     allows None or is ``bytes``; otherwise it is a decode error.
 
@@ -74,6 +80,8 @@ class Topic(Generic[K, V]):
     """
 
     decode_key: Callable[[bytes], Any]
+    # The codecs of the parts whose schemas are in a registry, by "key" and "value".
+    schemas: dict[str, SchemaCodec]
 
     @overload
     def __init__(self: Topic[bytes, bytes], name: str, *, codec: Codec = ..., on_decode_error: str = ...) -> None: ...
@@ -102,9 +110,9 @@ class Topic(Generic[K, V]):
         codec: Codec = "json",
         on_decode_error: str = "raise",
     ) -> None:
-        """Raises ConfigError for a type that msgspec cannot encode, and for an unknown codec or policy."""
-        if codec not in ("json", "msgpack"):
-            raise ConfigError(f"codec={codec!r}: must be 'json' or 'msgpack'")
+        """Raises ConfigError for a type that the codec cannot encode, and for an unknown codec or policy."""
+        if codec not in get_args(Codec):
+            raise ConfigError(f"codec={codec!r}: must be 'json' or 'msgpack', or 'avro', 'json-schema' or 'protobuf'")
         policy, _, where = on_decode_error.partition(":")
         if policy not in ("raise", "skip", "dead-letter") or (policy == "dead-letter") != bool(where):
             raise ConfigError(f"on_decode_error={on_decode_error!r}: must be 'raise', 'skip' or 'dead-letter:<topic>'")
@@ -113,7 +121,8 @@ class Topic(Generic[K, V]):
         self.policy = policy
         self.dead_letters = where
         self._make_coders()
-        self._allows_none = value is bytes or _allows_none(value)
+        of_value = self.schemas.get("value")
+        self._allows_none = value is bytes or (_allows_none(value) if of_value is None else of_value.allows_none)
         self.is_raw: bool = key is bytes and value is bytes  # records need no decoding
 
     def __repr__(self) -> str:
@@ -121,12 +130,17 @@ class Topic(Generic[K, V]):
 
     def _make_coders(self) -> None:
         key, value, codec = self._types
-        self._encode_key, self.decode_key = _coding(key, codec)
-        self._encode_value, self._decode_value = _coding(value, codec)
+        self.schemas = {
+            part: schema_codec(kind, codec)
+            for part, kind in (("key", key), ("value", value))
+            if codec not in ("json", "msgpack") and kind is not bytes and kind is not str
+        }
+        self._encode_key, self.decode_key = _coding(key, codec, self.schemas.get("key"))
+        self._encode_value, self._decode_value = _coding(value, codec, self.schemas.get("value"))
 
     def __getstate__(self) -> dict[str, Any]:
         # The coding functions cannot be pickled: the other process makes its own.
-        made = ("_encode_key", "decode_key", "_encode_value", "_decode_value")
+        made = ("_encode_key", "decode_key", "_encode_value", "_decode_value", "schemas")
         return {name: value for name, value in vars(self).items() if name not in made}
 
     def __setstate__(self, state: dict[str, Any]) -> None:
@@ -137,6 +151,7 @@ class Topic(Generic[K, V]):
         """(value, key) as bytes. Raises TypeError for a wrong type, and what the codec raises.
 
         If the topic's type is a class, only the object's type is checked, not its fields; msgspec does the same.
+        The codecs with a schema check the fields, too. Their bytes lack the schema's id, which a producer adds.
         """
         return (
             None if value is None else self._encode_value(value),
@@ -153,15 +168,24 @@ class Topic(Generic[K, V]):
 
     def read(self, where: TopicPartition, raw: RawRecord) -> Record[K, V]:
         """The record with its key and value decoded. Raises DecodeError."""
+        if self.is_raw:  # the fast path for the most common kind of topic
+            key: Any = raw.key
+            value: Any = raw.value
+            return Record(where.topic, where.partition, raw.offset, raw.timestamp, key, value, raw.headers)
+        return self.read_by(None, None, where, raw)
+
+    def read_by(
+        self, read_key: ReadPart | None, read_value: ReadPart | None, where: TopicPartition, raw: RawRecord
+    ) -> Record[K, V]:
+        """``read``, with a consumer's functions for the parts whose schemas are in a registry."""
         key: Any = raw.key
         value: Any = raw.value
-        if self.is_raw:  # the fast path for the most common kind of topic
-            return Record(where.topic, where.partition, raw.offset, raw.timestamp, key, value, raw.headers)
         part = "key"
         try:
-            key = None if raw.key is None else self.decode_key(raw.key)
+            if key is not None:
+                key = self.decode_key(key) if read_key is None else read_key(key, raw.headers)
             part = "value"
-            value = self.decode_value(raw.value)
+            value = self.decode_value(value) if read_value is None or value is None else read_value(value, raw.headers)
         except ValueError as cause:
             raise DecodeError(where, raw, f"the {part} cannot be decoded: {cause}") from cause
         return Record(where.topic, where.partition, raw.offset, raw.timestamp, key, value, raw.headers)
@@ -184,14 +208,18 @@ def dead_letter_headers(error: DecodeError) -> list[tuple[str, bytes | None]]:
     ]
 
 
-def _coding(kind: Any, codec: Codec) -> tuple[Callable[[Any], bytes], Callable[[bytes], Any]]:
+def _coding(
+    kind: Any, codec: Codec, by_schema: SchemaCodec | None
+) -> tuple[Callable[[Any], bytes], Callable[[bytes], Any]]:
+    if by_schema is not None:
+        return by_schema.encode, by_schema.decode
     if kind is bytes:
         return _checked_bytes, bytes
     if kind is str:
         return _encode_text, _decode_text
     if hasattr(kind, "model_validate_json"):
         if codec != "json":
-            raise ConfigError(f"{kind.__name__} is a pydantic model, which can only be JSON, not {codec}")
+            raise ConfigError(f"{kind.__name__} is a pydantic model, which can only be JSON or Avro, not {codec}")
         return _of_class(kind, lambda value: value.model_dump_json().encode()), kind.model_validate_json
     encode: Callable[[Any], bytes]
     decode: Callable[[bytes], Any]

@@ -28,6 +28,8 @@ if TYPE_CHECKING:
     from .client.errors import ConnectError as ConnectError
     from .client.errors import ConnectionLostError as ConnectionLostError
     from .client.errors import DeadlineError as DeadlineError
+    from .client.errors import RegistryError as RegistryError
+    from .client.errors import RegistryUnavailableError as RegistryUnavailableError
     from .client.errors import TransactionError as TransactionError
     from .client.errors import TransactionFailedError as TransactionFailedError
     from .client.errors import TransactionFatalError as TransactionFatalError
@@ -61,6 +63,8 @@ _HOMES = {
     "ConnectError": "logeion.client.errors",
     "ConnectionLostError": "logeion.client.errors",
     "DeadlineError": "logeion.client.errors",
+    "RegistryError": "logeion.client.errors",
+    "RegistryUnavailableError": "logeion.client.errors",
     "TransactionError": "logeion.client.errors",
     "TransactionFailedError": "logeion.client.errors",
     "TransactionFatalError": "logeion.client.errors",

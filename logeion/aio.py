@@ -20,6 +20,8 @@ from logeion.client.errors import ClosedError as ClosedError
 from logeion.client.errors import ConnectError as ConnectError
 from logeion.client.errors import ConnectionLostError as ConnectionLostError
 from logeion.client.errors import DeadlineError as DeadlineError
+from logeion.client.errors import RegistryError as RegistryError
+from logeion.client.errors import RegistryUnavailableError as RegistryUnavailableError
 from logeion.client.errors import TransactionError as TransactionError
 from logeion.client.errors import TransactionFailedError as TransactionFailedError
 from logeion.client.errors import TransactionFatalError as TransactionFatalError

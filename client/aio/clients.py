@@ -105,10 +105,10 @@ class Producer(CoreProducer):
             if self._open_clients is not None:
                 self._open_clients.add(self)
 
-    async def prepare(self, topic: str, *, auto_create: bool = True) -> int:
-        """Fetches the topic's metadata, which ``send_nowait`` needs, and returns the number of partitions.
+    async def prepare(self, topic: str | Topic[Any, Any], *, auto_create: bool = True) -> int:
+        """Fetches the topic's metadata and registers its schemas, as ``send_nowait`` needs.
 
-        Raises KafkaError.
+        Returns the number of partitions. Raises KafkaError, RegistryError.
         """
         await self._start_by_use()  # no record can be placed before ``prepare``, so the sender is started in time
         return await super().prepare(topic, auto_create=auto_create)

@@ -23,6 +23,7 @@ from ..net.cluster import Cluster
 from ..positions import Position, Start, TopicPartition, by_topic
 from ..producer.producer import Producer
 from ..producer.transaction_offsets import TransactionSource
+from ..registry.readers import Readers, SchemaNeededError
 from ..settings import ConsumerSettings, FetchSettings, checked
 from ..topics import DecodeError, Record, Topic, dead_letter_headers, raw_topic
 
@@ -78,6 +79,9 @@ class Subscriber(Generic[K, V]):
         taken = checked(ConsumerSettings, settings, config)
         self._cluster = cluster
         self._topics = {topic.name: topic for topic in topics}
+        self._readers = Readers(cluster)
+        self._reads = {topic.name: self._readers.of(topic) for topic in topics}
+        self._lacking: SchemaNeededError | None = None  # why the next record cannot be read yet
         self._group: str | None = taken.get("group_id")
         self._reset = taken.get("auto_offset_reset", "latest")
         self.max_records: int = taken.get("max_poll_records", 500)
@@ -266,7 +270,7 @@ class Subscriber(Generic[K, V]):
                 position, records = chunk
                 tp = position.tp
                 topic, partition = tp
-                raw_topic, read, pop = topic in self._raw, self._topics[topic].read, records.popleft
+                raw_topic, read, pop = topic in self._raw, self._reads[topic], records.popleft
                 while records and not (position.gone or position.paused):
                     raw = records[0]
                     offset = raw.offset
@@ -275,8 +279,8 @@ class Subscriber(Generic[K, V]):
                     else:
                         try:
                             record = read(tp, raw)
-                        except DecodeError:
-                            break  # ``take`` below applies the topic's error policy
+                        except (DecodeError, SchemaNeededError):
+                            break  # ``take`` below applies the topic's error policy, or has ``fill`` get the schema
                     pop()
                     if member is None:
                         yield record
@@ -334,14 +338,19 @@ class Subscriber(Generic[K, V]):
     def _next(self) -> Taken[K, V] | None:
         """Takes the next record out of the fetched ones, and applies its topic's ``on_decode_error`` policy.
 
-        If the policy is to raise, raises DecodeError and leaves the record in.
+        If the policy is to raise, raises DecodeError and leaves the record in. A record whose schema is not fetched
+        yet stays in, too.
         """
+        self._lacking = None
         while (chunk := self._chunk()) is not None:
             position, records = chunk
             raw = records[0]
             topic = self._topics[position.tp.topic]
             try:
-                record = topic.read(position.tp, raw)
+                record = self._reads[topic.name](position.tp, raw)
+            except SchemaNeededError as lacking:
+                self._lacking = lacking
+                return None
             except DecodeError as error:
                 if topic.policy == "raise":
                     raise
@@ -364,7 +373,10 @@ class Subscriber(Generic[K, V]):
             self._handed.clear()
 
     async def fill(self, timeout_s: float | None = None, *, idle: bool = True) -> None:
-        """Waits until there is a record to take, or ``timeout_s`` is over. Raises fetch errors and ClosedError."""
+        """Waits until there is a record to take, or ``timeout_s`` is over.
+
+        Raises fetch errors, RegistryError and ClosedError.
+        """
         async with self.closing.while_open():
             await self._fill(timeout_s, idle)
 
@@ -392,7 +404,12 @@ class Subscriber(Generic[K, V]):
             member.back.clear()
 
     async def _fetch(self, timeout_s: float | None, idle: bool = True) -> None:
+        if (lacking := self._lacking) is not None:
+            self._lacking = None
+            await self._readers.fetch(lacking, timeout_s)
+            return
         for position, records in await self._consumer.getchunks(timeout_s=timeout_s, idle=idle):
+            self._readers.forget_unknown()
             self._chunks.append((position, deque(records)))
 
     async def _bury(self, error: DecodeError) -> None:
@@ -538,6 +555,7 @@ class Subscriber(Generic[K, V]):
         await self.closing.close(self._close)
 
     async def _close(self) -> None:
+        self._readers.close()
         if self._growth is not None:
             self._growth.cancel()
             await asyncio.gather(self._growth, return_exceptions=True)

@@ -175,10 +175,14 @@ class Consumer(Generic[K, V]):
         with self._core.closing:
             self._start()
         record = self._core.take()
-        if record is None:
+        until = clock.now() + timeout
+        while record is None:
             with contextlib.suppress(TimeoutError), self._core.closing:
-                self._background.run(self._fill(timeout))
+                self._background.run(self._fill(until - clock.now()))
+            # What has arrived may not be a record to hand out yet: its schema may have to be fetched first.
             record = self._core.take()
+            if clock.now() >= until or self._core.closing.begun:
+                break
         return record
 
     async def _fill(self, timeout: float) -> None:

@@ -25,6 +25,7 @@ from ..producer.producer import Producer as Core
 from ..producer.record_bytes import checked_headers, checked_timestamp, size_bound
 from ..producer.transaction_offsets import GroupIdentity, Offsets
 from ..producer.transaction_sender import ABORTED
+from ..registry.registered import UnregisteredError
 from ..settings import StandaloneProducerSettings, checked
 from ..topics import Topic
 from .background import Background, closed, leaving_s, log, opened, own_cluster
@@ -275,23 +276,28 @@ class Producer:
     ) -> SendFuture:
         """Queues one record for sending and returns a future of its result.
 
-        Blocks at most ``max_block_ms`` for the topic's metadata (first record only) and for room in the buffer. Then it
-        raises KafkaError, DeadlineError or BufferFullError, and the record is not sent. Raises TypeError for a value of
-        the wrong type, TypeError or ValueError for invalid headers, partition or timestamp, and ClosedError after
-        ``close``. An error raised by your own partitioner becomes the future's error.
+        Blocks at most ``max_block_ms`` for the topic's schemas and metadata (first record only) and for room in the
+        buffer. Then it raises RegistryError, KafkaError, DeadlineError or BufferFullError, and the record is not sent.
+        Raises TypeError for a value of the wrong type, TypeError or ValueError for invalid headers, partition or
+        timestamp, and ClosedError after ``close``.
+        An error raised by your own partitioner becomes the future's error.
         """
         name: str
         data: bytes | None
         key_data: bytes | None
+        transaction = self._transaction
+        number = 0 if transaction is None else transaction.number
         if self._plain and type(value) is bytes and (key is None or type(key) is bytes) and type(topic) is str:
             name, data, key_data = topic, value, key
         else:
-            name, data, key_data = self._core.encoded(topic, value, key)
+            try:
+                name, data, key_data = self._core.encoded(topic, value, key)
+            except UnregisteredError:
+                self.background.run(self._core.prepare(topic))
+                name, data, key_data = self._core.encoded(topic, value, key)
         if headers:
             headers = checked_headers(headers)
         stamp = time.time_ns() // 1_000_000 if timestamp_ms is None else checked_timestamp(timestamp_ms)
-        transaction = self._transaction
-        number = 0 if transaction is None else transaction.number
         if name not in self._topics:
             if self._closed:
                 raise ClosedError("the producer was closed")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable, Collection, Iterable
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from typing import Any, TypeVar, cast
 
 from logeion.wire.apis import MetadataRequest, MetadataRequestTopic, MetadataResponse
@@ -51,9 +51,11 @@ class Cluster:
         connect_timeout_s: float = 5.0,
         deadline_s: float = 60.0,
         security: Security = PLAINTEXT,
+        settings: Mapping[str, Any] | None = None,
     ) -> None:
         self.bootstrap: list[Address] = parse_bootstrap(bootstrap, security.protocol)
         self.security = security
+        self.settings: Mapping[str, Any] = settings or {}  # for the client of a schema registry
         self.client_id = client_id
         self.request_timeout_s = request_timeout_s
         self.connect_timeout_s = connect_timeout_s

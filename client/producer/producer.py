@@ -16,6 +16,7 @@ from .. import clock
 from ..errors import BufferFullError, ClosedError, TransactionStateError
 from ..net.cluster import Cluster
 from ..partitioner import Partitioner
+from ..registry.registered import Registered, UnregisteredError
 from ..topics import Topic
 from .accumulator import Accumulator, OutgoingBatch
 from .deliveries import Delivery as Delivery
@@ -78,6 +79,7 @@ class Producer:
         self._placement = Placement(cluster.metadata, partitioner)
         self._cluster = cluster
         self.max_block_s: float = max_block_ms / 1000
+        self._registered = Registered(cluster, self.max_block_s)
         self._key_serializer = key_serializer
         self._value_serializer = value_serializer
         self.plain: bool = key_serializer is None and value_serializer is None
@@ -127,11 +129,15 @@ class Producer:
         # After an error in the body its records are still flushed; after a cancellation, closing must not wait.
         await self.close(flush=kind is None or issubclass(kind, Exception))
 
-    async def prepare(self, topic: str, *, auto_create: bool = True) -> int:
-        """Fetches the topic's metadata, which ``send_nowait`` needs, and returns the number of partitions.
+    async def prepare(self, topic: str | Topic[Any, Any], *, auto_create: bool = True) -> int:
+        """Fetches the topic's metadata and registers its schemas, as ``send_nowait`` needs.
 
-        Raises KafkaError.
+        Returns the number of partitions. Raises KafkaError, RegistryError.
         """
+        if isinstance(topic, Topic):
+            if topic.schemas and not self._sender.ended:
+                await self._registered.register(topic)
+            topic = topic.name
         if not isinstance(topic, str):
             raise TypeError(f"a topic is a str or a Topic, not {type(topic).__name__}")
         if self._sender.ended:
@@ -201,14 +207,19 @@ class Producer:
         """Publishes one record and waits until it is acknowledged; ``send_nowait`` gives more throughput.
 
         If ``topic`` is a str, key and value are bytes, or what the serializers accept. A ``Topic`` has its own types.
-        Waits at most ``max_block_ms`` for metadata or room. Raises KafkaError, DeadlineError, BufferFullError.
+        Waits at most ``max_block_ms`` for each of the registry, metadata and room. Raises KafkaError, DeadlineError,
+        BufferFullError, RegistryError.
         """
-        topic, value, key = self.encoded(topic, value, key)
+        state = self.transaction_state
+        number = 0 if state is None else state.number
+        try:
+            topic, value, key = self.encoded(topic, value, key)
+        except UnregisteredError:
+            await self.prepare(topic)
+            topic, value, key = self.encoded(topic, value, key)
         if headers:
             headers = checked_headers(headers)
         stamp = time.time_ns() // 1_000_000 if timestamp_ms is None else checked_timestamp(timestamp_ms)
-        state = self.transaction_state
-        number = 0 if state is None else state.number
         if self.lacks(topic, partition):
             await self.look_up(topic, partition)
         until = clock.now() + self.max_block_s
@@ -231,6 +242,8 @@ class Producer:
         if self.plain and type(value) is bytes and (key is None or type(key) is bytes) and type(topic) is str:
             return topic, value, key
         if isinstance(topic, Topic):
+            if topic.schemas:
+                return topic.name, *self._registered.encode(topic, value, key)
             return topic.name, *topic.encode(value, key)
         if self._value_serializer is not None:
             value = self._value_serializer(value)
@@ -374,4 +387,5 @@ class Producer:
                 await self.flush()
         finally:
             self._closed = True
+            self._registered.close()
             await self._sender.end(warned=told)

@@ -1,0 +1,78 @@
+"""The codecs whose schemas are in a registry. A codec's module is loaded when the first topic uses it. Pure."""
+
+from __future__ import annotations
+
+import functools
+import operator
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Sequence
+from importlib import import_module
+from types import NoneType, UnionType
+from typing import TYPE_CHECKING, Any, NamedTuple, Union, get_args, get_origin
+
+from logeion.wire.errors import ConfigError
+
+if TYPE_CHECKING:
+    from logeion.schemas import Schema
+
+_CLASSES = {
+    "avro": (".avro", "AvroCodec"),
+    "json-schema": (".json_schema", "JsonSchemaCodec"),
+    "protobuf": (".protobuf", "ProtobufCodec"),
+}
+
+
+class Source(NamedTuple):
+    """A schema as a registry takes and gives it. ``imports`` are the schemas that it refers to, by their names."""
+
+    format: str
+    text: str
+    imports: tuple[tuple[str, Source], ...] = ()
+
+
+class SchemaCodec(ABC):
+    """Converts between the objects of one type and payloads. ``source`` is the type's own schema.
+
+    ``indexes`` is the path to a Protobuf message in its file. ``resolves``: reading needs the writer's schema.
+    """
+
+    source: Source
+    encode: Callable[[Any], bytes]
+    indexes: Sequence[int] | None = None
+    resolves: bool = True
+    allows_none: bool = False
+
+    @abstractmethod
+    def decode(self, payload: bytes) -> Any:
+        """The object in a payload that ``encode`` has written. Raises ValueError."""
+
+    @abstractmethod
+    def decoder(self, writer: Source) -> Callable[[bytes], Any]:
+        """A function from what follows the id of the writer's schema to an object. Both raise ValueError."""
+
+
+def schema_codec(kind: Any, codec: str) -> SchemaCodec:
+    """The codec of this name for this type. Raises ConfigError."""
+    # None is written as a tombstone, so it is no part of the schema.
+    allows_none = get_origin(kind) in (Union, UnionType) and NoneType in get_args(kind)
+    if allows_none:
+        kind = functools.reduce(operator.or_, [branch for branch in get_args(kind) if branch is not NoneType])
+    module, name = _CLASSES[codec]
+    try:
+        make = getattr(import_module(module, __package__), name)
+    except ModuleNotFoundError as cause:
+        raise ConfigError(f"codec={codec!r} needs {cause.name}: pip install 'logeion[schemas]'") from cause
+    found: SchemaCodec = make(kind)
+    found.allows_none = allows_none
+    return found
+
+
+def parsed(source: Source, known: dict[int, Schema] | None = None) -> Schema:
+    """A schema that a registry holds, parsed. ``known`` has the imports that are parsed already. Raises SchemaError."""
+    from logeion.schemas import parse
+
+    known = {} if known is None else known
+    if id(source) not in known:
+        references = {name: parsed(imported, known) for name, imported in source.imports}
+        known[id(source)] = parse(source.format, source.text, references, stored=True)
+    return known[id(source)]

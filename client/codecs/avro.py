@@ -1,0 +1,42 @@
+"""The codec "avro", for msgspec Structs, dataclasses, pydantic models and the types of their fields. Pure."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from functools import cached_property
+from typing import Any
+
+from logeion.schemas.avro.schema import AvroSchema
+from logeion.wire.errors import ConfigError
+
+from . import SchemaCodec, Source, parsed
+from .avro_reader import decoder
+from .avro_schema import schema_of
+from .avro_writer import encoder
+from .shapes import shape_of
+
+
+class AvroCodec(SchemaCodec):
+    """Writes by the type's own schema, and reads by Avro's rules of resolution."""
+
+    def __init__(self, kind: Any) -> None:
+        """Raises ConfigError."""
+        self._shape = shape_of(kind)
+        schema = schema_of(self._shape)
+        if schema == "bytes":  # Confluent's serializers write this one schema in another way than Avro does
+            raise ConfigError("bytes need no schema: declare the key or value as plain bytes")
+        self.source = Source("AVRO", json.dumps(schema, separators=(",", ":")))
+        self.encode = encoder(self._shape)
+
+    @cached_property
+    def _own_decoder(self) -> Callable[[bytes], Any]:
+        return self.decoder(self.source)
+
+    def decode(self, payload: bytes) -> Any:
+        return self._own_decoder(payload)
+
+    def decoder(self, writer: Source) -> Callable[[bytes], Any]:
+        schema = parsed(writer)
+        assert isinstance(schema, AvroSchema)
+        return decoder(schema.root, self._shape)

@@ -1,0 +1,80 @@
+"""The codec "json-schema": JSON by msgspec or pydantic, with the JSON Schema that the same library derives. Pure."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from functools import partial
+from typing import Any, get_args
+
+import msgspec
+
+from logeion.wire.errors import ConfigError
+
+from . import SchemaCodec, Source
+
+DIALECT = "https://json-schema.org/draft/2020-12/schema"
+
+
+class JsonSchemaCodec(SchemaCodec):
+    """JSON names its fields, so a record of any version is read without its writer's schema."""
+
+    resolves = False
+
+    def __init__(self, kind: Any) -> None:
+        """Raises ConfigError."""
+        self._decode: Callable[[bytes], Any]
+        dump: Callable[[Any], bytes]
+        try:
+            if _has_model(kind):
+                import pydantic
+
+                adapter = pydantic.TypeAdapter(kind)
+                schema, self._decode = adapter.json_schema(mode="serialization"), adapter.validate_json
+                dump = partial(adapter.dump_json, by_alias=True, warnings=False)
+            else:
+                schema, self._decode = msgspec.json.schema(kind), msgspec.json.Decoder(kind).decode
+                dump = msgspec.json.Encoder().encode
+        except (TypeError, NameError, RuntimeError) as cause:
+            raise ConfigError(f"{kind!r} has no JSON Schema: {cause}") from cause
+        self.source = Source("JSON", json.dumps(_for_registry(schema), separators=(",", ":")))
+
+        def encode(value: Any) -> bytes:
+            payload = dump(value)
+            try:
+                self._decode(payload)  # neither library checks an object's fields when it writes them
+            except ValueError as cause:
+                raise TypeError(f"the {type(value).__name__} does not fit the topic's type: {cause}") from None
+            return payload
+
+        self.encode = encode
+
+    def decode(self, payload: bytes) -> Any:
+        try:
+            return self._decode(payload)
+        except RecursionError:
+            raise ValueError("the JSON is nested too deeply") from None
+
+    def decoder(self, writer: Source) -> Callable[[bytes], Any]:
+        return self.decode
+
+
+def _has_model(kind: Any) -> bool:
+    return hasattr(kind, "model_validate_json") or any(map(_has_model, get_args(kind)))
+
+
+def _for_registry(schema: dict[str, Any]) -> dict[str, Any]:
+    """The schema with its class at the top, and with closed objects.
+
+    A class writes only its own fields. A registry lets a later version add a field only if the schema says so.
+    """
+    definitions = schema.pop("$defs", {})
+    for described in (schema, *definitions.values()):
+        if "properties" in described:
+            described.setdefault("additionalProperties", False)
+    if (reference := schema.pop("$ref", None)) is not None:
+        name = reference.rpartition("/")[2]
+        schema |= definitions[name]
+        if json.dumps(reference) not in json.dumps(definitions):
+            del definitions[name]
+    return {"$schema": DIALECT, **schema, **({"$defs": definitions} if definitions else {})}

@@ -1,0 +1,83 @@
+"""The codec "protobuf", for the classes that protoc generates. Pure."""
+
+from __future__ import annotations
+
+from base64 import b64decode, b64encode
+from collections.abc import Callable
+from typing import Any
+
+from google.protobuf import descriptor_pb2, message
+
+from logeion.schemas.framing import Framed
+from logeion.wire.errors import ConfigError
+
+from . import SchemaCodec, Source
+
+# Every registry knows these files without a reference.
+_BUILT_IN = ("google/protobuf/", "google/type/", "confluent/")
+
+
+class ProtobufCodec(SchemaCodec):
+    """Protobuf itself reads other versions. The writer's schema only tells whether a record holds another message."""
+
+    def __init__(self, kind: Any) -> None:
+        """Raises ConfigError."""
+        self._kind: Any = kind
+        if not (isinstance(kind, type) and issubclass(kind, message.Message)):
+            raise ConfigError(
+                f"codec='protobuf' takes a class that protoc has generated, or str or bytes, not {kind!r}"
+            )
+        self._name: str = self._kind.DESCRIPTOR.full_name
+        file = self._kind.DESCRIPTOR.file
+        self.source = _source(file, {})
+        paths = _paths(descriptor_pb2.FileDescriptorProto.FromString(file.serialized_pb))
+        self.indexes = next(path for path, name in paths.items() if name == self._name)
+        self.encode = self._encode
+
+    def _encode(self, value: Any) -> bytes:
+        if not isinstance(value, self._kind):
+            raise TypeError(f"the topic's type is {self._kind.__name__}, not {type(value).__name__}")
+        try:
+            return bytes(value.SerializeToString())
+        except message.EncodeError as cause:
+            raise ValueError(str(cause)) from None
+
+    def decode(self, payload: bytes) -> Any:
+        try:
+            return self._kind.FromString(payload)
+        except message.DecodeError as cause:
+            raise ValueError(str(cause)) from None
+
+    def decoder(self, writer: Source) -> Callable[[bytes], Any]:
+        try:
+            paths = _paths(descriptor_pb2.FileDescriptorProto.FromString(b64decode(writer.text, validate=True)))
+        except (ValueError, message.DecodeError):
+            paths = None  # this registry gives only the text of a file, which would need a compiler
+
+        def decode(rest: bytes) -> Any:
+            payload, indexes = Framed(0, rest).payload("PROTOBUF")
+            if paths is not None and paths.get(indexes) != self._name:
+                raise ValueError(f"the record holds {paths.get(indexes, 'an unknown message')}, not {self._name}")
+            return self.decode(payload)
+
+        return decode
+
+
+def _source(file: Any, known: dict[str, Source]) -> Source:
+    if file.name not in known:
+        imports = [
+            (each.name, _source(each, known)) for each in file.dependencies if not each.name.startswith(_BUILT_IN)
+        ]
+        known[file.name] = Source("PROTOBUF", b64encode(file.serialized_pb).decode(), tuple(imports))
+    return known[file.name]
+
+
+def _paths(file: Any) -> dict[tuple[int, ...], str]:
+    """The full names of a file's messages, by their paths. The entries of maps are messages that no path counts."""
+    found = {}
+    levels: list[tuple[tuple[int, ...], str, Any]] = [((), file.package, file.message_type)]
+    for path, outer, messages in levels:
+        for index, described in enumerate(each for each in messages if not each.options.map_entry):
+            found[*path, index] = name = f"{outer}.{described.name}".lstrip(".")
+            levels.append(((*path, index), name, described.nested_type))
+    return found

@@ -1,0 +1,75 @@
+"""Requests to the registry that go on when a waiting call is cancelled, and a cache of a limited size."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine, Hashable
+from functools import partial
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from .. import clock
+from ..errors import ClosedError
+from ..net.cluster import Cluster
+
+if TYPE_CHECKING:
+    from .api import Registry
+
+K = TypeVar("K")
+V = TypeVar("V")
+# How many schemas a producer or consumer keeps.
+KEPT_MAX = 1000
+# How long the error of a request that nobody waited for is kept for the next call.
+ERROR_KEPT_S = 5.0
+
+
+def keep(cache: dict[K, V], key: K, value: V) -> None:
+    """Adds an entry, and drops the oldest one of a full cache."""
+    if len(cache) >= KEPT_MAX:
+        del cache[next(iter(cache))]
+    cache[key] = value
+
+
+class Errands:
+    """The tasks that talk to the registry for one producer or consumer.
+
+    A program that polls with a short timeout cancels each of its waits. Its request must still come to an end.
+    """
+
+    def __init__(self, cluster: Cluster, deadline_s: float) -> None:
+        self._cluster = cluster
+        self._deadline_s = deadline_s
+        self._registry: Registry | None = None
+        self._tasks: dict[Hashable, asyncio.Task[None]] = {}
+
+    async def run(self, key: Hashable, work: Callable[[Registry], Coroutine[Any, Any, None]]) -> None:
+        """Waits for the task of this key, which is ``work`` unless one is under way. Raises what the task raises."""
+        self._cluster.check_here()
+        if self._registry is None:
+            from .api import Registry  # only programs with schemas load the HTTP library
+
+            self._registry = Registry(self._cluster, self._deadline_s)
+        task = self._tasks.get(key)
+        if task is None:
+            task = self._tasks[key] = asyncio.create_task(work(self._registry))
+            task.add_done_callback(partial(self._ended, key))
+        if not task.done():
+            await asyncio.wait([task])
+        self._drop(key, task)
+        if task.cancelled():
+            raise ClosedError("the client was closed while it waited for the schema registry")
+        task.result()
+
+    def _ended(self, key: Hashable, task: asyncio.Task[None]) -> None:
+        if task.cancelled() or task.exception() is None:
+            self._drop(key, task)
+        else:
+            clock.call_later(ERROR_KEPT_S, self._drop, key, task)
+
+    def _drop(self, key: Hashable, task: asyncio.Task[None]) -> None:
+        if self._tasks.get(key) is task:
+            del self._tasks[key]
+
+    def close(self) -> None:
+        """Ends all requests."""
+        for task in self._tasks.values():
+            task.cancel()

@@ -1,0 +1,110 @@
+"""Decodes a consumer's records by the schemas that the records name."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from logeion.wire.records import Record as RawRecord
+
+from .. import clock
+from ..codecs import SchemaCodec, Source
+from ..errors import RegistryError
+from ..net.cluster import Cluster
+from ..positions import TopicPartition
+from ..topics import ReadPart, Record, Topic
+from .errands import Errands, keep
+
+if TYPE_CHECKING:
+    from .api import Registry
+
+Read = Callable[[TopicPartition, RawRecord], Record[Any, Any]]
+Wanted = tuple[SchemaCodec, int | str]
+
+
+class SchemaNeededError(Exception):
+    """A record names a schema that is not fetched yet. The record is not bad: ``Readers.fetch``, and read it again."""
+
+    def __init__(self, wanted: Wanted) -> None:
+        super().__init__(wanted)
+        self.wanted = wanted
+
+
+class Readers:
+    """The decoders of one consumer, by codec and by the id or GUID of the writer's schema.
+
+    Only the registry's own word makes a schema unknown. A registry that is away or refuses the login is an error of
+    ``fetch``, never of a record, so no policy skips the record.
+    """
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._errands = Errands(cluster, cluster.deadline_s)
+        self._decoders: dict[Wanted, Callable[[bytes], Any]] = {}
+        self._unknown: dict[Wanted, str] = {}
+
+    def of(self, topic: Topic[Any, Any]) -> Read:
+        """The function that decodes this topic's records. It raises DecodeError and SchemaNeededError."""
+        if not topic.schemas:
+            return topic.read
+        parts = {part: self._part(part, codec) for part, codec in topic.schemas.items()}
+        return partial(topic.read_by, parts.get("key"), parts.get("value"))
+
+    def _part(self, part: str, codec: SchemaCodec) -> ReadPart:
+        from logeion.schemas.framing import KEY_HEADER, VALUE_HEADER, unframe
+
+        header = KEY_HEADER if part == "key" else VALUE_HEADER
+
+        def read(data: bytes, headers: list[tuple[str, bytes | None]]) -> Any:
+            schema_id, rest = unframe(data, dict(headers).get(header) if headers else None)
+            if not codec.resolves:
+                return codec.decode(rest)
+            wanted = codec, schema_id
+            if (decode := self._decoders.get(wanted)) is not None:
+                return decode(rest)
+            if (reason := self._unknown.get(wanted)) is not None:
+                raise ValueError(reason)
+            raise SchemaNeededError(wanted)
+
+        return read
+
+    async def fetch(self, needed: SchemaNeededError, timeout_s: float | None = None) -> None:
+        """Gets the schema, or waits for it for ``timeout_s``. Raises RegistryError, ConfigError."""
+        if needed.wanted not in self._decoders and needed.wanted not in self._unknown:
+            with contextlib.suppress(TimeoutError):
+                async with clock.timeout(timeout_s):
+                    await self._errands.run(needed.wanted, partial(self._fetch, needed.wanted))
+
+    async def _fetch(self, wanted: Wanted, registry: Registry) -> None:
+        from .api import NO_SCHEMA
+
+        codec, schema_id = wanted
+        try:
+            # No registry gives out such an id, and some answer it with another error than "not found".
+            stored = None if isinstance(schema_id, int) and schema_id <= 0 else await registry.schema(schema_id)
+        except RegistryError as error:
+            if error.code != NO_SCHEMA:
+                raise
+            stored = None
+        if stored is None:
+            keep(self._unknown, wanted, f"the registry has no schema {schema_id}")
+        elif not stored.text:
+            raise RegistryError(f"the registry's answer for schema {schema_id} has no schema", "check its URL")
+        elif stored.format != codec.source.format:
+            keep(self._unknown, wanted, f"its schema {schema_id} is {stored.format}, not {codec.source.format}")
+        else:
+            source = await registry.source(stored) if stored.format == "AVRO" else Source(stored.format, stored.text)
+            try:
+                keep(self._decoders, wanted, await asyncio.to_thread(codec.decoder, source))
+            except (ValueError, RecursionError) as cause:
+                keep(self._unknown, wanted, f"its schema {schema_id} cannot be used: {cause}")
+
+    def forget_unknown(self) -> None:
+        """Call this for each new lot of records: their writers may have registered a schema that was unknown."""
+        self._unknown.clear()
+
+    def close(self) -> None:
+        """Ends all requests."""
+        self._errands.close()
