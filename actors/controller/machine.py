@@ -16,7 +16,7 @@ import msgspec
 from logeion.wire import errors
 
 from .. import messages as m
-from ..metadata.features import JOURNAL, LOG_REPORTS, SUPPORTED, TRANSACTION_VERSION, all_support
+from ..metadata.features import JOURNAL, LOG_REPORTS, SHARE_VERSION, SUPPORTED, TRANSACTION_VERSION, all_support
 from ..metadata.image import (
     METADATA_VERSION,
     BrokerRegistered,
@@ -109,7 +109,7 @@ class ControllerMachine:
             several = len(self.image.brokers) > 1 or self.defaults.voters > 1
             return self._apply(history.next_part(self.image, self.next_offset, self.new_id()) if several else [])
         _, level = SUPPORTED[METADATA_VERSION]
-        others = {name: SUPPORTED[name][1] for name in (TRANSACTION_VERSION, JOURNAL)}
+        others = {name: SUPPORTED[name][1] for name in (TRANSACTION_VERSION, JOURNAL, SHARE_VERSION)}
         return self._apply([ClusterCreated(cluster_id=cluster_id, metadata_version=level, features=others)])
 
     def lead(self, now: float, silent: int | None = None) -> None:

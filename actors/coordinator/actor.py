@@ -12,7 +12,17 @@ from logeion.wire.errors import RequestTimedOutError
 
 from ..lanes.lane import Lane, LaneListener, socket_path
 from ..lanes.stream import Frame
-from ..messages import AnyMessage, ConsumerHeartbeat, GroupChanged, GroupRead, ReadGroup, TopicsGone, UseKafkaFormat
+from ..messages import (
+    AnyMessage,
+    ChangeShareTopics,
+    ConsumerHeartbeat,
+    GroupChanged,
+    GroupRead,
+    ReadGroup,
+    ShareHeartbeat,
+    TopicsGone,
+    UseKafkaFormat,
+)
 from ..messages.exit_codes import EXIT_IDLE
 from ..messages.groups import IDLE, KAFKA_FORMAT, UPKEEP
 from ..metadata.features import GROUP_VERSION, MIGRATING, all_support
@@ -25,6 +35,7 @@ from .consumer import ConsumerGroup
 from .group_service import GroupService
 from .index_service import IndexService
 from .machine import GroupMachine
+from .share import ShareGroup
 from .step import Settings
 from .stored import LARGE_GROUP, GroupStore, Stored, assemble, unpack
 
@@ -32,6 +43,9 @@ log: logging.Logger = logging.getLogger(__name__)
 
 # How long an idle Coordinator waits for its gateways to hang up.
 GOODBYE_S = 0.5
+
+# With these requests the server assigns partitions, so it must know the topics first.
+NEED_TOPICS = (ConsumerHeartbeat, ShareHeartbeat, ChangeShareTopics)
 
 
 def settings_of(config: Config, topics: Topics | None = None) -> Settings:
@@ -48,6 +62,9 @@ def settings_of(config: Config, topics: Topics | None = None) -> Settings:
         consumer_session_timeout_ms=groups.consumer_session_timeout_ms,
         consumer_heartbeat_interval_ms=groups.consumer_heartbeat_interval_ms,
         consumer_max_size=groups.consumer_max_size,
+        share_session_timeout_ms=groups.share_session_timeout_ms,
+        share_heartbeat_interval_ms=groups.share_heartbeat_interval_ms,
+        share_max_size=groups.share_max_size,
     )
 
 
@@ -59,8 +76,8 @@ class CoordinatorShell(StateLogShell):
         self.index: IndexService | None = None
         self.service: GroupService | None = None
         self.topics: Topics = Topics(self.system, self.spec.run_dir, self._topics_changed)
-        # Heartbeats of a consumer group that wait until the topics are known.
-        self._early: list[tuple[Lane, int, ConsumerHeartbeat]] = []
+        # Requests that wait until the topics are known.
+        self._early: list[tuple[Lane, int, AnyMessage]] = []
         # The topics that were deleted while the group was loaded.
         self._gone: list[str] = []
         self._kafka_format = KAFKA_FORMAT in self.spec.configs
@@ -90,7 +107,7 @@ class CoordinatorShell(StateLogShell):
         """Many groups share the partition. So the index replays the log for all, and gives each group its records."""
         machine = GroupMachine(group, settings_of(self.config, self.topics))
         store, gone = await self._read(index, machine, end)
-        if isinstance(machine.membership, ConsumerGroup):
+        if isinstance(machine.membership, (ConsumerGroup, ShareGroup)):
             await self._know_topics(machine)
         service = GroupService(
             self.system,
@@ -150,8 +167,7 @@ class CoordinatorShell(StateLogShell):
     def on_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
         """Take a request from a gateway."""
         assert self.service is not None
-        if isinstance(message, ConsumerHeartbeat) and not self.topics.known.is_set():
-            # The first heartbeat of a consumer group: the server assigns, so it must know the topics first.
+        if isinstance(message, NEED_TOPICS) and not self.topics.known.is_set():
             self.topics.start()
             self._early.append((lane, request, message))
         else:

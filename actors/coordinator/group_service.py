@@ -36,6 +36,8 @@ REQUESTS = (
     m.SyncGroup,
     m.LeaveGroup,
     m.ConsumerHeartbeat,
+    m.ShareHeartbeat,
+    m.ChangeShareTopics,
     m.DescribeGroup,
     m.DeleteGroup,
     m.DeleteOffsets,

@@ -26,6 +26,8 @@ from .records import (
     OffsetKey,
     OffsetValue,
     SavedMember,
+    ShareMemberValue,
+    ShareValue,
     Value,
 )
 
@@ -78,6 +80,10 @@ def split(record: GroupRecord) -> list[Part]:
             return _split_consumer(group, consumer)
         case MemberKey(group, member_id), MemberValue() as member:
             return _split_member(kafka.OfMember(group, member_id), member)
+        case GroupKey(group), ShareValue(group_epoch, topics):
+            return [Part(kafka.OfGroup(group), kafka.ShareGroupMetadata(group_epoch), msgspec.msgpack.encode(topics))]
+        case MemberKey(group, member_id), ShareMemberValue() as worker:
+            return [_split_share_member(kafka.OfMember(group, member_id), worker)]
     return []
 
 
@@ -92,6 +98,10 @@ def join(parts: Sequence[Part]) -> Value | None:
             metadata=first.metadata,
             topic_id=parts[0].extra.hex(),
         )
+    if type(first) is kafka.ShareGroupMetadata:
+        return ShareValue(first.epoch, msgspec.msgpack.decode(parts[0].extra, type=dict[str, tuple[str, int]]))
+    if type(first) is kafka.ShareMemberMetadata:
+        return _join_share_member(first, parts[0].extra)
     of = {type(part.value): part for part in parts}
     if kafka.GroupMetadata in of:
         return _join_classic(of[kafka.GroupMetadata])
@@ -104,8 +114,8 @@ def join(parts: Sequence[Part]) -> Value | None:
 
 def check(part: Part) -> None:
     """Raises ``ValueError`` or ``msgspec.DecodeError`` if ``join`` could not read this part's ``extra``."""
-    if type(part.value) is kafka.GroupMetadata:
-        _join_classic(part)
+    if type(part.value) in (kafka.GroupMetadata, kafka.ShareGroupMetadata, kafka.ShareMemberMetadata):
+        join([part])
     elif type(part.value) is kafka.ConsumerGroupMetadata:
         msgspec.msgpack.decode(part.extra, type=_ConsumerExtra)
 
@@ -253,4 +263,19 @@ def _join_member(metadata: kafka.MemberMetadata, part: Part) -> MemberValue:
         else [],
         session_timeout_ms=classic.session_timeout_ms if classic else 0,
         left=left,
+    )
+
+
+# Share groups (KIP-932). The assignments follow from the subscriptions, so Kafka's records for them are not written.
+
+
+def _split_share_member(key: kafka.OfMember, value: ShareMemberValue) -> Part:
+    metadata = kafka.ShareMemberMetadata(value.rack_id, value.client_id, value.client_host, value.subscribed_topics)
+    return Part(key, metadata, msgspec.msgpack.encode((value.member_epoch, value.previous_epoch)))
+
+
+def _join_share_member(metadata: kafka.ShareMemberMetadata, extra: bytes) -> ShareMemberValue:
+    member_epoch, previous_epoch = msgspec.msgpack.decode(extra, type=tuple[int, int])
+    return ShareMemberValue(
+        member_epoch=member_epoch, previous_epoch=previous_epoch, **msgspec.structs.asdict(metadata)
     )

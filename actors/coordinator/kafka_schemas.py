@@ -133,6 +133,22 @@ class CurrentAssignment(Struct):
     revoking: list[Partitions]
 
 
+class ShareMemberMetadata(Struct):
+    """A member of a share group, and its subscription."""
+
+    rack_id: String | None
+    client_id: String
+    client_host: String
+    subscribed_topics: list[String]
+
+
+class ShareGroupMetadata(Struct):
+    """The epoch of a share group. Logeion compares the topics themselves, so it writes no hash of them."""
+
+    epoch: Int32
+    metadata_hash: Int64 = 0
+
+
 AnyKey = OfGroup | OfMember | OfPartition
 
 
@@ -156,6 +172,8 @@ KINDS: tuple[Kind, ...] = (
     Kind(6, OfGroup, TargetMetadata),
     Kind(7, OfMember, TargetMember),
     Kind(8, OfMember, CurrentAssignment),
+    Kind(10, OfMember, ShareMemberMetadata),
+    Kind(11, OfGroup, ShareGroupMetadata),
 )
 # Version 3, offset and leader epoch, an empty string, the time.
 _USUAL_COMMIT = re.compile(b"\0\3.{12}\0\0.{8}", re.DOTALL)

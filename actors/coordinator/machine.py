@@ -20,7 +20,18 @@ from .classic import ClassicGroup
 from .classic import State as ClassicState
 from .consumer import JOIN, ConsumerGroup, refusal
 from .offsets import Offsets
-from .records import ClassicValue, ConsumerValue, GroupKey, GroupRecord, MemberKey, MemberValue, OffsetKey
+from .records import (
+    ClassicValue,
+    ConsumerValue,
+    GroupKey,
+    GroupRecord,
+    MemberKey,
+    MemberValue,
+    OffsetKey,
+    ShareMemberValue,
+    ShareValue,
+)
+from .share import SHARE, ShareGroup, check_heartbeat
 from .step import Now, PendingRecords, Settings, Step, Token, settings_for
 
 Request = (
@@ -32,6 +43,8 @@ Request = (
     | m.FetchOffsets
     | m.DescribeGroup
     | m.ConsumerHeartbeat
+    | m.ShareHeartbeat
+    | m.ChangeShareTopics
     | m.DeleteGroup
     | m.DeleteOffsets
 )
@@ -44,13 +57,13 @@ OFFSETS_CHECK_MS = 600_000
 
 
 class GroupMachine:
-    """The group's membership (none, classic or consumer) and its offsets."""
+    """The group's membership (none, classic, consumer or share) and its offsets."""
 
     def __init__(self, group: str, settings: Settings) -> None:
         self.group = group
         self._of_node = settings
         self.settings: Settings = settings
-        self.membership: ClassicGroup | ConsumerGroup | None = None
+        self.membership: ClassicGroup | ConsumerGroup | ShareGroup | None = None
         self.offsets: Offsets = Offsets(group, settings)
         self.topics: Mapping[str, tuple[str, int]] = {}
         """Name to (id, partitions) of every topic, from the metadata image; ``topics_changed`` replaces it."""
@@ -104,13 +117,17 @@ class GroupMachine:
                 self._join(token, request, now, fresh_id, step)
             case m.ConsumerHeartbeat():
                 self._consumer_heartbeat(token, request, now, fresh_id, step)
+            case m.ShareHeartbeat():
+                step.reply(token, self._share_heartbeat(request, now, step))
+            case m.ChangeShareTopics():
+                step.reply(token, m.GroupAnswered(code=self._change_share_topics(request, step)))
             case m.SyncGroup():
                 match self.membership:
                     case ClassicGroup() as classic:
                         classic.sync(token, request, now, step)
                     case ConsumerGroup() as consumer:
                         classic_members.sync(consumer, token, request, now, step)
-                    case None:
+                    case _:
                         step.reply(token, m.GroupSynced(code=errors.UnknownMemberIdError.code))
             case m.HeartbeatGroup():
                 match self.membership:
@@ -118,7 +135,7 @@ class GroupMachine:
                         classic.heartbeat(token, request, now, step)
                     case ConsumerGroup() as consumer:
                         classic_members.heartbeat(consumer, token, request, now, step)
-                    case None:
+                    case _:
                         step.reply(token, m.GroupAnswered(code=errors.UnknownMemberIdError.code))
             case m.LeaveGroup():
                 self._leave(token, request, now, step)
@@ -140,7 +157,7 @@ class GroupMachine:
     def elapsed(self, now: Now) -> Step:
         """Do what is due by the clock."""
         step = Step()
-        if isinstance(self.membership, ClassicGroup):
+        if isinstance(self.membership, (ClassicGroup, ShareGroup)):
             self.membership.elapsed(now, step)
         elif self.membership is not None:
             self.membership.elapsed(self.topics, now, step)
@@ -161,10 +178,10 @@ class GroupMachine:
         return Step(records=self.offsets.drop(self.offsets.of_topics(topic_ids)))
 
     def topics_changed(self, topics: Mapping[str, tuple[str, int]], now: Now) -> Step:
-        """Take over the topics of the newest metadata image. Only a consumer group (KIP-848) depends on them."""
+        """Take over the topics of the newest metadata image. A classic group does not depend on them."""
         step = Step()
         self.topics = topics
-        if isinstance(self.membership, ConsumerGroup):
+        if isinstance(self.membership, (ConsumerGroup, ShareGroup)):
             self.membership.topics_changed(topics, now, step)
         return step
 
@@ -190,6 +207,10 @@ class GroupMachine:
                 self.offsets.apply(record)
             case GroupKey():
                 self._replay_group(record.value)
+            case MemberKey(member_id=member_id) if isinstance(record.value, ShareMemberValue):
+                self._share().members[member_id] = record.value
+            case MemberKey(member_id=member_id) if record.value is None and isinstance(self.membership, ShareGroup):
+                self.membership.members.pop(member_id, None)
             case MemberKey(member_id=member_id):
                 assert record.value is None or isinstance(record.value, MemberValue)
                 if record.value is None and not isinstance(self.membership, ConsumerGroup):
@@ -208,6 +229,9 @@ class GroupMachine:
                 self.membership.replay(value)
             case ConsumerValue():
                 self._consumer().replay(value)
+            case ShareValue():
+                share = self._share()
+                share.group_epoch, share.topics = value.group_epoch, value.topics
             case _:
                 raise AssertionError(f"a group's record cannot hold {type(value).__name__}")
 
@@ -215,6 +239,11 @@ class GroupMachine:
         if not isinstance(self.membership, ConsumerGroup):
             self.membership = ConsumerGroup(self.group, self.settings)
             self.membership.patterns = self._patterns
+        return self.membership
+
+    def _share(self) -> ShareGroup:
+        if not isinstance(self.membership, ShareGroup):
+            self.membership = ShareGroup(self.group, self.settings)
         return self.membership
 
     def loaded(self, now: Now) -> None:
@@ -227,6 +256,10 @@ class GroupMachine:
 
     def _join(self, token: Token, request: m.JoinGroup, now: Now, fresh_id: str, step: Step) -> None:
         group = self.membership
+        if isinstance(group, ShareGroup):
+            code = errors.InconsistentGroupProtocolError.code
+            step.reply(token, m.GroupJoined(code=code, member_id=request.member_id))
+            return
         if isinstance(group, ConsumerGroup) and group.members:
             if not self.migrates and not any(member.classic for member in group.members.values()):
                 code = errors.InconsistentGroupProtocolError.code
@@ -237,6 +270,7 @@ class GroupMachine:
                 return
             group.remove(group.members[group.static[request.instance_id or ""]], now, step)
             self._give_back(now, step)
+            assert not isinstance(self.membership, ShareGroup)
             group = self.membership
         if isinstance(group, ConsumerGroup):
             self.membership = group = migration.emptied(group, now, step)
@@ -259,6 +293,10 @@ class GroupMachine:
         if isinstance(group, ConsumerGroup):
             group.heartbeat(token, request, self.topics, now, fresh_id, step)
             return
+        if isinstance(group, ShareGroup):
+            reason = f"{self.group} is a share group: choose another group id"
+            step.reply(token, m.ConsumerHeartbeatAnswered(code=errors.GroupIdNotFoundError.code, reason=reason))
+            return
         if request.member_epoch != JOIN:
             # For a member that was expelled before the group became a classic one, GROUP_ID_NOT_FOUND would be fatal.
             # With UNKNOWN_MEMBER_ID it joins again, and the group becomes a consumer group. A member that leaves has
@@ -273,6 +311,28 @@ class GroupMachine:
         fresh.group_epoch = fresh.assignment_epoch = group.generation if group is not None else 0
         self.membership, fresh.patterns = fresh, self._patterns
         fresh.heartbeat(token, request, self.topics, now, fresh_id, step)
+
+    def _share_heartbeat(self, request: m.ShareHeartbeat, now: Now, step: Step) -> m.ConsumerHeartbeatAnswered:
+        try:
+            check_heartbeat(request)
+            if not isinstance(self.membership, ShareGroup):
+                if self.exists:
+                    raise errors.GroupIdNotFoundError(f"{self.group} is not a share group: choose another group id")
+                if request.member_epoch != JOIN:
+                    # The group was deleted after it had expelled this member. With this error the member joins again.
+                    raise errors.UnknownMemberIdError(f"there is no group {self.group}")
+            return self._share().heartbeat(request, self.topics, now, step)
+        except errors.KafkaError as error:
+            return m.ConsumerHeartbeatAnswered(code=error.code, reason=str(error))
+
+    def _change_share_topics(self, request: m.ChangeShareTopics, step: Step) -> int:
+        if not isinstance(self.membership, ShareGroup) and (self.exists or not request.add):
+            return errors.GroupIdNotFoundError.code
+        if not self.idle:
+            return errors.NonEmptyGroupError.code
+        self._share().add_topics(request.add, self.topics, step)
+        self._share().drop_topics(set(request.drop), step)
+        return 0
 
     def _take_along(
         self, classic: ClassicGroup, token: Token, request: m.ConsumerHeartbeat, now: Now, fresh_id: str, step: Step
@@ -332,6 +392,8 @@ class GroupMachine:
                 return classic.check_commit(request.member_id, request.instance_id, request.generation, now)
             case ConsumerGroup() as consumer:
                 return consumer.check_commit(request.member_id, request.generation, request.offsets)
+            case ShareGroup():
+                return errors.GroupIdNotFoundError.code
         if request.generation < 0:
             return 0
         return (errors.UnknownMemberIdError if self.exists else errors.GroupIdNotFoundError).code
@@ -343,6 +405,8 @@ class GroupMachine:
         waits for the marker.
         """
         group, illegal = self.membership, errors.IllegalGenerationError.code
+        if isinstance(group, ShareGroup):
+            return errors.GroupIdNotFoundError.code
         anonymous = not request.member_id and request.instance_id is None
         if request.generation < 0 and (anonymous or group is None or not group.members):
             return 0
@@ -379,7 +443,7 @@ class GroupMachine:
         self.membership = None
 
     def _delete_offsets(self, token: Token, request: m.DeleteOffsets, step: Step) -> None:
-        if not self.exists:
+        if not self.exists or isinstance(self.membership, ShareGroup):
             step.reply(token, m.OffsetsDeleted(code=errors.GroupIdNotFoundError.code))
             return
         subscribed: frozenset[str] | None = frozenset()
@@ -412,10 +476,13 @@ class GroupMachine:
             return m.GroupEntry(group=self.group, state=ClassicState.EMPTY.value if self.exists else "Dead")
         if isinstance(group, ClassicGroup):
             return m.GroupEntry(group=self.group, state=group.state.value, protocol_type=group.protocol_type)
-        return m.GroupEntry(group=self.group, group_type="consumer", state=group.state, protocol_type="consumer")
+        kind = SHARE if isinstance(group, ShareGroup) else "consumer"
+        return m.GroupEntry(group=self.group, group_type=kind, state=group.state, protocol_type=kind)
 
     def _expire(self, now: Now, step: Step) -> None:
         group = self.membership
+        if isinstance(group, ShareGroup):
+            return  # its state is elsewhere, and stays until the group is deleted
         idle_since: int | None = None
         subscribed: frozenset[str] | None = frozenset()
         if group is None:

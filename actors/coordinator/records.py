@@ -26,7 +26,7 @@ class OffsetKey(msgspec.Struct, frozen=True, tag="o", array_like=True, gc=False)
 
 
 class MemberKey(msgspec.Struct, frozen=True, tag="m", array_like=True, gc=False):
-    """One member of a consumer group (KIP-848)."""
+    """One member of a consumer group (KIP-848) or of a share group."""
 
     group: str
     member_id: str
@@ -110,7 +110,25 @@ class MemberValue(msgspec.Struct, frozen=True, kw_only=True, tag="m", omit_defau
     """Whether this static member has left for a while; older releases take it for one that is there."""
 
 
-Value = OffsetValue | ClassicValue | ConsumerValue | MemberValue
+class ShareValue(msgspec.Struct, frozen=True, tag="s", gc=False):
+    """A share group's epoch, and the topics in which it may have state: (id, partition count) by name."""
+
+    group_epoch: int
+    topics: dict[str, tuple[str, int]]
+
+
+class ShareMemberValue(msgspec.Struct, frozen=True, kw_only=True, tag="w", omit_defaults=True, gc=False):
+    """A share group's member. Its assignment follows from its subscription."""
+
+    client_id: str
+    client_host: str
+    member_epoch: int = 0
+    previous_epoch: int = 0
+    rack_id: str | None = None
+    subscribed_topics: list[str] = []
+
+
+Value = OffsetValue | ClassicValue | ConsumerValue | MemberValue | ShareValue | ShareMemberValue
 
 
 class GroupRecord(msgspec.Struct, frozen=True, gc=False):

@@ -54,6 +54,9 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     consumer_session_timeout_ms: int = 45_000
     consumer_heartbeat_interval_ms: int = 5_000
     consumer_max_size: int = 2**31 - 1
+    share_session_timeout_ms: int = 45_000
+    share_heartbeat_interval_ms: int = 5_000
+    share_max_size: int = 200
     may_describe: Callable[[str, str, str], bool] | None = None
     """With an authorizer: whether a principal at a host may describe a topic."""
 
@@ -62,6 +65,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
 OF_A_GROUP = {
     "consumer.heartbeat.interval.ms": "consumer_heartbeat_interval_ms",
     "consumer.session.timeout.ms": "consumer_session_timeout_ms",
+    "share.heartbeat.interval.ms": "share_heartbeat_interval_ms",
+    "share.session.timeout.ms": "share_session_timeout_ms",
 }
 
 

@@ -217,7 +217,7 @@ class DescribedMember(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class GroupDescribed(Message, frozen=True, kw_only=True):
-    """Coordinator to Gateway: the group. ``state`` is Kafka's word; ``group_type`` is ``classic`` or ``consumer``."""
+    """Coordinator to Gateway: the group. ``state`` and ``group_type`` are Kafka's words."""
 
     code: int = 0
     group: str = ""
@@ -229,6 +229,8 @@ class GroupDescribed(Message, frozen=True, kw_only=True):
     group_epoch: int = -1
     assignment_epoch: int = -1
     assignor: str = ""
+    topics: list[TopicPartitions] = []
+    """Only for a share group: the topics in which it may have state. A member has all partitions of its topics."""
 
 
 class TopicPartitions(msgspec.Struct, frozen=True, kw_only=True, gc=False):
@@ -267,6 +269,29 @@ class ConsumerHeartbeatAnswered(Message, frozen=True, kw_only=True):
     member_epoch: int = 0
     heartbeat_interval_ms: int = 0
     assignment: list[TopicPartitions] | None = None
+
+
+class ShareHeartbeat(Message, frozen=True, kw_only=True):
+    """Gateway to Coordinator: ShareGroupHeartbeat (KIP-932). The answer is ``ConsumerHeartbeatAnswered``."""
+
+    group: str
+    member_id: str
+    member_epoch: int
+    client_id: str
+    client_host: str
+    rack_id: str | None = None
+    subscribed_topics: list[str] | None = None
+
+
+class ChangeShareTopics(Message, frozen=True, kw_only=True):
+    """Gateway to Coordinator: a share group without members gets or loses state in the topics of these names.
+
+    With ``add`` a missing group is created. The answer is ``GroupAnswered``.
+    """
+
+    group: str
+    add: list[str] = []
+    drop: list[str] = []
 
 
 class DeleteGroup(Message, frozen=True, kw_only=True):
@@ -427,6 +452,8 @@ AnyGroupMessage = (
     | GroupDescribed
     | ConsumerHeartbeat
     | ConsumerHeartbeatAnswered
+    | ShareHeartbeat
+    | ChangeShareTopics
     | DeleteGroup
     | DeleteOffsets
     | OffsetsDeleted

@@ -30,6 +30,9 @@ TRANSACTION_VERSION, EPOCH_PER_TRANSACTION = "transaction.version", 2
 # Level 1: workers make small appends durable in a journal, which is data format 3.
 JOURNAL = "journal.version"
 
+# Level 1: share groups are served, and logs may hold their records. Level 2: dead letters (KIP-1191).
+SHARE_VERSION, QUEUES, DEAD_LETTERS = "share.version", 1, 2
+
 # What this release supports, each from the lowest to the highest level.
 SUPPORTED: dict[str, list[int]] = {
     METADATA_VERSION: [ALONE, REPLICATED],
@@ -38,6 +41,7 @@ SUPPORTED: dict[str, list[int]] = {
     GROUP_VERSION: [0, MIGRATING],
     TRANSACTION_VERSION: [0, EPOCH_PER_TRANSACTION],
     JOURNAL: [0, 1],
+    SHARE_VERSION: [0, DEAD_LETTERS],
 }
 
 # A node reports the ends of its logs and their losses. This is never finalised: it is used while all nodes offer it.

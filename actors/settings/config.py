@@ -181,6 +181,9 @@ class GroupsSection(Section, frozen=True, kw_only=True):
     consumer_session_timeout_ms: Milliseconds = 45_000
     consumer_heartbeat_interval_ms: Milliseconds = 5_000
     consumer_max_size: Count = INT_MAX
+    share_session_timeout_ms: Milliseconds = 45_000
+    share_heartbeat_interval_ms: Milliseconds = 5_000
+    share_max_size: Count = 200
     # Coordinators that run at the same time on this node, about 7 MB each. A group whose Coordinator does not run costs
     # only its committed offsets.
     coordinators_max: Count = 1_000
