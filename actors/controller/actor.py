@@ -19,10 +19,10 @@ from ..lanes.stream import Frame
 from ..messages.quorum import AppendEntries, Elapsed, InstallSnapshot, LeaderGone, Resign, Restarted, Told
 from ..metadata.image import MetadataImage
 from ..runtime.shell import Shell
+from ..settings.group_settings import group_ranges
 from ..storage import identity
 from . import machine, voters
 from .cluster_id import ClusterIdCheck, Seen
-from .configs import GroupLimits
 from .entries import Commit, pack_records, pack_snapshot
 from .events import Acts, Ask, Asks, Compacted, Event, HostSeen, Learned, NotRelayed, Question, Relay, Relayed
 from .history_file import HistoryFile
@@ -171,10 +171,7 @@ class ControllerShell(Shell):
             partitions_max=config.limits.partitions,
             voters=len(self.voters),
             ignores_case=self.system.files.ignores_case(self.spec.data_dir),
-            groups=GroupLimits(
-                heartbeat_interval_ms=config.groups.consumer_heartbeat_interval_ms,
-                session_timeout_ms=config.groups.consumer_session_timeout_ms,
-            ),
+            groups=group_ranges(config.groups),
         )
         settings = machine.Settings(session_s=config.rhythm()[1], rebalance_s=config.controller.rebalance_ms / 1000)
         return self.machine_class(defaults, self._new_id, image, settings)

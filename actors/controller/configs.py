@@ -8,8 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 
-import msgspec
-
 from logeion.log.config import LIST, TOPIC_CONFIGS, TopicConfig, validate
 from logeion.wire.errors import (
     ConfigError,
@@ -31,20 +29,8 @@ LEAST_LAG, MOST_LAG = "min.compaction.lag.ms", "max.compaction.lag.ms"
 # Limit for the length of the names of groups and client metrics. Their characters are free.
 NAME_MAX = 32_767
 
-
-class GroupLimits(msgspec.Struct, frozen=True, kw_only=True):
-    """The lowest values for a group's own settings: Kafka's limits, or the nodes' settings where those are lower."""
-
-    heartbeat_interval_ms: int = 5_000
-    session_timeout_ms: int = 45_000
-
-    def fault(self, key: str, value: str) -> str:
-        """What is wrong with this value of a group's setting; "" if it is fine."""
-        least = {
-            "consumer.heartbeat.interval.ms": min(5_000, self.heartbeat_interval_ms),
-            "consumer.session.timeout.ms": min(45_000, self.session_timeout_ms),
-        }.get(key)
-        return f"{key}={value!r}: must be at least {least}" if least is not None and int(value) < least else ""
+# The lowest and the highest value of a group's settings, by their keys.
+GroupLimits = Mapping[str, tuple[int, int]]
 
 
 def alter(image: MetadataImage, request: AlterConfigs, limits: GroupLimits) -> list[MetadataRecord]:
@@ -129,10 +115,12 @@ def _alter_named(image: MetadataImage, request: AlterConfigs, limits: GroupLimit
     if len(request.name) > NAME_MAX:
         raise InvalidRequestError(f"a name of {len(request.name)} characters; {NAME_MAX} are allowed")
     changes = _changes(image, request, image.configs_of(request.resource, request.name))
-    if request.resource == GROUP:
-        for fault in (limits.fault(change.key, change.value) for change in changes if change.value is not None):
-            if fault:
-                raise InvalidConfigError(fault)
+    for change in changes:
+        if request.resource == GROUP and change.value is not None and change.key in limits:
+            lowest, highest = limits[change.key]
+            if not lowest <= int(change.value) <= highest:
+                bound = f"at least {lowest}" if int(change.value) < lowest else f"at most {highest}"
+                raise InvalidConfigError(f"{change.key}={change.value!r}: must be {bound}")
     return changes
 
 

@@ -6,15 +6,25 @@ cluster stays at its level until an administrator finalises the next one, which 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 
 from logeion.log.config import TOPIC_CONFIGS
 from logeion.wire import errors
 
 from ..messages import FeatureChange, UpdateFeatures
-from ..metadata.features import SECURITY, SETTINGS, SUPPORTED, TRANSACTION_VERSION, named, supports
+from ..metadata.features import (
+    DEAD_LETTERS,
+    QUEUES,
+    SECURITY,
+    SETTINGS,
+    SHARE_VERSION,
+    SUPPORTED,
+    TRANSACTION_VERSION,
+    named,
+    supports,
+)
 from ..metadata.image import METADATA_VERSION, ConfigChanged, FeatureLevelSet, MetadataImage, MetadataRecord
-from ..settings.resources import BROKER, FIRST_OF_BROKERS, TABLES, TOPIC
+from ..settings.resources import BROKER, FIRST_OF_BROKERS, GROUP, TABLES, TOPIC
 
 UPGRADE, SAFE_DOWNGRADE, UNSAFE_DOWNGRADE = 1, 2, 3
 
@@ -29,11 +39,16 @@ def check_registration(image: MetadataImage, node: int, features: Mapping[str, S
             )
 
 
-def needed_by(image: MetadataImage, changes: Iterable[MetadataRecord]) -> list[FeatureLevelSet]:
+def needed_by(image: MetadataImage, changes: Sequence[MetadataRecord]) -> list[FeatureLevelSet]:
     """The feature level that these changes need, to be finalised together with them; none if it is finalised.
 
     Raises ``InvalidConfigError`` as long as a registered node would not obey the changes.
     """
+    for change in changes:
+        if isinstance(change, ConfigChanged) and (level := _share_level(change)) > image.features.get(SHARE_VERSION, 0):
+            raise errors.InvalidConfigError(
+                f"{change.key} cannot be set yet: upgrade all nodes, then finalise {SHARE_VERSION}={level}"
+            )
     news = next((change for change in changes if isinstance(change, ConfigChanged) and _is_new(change)), None)
     if news is None or image.features.get(SETTINGS):
         return []
@@ -43,6 +58,15 @@ def needed_by(image: MetadataImage, changes: Iterable[MetadataRecord]) -> list[F
                 f"{news.key}={news.value!r} cannot be set yet: node {node} runs an older release that does not know it"
             )
     return [FeatureLevelSet(name=SETTINGS, level=1)]
+
+
+def _share_level(change: ConfigChanged) -> int:
+    """The level of ``share.version`` that this setting needs."""
+    if change.value is None or change.resource not in (TOPIC, GROUP):
+        return 0
+    if change.key.startswith("errors.deadletterqueue."):
+        return DEAD_LETTERS
+    return QUEUES if change.key.startswith("share.") else 0
 
 
 def _is_new(change: ConfigChanged) -> bool:
@@ -85,17 +109,18 @@ def _check(image: MetadataImage, change: FeatureChange) -> None:
         raise errors.InvalidUpdateVersionError(f"{at}: going down to {wanted} must be asked for as such")
     if level > present and change.upgrade != UPGRADE:
         raise errors.InvalidUpdateVersionError(f"{at}: level {wanted} is no downgrade")
-    loses = name in (METADATA_VERSION, SECURITY) or (name == TRANSACTION_VERSION and not level)
+    loses = name in (METADATA_VERSION, SECURITY) or (name in (TRANSACTION_VERSION, SHARE_VERSION) and not level)
     if loses and level < present and change.upgrade != UNSAFE_DOWNGRADE:
         raise errors.InvalidUpdateVersionError(
             f"{at}: what {wanted} does not know would be lost, so only an unsafe downgrade can do it"
         )
-    if name == SETTINGS and not level and change.upgrade != UNSAFE_DOWNGRADE:
-        news = next(filter(_is_new, image.set_configs()), None)
+    if name in (SETTINGS, SHARE_VERSION) and change.upgrade != UNSAFE_DOWNGRADE:
+        needs = _is_new if name == SETTINGS else _share_level
+        news = next((config for config in image.set_configs() if needs(config) > level), None)
         if news is not None:
             where = f"{news.resource} {news.name!r}" if news.name else "all brokers"
             raise errors.InvalidUpdateVersionError(
-                f"{news.key} is set on {where}, which level 0 does not know: remove it first"
+                f"{news.key} is set on {where}, which level {level} does not know: remove it first"
             )
     for node, broker in image.brokers.items():
         if not supports(broker.features, name, level):

@@ -30,6 +30,8 @@ from ..metadata.image import (
     TopicDeleted,
 )
 from ..rules.topic_names import INTERNAL_TOPICS, REPLICAS, check_name
+from ..settings.config import GroupsSection
+from ..settings.group_settings import group_ranges
 from . import features
 from .configs import GroupLimits, checked
 from .placement import place
@@ -47,7 +49,7 @@ class Defaults(msgspec.Struct, frozen=True, kw_only=True):
     partitions_max: int = 2_000
     voters: int = 1
     ignores_case: bool = False
-    groups: GroupLimits = GroupLimits()
+    groups: GroupLimits = msgspec.field(default_factory=lambda: group_ranges(GroupsSection()))
 
 
 def _check_free(image: MetadataImage, name: str, internal: bool, ignores_case: bool) -> None:

@@ -33,7 +33,7 @@ class GatewayShell(Shell):
             node=spec.node, config=config, data_dir=Path(spec.data_dir), loop=self.loop, system=self.system
         )
         cluster = self.gateway.cluster
-        self.gateway.groups.tell_node = cluster.suspicion.tell = self._tell_node
+        self.gateway.groups.tell_node = self.gateway.queues.links.tell_node = cluster.suspicion.tell = self._tell_node
         self.dialler: Dialler = Dialler(self.gateway, spec.run_dir, self._tell_node)
         sockets = await self.bind_port()
         self.dialler.start()
@@ -105,6 +105,8 @@ class GatewayShell(Shell):
         """Learn from Node which partitions, Coordinators and group indexes run here."""
         if isinstance(message, m.PartitionRunning | m.PartitionStopped):
             self.dialler.node_said(message)
+        elif isinstance(message, m.QueueRefused):
+            self.gateway.queues.links.refused(message)
         elif isinstance(message, m.DescribeLogs) and self.node_lane is not None:
             self.node_lane.reply(request, self._counters(message))
         else:

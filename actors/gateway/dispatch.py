@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 from logeion.wire.apis import APIS
 
 from .access import cluster_refusals as refusals
-from .access import group_rules, topic_rules, transaction_rules
+from .access import group_rules, queue_rules, topic_rules, transaction_rules
 from .access.acls import create_acls, delete_acls, describe_acls
 from .access.guards import Call, Rule, in_handler, on_cluster, on_group, on_transactional_id, open_to_all, whole
 from .access.quotas_admin import alter_client_quotas, describe_client_quotas
@@ -37,6 +37,15 @@ from .port.connection import Exchange
 from .port.reauthentication import sasl_authenticate, sasl_handshake
 from .port.telemetry import get_telemetry_subscriptions, push_telemetry
 from .port.versions import api_versions
+from .queues.fetch import share_request, share_request_in_steps
+from .queues.members import share_group_describe, share_group_heartbeat
+from .queues.offsets import (
+    alter_share_group_offsets,
+    delete_share_group_offsets,
+    describe_share_group_offsets,
+    forget_progress,
+)
+from .queues.routing import Queues
 from .records.active_producers import describe_producers
 from .records.admin import delete_records, offset_for_leader_epoch, write_txn_markers
 from .records.fetch import fetch, fetch_in_steps
@@ -58,10 +67,16 @@ class ApiRow(NamedTuple):
 
 
 def api_rows(
-    cluster: ClusterView, clients: Clients, partitions: Partitions, groups: Groups, transactions: Transactions
+    cluster: ClusterView,
+    clients: Clients,
+    partitions: Partitions,
+    groups: Groups,
+    transactions: Transactions,
+    queues: Queues,
 ) -> dict[str, ApiRow]:
     """The rows of one gateway, by the API's name."""
     metadata_cache, producer_ids = MetadataCache(), ProducerIds(cluster)
+    share = Direct(partial(share_request, queues, partitions), partial(share_request_in_steps, queues, partitions))
     return {
         # The connection
         "ApiVersions": ApiRow(partial(api_versions, clients), open_to_all),
@@ -102,10 +117,26 @@ def api_rows(
         "ConsumerGroupDescribe": ApiRow(partial(consumer_group_describe, groups), group_rules.consumer_group_describe),
         "DescribeGroups": ApiRow(partial(describe_groups, groups), group_rules.describe_groups),
         "ListGroups": ApiRow(partial(list_groups, groups), group_rules.list_groups),
-        "DeleteGroups": ApiRow(partial(delete_groups, groups), group_rules.delete_groups),
+        "DeleteGroups": ApiRow(
+            partial(delete_groups, groups, partial(forget_progress, queues)), group_rules.delete_groups
+        ),
         "OffsetCommit": ApiRow(partial(offset_commit, cluster, groups), group_rules.offset_commit),
         "OffsetFetch": ApiRow(partial(offset_fetch, cluster, groups), group_rules.offset_fetch),
         "OffsetDelete": ApiRow(partial(offset_delete, cluster, groups), group_rules.offset_delete),
+        # Share groups. Fetching and acknowledging need READ on the group and on each topic.
+        "ShareGroupHeartbeat": ApiRow(partial(share_group_heartbeat, cluster, groups, queues), queue_rules.heartbeat),
+        "ShareGroupDescribe": ApiRow(partial(share_group_describe, groups, queues), queue_rules.describe),
+        "ShareFetch": ApiRow(share, in_handler),
+        "ShareAcknowledge": ApiRow(share, in_handler),
+        "DescribeShareGroupOffsets": ApiRow(
+            partial(describe_share_group_offsets, cluster, groups, queues), queue_rules.describe_offsets
+        ),
+        "AlterShareGroupOffsets": ApiRow(
+            partial(alter_share_group_offsets, cluster, groups, queues), queue_rules.alter_offsets
+        ),
+        "DeleteShareGroupOffsets": ApiRow(
+            partial(delete_share_group_offsets, cluster, groups, queues), queue_rules.delete_offsets
+        ),
         # Producers and transactions
         "InitProducerId": ApiRow(
             partial(init_producer_id, transactions, producer_ids), transaction_rules.init_producer_id

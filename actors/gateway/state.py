@@ -12,6 +12,7 @@ from .core.cluster_view import ClusterView
 from .dispatch import api_rows, served
 from .groups.routing import Groups
 from .port.clients import Clients
+from .queues.routing import Queues
 from .records.partitions import Partitions
 from .transactions.routing import Transactions
 
@@ -33,7 +34,9 @@ class GatewayState:
         self.groups: Groups = Groups(self.cluster, data_dir / "run")
         self.transactions: Transactions = Transactions(self.cluster, data_dir / "run")
         self.partitions: Partitions = Partitions(self.cluster, self.transactions, self.clients.turn_end)
-        rows = api_rows(self.cluster, self.clients, self.partitions, self.groups, self.transactions)
+        self.queues: Queues = Queues(self.cluster)
+        self.clients.on_lost = self.queues.connection_lost
+        rows = api_rows(self.cluster, self.clients, self.partitions, self.groups, self.transactions, self.queues)
         self.clients.handlers = served(self.cluster, rows)
 
     def apply(self, offset: int, next_offset: int, records: list[MetadataRecord], snapshot: bool) -> None:
@@ -41,6 +44,8 @@ class GatewayState:
         touched, deleted = self.cluster.apply(offset, next_offset, records, snapshot)
         self.partitions.follow(touched, deleted)
         self.transactions.lanes.follow(self.cluster.image)
+        if self.queues.used:
+            self.queues.stores.follow(self.cluster.image)
         self.partitions.changed(touched)
 
     def close(self) -> None:
@@ -49,4 +54,5 @@ class GatewayState:
         self.cluster.close()
         self.partitions.close()
         self.groups.close()
+        self.queues.close()
         self.transactions.lanes.close()

@@ -184,6 +184,15 @@ class GroupsSection(Section, frozen=True, kw_only=True):
     share_session_timeout_ms: Milliseconds = 45_000
     share_heartbeat_interval_ms: Milliseconds = 5_000
     share_max_size: Count = 200
+    # The share sessions of one gateway.
+    share_max_sessions: Count = 2_000
+    # The ranges of the values that a share group may set.
+    share_min_record_lock_duration_ms: Count = 1_000
+    share_max_record_lock_duration_ms: Count = 12 * 3600 * 1000
+    share_min_delivery_count_limit: Count = 2
+    share_max_delivery_count_limit: Count = 10
+    share_min_partition_max_record_locks: Count = 100
+    share_max_partition_max_record_locks: Count = 4_000
     # Coordinators that run at the same time on this node, about 7 MB each. A group whose Coordinator does not run costs
     # only its committed offsets.
     coordinators_max: Count = 1_000

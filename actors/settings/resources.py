@@ -15,6 +15,7 @@ from functools import lru_cache
 import msgspec
 
 from logeion.log.config import (
+    BOOLEAN,
     BROKER_NAMES,
     BROKER_ONLY,
     INT,
@@ -30,8 +31,11 @@ from logeion.log.config import (
     between,
     one_of,
 )
+from logeion.wire.errors import KafkaError
 
 from ..metadata.image import CORDONED
+from ..rules.queue_settings import DEAD_LETTER_PREFIX, EARLIEST, KEYS, LATEST, QueueSettings, duration_ms
+from ..rules.topic_names import check_name
 from ..rules.topic_patterns import compiled
 from .log_levels import LEVELS, LOGGERS
 
@@ -126,15 +130,56 @@ BROKER_CONFIGS: dict[str, TopicConfig] = {
 }
 
 
+def _offset_reset(value: Value) -> str:
+    known = value in (EARLIEST, LATEST) or duration_ms(str(value)) is not None
+    return "" if known else "must be earliest, latest, or a duration such as by_duration:PT1H"
+
+
+def _dead_letter_topic(value: Value) -> str:
+    if not value:
+        return ""
+    try:
+        check_name(str(value))
+    except KafkaError as error:
+        return str(error)
+    return "" if str(value).startswith(DEAD_LETTER_PREFIX) else f"the name must begin with {DEAD_LETTER_PREFIX}"
+
+
+def _of_queues(
+    field: str, check: Callable[[Value], str], doc: str
+) -> tuple[str, str, str, Callable[[Value], str], str]:
+    """The row for a field of ``QueueSettings``, which has its key, type and default."""
+    default = getattr(QueueSettings(), field)
+    return KEYS[field], {bool: BOOLEAN, int: INT, str: STRING}[type(default)], str(default).lower(), check, doc
+
+
+DEAD_LETTER_TOPIC = KEYS["dead_letter_topic"]
+
+_HEARTBEAT = (INT, "5000", between(1, 15_000), "time between two heartbeats of a member")
+_SESSION = (INT, "45000", between(1, 60_000), "time without a heartbeat after which a member is removed from the group")
+_HALF_A_DAY = between(0, 12 * _HOUR_MS)
+
+# The nodes' settings narrow some of these ranges (``group_settings``).
 GROUP_CONFIGS: dict[str, TopicConfig] = _table(
-    ("consumer.heartbeat.interval.ms", INT, "5000", between(1, 15_000), "time between two heartbeats of a member"),
-    (
-        "consumer.session.timeout.ms",
-        INT,
-        "45000",
-        between(1, 60_000),
-        "time without a heartbeat after which a member is removed from the group",
+    ("consumer.heartbeat.interval.ms", *_HEARTBEAT),
+    ("consumer.session.timeout.ms", *_SESSION),
+    ("share.heartbeat.interval.ms", *_HEARTBEAT),
+    ("share.session.timeout.ms", *_SESSION),
+    _of_queues("offset_reset", _offset_reset, "where a share group begins in a partition that is new to it"),
+    _of_queues(
+        "isolation_level",
+        one_of("read_uncommitted", "read_committed"),
+        "read_committed leaves out the records of open and aborted transactions",
     ),
+    _of_queues("lock_ms", _HALF_A_DAY, "how long a member may hold a record without renewing its lock"),
+    _of_queues("delivery_limit", between(1, 25), "how often a record is delivered before it is dead"),
+    _of_queues("locks_max", between(1, 10_000), "the most records in flight in one partition"),
+    _of_queues("may_renew", anything, "whether members may renew their locks (KIP-1222)"),
+    _of_queues("dead_letter_topic", _dead_letter_topic, "the topic for rejected and exhausted records (KIP-1191)"),
+    _of_queues("copies_records", anything, "whether a dead letter has its record's key, value and headers"),
+    _of_queues("retry_delay_ms", _HALF_A_DAY, "the delay before a record's second delivery; it doubles each time"),
+    _of_queues("retry_delay_max_ms", _HALF_A_DAY, "the longest delay before a further delivery"),
+    _of_queues("overtake", anything, "whether any number of later records may pass an unfinished record"),
 )
 
 _MATCHES = re.compile(

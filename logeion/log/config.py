@@ -207,6 +207,15 @@ TOPIC_CONFIGS: dict[str, TopicConfig] = _table(
         "log.cleaner.delete.retention.ms",
     ),
     (
+        "errors.deadletterqueue.group.enable",
+        BOOLEAN,
+        "false",
+        anything,
+        "whether share groups may write their dead letters to this topic (KIP-1191)",
+        "",
+        _never,
+    ),
+    (
         "file.delete.delay.ms",
         LONG,
         "60000",

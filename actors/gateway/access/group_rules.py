@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 from logeion.wire import apis
@@ -36,15 +37,15 @@ async def find_coordinator(call: Call) -> Any:
     return await (_find_several if call.header.api_version >= coordinators.SEVERAL_SINCE else _find_one)(call)
 
 
-async def _subscribe(call: Call) -> Any:
-    """The topics of a pattern are checked by the Coordinator, which alone knows them."""
+async def may_subscribe(call: Call) -> Any:
+    """DESCRIBE on each topic. The topics of a pattern are checked by the Coordinator, which alone knows them."""
     async for name in paced(call.request.subscribed_topic_names or ()):
         if error := call.rights.denial(DESCRIBE, TOPIC, name):
-            return failed(apis.ConsumerGroupHeartbeatResponse, error)
+            return failed(apis.APIS[call.header.api_key].response, error)
     return await call.handle()
 
 
-consumer_group_heartbeat: Rule = whole(on_group(READ), then=_subscribe)
+consumer_group_heartbeat: Rule = whole(on_group(READ), then=may_subscribe)
 
 describe_groups: Rule = each(
     "groups",
@@ -54,26 +55,32 @@ describe_groups: Rule = each(
 )
 
 
-def _not_described(name: str, error: KafkaError) -> apis.ConsumerGroupDescribedGroup:
-    return failed(apis.ConsumerGroupDescribedGroup, error, group_id=name)
+def describe_with_topics(result: type[apis.Struct], topics_of: Callable[[Any], list[Any]]) -> Rule:
+    """A group is described only to a client that may describe it, and all topics of its members' assignments."""
+
+    def refusal(name: str, error: KafkaError) -> apis.Struct:
+        return failed(result, error, group_id=name)
+
+    async def hide_assignments(call: Call) -> Any:
+        response = await call.handle()
+        async for at, described in paced(enumerate(response.groups)):
+            denials = [
+                call.rights.denial(DESCRIBE, TOPIC, topic.topic_name)
+                async for member in paced(described.members)
+                async for topic in paced(topics_of(member))
+                if topic.topic_name
+            ]
+            if error := next(filter(None, denials), None):
+                response.groups[at] = refusal(described.group_id, error)
+        return response
+
+    return each("group_ids", named(DESCRIBE, GROUP), "groups", refusal, hide_assignments)
 
 
-async def _hide_assignments(call: Call) -> Any:
-    """A group is described only to a client that may describe all topics of the group's assignments."""
-    response = await call.handle()
-    async for at, described in paced(enumerate(response.groups)):
-        denials = [
-            call.rights.denial(DESCRIBE, TOPIC, topic.topic_name)
-            async for member in paced(described.members)
-            async for topic in paced((*member.assignment.topic_partitions, *member.target_assignment.topic_partitions))
-            if topic.topic_name
-        ]
-        if error := next(filter(None, denials), None):
-            response.groups[at] = _not_described(described.group_id, error)
-    return response
-
-
-consumer_group_describe: Rule = each("group_ids", named(DESCRIBE, GROUP), "groups", _not_described, _hide_assignments)
+consumer_group_describe: Rule = describe_with_topics(
+    apis.ConsumerGroupDescribedGroup,
+    lambda member: member.assignment.topic_partitions + member.target_assignment.topic_partitions,
+)
 
 delete_groups: Rule = each(
     "groups_names",

@@ -7,6 +7,7 @@ from typing import Any
 from logeion.wire import apis, errors
 from logeion.wire.acls import Operation
 
+from ...settings.resources import DEAD_LETTER_TOPIC, GROUP_CONFIGS
 from ..admin import configs
 from ..core.pace import paced
 from ..core.rights import (
@@ -19,6 +20,7 @@ from ..core.rights import (
     DESCRIBE_CONFIGS,
     GROUP,
     TOPIC,
+    WRITE,
 )
 from .guards import Call, Rule, each, failed, failed_partitions, named
 
@@ -126,6 +128,15 @@ async def delete_topics(call: Call) -> Any:
     return await (_delete_states if call.header.api_version >= DELETE_IDS_SINCE else _delete_names)(call)
 
 
+def _may_send_dead_letters(call: Call, changes: list[Any]) -> errors.KafkaError | None:
+    """Whoever chooses a group's dead-letter topic has records written there, and so needs WRITE on that topic."""
+    # No key may be listed twice, so the Controller refuses a longer list.
+    if len(changes) > len(GROUP_CONFIGS):
+        return errors.InvalidRequestError(f"{len(changes)} changes, but a group has only {len(GROUP_CONFIGS)} settings")
+    names = (change.value.strip() for change in changes if change.name == DEAD_LETTER_TOPIC and change.value)
+    return next(filter(None, (call.rights.denial(WRITE, TOPIC, name) for name in names if name)), None)
+
+
 def _configs(operation: Operation, results: str, result: type[apis.Struct]) -> Rule:
     """The operation on each topic or group, and on the cluster for every other kind of resource."""
 
@@ -133,7 +144,10 @@ def _configs(operation: Operation, results: str, result: type[apis.Struct]) -> R
         kind = {configs.TOPIC: TOPIC, configs.GROUP: GROUP}.get(resource.resource_type)
         if kind is None:
             return call.rights.denial(operation, CLUSTER)
-        return call.rights.denial(operation, kind, resource.resource_name)
+        denial = call.rights.denial(operation, kind, resource.resource_name)
+        if denial is None and (operation, kind) == (ALTER_CONFIGS, GROUP):
+            return _may_send_dead_letters(call, resource.configs)
+        return denial
 
     def refusal(resource: Any, error: errors.KafkaError) -> apis.Struct:
         return failed(result, error, resource_type=resource.resource_type, resource_name=resource.resource_name)

@@ -7,14 +7,17 @@ a setting.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 import msgspec
 
 from logeion.log.config import BROKER_NAMES, TOPIC_CONFIGS
 
 from ...metadata.image import MetadataImage
 from ...rules.topic_names import REPLICAS
-from ...settings.config import Config, advertised, show_address
-from ...settings.resources import BROKER_CONFIGS
+from ...settings.config import Config, GroupsSection, advertised, show_address
+from ...settings.group_settings import group_defaults, group_ranges
+from ...settings.resources import BROKER_CONFIGS, GROUP_CONFIGS
 from ..core.brokers import own_endpoint
 from ..core.cluster_view import ClusterView
 from .config_rows import TYPES, ConfigSource, Layer, Row, broker_layers, default_layers
@@ -96,10 +99,6 @@ def _kafkas(cluster: ClusterView, local: tuple[str, int]) -> list[Row]:
     listeners, used = config.listeners.all(), config.listeners.at(local[1])
     # The factor that a setting of 0 stands for at present: programs may read it here and create topics with it.
     automatic = min(REPLICAS, max(1, len(cluster.image.brokers)))
-    least_beat, least_session = (
-        min(5_000, groups.consumer_heartbeat_interval_ms),
-        min(45_000, groups.consumer_session_timeout_ms),
-    )
     settings: list[tuple[str, str, object, object, str]] = [
         ("node.id", "int", config.node.id, None, "this broker's number"),
         ("broker.id", "int", config.node.id, -1, "this broker's number"),
@@ -157,42 +156,9 @@ def _kafkas(cluster: ClusterView, local: tuple[str, int]) -> list[Row]:
             3_000,
             "how long a new group waits for more members",
         ),
-        (
-            "group.consumer.heartbeat.interval.ms",
-            "int",
-            groups.consumer_heartbeat_interval_ms,
-            5_000,
-            "time between two heartbeats of a member (KIP-848)",
-        ),
-        (
-            "group.consumer.min.heartbeat.interval.ms",
-            "int",
-            least_beat,
-            5_000,
-            "the shortest interval that a group may set",
-        ),
-        (
-            "group.consumer.max.heartbeat.interval.ms",
-            "int",
-            15_000,
-            15_000,
-            "the longest interval that a group may set",
-        ),
-        (
-            "group.consumer.session.timeout.ms",
-            "int",
-            groups.consumer_session_timeout_ms,
-            45_000,
-            "time without a heartbeat after which a member is removed (KIP-848)",
-        ),
-        (
-            "group.consumer.min.session.timeout.ms",
-            "int",
-            least_session,
-            45_000,
-            "the shortest timeout that a group may set",
-        ),
-        ("group.consumer.max.session.timeout.ms", "int", 60_000, 60_000, "the longest timeout that a group may set"),
+        *_group_settings(groups),
+        ("group.share.max.size", "int", groups.share_max_size, 200, "the most members of a share group"),
+        ("group.share.max.share.sessions", "int", groups.share_max_sessions, 2_000, "the share sessions of a gateway"),
         (
             "group.consumer.max.size",
             "int",
@@ -335,3 +301,14 @@ def _type(value: object) -> int:
     if isinstance(value, int):
         return TYPES["long" if value > 2**31 - 1 else "int"]
     return TYPES["list" if isinstance(value, (list, dict)) else "string"]
+
+
+def _group_settings(groups: GroupsSection) -> Iterator[tuple[str, str, object, object, str]]:
+    """The defaults and the ranges of what a single group may set."""
+    for key, value in group_defaults(groups).items():
+        yield f"group.{key}", "int", value, int(GROUP_CONFIGS[key].default), GROUP_CONFIGS[key].doc
+    usual = group_ranges(GroupsSection())
+    for key, (lowest, highest) in group_ranges(groups).items():
+        protocol, _, name = key.partition(".")
+        yield f"group.{protocol}.min.{name}", "int", lowest, usual[key][0], f"the lowest {key} that a group may set"
+        yield f"group.{protocol}.max.{name}", "int", highest, usual[key][1], f"the highest {key} that a group may set"

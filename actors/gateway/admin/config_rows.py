@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from logeion.log.config import TOPIC_CONFIGS, TopicConfig
 
+from ...settings.group_settings import group_defaults
 from ...settings.log_levels import effective
 from ...settings.resources import CLIENT_METRICS, CLIENT_METRICS_CONFIGS, GROUP, GROUP_CONFIGS, LOGGER, LOGGER_CONFIGS
 
@@ -93,13 +94,10 @@ def default_layers(image: MetadataImage, key: str) -> list[Layer]:
 def group_rows(image: MetadataImage, name: str, settings: GroupsSection) -> list[Row]:
     """All keys of a group, whether or not it exists, as in Kafka."""
     own = image.configs_of(GROUP, name)
-    of_node = {
-        "consumer.heartbeat.interval.ms": str(settings.consumer_heartbeat_interval_ms),
-        "consumer.session.timeout.ms": str(settings.consumer_session_timeout_ms),
-    }
+    of_node = group_defaults(settings)
     rows = []
     for key, known in sorted(GROUP_CONFIGS.items()):
-        default = of_node.get(key, known.default)
+        default = str(of_node.get(key, known.default))
         source = ConfigSource.DEFAULT if default == known.default else ConfigSource.STATIC_BROKER
         layers = [Layer(f"group.{key}", default, source)]
         if key in own:

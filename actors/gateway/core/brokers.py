@@ -9,6 +9,15 @@ from logeion.wire import apis
 from ...metadata.image import PartitionChanged
 from .cluster_view import ClusterView
 
+# What has room for a partition's leader, and for the addresses of leaders.
+Result = (
+    apis.PartitionProduceResponse
+    | apis.PartitionData
+    | apis.ShareFetchPartitionData
+    | apis.ShareAcknowledgePartitionData
+)
+Response = apis.ProduceResponse | apis.FetchResponse | apis.ShareFetchResponse | apis.ShareAcknowledgeResponse
+
 
 class Endpoint(NamedTuple):
     """One broker's address for clients."""
@@ -55,8 +64,8 @@ def tell_leader(
     cluster: ClusterView,
     local: tuple[str, int],
     partition: PartitionChanged | None,
-    result: apis.PartitionProduceResponse | apis.PartitionData,
-    response: apis.ProduceResponse | apis.FetchResponse,
+    result: Result,
+    response: Response,
 ) -> None:
     """Add the present leader and its address to a NOT_LEADER_OR_FOLLOWER result (KIP-951); the client need not ask."""
     if partition is None or partition.leader < 0 or partition.leader == cluster.node:

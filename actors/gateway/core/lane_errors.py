@@ -34,6 +34,7 @@ class Peer(NamedTuple):
 
 CONTROLLER = Peer("controller", NotControllerError, RequestTimedOutError, RequestTimedOutError)
 PARTITION = Peer("partition", NotLeaderOrFollowerError, RequestTimedOutError, RequestTimedOutError)
+QUEUE = Peer("queue", NotLeaderOrFollowerError, RequestTimedOutError, RequestTimedOutError)
 REPLICA = Peer("replica", ReplicaNotAvailableError, ReplicaNotAvailableError, ReplicaNotAvailableError)
 COORDINATOR = Peer("coordinator", NotCoordinatorError, CoordinatorNotAvailableError, CoordinatorLoadInProgressError)
 

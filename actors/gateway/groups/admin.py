@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable, Iterable
+
 from logeion.wire import apis
 from logeion.wire.errors import GroupIdNotFoundError, InvalidGroupIdError, KafkaError
 
@@ -18,11 +20,11 @@ DELETE_S = 15.0
 # From this version on an unknown group is an error, not a dead group (KIP-1043).
 NOT_FOUND_SINCE = 6
 
-CLASSIC, CONSUMER = "classic", "consumer"
+CLASSIC, CONSUMER, SHARE = "classic", "consumer", "share"
 CLASSIC_MEMBER, CONSUMER_MEMBER = 0, 1
 
 
-async def _describe(groups: Groups, group: str, group_type: str, deadline: Deadline) -> m.GroupDescribed:
+async def description(groups: Groups, group: str, group_type: str, deadline: Deadline) -> m.GroupDescribed:
     """The description of a group of this type; raises ``KafkaError`` if there is none."""
     if not group:
         raise InvalidGroupIdError("a group's id is empty")
@@ -45,7 +47,7 @@ async def describe_groups(
     async def describe(group: str) -> apis.DescribedGroup:
         operations = rights.operations(GROUP, group) if request.include_authorized_operations else NOT_ASKED
         try:
-            found = await _describe(groups, group, CLASSIC, deadline)
+            found = await description(groups, group, CLASSIC, deadline)
         except KafkaError as error:
             code = error.code
             if code == GroupIdNotFoundError.code and exchange.header.api_version < NOT_FOUND_SINCE:
@@ -102,11 +104,15 @@ async def list_groups(groups: Groups, exchange: Exchange, request: apis.ListGrou
 
 
 async def delete_groups(
-    groups: Groups, exchange: Exchange, request: apis.DeleteGroupsRequest
+    groups: Groups,
+    forget_progress: Callable[[str, Deadline], Awaitable[None]],
+    exchange: Exchange,
+    request: apis.DeleteGroupsRequest,
 ) -> apis.DeleteGroupsResponse:
     """Handler of DeleteGroups: deletes empty groups with their offsets.
 
-    The group is described first, so that no Coordinator is started for a group that does not exist.
+    The group is described first, so that no Coordinator is started for a group that does not exist. A share group's
+    progress is deleted before the group, so that a new group of this name cannot find it.
     """
     deadline = Deadline(TIMEOUT_S)
 
@@ -114,6 +120,9 @@ async def delete_groups(
         try:
             message = m.DescribeGroup(group=group)
             described = await groups.ask_reader(group, message, m.GroupDescribed, deadline)
+            # A client can fetch as a member of a share group that it has never joined.
+            if described.code or (described.group_type == SHARE and not described.members):
+                await forget_progress(group, deadline)
             if described.code:
                 return apis.DeletableGroupResult(group_id=group, error_code=described.code)
             deleted = await groups.ask(group, m.DeleteGroup(group=group), m.GroupAnswered, DELETE_S)
@@ -124,7 +133,8 @@ async def delete_groups(
     return apis.DeleteGroupsResponse(results=await each(request.groups_names, delete))
 
 
-async def _assignment(partitions: list[m.TopicPartitions]) -> apis.ConsumerGroupAssignment:
+async def described_assignment(partitions: Iterable[m.TopicPartitions]) -> apis.ConsumerGroupAssignment:
+    """A member's partitions in the description of its group."""
     return apis.ConsumerGroupAssignment(
         topic_partitions=[
             apis.ConsumerGroupTopicPartitions(
@@ -145,7 +155,7 @@ async def consumer_group_describe(
     async def describe(group: str) -> apis.ConsumerGroupDescribedGroup:
         operations = rights.operations(GROUP, group) if request.include_authorized_operations else NOT_ASKED
         try:
-            found = await _describe(groups, group, CONSUMER, deadline)
+            found = await description(groups, group, CONSUMER, deadline)
         except KafkaError as error:
             return apis.ConsumerGroupDescribedGroup(group_id=group, error_code=error.code, error_message=str(error))
         return apis.ConsumerGroupDescribedGroup(
@@ -164,8 +174,8 @@ async def consumer_group_describe(
                     client_host=member.client_host,
                     subscribed_topic_names=member.subscribed_topics,
                     subscribed_topic_regex=member.subscribed_regex,
-                    assignment=await _assignment(member.owned),
-                    target_assignment=await _assignment(member.target),
+                    assignment=await described_assignment(member.owned),
+                    target_assignment=await described_assignment(member.target),
                     member_type=CLASSIC_MEMBER if member.classic else CONSUMER_MEMBER,
                 )
                 async for member in paced(found.members)

@@ -213,6 +213,24 @@ async def _pieces(leaving: list[m.LeavingMember]) -> list[list[m.LeavingMember]]
     return pieces
 
 
+async def check_subscription(cluster: ClusterView, topics: list[str]) -> None:
+    """Raises ``KafkaError`` if a member's topics could not be stored."""
+    _check_count(cluster, len(topics), "topics")
+    _check_size(sum([len(name) async for name in paced(topics)]), "a subscription")
+
+
+async def told_assignment(topics: list[m.TopicPartitions] | None) -> apis.ConsumerGroupHeartbeatAssignment | None:
+    """The assignment in the answer to a heartbeat; None if it has not changed."""
+    if topics is None:
+        return None
+    return apis.ConsumerGroupHeartbeatAssignment(
+        topic_partitions=[
+            apis.ConsumerGroupHeartbeatTopicPartitions(topic_id=topic.topic_id, partitions=topic.partitions)
+            async for topic in paced(topics)
+        ]
+    )
+
+
 async def consumer_group_heartbeat(
     cluster: ClusterView, groups: Groups, exchange: Exchange, request: apis.ConsumerGroupHeartbeatRequest
 ) -> apis.ConsumerGroupHeartbeatResponse:
@@ -243,25 +261,16 @@ async def consumer_group_heartbeat(
         _check_group(request.group_id)
         if not request.member_id and exchange.header.api_version > 0:
             raise errors.InvalidRequestError("from version 1 on, a member must give its own id")
-        _check_count(cluster, len(request.subscribed_topic_names or ()), "topics")
+        await check_subscription(cluster, request.subscribed_topic_names or [])
         _check_count(cluster, sum([len(topic.partitions) or 1 async for topic in paced(owned or ())]), "partitions")
-        _check_size(sum([len(name) async for name in paced(request.subscribed_topic_names or ())]), "a subscription")
         answer = await groups.ask(request.group_id, message, m.ConsumerHeartbeatAnswered, ANSWER_S)
     except errors.KafkaError as error:
         return apis.ConsumerGroupHeartbeatResponse(error_code=error.code, error_message=str(error))
     if answer.code:
         return apis.ConsumerGroupHeartbeatResponse(error_code=answer.code, error_message=answer.reason)
-    assignment = None
-    if answer.assignment is not None:
-        assignment = apis.ConsumerGroupHeartbeatAssignment(
-            topic_partitions=[
-                apis.ConsumerGroupHeartbeatTopicPartitions(topic_id=topic.topic_id, partitions=topic.partitions)
-                async for topic in paced(answer.assignment)
-            ]
-        )
     return apis.ConsumerGroupHeartbeatResponse(
         member_id=answer.member_id,
         member_epoch=answer.member_epoch,
         heartbeat_interval_ms=answer.heartbeat_interval_ms,
-        assignment=assignment,
+        assignment=await told_assignment(answer.assignment),
     )

@@ -12,7 +12,7 @@ from .quotas import Buckets
 from .turn_end import TurnEnd
 
 if TYPE_CHECKING:
-    from .connection import Exchange
+    from .connection import Connection, Exchange
 
 # async def handle(exchange, request) -> response body (the class that ``APIS`` names); None closes the connection. A
 # KafkaError that a handler raises closes the connection too, so handlers catch it where the response has a field for
@@ -35,6 +35,8 @@ class Clients:
         self.cluster = cluster
         # By API key; ``dispatch`` makes them.
         self.handlers: dict[int, AsyncHandler | Direct] = {}
+        # Is called with each connection that has closed.
+        self.on_lost: Callable[[Connection], None] = lambda connection: None
         self.turn_end: TurnEnd = TurnEnd(cluster.loop)
         self.load: Load = Load()
         # Frees large requests and their responses.

@@ -1,9 +1,9 @@
 """One client's connection: requests in, responses out in the same order, with limits on both.
 
-Produce and Fetch (``Direct`` handlers) run as soon as they arrive, several at a time. Any other request waits until all
-requests before it are answered, and later requests wait until it is answered, so that a client that pipelines sees its
-own changes. Reading stops while too many requests or bytes are under way, or while the client does not read its
-responses.
+Produce, Fetch, ShareFetch and ShareAcknowledge (``Direct`` handlers) run as soon as they arrive, several at a time. Any
+other request waits until all requests before it are answered, and later requests wait until it is answered, so that a
+client that pipelines sees its own changes. Reading stops while too many requests or bytes are under way, or while the
+client does not read its responses.
 
 Responses leave at the end of the loop's turn (``turn_end``).
 
@@ -259,6 +259,7 @@ class Connection:
             exchange.abandon()
         for task in filter(None, (self._task, self._encoding)):
             task.cancel()
+        self.clients.on_lost(self)
         self._on_closed(self)
         note_ended(self)
 

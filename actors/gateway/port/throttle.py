@@ -23,8 +23,8 @@ if TYPE_CHECKING:
 
     from .connection import Connection
 
-PRODUCE, FETCH, METADATA = 0, 1, 3
-_BYTE_RATES = {PRODUCE: PRODUCE_RATE, FETCH: FETCH_RATE}
+PRODUCE, FETCH, METADATA, SHARE_FETCH = 0, 1, 3, 78
+_BYTE_RATES = {PRODUCE: PRODUCE_RATE, FETCH: FETCH_RATE, SHARE_FETCH: FETCH_RATE}
 # SaslHandshake, ApiVersions and SaslAuthenticate come before the user is known.
 _EXEMPT = frozenset((17, 18, 36))
 # Metadata responses are cached as frames. From this version on, their first field is the throttle time.
@@ -73,7 +73,7 @@ class Throttle:
         """Count the bytes of a Produce. Keep a Fetch so small that its pause is about a second."""
         if header.api_key == PRODUCE:
             self._take(PRODUCE_RATE, size)
-        elif header.api_key == FETCH and (bucket := self._bucket(FETCH_RATE)) is not None:
+        elif header.api_key in (FETCH, SHARE_FETCH) and (bucket := self._bucket(FETCH_RATE)) is not None:
             most = int(bucket.rate * BURST_S)
             request.max_bytes, request.min_bytes = min(request.max_bytes, most), min(request.min_bytes, most)
 
@@ -88,6 +88,11 @@ class Throttle:
                 FETCH_RATE,
                 sum(len(partition.records or b"") for topic in body.responses for partition in topic.partitions),
             )
+        elif header.api_key == SHARE_FETCH:
+            pieces = (
+                piece for topic in body.responses for partition in topic.partitions for piece in partition.records
+            )
+            self._take(FETCH_RATE, sum(map(len, pieces)))
         if not self.paused:
             return
         pause_ms = round(1000 * min(self._left_s(), LONGEST_S))

@@ -21,13 +21,12 @@ from ...rules.transactions_topic import TRANSACTIONS_TOPIC, transactions_socket
 from ...runtime.leader_lanes import LeaderLanes
 from ..core.coordinator_topic import CoordinatorTopic
 from ..core.lane_errors import COORDINATOR, as_kafka, checked
-from ..core.requests import Deadline
+from ..core.requests import Deadline, setter
 
 if TYPE_CHECKING:
     from ..core.cluster_view import ClusterView
 
 Reply = TypeVar("Reply", bound=m.Message)
-Result = TypeVar("Result")
 Refusals = dict[m.NamedPartition, errors.KafkaError]
 
 # How long a request may take, and the pause before it is repeated.
@@ -84,7 +83,7 @@ class Transactions(CoordinatorTopic):
         while True:
             self._led(await self.topic(deadline), partition)
             answered: asyncio.Future[m.AnyMessage | LaneError] = self._cluster.loop.create_future()
-            self._call(partition, message, _setter(answered), deadline.left)
+            self._call(partition, message, setter(answered), deadline.left)
             reply = await answered
             if not isinstance(reply, LaneError):
                 return checked(reply, expected)
@@ -103,7 +102,7 @@ class Transactions(CoordinatorTopic):
     ) -> Refusals:
         """Add these partitions to the transaction, or only verify them (KIP-890). Returns the refused partitions."""
         answered: asyncio.Future[Refusals] = self._cluster.loop.create_future()
-        self.enlist_then(transactional_id, producer_id, producer_epoch, partitions, add=add, done=_setter(answered))
+        self.enlist_then(transactional_id, producer_id, producer_epoch, partitions, add=add, done=setter(answered))
         return await answered
 
     def enlist_then(
@@ -167,8 +166,3 @@ class Transactions(CoordinatorTopic):
 
 def _not_added(partition: m.NamedPartition) -> errors.KafkaError:
     return errors.InvalidTxnStateError("{}-{} was not added to the transaction".format(*partition))
-
-
-def _setter(future: asyncio.Future[Result]) -> Callable[[Result], None]:
-    """A callback that gives the future its result, unless the waiting task was cancelled."""
-    return lambda result: None if future.done() else future.set_result(result)

@@ -6,7 +6,7 @@ from typing import Annotated
 
 import msgspec
 
-from ..fields import OWN_TAG, ZERO_UUID, Bool, Int16, Int32, Int64, Since, String, Struct, Tagged, Uuid
+from ..fields import OWN_TAG, ZERO_UUID, Bool, Int8, Int16, Int32, Int64, Since, String, Struct, Tagged, Uuid
 from .consumer_groups import ConsumerGroupAssignment, ConsumerGroupHeartbeatAssignment
 
 
@@ -87,10 +87,11 @@ class DescribeShareGroupOffsetsRequestGroup(Struct):
 
 
 class DescribeShareGroupOffsetsRequest(Struct):
-    """Key 90, versions 0-1, flexible from 0. ``include_counts`` is Logeion's own field, which Kafka skips."""
+    """Key 90, versions 0-1, flexible from 0. The last two fields are Logeion's own; Kafka skips them."""
 
     groups: list[DescribeShareGroupOffsetsRequestGroup] = []
     include_counts: Annotated[Bool, Tagged(OWN_TAG)] = False
+    include_progress: Annotated[Bool, Tagged(OWN_TAG + 1)] = False
 
 
 class ShareRecordCounts(Struct):
@@ -100,6 +101,27 @@ class ShareRecordCounts(Struct):
     locked: Int64 = 0
     delayed: Int64 = 0
     dead: Int64 = 0
+    # Dead records whose dead letters are not written yet.
+    archiving: Int64 = 0
+
+
+class ShareStoredRange(Struct):
+    """Unfinished records: available (state 0) from the time ``due_ms`` on, or waiting for their dead letters (3)."""
+
+    first_offset: Int64 = 0
+    last_offset: Int64 = 0
+    state: Int8 = 0
+    delivery_count: Int16 = 0
+    due_ms: Int64 = 0
+    rejected: Bool = False
+
+
+class ShareProgress(Struct):
+    """Logeion's own field for back-ups: each record below ``end`` is finished, unless ``ranges`` has it."""
+
+    end: Int64 = -1
+    dead: Int64 = 0
+    ranges: list[ShareStoredRange] = []
 
 
 class DescribeShareGroupOffsetsResponsePartition(Struct):
@@ -112,6 +134,7 @@ class DescribeShareGroupOffsetsResponsePartition(Struct):
     error_code: Int16 = 0
     error_message: String | None = None
     counts: Annotated[ShareRecordCounts | None, Tagged(OWN_TAG)] = None
+    progress: Annotated[ShareProgress | None, Tagged(OWN_TAG + 1)] = None
 
 
 class DescribeShareGroupOffsetsResponseTopic(Struct):
@@ -143,6 +166,7 @@ class AlterShareGroupOffsetsRequestPartition(Struct):
 
     partition_index: Int32 = 0
     start_offset: Int64 = 0
+    progress: Annotated[ShareProgress | None, Tagged(OWN_TAG)] = None
 
 
 class AlterShareGroupOffsetsRequestTopic(Struct):

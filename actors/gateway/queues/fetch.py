@@ -1,0 +1,421 @@
+"""ShareFetch (78) and ShareAcknowledge (79): the Queues decide, and the gateway sends the bytes.
+
+A fetch asks one Queue after the other, so that it locks no more records than the member wants. Its first Acquire
+follows its acknowledgements at once, and both share a write. The response waits until the acknowledgements are durable.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from array import array
+from functools import partial
+from typing import NamedTuple
+
+from logeion.log.view import ByteRange, LogView
+from logeion.wire import apis, errors
+from logeion.wire.buffers import Buffer, FileRange
+from logeion.wire.errors import KafkaError
+
+from ... import messages as m
+from ...lanes.lane import Lane, LaneClosed, LaneError
+from ...metadata.image import Key
+from ..core.brokers import tell_leader
+from ..core.lane_errors import QUEUE, as_kafka
+from ..core.pace import SMALL, paced
+from ..core.requests import error_text
+from ..core.rights import GROUP, READ
+from ..port.connection import Exchange
+from ..records.fetch import LONGEST_MS, RESPONSE_MAX
+from ..records.partitions import Partitions
+from ..records.tails import BATCH_MAX
+from .links import START_S, QueueLink
+from .routing import Queues
+from .sessions import PARTITIONS_MAX
+from .worker import Worker
+
+Request = apis.ShareFetchRequest | apis.ShareAcknowledgeRequest
+Ranges = list[tuple[int, int, bytes]]
+
+# The most partitions with records in one response. Each costs a round trip to its Queue.
+GRANTS_MAX = 32
+# The most ranges and types in the acknowledgements of one request.
+RANGES_MAX, TYPES_MAX = 25_000, 1_000_000
+
+# Java's share consumer ends at any other error of a fetched partition.
+_UNDERSTOOD = (
+    errors.UnknownTopicIdError,
+    errors.UnknownTopicOrPartitionError,
+    errors.TopicAuthorizationFailedError,
+    errors.KafkaStorageError,
+    errors.CorruptMessageError,
+    errors.InvalidRequestError,
+)
+
+
+class Grant(NamedTuple):
+    """Records that are locked for the member: the lane that has the locks, and the bytes to send."""
+
+    lane: Lane
+    ranges: list[tuple[int, int, int]]
+    records: list[Buffer]
+
+
+class ShareCall:
+    """One ShareAcknowledge request. ``FetchCall`` adds the records of a ShareFetch."""
+
+    def __init__(self, partitions: Partitions, exchange: Exchange, worker: Worker) -> None:
+        self._partitions = partitions
+        self._cluster = partitions.cluster
+        self._exchange = exchange
+        self._worker = worker
+        # The error of each partition's acknowledgements, and how many partitions have no answer yet.
+        self._acknowledged: dict[Key, KafkaError | None] = {}
+        self._unanswered = 0
+
+    def acknowledge(self, key: Key, ranges: Ranges, renews: bool) -> None:
+        """Send the acknowledgements of one partition."""
+        worker = self._worker
+        try:
+            link = worker.served.get(key) or worker.link(key)
+        except KafkaError as error:
+            self._acknowledged[key] = error
+            return
+        self._unanswered += 1
+        link.acknowledge(worker.session.member, ranges, renews, partial(self._on_acknowledged, key))
+
+    def _on_acknowledged(self, key: Key, reply: m.AnyMessage | LaneError) -> None:
+        self._acknowledged[key] = None if type(reply) is m.Done else as_kafka(reply, QUEUE)
+        self._unanswered -= 1
+        if not self._unanswered:
+            self.proceed()
+
+    def proceed(self) -> None:
+        """Answer, unless something is still under way."""
+        if self._unanswered:
+            return
+        response = apis.ShareAcknowledgeResponse(acquisition_lock_timeout_ms=self._worker.settings.lock_ms)
+        topics: dict[str, list[apis.ShareAcknowledgePartitionData]] = {}
+        for key, error in self._acknowledged.items():
+            result = apis.ShareAcknowledgePartitionData(partition_index=key[1])
+            topics.setdefault(key[0], []).append(result)
+            if error is not None:
+                result.error_code, result.error_message = self._told(error, key, result, response)
+        response.responses = [apis.ShareAcknowledgeTopicResponse(*topic) for topic in topics.items()]
+        self._exchange.answer(response)
+
+    def _told(
+        self,
+        error: KafkaError,
+        key: Key,
+        result: apis.ShareAcknowledgePartitionData | apis.ShareFetchPartitionData,
+        response: apis.ShareAcknowledgeResponse | apis.ShareFetchResponse,
+    ) -> tuple[int, str | None]:
+        """The error's code and text. If another node leads the partition, the response names that node."""
+        if isinstance(error, errors.LeaderNotAvailableError | errors.NotLeaderOrFollowerError):
+            local = self._exchange.connection.local
+            tell_leader(self._cluster, local, self._cluster.image.partition(*key), result, response)
+            return errors.NotLeaderOrFollowerError.code, error_text(error)
+        return error.code, error_text(error)
+
+
+class FetchCall(ShareCall):
+    """One ShareFetch request. ``new`` are the partitions that the response must have even without news."""
+
+    def __init__(
+        self,
+        partitions: Partitions,
+        exchange: Exchange,
+        worker: Worker,
+        request: apis.ShareFetchRequest,
+        new: list[Key],
+    ) -> None:
+        super().__init__(partitions, exchange, worker)
+        self._new = new
+        self._exact = request.share_acquire_mode == apis.RECORD_LIMIT
+        self._records_left = request.max_records
+        self._bytes_left = min(request.max_bytes, RESPONSE_MAX)
+        now = self._cluster.loop.time()
+        # Until when the fetch waits for records, and until when for a Queue that starts.
+        self._wait_until = now + (min(request.max_wait_ms, LONGEST_MS) / 1000 if request.min_bytes > 0 else 0)
+        self._give_up_at = max(self._wait_until, now) + START_S
+        self._grants: dict[Key, Grant] = {}
+        self._slices: list[ByteRange] = []
+        self._failures: dict[Key, KafkaError] = {}
+        self._acquiring = False
+        # The links at which this fetch waits, and the timer that ends the wait.
+        self._beds: list[QueueLink] = []
+        self._timer: asyncio.TimerHandle | None = None
+        exchange.on_closed = self._abandon
+        worker.hurry = self._hurry
+
+    def proceed(self) -> None:
+        """Ask the next Queue, or wait, or answer."""
+        if self._acquiring or self._exchange.closed:
+            return
+        if self._beds:
+            self._get_up()
+        if self._wants_records() and self._seek():
+            return
+        if not self._unanswered:
+            self._answer()
+
+    def _wants_records(self) -> bool:
+        room = self._records_left > 0 and self._bytes_left > 0 and len(self._grants) < GRANTS_MAX
+        return room and self._cluster.loop.time() < self._give_up_at
+
+    def _seek(self) -> bool:
+        """Whether this fetch has asked a Queue, or waits for one."""
+        worker = self._worker
+        worker.follow(self._exchange.connection.rights)
+        idle, starting = [], False
+        for key, link in worker.served.items():
+            if key in self._grants or key in self._failures:
+                continue
+            if not link.need():
+                starting = True
+            elif not link.dry:
+                self._acquire(link)
+                return True
+            idle.append(link)
+        until = self._give_up_at if starting else self._wait_until
+        if self._grants or worker.has_news or not worker.served or self._cluster.loop.time() >= until:
+            return False
+        self._lie_down(idle, until)
+        return True
+
+    # Waiting
+
+    def _lie_down(self, links: list[QueueLink], until: float) -> None:
+        self._beds = links
+        for link in links:
+            link.waiters[self] = None
+        if self._timer is not None:
+            self._timer.cancel()
+        # One millisecond later, so that rounding never wakes the fetch before its time.
+        self._timer = self._cluster.loop.call_at(until + 0.001, self.proceed)
+
+    def _get_up(self) -> None:
+        for link in self._beds:
+            del link.waiters[self]
+        self._beds = []
+
+    def offer(self, link: QueueLink) -> bool:
+        """The link may have records. Returns whether this fetch has asked for them."""
+        self._get_up()
+        self._worker.follow(self._exchange.connection.rights)
+        if self._worker.served.get(link.key) is link and link.need():
+            self._acquire(link)
+            return True
+        # Not at once: this fetch might wait at the link again, and be offered its records for ever.
+        self._cluster.loop.call_soon(self.proceed)
+        return False
+
+    def disturb(self, link: QueueLink, failure: LaneError | None) -> None:
+        """The link's lane has opened or closed, or could not be dialled."""
+        if failure is not None:
+            self._failures[link.key] = errors.NotLeaderOrFollowerError(str(failure))
+        self._get_up()
+        self._cluster.loop.call_soon(self.proceed)
+
+    def _hurry(self) -> None:
+        """The member's next request has come, or its session has ended. That must not wait for this fetch."""
+        self._records_left = 0
+        self._get_up()
+        self.proceed()
+
+    # Records
+
+    def _acquire(self, link: QueueLink) -> None:
+        assert link.lane is not None
+        self._acquiring = True
+        on_reply = partial(self._on_acquired, link.key, link.lane)
+        link.acquire(self._worker.session.member, self._records_left, self._bytes_left, self._exact, on_reply)
+
+    def _on_acquired(self, key: Key, lane: Lane, reply: m.AnyMessage | LaneError) -> None:
+        self._acquiring = False
+        if type(reply) is m.Acquired:
+            if reply.ranges and not self._take(key, lane, reply):
+                self._give_back(lane, reply.ranges)
+        elif not isinstance(reply, LaneClosed):
+            self._failures[key] = as_kafka(reply, QUEUE)
+        self.proceed()
+
+    def _take(self, key: Key, lane: Lane, acquired: m.Acquired) -> bool:
+        """Whether these records go into the response."""
+        topic, served = self._cluster.image.topics.get(key[0]), self._worker.served
+        size = sum(span.size for span in acquired.spans)
+        if self._exchange.closed or topic is None or key not in served:
+            return False
+        if self._grants and size > self._bytes_left:
+            self._bytes_left = 0
+            return False
+        try:
+            records = self._records(self._partitions.link(topic, key[1]).source.view, acquired.spans)
+        except (errors.StorageError, OSError) as error:
+            self._failures[key] = errors.KafkaStorageError(str(error))
+            return False
+        if records is None:
+            return False
+        self._grants[key] = Grant(lane, acquired.ranges, records)
+        self._records_left -= sum(last - first + 1 for first, last, _ in acquired.ranges)
+        self._bytes_left -= size
+        # The other partitions come first in the member's next fetch.
+        served[key] = served.pop(key)
+        traffic = self._partitions.traffic[key[0]]
+        traffic.fetches += 1
+        traffic.bytes_out += size
+        return True
+
+    def _records(self, view: LogView, spans: list[m.FileSpan]) -> list[Buffer] | None:
+        """The bytes of these spans, which the Queue has brought into the page cache; None if a file was replaced."""
+        records: list[Buffer] = []
+        for span in spans:
+            piece = view.span(span.segment, span.identity, span.position, span.size, span.first_offset)
+            if piece is None:
+                return None
+            if piece.size > BATCH_MAX:
+                self._slices.append(piece)
+                records.append(FileRange(piece.fd, piece.position, piece.size))
+                continue
+            # One read costs less than the further writes around a ``sendfile``.
+            try:
+                records.append(piece.read())
+            finally:
+                piece.release()
+        return records
+
+    def _give_back(self, lane: Lane, ranges: list[tuple[int, int, int]]) -> None:
+        # The end of a session releases all its locks. By now the member's next session may have these records.
+        if not self._worker.ended:
+            lane.tell(m.ReturnUnsent(member=self._worker.session.member, ranges=ranges))
+
+    # The end
+
+    def _answer(self) -> None:
+        worker = self._worker
+        response = apis.ShareFetchResponse(acquisition_lock_timeout_ms=worker.settings.lock_ms)
+        problems = {} if worker.ended else self._failures | worker.objections
+        worker.has_news = False
+        topics: dict[str, list[apis.ShareFetchPartitionData]] = {}
+        for key in dict.fromkeys((*self._grants, *self._acknowledged, *problems, *self._new)):
+            result = apis.ShareFetchPartitionData(partition_index=key[1])
+            topics.setdefault(key[0], []).append(result)
+            if (error := self._acknowledged.get(key)) is not None:
+                told = self._told(error, key, result, response)
+                result.acknowledge_error_code, result.acknowledge_error_message = told
+            grant = self._grants.get(key)
+            if grant is not None and not grant.lane.closed and not worker.ended:
+                result.records = grant.records
+                result.acquired_records = [apis.AcquiredRecords(*acquired) for acquired in grant.ranges]
+                self._exchange.small &= len(grant.ranges) <= SMALL
+            elif (error := problems.get(key)) is not None:
+                error = error if isinstance(error, _UNDERSTOOD) else errors.NotLeaderOrFollowerError(str(error))
+                result.error_code, result.error_message = self._told(error, key, result, response)
+        response.responses = [apis.ShareFetchTopicResponse(*topic) for topic in topics.items()]
+        self._exchange.small &= len(problems) <= SMALL
+        self._finish()
+        self._exchange.answer(response, self._release if self._slices else None)
+
+    def _abandon(self) -> None:
+        self._finish()
+        self._release()
+        for grant in self._grants.values():
+            self._give_back(grant.lane, grant.ranges)
+
+    def _finish(self) -> None:
+        self._get_up()
+        if self._timer is not None:
+            self._timer.cancel()
+        if self._worker.hurry == self._hurry:
+            self._worker.hurry = None
+
+    def _release(self) -> None:
+        slices, self._slices = self._slices, []
+        for piece in slices:
+            piece.release()
+
+
+def _acknowledgements(request: Request) -> dict[Key, Ranges]:
+    """The request's partitions, each with its acknowledgements."""
+    found: dict[Key, Ranges] = {}
+    for topic in request.topics:
+        for partition in topic.partitions:
+            found.setdefault((topic.topic_id, partition.partition_index), []).extend(
+                (batch.first_offset, batch.last_offset, array("b", batch.acknowledge_types).tobytes())
+                for batch in partition.acknowledgement_batches
+            )
+    return found
+
+
+def _check_fetch(request: apis.ShareFetchRequest, acknowledges: bool) -> None:
+    if acknowledges and request.share_session_epoch == apis.OPEN_SHARE_SESSION:
+        raise errors.InvalidRequestError("the request that opens a session cannot have acknowledgements")
+    if request.is_renew_ack and (request.max_wait_ms or request.min_bytes or request.max_bytes or request.max_records):
+        raise errors.InvalidRequestError("a fetch that renews locks must have its wait, bytes and records at 0")
+    if request.share_acquire_mode not in (apis.BATCH_OPTIMIZED, apis.RECORD_LIMIT):
+        raise errors.InvalidRequestError(f"{request.share_acquire_mode} is no mode of acquiring records")
+
+
+def _begin(
+    queues: Queues, partitions: Partitions, exchange: Exchange, request: Request, named: dict[Key, Ranges]
+) -> tuple[ShareCall, Worker]:
+    """Count the request in its session. Raises ``KafkaError``, and then changes nothing."""
+    connection, epoch = exchange.connection, request.share_session_epoch
+    member = (request.group_id or "", request.member_id or "")
+    queues.check_enabled()
+    if denial := connection.rights.denial(READ, GROUP, member[0]):
+        raise denial
+    if isinstance(request, apis.ShareFetchRequest):
+        _check_fetch(request, any(named.values()))
+        forgotten = [(topic.topic_id, number) for topic in request.forgotten_topics_data for number in topic.partitions]
+        session, new = queues.sessions.visit(*member, epoch, connection, named, forgotten)
+    elif epoch == apis.OPEN_SHARE_SESSION:
+        raise errors.InvalidShareSessionEpochError("only a fetch can open a session")
+    else:
+        session, new = queues.sessions.visit(*member, epoch, connection)
+    worker = session.served
+    if worker.hurry is not None:
+        worker.hurry()
+    worker.follow(connection.rights)
+    if isinstance(request, apis.ShareFetchRequest):
+        return FetchCall(partitions, exchange, worker, request, new), worker
+    return ShareCall(partitions, exchange, worker), worker
+
+
+def _refuse(exchange: Exchange, error: KafkaError) -> None:
+    fetches = isinstance(exchange.request, apis.ShareFetchRequest)
+    response = apis.ShareFetchResponse if fetches else apis.ShareAcknowledgeResponse
+    exchange.answer(response(error_code=error.code, error_message=error_text(error)))
+
+
+def share_request(queues: Queues, partitions: Partitions, exchange: Exchange, request: Request) -> None:
+    """Handler of ShareFetch and ShareAcknowledge."""
+    named = _acknowledgements(request)
+    try:
+        call, worker = _begin(queues, partitions, exchange, request, named)
+    except KafkaError as error:
+        _refuse(exchange, error)
+        return
+    for key, ranges in named.items():
+        if ranges:
+            call.acknowledge(key, ranges, request.is_renew_ack)
+    if request.share_session_epoch == apis.CLOSE_SHARE_SESSION:
+        queues.end_session(worker.session)
+    call.proceed()
+
+
+async def share_request_in_steps(queues: Queues, partitions: Partitions, exchange: Exchange, request: Request) -> None:
+    """Handler of a large ShareFetch or ShareAcknowledge. Within the limits, one step can handle it."""
+    forgotten = request.forgotten_topics_data if isinstance(request, apis.ShareFetchRequest) else []
+    named = max(
+        sum([len(topic.partitions) or 1 async for topic in paced(request.topics)]),
+        sum([len(topic.partitions) or 1 async for topic in paced(forgotten)]),
+    )
+    asked = [partition for topic in request.topics for partition in topic.partitions] if named <= PARTITIONS_MAX else []
+    ranges = sum(len(partition.acknowledgement_batches) for partition in asked)
+    batches = (batch for partition in asked for batch in partition.acknowledgement_batches)
+    if named > PARTITIONS_MAX or ranges > RANGES_MAX or sum(len(one.acknowledge_types) for one in batches) > TYPES_MAX:
+        most = f"{PARTITIONS_MAX} partitions, {RANGES_MAX} ranges and {TYPES_MAX} types of acknowledgements"
+        _refuse(exchange, errors.InvalidRequestError(f"a request may have at most {most}: split it into several"))
+    elif not exchange.closed:
+        share_request(queues, partitions, exchange, request)

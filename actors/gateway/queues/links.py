@@ -1,0 +1,205 @@
+"""A gateway's links to the Queues of this node: one lane for each group and partition that a session uses.
+
+A Queue answers an Acquire at once. When the Queue has nothing left, the link is *dry* until the Queue reports records.
+Fetches wait at the link, so idle workers cause no messages. They are woken in the order of their arrival.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Mapping
+from functools import cached_property, partial
+from typing import Protocol
+
+from logeion.wire.errors import KafkaError
+
+from ... import messages as m
+from ...lanes.lane import Lane, LaneClosed, LaneError, LaneTimeout, OnReply, socket_path
+from ...lanes.pool import LanePool
+from ...lanes.stream import Frame
+from ...metadata.image import Key
+from ...rules.queues_topic import queue_socket
+from ...runtime.leader_lanes import UNANSWERED_MAX
+from ..core.cluster_view import ClusterView
+from ..core.log_limit import LogLimit
+from ..core.requests import Deadline
+
+log: logging.Logger = logging.getLogger(__name__)
+
+# How long a Queue may take to start, and to answer.
+START_S, ANSWER_S = 5.0, 10.0
+# The pause between two dials grows from the first to the longest. After ``REMIND_S`` Node is asked again.
+FIRST_PAUSE_S, LONGEST_PAUSE_S, REMIND_S = 0.004, 0.1, 0.5
+# So many waiting fetches are woken by each answer that promises more records.
+WOKEN_BY_MORE = 2
+
+_PROBE = m.Ping()
+
+
+class Waiter(Protocol):
+    """A fetch that waits at links. Each of these calls takes it out of all of them."""
+
+    def offer(self, link: QueueLink) -> bool:
+        """The link may have records. Returns whether the fetch has asked for them."""
+
+    def disturb(self, link: QueueLink, failure: LaneError | None) -> None:
+        """The link's lane has opened or closed, or could not be dialled."""
+
+
+class QueueLink:
+    """The link to the Queue of one group in one partition."""
+
+    def __init__(self, links: QueueLinks, group: str, key: Key) -> None:
+        self.group = group
+        self.key = key
+        self.lane: Lane | None = None
+        self.dry: bool = False
+        self.waiters: dict[Waiter, None] = {}
+        # The sessions and the acknowledgements that need the lane. A lane that closes loses its locks.
+        self.users: int = 0
+        # Why Node does not start the Queue.
+        self.refusal: str = ""
+        self._links = links
+        self._configs: dict[str, str] = {}
+        self._dialling = False
+
+    def configure(self, configs: Mapping[str, str]) -> None:
+        """Take over the group's settings. The Queue learns them from the next request, and may then have records."""
+        if configs != self._configs:
+            self._configs, self.dry = dict(configs), False
+
+    def need(self) -> bool:
+        """Whether the lane is open. If it is not, it is dialled."""
+        if not self._dialling and (self.lane is None or self.lane.closed):
+            self._dialling = True
+            self._links.pool.use(self, self._opened, self.lost)
+        return not self._dialling
+
+    def _opened(self, lane: Lane) -> None:
+        self.lane, self.dry, self._dialling = lane, False, False
+        for waiter in list(self.waiters):
+            waiter.disturb(self, None)
+
+    def lost(self, failure: LaneError | None = None) -> None:
+        """The lane has closed, or its dial has failed."""
+        self.lane, self._dialling = None, False
+        for waiter in list(self.waiters):
+            waiter.disturb(self, failure)
+
+    def on_message(self, lane: Lane, request: int, message: m.AnyMessage, frame: Frame) -> None:
+        """Take the Queue's word that it has records again."""
+        if type(message) is m.RecordsAvailable:
+            self.dry = False
+            self._wake(1)
+
+    def _wake(self, count: int) -> None:
+        while count and self.waiters:
+            count -= next(iter(self.waiters)).offer(self)
+
+    def acquire(self, member: str, max_records: int, max_bytes: int, exact: bool, on_reply: OnReply) -> None:
+        """Ask for records. The lane must be open."""
+
+        def answered(reply: m.AnyMessage | LaneError) -> None:
+            self.dry = type(reply) is m.Acquired and not reply.more
+            on_reply(reply)
+            if self.waiters and not self.dry:
+                self._wake(WOKEN_BY_MORE)
+
+        assert self.lane is not None
+        message = m.Acquire(
+            member=member, max_records=max_records, max_bytes=max_bytes, exact=exact, configs=self._configs
+        )
+        self._call(message, answered, self.lane)
+
+    def acknowledge(self, member: str, ranges: list[tuple[int, int, bytes]], renews: bool, on_reply: OnReply) -> None:
+        """Send acknowledgements, after a dial if need be."""
+
+        def answered(reply: m.AnyMessage | LaneError) -> None:
+            on_reply(reply)
+            self._links.leave(self)
+
+        self.users += 1
+        message = m.Acknowledge(member=member, ranges=ranges, renews=renews, configs=self._configs)
+        self._links.pool.use(self, partial(self._call, message, answered), answered)
+
+    def _call(self, message: m.Message, on_reply: OnReply, lane: Lane) -> None:
+        def answered(reply: m.AnyMessage | LaneError) -> None:
+            if isinstance(reply, LaneTimeout):
+                # The late answer may have locks that no member knows of. They end with the lane.
+                lane.close("the queue did not answer in time")
+            on_reply(reply)
+
+        self._links.cluster.suspicion.call(lane, message, on_reply=answered, timeout_s=ANSWER_S, probe=_PROBE)
+
+
+class QueueLinks:
+    """All links of a gateway. ``prepare`` makes sure of the topic that Queues write to; it raises ``KafkaError``."""
+
+    def __init__(self, cluster: ClusterView, prepare: Callable[[Deadline], Awaitable[object]]) -> None:
+        self.cluster = cluster
+        # Set by the shell.
+        self.tell_node: Callable[[m.Message], None] = lambda message: None
+        self._prepare = prepare
+        self._links: dict[tuple[str, Key], QueueLink] = {}
+        self._log_limit = LogLimit(cluster.loop.time)
+
+    @cached_property
+    def pool(self) -> LanePool[QueueLink]:
+        """The lanes."""
+        return LanePool(self.cluster.loop, self._dial, on_closed=QueueLink.lost)
+
+    def use(self, group: str, key: Key) -> QueueLink:
+        """The link, with one more user."""
+        link = self._links.get((group, key))
+        if link is None:
+            link = self._links[group, key] = QueueLink(self, group, key)
+        link.users += 1
+        return link
+
+    def leave(self, link: QueueLink) -> None:
+        """The link has one user fewer. The last one closes the lane, so that the Queue can end."""
+        link.users -= 1
+        if not link.users:
+            del self._links[link.group, link.key]
+            self.pool.retire(link, "no session uses this queue")
+
+    def refused(self, message: m.QueueRefused) -> None:
+        """Node does not start a Queue."""
+        if (link := self._links.get((message.group, (message.topic_id, message.partition)))) is not None:
+            link.refusal = message.cause
+
+    async def _dial(self, link: QueueLink) -> Lane:
+        try:
+            return await self._reach(link, Deadline(START_S))
+        except KafkaError as error:
+            raise LaneClosed(str(error)) from error
+
+    async def _reach(self, link: QueueLink, deadline: Deadline) -> Lane:
+        cluster, (topic_id, partition) = self.cluster, link.key
+        await self._prepare(deadline)
+        path = socket_path(cluster.data_dir / "run", queue_socket(link.group, topic_id, partition))
+        link.refusal, pause_s, remind_at = "", FIRST_PAUSE_S, 0.0
+        while deadline.left and not link.refusal:
+            state = cluster.image.partition(topic_id, partition)
+            if state is None or state.leader != cluster.node:
+                raise LaneClosed("this node does not lead the partition any more")
+            try:
+                async with asyncio.timeout(deadline.left):
+                    lane = await cluster.system.dial(path, on_message=link.on_message)
+            except (OSError, LaneError):
+                pass  # the Queue does not run yet
+            else:
+                if not lane.closed and lane.peer is not None and lane.peer.epoch == state.leader_epoch:
+                    lane.requests_max = UNANSWERED_MAX
+                    return lane
+                lane.close("the queue has another leader epoch")
+            if cluster.loop.time() >= remind_at:
+                remind_at = cluster.loop.time() + REMIND_S
+                self.tell_node(m.EnsureQueue(group=link.group, topic_id=topic_id, partition=partition))
+            await asyncio.sleep(pause_s)
+            pause_s = min(1.5 * pause_s, LONGEST_PAUSE_S)
+        cause = link.refusal or f"it did not answer within {START_S:.0f} s"
+        if self._log_limit.due("queues", cause):
+            log.warning("the queue of group %r cannot start: %s", link.group[:200], cause)
+        raise LaneClosed(f"the queue cannot start: {cause}")

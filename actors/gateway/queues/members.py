@@ -1,0 +1,92 @@
+"""ShareGroupHeartbeat (76) and ShareGroupDescribe (77). The group's Coordinator decides, as for a consumer group."""
+
+from __future__ import annotations
+
+from logeion.wire import apis
+from logeion.wire.errors import InvalidRequestError, KafkaError
+
+from ... import messages as m
+from ..core.cluster_view import ClusterView
+from ..core.pace import paced
+from ..core.requests import Deadline, each_once, error_text
+from ..core.rights import GROUP, NOT_ASKED
+from ..groups.admin import SHARE, TIMEOUT_S, described_assignment, description
+from ..groups.membership import ANSWER_S, check_subscription, host_of, told_assignment
+from ..groups.routing import Groups
+from ..port.connection import Exchange
+from .routing import Queues
+from .sessions import GROUP_ID_MAX, MEMBER_ID_MAX
+
+
+async def share_group_heartbeat(
+    cluster: ClusterView, groups: Groups, queues: Queues, exchange: Exchange, request: apis.ShareGroupHeartbeatRequest
+) -> apis.ShareGroupHeartbeatResponse:
+    """Handler of ShareGroupHeartbeat."""
+    message = m.ShareHeartbeat(
+        group=request.group_id,
+        member_id=request.member_id,
+        member_epoch=request.member_epoch,
+        client_id=exchange.header.client_id or "",
+        client_host=host_of(exchange.connection),
+        rack_id=request.rack_id,
+        subscribed_topics=request.subscribed_topic_names,
+    )
+    try:
+        queues.check_enabled()
+        if not 0 < len(request.group_id) <= GROUP_ID_MAX:
+            raise InvalidRequestError(f"a group's id must have 1 to {GROUP_ID_MAX} characters")
+        if max(len(request.member_id), len(request.rack_id or "")) > MEMBER_ID_MAX:
+            raise InvalidRequestError(f"the ids of a member and of its rack may have {MEMBER_ID_MAX} characters")
+        await check_subscription(cluster, request.subscribed_topic_names or [])
+        queues.expect_fetches()
+        answer = await groups.ask(request.group_id, message, m.ConsumerHeartbeatAnswered, ANSWER_S)
+    except KafkaError as error:
+        answer = m.ConsumerHeartbeatAnswered(code=error.code, reason=str(error))
+    return apis.ShareGroupHeartbeatResponse(
+        error_code=answer.code,
+        error_message=error_text(answer.reason or ""),
+        member_id=answer.member_id,
+        member_epoch=answer.member_epoch,
+        heartbeat_interval_ms=answer.heartbeat_interval_ms,
+        assignment=await told_assignment(answer.assignment),
+    )
+
+
+async def share_group_describe(
+    groups: Groups, queues: Queues, exchange: Exchange, request: apis.ShareGroupDescribeRequest
+) -> apis.ShareGroupDescribeResponse:
+    """Handler of ShareGroupDescribe: only share groups; for this API others do not exist."""
+    rights = exchange.connection.rights
+    deadline = Deadline(TIMEOUT_S)
+
+    async def describe(group: str) -> apis.ShareGroupDescribedGroup:
+        try:
+            queues.check_enabled()
+            found = await description(groups, group, SHARE, deadline)
+        except KafkaError as error:
+            return apis.ShareGroupDescribedGroup(group_id=group, error_code=error.code, error_message=error_text(error))
+        topics = {topic.name: topic async for topic in paced(found.topics)}
+        return apis.ShareGroupDescribedGroup(
+            group_id=group,
+            group_state=found.state,
+            group_epoch=found.group_epoch,
+            assignment_epoch=found.assignment_epoch,
+            assignor_name=found.assignor,
+            members=[
+                apis.ShareGroupMember(
+                    member_id=member.member_id,
+                    rack_id=member.rack_id,
+                    member_epoch=member.member_epoch,
+                    client_id=member.client_id,
+                    client_host=member.client_host,
+                    subscribed_topic_names=member.subscribed_topics,
+                    assignment=await described_assignment(filter(None, map(topics.get, member.subscribed_topics))),
+                )
+                async for member in paced(found.members)
+            ],
+            authorized_operations=rights.operations(GROUP, group)
+            if request.include_authorized_operations
+            else NOT_ASKED,
+        )
+
+    return apis.ShareGroupDescribeResponse(groups=await each_once(request.group_ids, describe))

@@ -1,0 +1,220 @@
+"""DescribeShareGroupOffsets (90), AlterShareGroupOffsets (91) and DeleteShareGroupOffsets (92).
+
+The group's Coordinator knows whether the group has members. The group's QueueStore has its progress.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import astuple
+
+from logeion.wire import apis, errors
+from logeion.wire.errors import KafkaError
+
+from ... import messages as m
+from ...metadata.image import Key, Topic
+from ..core.cluster_view import ClusterView
+from ..core.pace import paced
+from ..core.requests import Deadline, each_once, error_text, most_named
+from ..groups.admin import SHARE, TIMEOUT_S, description
+from ..groups.routing import Groups
+from ..port.connection import Exchange
+from .routing import Queues
+from .sessions import GROUP_ID_MAX
+
+Described = apis.DescribeShareGroupOffsetsResponsePartition
+
+# The most unfinished ranges that one request may restore.
+RANGES_MAX = 50_000
+OFFSET_MAX, DELIVERIES_MAX = 2**62, 32
+
+
+def _check(queues: Queues, group: str) -> None:
+    queues.check_enabled()
+    if not 0 < len(group) <= GROUP_ID_MAX:
+        raise errors.InvalidGroupIdError(f"a group's id must have 1 to {GROUP_ID_MAX} characters")
+
+
+def _topic(cluster: ClusterView, name: str) -> Topic:
+    topic = cluster.image.topic(name)
+    if topic is None or topic.internal:
+        raise errors.UnknownTopicOrPartitionError("there is no such topic")
+    return topic
+
+
+async def _entries(
+    queues: Queues, group: str, deadline: Deadline, *, progress: bool = False
+) -> dict[Key, m.QueueEntry]:
+    if not queues.used:
+        return {}
+    question = m.DescribeQueues(group=group, with_progress=progress)
+    found = await queues.ask_store(group, question, m.QueuesDescribed, deadline)
+    return {(entry.topic_id, entry.partition): entry async for entry in paced(found.entries)}
+
+
+async def _all_topics(
+    cluster: ClusterView, group: m.GroupDescribed, entries: dict[Key, m.QueueEntry]
+) -> list[apis.DescribeShareGroupOffsetsRequestTopic]:
+    """The topics that the group has progress in or was assigned, with all their partitions."""
+    ids = {topic_id async for topic_id, _ in paced(entries)} | {topic.topic_id async for topic in paced(group.topics)}
+    topics = sorted(filter(None, map(cluster.image.topics.get, ids)), key=lambda topic: topic.name)
+    return [
+        apis.DescribeShareGroupOffsetsRequestTopic(topic.name, sorted(topic.partitions))
+        async for topic in paced(topics)
+    ]
+
+
+async def _described(number: int, entry: m.QueueEntry | None, counts: bool) -> Described:
+    if entry is None:
+        return Described(partition_index=number, leader_epoch=-1)
+    result = Described(partition_index=number, start_offset=entry.start, leader_epoch=entry.leader_epoch, lag=entry.lag)
+    if counts:
+        result.counts = apis.ShareRecordCounts(entry.waiting, entry.locked, entry.delayed, entry.dead, entry.archiving)
+    if (progress := entry.progress) is not None:
+        ranges = [apis.ShareStoredRange(*astuple(stored)) async for stored in paced(progress.ranges)]
+        result.progress = apis.ShareProgress(progress.end, progress.dead, ranges)
+    return result
+
+
+async def describe_share_group_offsets(
+    cluster: ClusterView,
+    groups: Groups,
+    queues: Queues,
+    exchange: Exchange,
+    request: apis.DescribeShareGroupOffsetsRequest,
+) -> apis.DescribeShareGroupOffsetsResponse:
+    """Handler of DescribeShareGroupOffsets. A partition without progress has the start offset -1, as in Kafka."""
+    deadline = Deadline(TIMEOUT_S)
+
+    async def describe(
+        asked: apis.DescribeShareGroupOffsetsRequestGroup,
+    ) -> apis.DescribeShareGroupOffsetsResponseGroup:
+        name = asked.group_id
+        result = apis.DescribeShareGroupOffsetsResponseGroup(group_id=name)
+        try:
+            _check(queues, name)
+            group = await groups.ask_reader(name, m.DescribeGroup(group=name), m.GroupDescribed, deadline)
+            entries = await _entries(queues, name, deadline, progress=request.include_progress)
+        except KafkaError as error:
+            result.error_code, result.error_message = error.code, error_text(error)
+            return result
+        # A request may name one partition many times.
+        rows: dict[Key, Described] = {}
+        async for wanted in paced(await _all_topics(cluster, group, entries) if asked.topics is None else asked.topics):
+            topic = cluster.image.topic(wanted.topic_name)
+            answer = apis.DescribeShareGroupOffsetsResponseTopic(
+                wanted.topic_name, topic.topic_id if topic else apis.ZERO_UUID
+            )
+            result.topics.append(answer)
+            async for number in paced(wanted.partitions):
+                if (key := (answer.topic_id, number)) not in rows:
+                    rows[key] = await _described(number, entries.get(key), request.include_counts)
+                    answer.partitions.append(rows[key])
+        return result
+
+    return apis.DescribeShareGroupOffsetsResponse(groups=await each_once(request.groups, describe))
+
+
+async def _progress(asked: apis.AlterShareGroupOffsetsRequestPartition) -> m.Progress:
+    """The progress that the request sets. Raises ``InvalidRequestError`` for one that no Queue could have stored."""
+    given = asked.progress or apis.ShareProgress(end=asked.start_offset)
+    if not 0 <= given.end <= OFFSET_MAX or not 0 <= given.dead <= OFFSET_MAX:
+        raise errors.InvalidRequestError(f"offsets and counts must be between 0 and {OFFSET_MAX}")
+    ranges, behind = [], 0
+    async for one in paced(given.ranges):
+        known = one.state in (m.AVAILABLE, m.ARCHIVING) and 0 <= one.delivery_count <= DELIVERIES_MAX
+        if not (known and behind <= one.first_offset <= one.last_offset < given.end and 0 <= one.due_ms <= OFFSET_MAX):
+            raise errors.InvalidRequestError(f"the range from offset {one.first_offset} on is not valid")
+        ranges.append(m.StoredRange(*astuple(one)))
+        behind = one.last_offset + 1
+    return m.Progress(given.end, ranges, given.dead)
+
+
+async def _change_topics(groups: Groups, message: m.ChangeShareTopics, deadline: Deadline) -> None:
+    """Raises ``KafkaError`` unless this is a share group without members."""
+    code = (await groups.ask(message.group, message, m.GroupAnswered, deadline.left)).code
+    if code == errors.NonEmptyGroupError.code:
+        raise errors.NonEmptyGroupError("the group has members: stop them first")
+    if code:
+        raise errors.for_code(code)("there is no share group of this name")
+
+
+async def alter_share_group_offsets(
+    cluster: ClusterView,
+    groups: Groups,
+    queues: Queues,
+    exchange: Exchange,
+    request: apis.AlterShareGroupOffsetsRequest,
+) -> apis.AlterShareGroupOffsetsResponse:
+    """Handler of AlterShareGroupOffsets: resets a group without members, and creates it if need be."""
+    group, deadline = request.group_id, Deadline(TIMEOUT_S)
+    response = apis.AlterShareGroupOffsetsResponse()
+    resets: dict[Key, m.Progress] = {}
+    names: dict[str, None] = {}
+    async for wanted in paced(request.topics):
+        answer = apis.AlterShareGroupOffsetsResponseTopic(wanted.topic_name)
+        response.responses.append(answer)
+        async for asked in paced(wanted.partitions):
+            result = apis.AlterShareGroupOffsetsResponsePartition(asked.partition_index)
+            answer.partitions.append(result)
+            try:
+                topic = _topic(cluster, wanted.topic_name)
+                answer.topic_id = topic.topic_id
+                if asked.partition_index not in topic.partitions:
+                    raise errors.UnknownTopicOrPartitionError("the topic has no such partition")
+                resets[topic.topic_id, asked.partition_index] = await _progress(asked)
+                names[topic.name] = None
+            except KafkaError as error:
+                result.error_code, result.error_message = error.code, error_text(error)
+    try:
+        _check(queues, group)
+        if sum([len(progress.ranges) async for progress in paced(resets.values())]) > RANGES_MAX:
+            raise errors.InvalidRequestError(f"more than {RANGES_MAX} ranges in one request: split it into several")
+        if resets:
+            await _change_topics(groups, m.ChangeShareTopics(group=group, add=list(names)), deadline)
+            partitions = [(*key, progress) async for key, progress in paced(resets.items())]
+            message = m.ResetQueues(group=group, partitions=partitions, applied=cluster.applied)
+            await queues.ask_store(group, message, m.Done, deadline)
+    except KafkaError as error:
+        return apis.AlterShareGroupOffsetsResponse(error_code=error.code, error_message=error_text(error))
+    return response
+
+
+async def delete_share_group_offsets(
+    cluster: ClusterView,
+    groups: Groups,
+    queues: Queues,
+    exchange: Exchange,
+    request: apis.DeleteShareGroupOffsetsRequest,
+) -> apis.DeleteShareGroupOffsetsResponse:
+    """Handler of DeleteShareGroupOffsets: a group without members forgets these topics."""
+    group, deadline = request.group_id, Deadline(TIMEOUT_S)
+    response = apis.DeleteShareGroupOffsetsResponse()
+    try:
+        _check(queues, group)
+        if len(request.topics) > most_named(cluster.config):
+            raise errors.InvalidRequestError("too many topics in one request: split it into several")
+        described = await description(groups, group, SHARE, deadline)
+        known = {
+            one.topic_name for one in await _all_topics(cluster, described, await _entries(queues, group, deadline))
+        }
+        deleted: dict[str, str] = {}
+        async for wanted in paced(request.topics):
+            result = apis.DeleteShareGroupOffsetsResponseTopic(wanted.topic_name)
+            response.responses.append(result)
+            if wanted.topic_name in known and (topic := cluster.image.topic(wanted.topic_name)) is not None:
+                result.topic_id = deleted[topic.name] = topic.topic_id
+            else:
+                result.error_code = errors.UnknownTopicOrPartitionError.code
+                result.error_message = "the group has no offsets in a topic of this name"
+        await _change_topics(groups, m.ChangeShareTopics(group=group, drop=list(deleted)), deadline)
+        if deleted:
+            await queues.ask_store(group, m.DeleteQueues(group=group, topic_ids=[*deleted.values()]), m.Done, deadline)
+    except KafkaError as error:
+        return apis.DeleteShareGroupOffsetsResponse(error_code=error.code, error_message=error_text(error))
+    return response
+
+
+async def forget_progress(queues: Queues, group: str, deadline: Deadline) -> None:
+    """Delete all progress of a group. Raises ``KafkaError``."""
+    if queues.used:
+        await queues.ask_store(group, m.DeleteQueues(group=group), m.Done, deadline)

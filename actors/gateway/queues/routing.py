@@ -1,0 +1,92 @@
+"""The part of a gateway's state for queues: the sessions, the links to Queues, and the lanes to QueueStores."""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+from typing import TypeVar
+
+from logeion.wire import errors
+
+from ... import messages as m
+from ...lanes.lane import LaneClosed, LaneError
+from ...metadata.features import DEAD_LETTERS, SHARE_VERSION
+from ...rules.offsets_topic import partition_of
+from ...rules.queues_topic import QUEUES_CONFIGS, QUEUES_TOPIC, store_socket
+from ...runtime.leader_lanes import LeaderLanes
+from ..core.cluster_view import ClusterView
+from ..core.coordinator_topic import CoordinatorTopic
+from ..core.lane_errors import COORDINATOR, as_kafka, checked
+from ..core.requests import Deadline, setter
+from ..port.connection import Connection
+from .links import QueueLinks
+from .sessions import Session, Sessions
+from .worker import Worker
+
+Reply = TypeVar("Reply", bound=m.Message)
+
+# The pause before a request to a QueueStore is repeated.
+AGAIN_S = 0.02
+
+
+class Queues(CoordinatorTopic):
+    """Queues and QueueStores, as one gateway sees them."""
+
+    def __init__(self, cluster: ClusterView) -> None:
+        settings = cluster.config.groups
+        super().__init__(
+            cluster, QUEUES_TOPIC, settings.offsets_partitions, settings.offsets_replication_factor, QUEUES_CONFIGS
+        )
+        self.links: QueueLinks = QueueLinks(cluster, self.topic)
+        self.sessions: Sessions[Worker] = Sessions(settings.share_max_sessions, partial(Worker, self.links))
+        self.stores: LeaderLanes = LeaderLanes(
+            cluster.system, cluster.node, cluster.data_dir / "run", store_socket, cluster.suspicion
+        )
+
+    @property
+    def used(self) -> bool:
+        """Whether the cluster has the topic for the queues' progress."""
+        return self._cluster.image.topic(QUEUES_TOPIC) is not None
+
+    def check_enabled(self) -> None:
+        """Raise unless the cluster has finalised share groups."""
+        if not self._cluster.image.features.get(SHARE_VERSION):
+            raise errors.UnsupportedVersionError(
+                f"share groups are off: upgrade all nodes, then finalise {SHARE_VERSION}={DEAD_LETTERS}"
+            )
+
+    def expect_fetches(self) -> None:
+        """Begin to create the topic, so that the first fetch need not wait for it."""
+        if not self.used:
+            self._begin_creating()
+
+    def end_session(self, session: Session[Worker]) -> None:
+        """Close a session, and release its locks."""
+        self.sessions.close(session)
+        session.served.end()
+
+    def connection_lost(self, connection: Connection) -> None:
+        """End the sessions of a connection that has closed."""
+        for session in self.sessions.of_connection(connection):
+            self.end_session(session)
+
+    async def ask_store(self, group: str, message: m.Message, expected: type[Reply], deadline: Deadline) -> Reply:
+        """The answer of the group's QueueStore, on any node; waits while it starts or moves. Raises ``KafkaError``."""
+        while True:
+            partitions = (await self.topic(deadline)).partitions
+            answered: asyncio.Future[m.AnyMessage | LaneError] = self._cluster.loop.create_future()
+            state = partitions[partition_of(group, len(partitions))]
+            self.stores.call(self._cluster.image, state, message, setter(answered), max(AGAIN_S, deadline.left))
+            reply = await answered
+            if not isinstance(reply, LaneError):
+                return checked(reply, expected)
+            if not isinstance(reply, LaneClosed):
+                raise as_kafka(reply, COORDINATOR)
+            if deadline.left < 2 * AGAIN_S:
+                raise errors.CoordinatorNotAvailableError(f"the store of the group's progress does not run: {reply}")
+            await asyncio.sleep(AGAIN_S)
+
+    def close(self) -> None:
+        """Close all lanes."""
+        self.links.pool.close()
+        self.stores.close()

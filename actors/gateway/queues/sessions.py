@@ -1,0 +1,126 @@
+"""The share sessions of a gateway (KIP-932): which partitions a member fetches, and which request comes next. Pure.
+
+A session belongs to one member of one group, and to the connection of its latest request. A refused request changes
+nothing. ``Served`` is what the gateway keeps beside each session.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Hashable
+from typing import Generic, TypeVar
+
+from logeion.wire import errors
+from logeion.wire.apis import CLOSE_SHARE_SESSION, OPEN_SHARE_SESSION
+
+from ...metadata.image import Key
+
+Served = TypeVar("Served")
+
+# A gateway looks at all partitions of a session in one step.
+PARTITIONS_MAX = 4_096
+# The partitions of all sessions together.
+ALL_PARTITIONS_MAX = 1_000_000
+GROUP_ID_MAX, MEMBER_ID_MAX = 32_767, 255
+LAST_EPOCH = 2**31 - 1
+
+
+class Session(Generic[Served]):
+    """One session. ``epoch`` is that of the next request."""
+
+    __slots__ = ("connection", "epoch", "group", "member", "partitions", "served")
+
+    def __init__(self, group: str, member: str, serve: Callable[[Session[Served]], Served]) -> None:
+        self.group = group
+        self.member = member
+        self.epoch: int = OPEN_SHARE_SESSION
+        self.connection: Hashable = None
+        # A change replaces this dictionary, so its identity shows whether the partitions have changed.
+        self.partitions: dict[Key, None] = {}
+        self.served: Served = serve(self)
+
+
+class Sessions(Generic[Served]):
+    """At most ``most`` sessions. ``serve`` makes the gateway's part of a new session."""
+
+    def __init__(self, most: int, serve: Callable[[Session[Served]], Served]) -> None:
+        self._most = most
+        self._serve = serve
+        self._sessions: dict[tuple[str, str], Session[Served]] = {}
+        self._of_connection: dict[Hashable, dict[Session[Served], None]] = {}
+        self._partitions = 0
+
+    def __len__(self) -> int:
+        return len(self._sessions)
+
+    def visit(
+        self,
+        group: str,
+        member: str,
+        epoch: int,
+        connection: Hashable,
+        named: Collection[Key] = (),
+        forgotten: Collection[Key] = (),
+    ) -> tuple[Session[Served], list[Key]]:
+        """Count a request. Returns its session, and the partitions that are new in it. Raises ``KafkaError``.
+
+        After the closing epoch the caller must ``close`` the session.
+        """
+        session = self._sessions.get((group, member))
+        opens = epoch == OPEN_SHARE_SESSION
+        if opens and session is None:
+            self._check_new(group, member)
+        elif session is None:
+            raise errors.ShareSessionNotFoundError("this member has no session here: open one with epoch 0")
+        elif epoch not in (session.epoch, OPEN_SHARE_SESSION, CLOSE_SHARE_SESSION):
+            raise errors.InvalidShareSessionEpochError(f"the request has session epoch {epoch}, not {session.epoch}")
+        before = {} if session is None else session.partitions
+        partitions = {} if opens else before
+        new = [key for key in named if key not in partitions]
+        if new or forgotten:
+            partitions = partitions | dict.fromkeys(new)
+            for key in forgotten:
+                partitions.pop(key, None)
+            self._check_size(len(partitions), len(before))
+            new = [key for key in new if key in partitions]
+        if session is None:
+            session = self._sessions[group, member] = Session(group, member, self._serve)
+        self._partitions += len(partitions) - len(before)
+        session.partitions = partitions
+        session.epoch = epoch % LAST_EPOCH + 1
+        if session.connection is not connection:
+            self._unbind(session)
+            session.connection = connection
+            self._of_connection.setdefault(connection, {})[session] = None
+        return session, new
+
+    def _check_new(self, group: str, member: str) -> None:
+        if not 0 < len(group) <= GROUP_ID_MAX:
+            raise errors.InvalidRequestError(f"a group's id must have 1 to {GROUP_ID_MAX} characters")
+        if not 0 < len(member) <= MEMBER_ID_MAX:
+            raise errors.InvalidRequestError(f"a member's id must have 1 to {MEMBER_ID_MAX} characters")
+        if len(self._sessions) >= self._most:
+            raise errors.ShareSessionLimitReachedError(
+                f"this gateway has {self._most} share sessions, and may not have more (groups.share_max_sessions)"
+            )
+
+    def _check_size(self, partitions: int, before: int) -> None:
+        if partitions > PARTITIONS_MAX:
+            raise errors.InvalidRequestError(f"{partitions} partitions in one session; {PARTITIONS_MAX} are allowed")
+        if self._partitions + partitions - before > ALL_PARTITIONS_MAX:
+            raise errors.ShareSessionLimitReachedError(f"all share sessions may have {ALL_PARTITIONS_MAX} partitions")
+
+    def of_connection(self, connection: Hashable) -> list[Session[Served]]:
+        """The sessions that end with this connection."""
+        return list(self._of_connection.get(connection, ()))
+
+    def close(self, session: Session[Served]) -> None:
+        """Forget an open session."""
+        del self._sessions[session.group, session.member]
+        self._partitions -= len(session.partitions)
+        self._unbind(session)
+
+    def _unbind(self, session: Session[Served]) -> None:
+        if (neighbours := self._of_connection.get(session.connection)) is not None:
+            del neighbours[session]
+            if not neighbours:
+                del self._of_connection[session.connection]
